@@ -86,7 +86,7 @@ pub struct Attributes<'a> {
 
 /// The attributes of an authorization check. For a non-resource path, the resource fields are empty.
 #[derive(Clone, Debug, Default)]
-pub struct Access<'a> {
+pub struct AuthorizationAttributes<'a> {
     pub verb: &'a str,
     pub path: &'a str,
     pub group: &'a str,
@@ -106,7 +106,7 @@ pub struct Verdict {
 
 /// Read access to the cluster's objects and its authorizer.
 pub trait Cluster: Send + Sync {
-    fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict;
+    fn authorize(&self, user: &User, access: &AuthorizationAttributes<'_>) -> Verdict;
 
     /// A stored object, with apiVersion and kind, by group, plural, namespace and name.
     fn read(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<Arc<Value>>;

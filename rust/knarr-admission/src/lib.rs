@@ -21,7 +21,9 @@ pub mod type_check;
 mod variables;
 pub mod webhook;
 
-pub use attributes::{Access, Attributes, Cluster, Kind, Operation, Resource, Verdict, resource_and_kind};
+pub use attributes::{
+    Attributes, AuthorizationAttributes, Cluster, Kind, Operation, Resource, Verdict, resource_and_kind,
+};
 pub use conditions::Conditions;
 pub use config::AdmissionConfig;
 pub use matching::{MatchedVersion, Matcher};

@@ -6,7 +6,7 @@ use knarr_base::User;
 use knarr_schema::FieldError;
 use knarr_value::Value;
 
-use crate::attributes::{Access, Cluster, Kind};
+use crate::attributes::{AuthorizationAttributes, Cluster, Kind};
 use crate::matching::GROUP;
 use crate::policy::parse_param_kind;
 use crate::variables::NULL;
@@ -45,8 +45,14 @@ fn check_policy(new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Clu
     }
     let (group, plural) = group_and_plural(&parse_param_kind(wanted), cluster);
     let plural = plural.as_deref().unwrap_or("*");
-    let access =
-        Access { verb: "get", group: &group, resource: plural, namespace: "*", name: "*", ..Access::default() };
+    let access = AuthorizationAttributes {
+        verb: "get",
+        group: &group,
+        resource: plural,
+        namespace: "*",
+        name: "*",
+        ..AuthorizationAttributes::default()
+    };
     if cluster.authorize(user, &access).allowed {
         return None;
     }
@@ -67,13 +73,13 @@ fn check_binding(new: &Value, user: &User, cluster: &dyn Cluster) -> Option<Fiel
         kind.map_or(("*".to_owned(), None), |kind| group_and_plural(&parse_param_kind(kind), cluster));
     let object = wanted.str_at(&["name"]);
     let verb = if object.is_empty() { "list" } else { "get" };
-    let access = Access {
+    let access = AuthorizationAttributes {
         verb,
         group: &group,
         resource: plural.as_deref().unwrap_or("*"),
         namespace: wanted.str_at(&["namespace"]),
         name: object,
-        ..Access::default()
+        ..AuthorizationAttributes::default()
     };
     if cluster.authorize(user, &access).allowed {
         return None;

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use knarr_base::User;
 use knarr_value::Value;
 
-use crate::attributes::{Access, Attributes, Cluster, Kind, Operation, Resource, Verdict};
+use crate::attributes::{Attributes, AuthorizationAttributes, Cluster, Kind, Operation, Resource, Verdict};
 
 static USER: LazyLock<User> = LazyLock::new(|| User { name: "anna".to_owned(), ..User::default() });
 static OPTIONS: LazyLock<Value> = LazyLock::new(Value::default);
@@ -50,7 +50,7 @@ impl FakeCluster {
 
 impl Cluster for FakeCluster {
     /// Allows `get` only.
-    fn authorize(&self, _user: &User, access: &Access<'_>) -> Verdict {
+    fn authorize(&self, _user: &User, access: &AuthorizationAttributes<'_>) -> Verdict {
         Verdict { allowed: access.verb == "get", reason: String::new() }
     }
 

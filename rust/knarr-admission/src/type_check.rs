@@ -5,14 +5,14 @@
 
 use knarr_cel::Error;
 use knarr_cel::admission::Environment;
-use knarr_schema::custom::cel_types::decl;
+use knarr_schema::custom::cel_types::schema_to_decl;
 use knarr_value::Value;
 
 /// Returns the path and message of each invalid expression. `kinds` pairs names such as `apps/v1, Kind=Deployment` with
 /// schemas that have no `$ref`. `params` is the schema of the parameters, if known.
 pub fn check(policy: &Value, kinds: &[(String, Value)], params: Option<&Value>) -> Vec<(String, String)> {
     let list = |field: &str| policy.path(&["spec", field]).and_then(Value::as_list).unwrap_or_default();
-    let typed = |schema: &Value, name: &str| decl(schema, true).to_cel_type(name);
+    let typed = |schema: &Value, name: &str| schema_to_decl(schema, true).to_cel_type(name);
     let environments: Vec<(&str, Environment)> = kinds
         .iter()
         .map(|(name, schema)| {

@@ -8,7 +8,7 @@ use knarr_cel::{AccessAttributes, Decision};
 use knarr_value::selector::FieldSelector;
 use knarr_value::{Map, Str, Value, value};
 
-use crate::attributes::{Access, Attributes, Cluster, Kind, Resource};
+use crate::attributes::{Attributes, AuthorizationAttributes, Cluster, Kind, Resource};
 use crate::matching::MatchedVersion;
 
 pub static NULL: Value = Value::Null;
@@ -127,7 +127,7 @@ pub fn authorize(request: &Attributes<'_>, cluster: &dyn Cluster, check: &Access
     });
     // An invalid selector is ignored.
     let fields = FieldSelector::parse(&check.field_selector).ok();
-    let access = Access {
+    let access = AuthorizationAttributes {
         verb,
         path: &check.path,
         group: &check.group,

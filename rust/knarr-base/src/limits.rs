@@ -85,7 +85,7 @@ pub const PROPOSALS_IN_FLIGHT_MAX: usize = 1 << 16;
 pub const REQUEST_BODY_BYTES_MAX: usize = 3 << 20;
 /// Maximum bytes of large responses that clients have not read yet, enough for several lists of 100,000 pods. Beyond
 /// this, lists wait and then get 429.
-pub const UNREAD_BYTES_MAX: usize = 1 << 30;
+pub const UNREAD_RESPONSE_BYTES_MAX: usize = 1 << 30;
 /// Bytes of a body or stored object above which a write is processed outside the I/O threads. Such a write takes about
 /// a millisecond, so that the change of threads adds little.
 pub const INLINE_BYTES_MAX: usize = 32 << 10;
@@ -102,9 +102,9 @@ pub const WATCH_RING_BYTES_MAX: usize = 64 << 20;
 pub const PROTOBUF_CACHE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of custom objects cached after a webhook has converted them to another version, with their stored forms: about
 /// 10,000 objects. Without a webhook there are none.
-pub const CONVERTED_BYTES_MAX: usize = 32 << 20;
+pub const CONVERSION_CACHE_BYTES_MAX: usize = 32 << 20;
 /// Number of objects whose last update is cached to speed up the next. A Lease takes about 600 bytes.
-pub const RENEWALS_MAX: usize = 1 << 18;
+pub const CACHED_UPDATES_MAX: usize = 1 << 18;
 /// Stored bytes of the objects that admission caches in parsed form: about 10,000 Namespaces and ServiceAccounts.
 pub const PARSED_READS_BYTES_MAX: usize = 4 << 20;
 /// Bytes of cached list responses, for all kinds: about 60,000 pods. Beyond this, lists are assembled each time.

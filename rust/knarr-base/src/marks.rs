@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-static WATCHES: AtomicUsize = AtomicUsize::new(0);
+static ACTIVE_COUNTERS: AtomicUsize = AtomicUsize::new(0);
 static COUNTS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 
 /// Counts that the branch `name` was taken, if a [`MarkCounter`] exists.
 pub fn hit(name: &'static str) {
-    if WATCHES.load(Ordering::Relaxed) > 0 {
+    if ACTIVE_COUNTERS.load(Ordering::Relaxed) > 0 {
         *COUNTS.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default() += 1;
     }
 }
@@ -27,7 +27,7 @@ impl MarkCounter {
     /// Starts counting marks.
     #[must_use]
     pub fn new() -> Self {
-        WATCHES.fetch_add(1, Ordering::Relaxed);
+        ACTIVE_COUNTERS.fetch_add(1, Ordering::Relaxed);
         Self(())
     }
 
@@ -46,7 +46,7 @@ impl Default for MarkCounter {
 
 impl Drop for MarkCounter {
     fn drop(&mut self) {
-        WATCHES.fetch_sub(1, Ordering::Relaxed);
+        ACTIVE_COUNTERS.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -7,7 +7,7 @@ use crate::admission::Environment;
 use crate::library::authz_values::{AccessAttributes, AuthzValue, Decision};
 use crate::runtime::host::Host;
 use crate::runtime::val::{EvalError, LibraryValue, Result, Val};
-use crate::{Error, Expression, Outcome, Type};
+use crate::{Error, EvalOutcome, Expression, Type};
 use knarr_value::{Value, quote};
 use std::cell::{Cell, RefCell};
 
@@ -138,7 +138,7 @@ impl<'a, 'q> Activation<'a, 'q> {
     }
 
     /// Evaluates without charging the budget. Also returns the cost of variables that were computed for the first time.
-    pub fn evaluate(&self, expression: &'a Expression) -> (Outcome<'a>, u64) {
+    pub fn evaluate(&self, expression: &'a Expression) -> (EvalOutcome<'a>, u64) {
         let outcome = expression.evaluate_with(self.given.clone(), CALL_COST_MAX, self);
         (outcome, self.variables_cost.take())
     }

@@ -26,7 +26,7 @@ fn object_type(name: &'static str, fields: &[(&str, Type)]) -> Type {
 }
 
 /// The type of `request`: an AdmissionRequest without the objects, which are separate variables.
-static REQUEST: LazyLock<Type> = LazyLock::new(|| {
+static REQUEST_TYPE: LazyLock<Type> = LazyLock::new(|| {
     let kind = object_type(
         "kubernetes.GroupVersionKind",
         &[("group", Type::Str), ("version", Type::Str), ("kind", Type::Str)],
@@ -64,7 +64,7 @@ static REQUEST: LazyLock<Type> = LazyLock::new(|| {
     )
 });
 
-static NAMESPACE: LazyLock<Type> = LazyLock::new(|| {
+static NAMESPACE_TYPE: LazyLock<Type> = LazyLock::new(|| {
     let (texts, labels) = (Type::list(Type::Str), Type::map(Type::Str, Type::Str));
     let metadata = object_type(
         "kubernetes.NamespaceMetadata",
@@ -121,8 +121,8 @@ impl Environment {
         let types = [
             Some(object.clone()),
             Some(object),
-            Some(REQUEST.clone()),
-            Some(NAMESPACE.clone()),
+            Some(REQUEST_TYPE.clone()),
+            Some(NAMESPACE_TYPE.clone()),
             params,
             Some(Type::Library("kubernetes.authorization.Authorizer")),
         ];

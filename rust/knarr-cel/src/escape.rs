@@ -2,11 +2,11 @@
 
 use knarr_value::Str;
 
-use crate::syntax::parser::RESERVED;
+use crate::syntax::parser::RESERVED_WORDS;
 
 /// Whether the name is a reserved word. Such fields can be written with or without underscores.
 pub fn is_reserved(name: &str) -> bool {
-    matches!(name, "true" | "false" | "null" | "in") || RESERVED.contains(&name)
+    matches!(name, "true" | "false" | "null" | "in") || RESERVED_WORDS.contains(&name)
 }
 
 /// Escapes a property name. Returns None if it begins with a digit, or has a character other than letters, digits, `_`,

@@ -69,7 +69,7 @@ pub enum Error {
 
 /// The result and cost of an evaluation. The cost may exceed the limit by its last step.
 #[derive(Debug)]
-pub struct Outcome<'a> {
+pub struct EvalOutcome<'a> {
     pub value: Result<Val<'a>>,
     pub cost: u64,
 }
@@ -127,15 +127,15 @@ impl Expression {
     }
 
     /// Evaluates the expression until its cost exceeds `limit`. `variables` are in declaration order.
-    pub fn evaluate<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64) -> Outcome<'a> {
+    pub fn evaluate<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64) -> EvalOutcome<'a> {
         self.evaluate_with(variables, limit, &host::NoHost)
     }
 
     /// Like [`Self::evaluate`], with a host for `variables` and `authorizer`.
-    fn evaluate_with<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64, host: &dyn Host<'a>) -> Outcome<'a> {
+    fn evaluate_with<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64, host: &dyn Host<'a>) -> EvalOutcome<'a> {
         interrupt::check();
         let mut run = eval::Evaluator::new(variables, limit, host);
         let value = run.eval(&self.root);
-        Outcome { value, cost: run.cost }
+        EvalOutcome { value, cost: run.cost }
     }
 }

@@ -11,7 +11,7 @@ const REQUEST_BYTES_MAX: u64 = 3 * 1024 * 1024;
 
 #[derive(Clone, Debug)]
 pub struct Decl {
-    pub kind: Kind,
+    pub kind: DeclKind,
     pub nullable: bool,
     /// The maximum number of characters, bytes, elements or entries.
     pub size_max: u64,
@@ -20,7 +20,7 @@ pub struct Decl {
 }
 
 #[derive(Clone, Debug)]
-pub enum Kind {
+pub enum DeclKind {
     /// The type is unknown. Expressions cannot select such a field, but it counts when objects are compared.
     Unknown,
     /// The type follows from the JSON value at run time.
@@ -67,43 +67,43 @@ pub struct Property<'a> {
 }
 
 /// JSON without a schema, such as the objects that policies see.
-pub static DYNAMIC: Decl = Decl { kind: Kind::Dynamic, nullable: true, size_max: 0, bytes_min: 1 };
+pub static DYNAMIC: Decl = Decl { kind: DeclKind::Dynamic, nullable: true, size_max: 0, bytes_min: 1 };
 
 impl Decl {
-    fn new(kind: Kind, size_max: u64, bytes_min: u64) -> Self {
+    fn new(kind: DeclKind, size_max: u64, bytes_min: u64) -> Self {
         Self { kind, nullable: false, size_max, bytes_min }
     }
 
     pub fn unknown() -> Self {
-        Self::new(Kind::Unknown, 0, 0)
+        Self::new(DeclKind::Unknown, 0, 0)
     }
 
     pub fn bool() -> Self {
-        Self::new(Kind::Bool, 0, 4)
+        Self::new(DeclKind::Bool, 0, 4)
     }
 
     pub fn int() -> Self {
-        Self::new(Kind::Int, 0, 1)
+        Self::new(DeclKind::Int, 0, 1)
     }
 
     pub fn double() -> Self {
-        Self::new(Kind::Double, 0, 1)
+        Self::new(DeclKind::Double, 0, 1)
     }
 
     pub fn int_or_string(length_max: Option<u64>) -> Self {
-        Self::new(Kind::IntOrString, length_max.map_or(REQUEST_BYTES_MAX - 2, |n| n.saturating_mul(4)), 1)
+        Self::new(DeclKind::IntOrString, length_max.map_or(REQUEST_BYTES_MAX - 2, |n| n.saturating_mul(4)), 1)
     }
 
     /// Declares a string with a format. For an enum, `longest` is the length of its longest value.
     pub fn string(format: &str, length_max: Option<u64>, longest: Option<u64>) -> Self {
         match format {
-            "byte" => Self::new(Kind::Bytes, length_max.unwrap_or(REQUEST_BYTES_MAX - 2), 2),
-            "duration" => Self::new(Kind::Duration, 32, 3),
-            "date" => Self::new(Kind::Date, 12, 12),
-            "date-time" => Self::new(Kind::DateTime, 32, 21),
+            "byte" => Self::new(DeclKind::Bytes, length_max.unwrap_or(REQUEST_BYTES_MAX - 2), 2),
+            "duration" => Self::new(DeclKind::Duration, 32, 3),
+            "date" => Self::new(DeclKind::Date, 12, 12),
+            "date-time" => Self::new(DeclKind::DateTime, 32, 21),
             // Convert the length limit to bytes, at up to four bytes per character.
             _ => Self::new(
-                Kind::Str,
+                DeclKind::Str,
                 length_max.map(|n| n.saturating_mul(4)).or(longest).unwrap_or(REQUEST_BYTES_MAX - 2),
                 2,
             ),
@@ -112,13 +112,13 @@ impl Decl {
 
     pub fn list(items: Arc<Decl>, items_max: Option<u64>, merge: ListType) -> Self {
         let size = items_max.unwrap_or((REQUEST_BYTES_MAX - 2) / (items.bytes_min + 1));
-        Self::new(Kind::List(items, merge), size, 2)
+        Self::new(DeclKind::List(items, merge), size, 2)
     }
 
     pub fn map(values: Arc<Decl>, properties_max: Option<u64>) -> Self {
         // Assume six bytes of overhead per entry for the key, quotes, colon and comma.
         let size = properties_max.unwrap_or((REQUEST_BYTES_MAX - 2) / (values.bytes_min + 6));
-        Self::new(Kind::Map(values), size, 2)
+        Self::new(DeclKind::Map(values), size, 2)
     }
 
     pub fn object<'a>(properties: impl IntoIterator<Item = Property<'a>>) -> Self {
@@ -132,7 +132,7 @@ impl Decl {
             fields.push(Field { name: escaped, json_name: name.into(), decl });
         }
         fields.sort_by(|a, b| a.name.cmp(&b.name));
-        Self::new(Kind::Object(fields), 0, bytes_min)
+        Self::new(DeclKind::Object(fields), 0, bytes_min)
     }
 
     pub fn nullable(mut self, nullable: bool) -> Self {
@@ -143,15 +143,15 @@ impl Decl {
     /// Whether expressions can use the value: everything in it must have a type.
     pub fn has_known_type(&self) -> bool {
         match &self.kind {
-            Kind::Unknown => false,
-            Kind::List(inner, _) | Kind::Map(inner) => inner.has_known_type(),
+            DeclKind::Unknown => false,
+            DeclKind::List(inner, _) | DeclKind::Map(inner) => inner.has_known_type(),
             _ => true,
         }
     }
 
     /// Looks up a field by its escaped name, as expressions write it.
     pub fn field(&self, name: &str) -> Option<&Field> {
-        let Kind::Object(fields) = &self.kind else { return None };
+        let DeclKind::Object(fields) = &self.kind else { return None };
         let find = |name: &str| fields.binary_search_by(|f| f.name.as_deref().cmp(&Some(name))).ok();
         let at =
             find(name).or_else(|| find(&crate::escape::escape(name).filter(|_| crate::escape::is_reserved(name))?));
@@ -159,7 +159,7 @@ impl Decl {
     }
 
     pub fn json_field(&self, name: &str) -> Option<&Field> {
-        let Kind::Object(fields) = &self.kind else { return None };
+        let DeclKind::Object(fields) = &self.kind else { return None };
         fields.iter().find(|f| f.json_name == name)
     }
 }

@@ -11,7 +11,7 @@ pub fn check(types: &TypeTable, value: &Value) -> Option<String> {
     let api_version = value.str_at(&["apiVersion"]);
     let kind = value.str_at(&["kind"]);
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let id = types.kind(group, version, kind)?;
+    let id = types.id_of_kind(group, version, kind)?;
     check_struct(types, id, value, "").map(|why| {
         let name = value.str_at(&["metadata", "name"]);
         format!("{kind}{}{name}: {why}", if name.is_empty() { "" } else { " " })

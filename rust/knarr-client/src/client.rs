@@ -18,7 +18,7 @@ use hyper::client::conn::http1;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-use crate::config::{Config, Server};
+use crate::config::{Config, ServerAddress};
 use crate::credentials::Credentials;
 use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
 use crate::pool::{Pool, PooledConnection, StreamSlot};
@@ -37,7 +37,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(330);
 
 /// One request. Its path is percent-encoded and includes the query.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct ApiRequest {
     pub method: Method,
     pub path: String,
     pub body: Bytes,
@@ -48,7 +48,7 @@ pub struct Call {
 
 /// A response with any status code. `retry_after` is in seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct ApiResponse {
     pub code: u16,
     pub retry_after: Option<u64>,
     pub body: Bytes,
@@ -77,7 +77,7 @@ enum ConnectionGuard {
 impl Client {
     /// Creates a client that connects on first use. Errors: the configuration is invalid.
     pub fn new(config: &Config) -> Result<Self, Error> {
-        let servers = config.servers.iter().map(|url| Server::parse(url)).collect::<Result<Vec<_>, _>>()?;
+        let servers = config.servers.iter().map(|url| ServerAddress::parse(url)).collect::<Result<Vec<_>, _>>()?;
         if servers.is_empty() {
             return Err(Error::Config("no server is named".to_owned()));
         }
@@ -115,7 +115,7 @@ impl Client {
     }
 
     /// Sends new requests to the first server again, if that responds to `check` with success. Returns whether it did.
-    pub async fn try_failback(&self, check: &Call) -> bool {
+    pub async fn try_failback(&self, check: &ApiRequest) -> bool {
         let first = self.with_servers(self.inner.pool.servers[..1].to_vec());
         let works = first.request(check).await.is_ok_and(|answer| answer.code < 300);
         if works {
@@ -124,7 +124,7 @@ impl Client {
         works
     }
 
-    fn with_servers(&self, servers: Vec<Server>) -> Self {
+    fn with_servers(&self, servers: Vec<ServerAddress>) -> Self {
         let Inner { pool, credentials, headers, .. } = &*self.inner;
         let pool = Arc::new(Pool::new(pool.dialer.clone(), servers));
         let (credentials, headers) = (credentials.clone(), headers.clone());
@@ -153,14 +153,14 @@ impl Client {
 
     /// Sends a request and reads the whole response. Errors: there was no response; [`Error`] says whether the request
     /// may have taken effect.
-    pub fn request<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Answer, Error>> {
+    pub fn request<'a>(&'a self, call: &'a ApiRequest) -> BoxFuture<'a, Result<ApiResponse, Error>> {
         Box::pin(async move {
             let late = |_| Error::timeout(&call.method, &call.path, call.timeout);
             tokio::time::timeout(call.timeout, self.request_with_retries(call)).await.map_err(late)?
         })
     }
 
-    async fn request_with_retries(&self, call: &Call) -> Result<Answer, Error> {
+    async fn request_with_retries(&self, call: &ApiRequest) -> Result<ApiResponse, Error> {
         let mut busy = 0;
         let mut broken = 0;
         loop {
@@ -187,12 +187,12 @@ impl Client {
                 tokio::time::sleep(Duration::from_secs(seconds).min(BUSY_WAIT_MAX)).await;
                 continue;
             }
-            return Ok(Answer { code, retry_after, body });
+            return Ok(ApiResponse { code, retry_after, body });
         }
     }
 
     /// Sends a GET and streams its body. A status of 400 or higher gives `Ok(Err(response))`.
-    pub fn stream<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Result<Stream, Answer>, Error>> {
+    pub fn stream<'a>(&'a self, call: &'a ApiRequest) -> BoxFuture<'a, Result<Result<Stream, ApiResponse>, Error>> {
         Box::pin(async move {
             let late = |_| Error::timeout(&call.method, &call.path, call.timeout);
             let sent = tokio::time::timeout(call.timeout, self.send(call)).await.map_err(late)?;
@@ -204,7 +204,7 @@ impl Client {
             let body = response.into_body().collect().await;
             let body = body.map_err(|error| Error::broken(&call.method, &call.path, &error))?.to_bytes();
             self.release_connection(guard);
-            Ok(Err(Answer { code, retry_after, body }))
+            Ok(Err(ApiResponse { code, retry_after, body }))
         })
     }
 
@@ -235,7 +235,7 @@ impl Client {
     }
 
     /// Sends a request to the first server that accepts it, and returns once the response headers arrive.
-    async fn send(&self, call: &Call) -> Result<(Response<Incoming>, ConnectionGuard, usize), Error> {
+    async fn send(&self, call: &ApiRequest) -> Result<(Response<Incoming>, ConnectionGuard, usize), Error> {
         let inner = &*self.inner;
         let mut tries = 0;
         let mut renewed = false;
@@ -279,8 +279,8 @@ impl Client {
 
     fn build_request(
         &self,
-        call: &Call,
-        server: &Server,
+        call: &ApiRequest,
+        server: &ServerAddress,
         login: Option<HeaderValue>,
         is_http2: bool,
     ) -> Result<Request<Body>, Error> {

@@ -43,12 +43,12 @@ pub enum Login {
         certificate: String,
         key: String,
     },
-    Exec(Exec),
+    Exec(ExecPlugin),
 }
 
 /// A credential plugin, as defined by client.authentication.k8s.io.
 #[derive(Clone, Default)]
-pub struct Exec {
+pub struct ExecPlugin {
     pub command: String,
     pub arguments: Vec<String>,
     pub environment: Vec<(String, String)>,
@@ -62,7 +62,7 @@ pub struct Exec {
 
 /// One server's address.
 #[derive(Clone, Debug)]
-pub struct Server {
+pub struct ServerAddress {
     pub secure: bool,
     pub host: String,
     pub port: u16,
@@ -72,7 +72,7 @@ pub struct Server {
     pub prefix: String,
 }
 
-impl Server {
+impl ServerAddress {
     pub fn parse(url: &str) -> Result<Self, Error> {
         let wrong = |why: &str| Error::Config(format!("server {url:?} {why}; it should look like https://HOST:6443"));
         let uri: Uri = url.parse().map_err(|_| wrong("is not a URL"))?;
@@ -104,7 +104,7 @@ impl Server {
     }
 }
 
-impl std::fmt::Display for Server {
+impl std::fmt::Display for ServerAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}://{}{}", if self.secure { "https" } else { "http" }, self.authority, self.prefix)
     }
@@ -116,13 +116,13 @@ mod tests {
 
     #[test]
     fn an_address_has_a_host_a_port_and_perhaps_a_prefix() {
-        let server = Server::parse("https://[::1]:6443/k8s/clusters/a/").expect("an address");
+        let server = ServerAddress::parse("https://[::1]:6443/k8s/clusters/a/").expect("an address");
         assert_eq!((server.secure, server.host.as_str(), server.port), (true, "::1", 6443));
         let uri = server.uri("/api/v1/pods?limit=1", true).expect("a path");
         assert_eq!(uri.to_string(), "https://[::1]:6443/k8s/clusters/a/api/v1/pods?limit=1");
-        assert_eq!(Server::parse("http://x").expect("an address").port, 80);
+        assert_eq!(ServerAddress::parse("http://x").expect("an address").port, 80);
         for wrong in ["x:6443", "ftp://x", "https://", "https://a b"] {
-            assert!(Server::parse(wrong).is_err(), "{wrong}");
+            assert!(ServerAddress::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

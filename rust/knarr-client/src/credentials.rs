@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rustls::client::ResolvesClientCert;
 
 use crate::Error;
-use crate::config::{Exec, Login};
+use crate::config::{ExecPlugin, Login};
 use crate::tls::ClientCertificate;
 
 /// How long the content of a file is cached (client-go: a minute).
@@ -135,7 +135,7 @@ fn bearer_header(token: &str) -> Result<HeaderValue, Error> {
 }
 
 /// Runs a plugin and reads its ExecCredential.
-fn run_plugin(exec: &Exec, client_certificate: &ClientCertificate) -> Result<(CachedHeader, bool), Error> {
+fn run_plugin(exec: &ExecPlugin, client_certificate: &ClientCertificate) -> Result<(CachedHeader, bool), Error> {
     let fail = |why: String| {
         let hint = if exec.install_hint.is_empty() { String::new() } else { format!(": {}", exec.install_hint.trim()) };
         Error::Credentials(format!("the credential plugin {:?} {why}{hint}", exec.command))

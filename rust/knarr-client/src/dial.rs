@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
 use crate::Error;
-use crate::config::Server;
+use crate::config::ServerAddress;
 use crate::error::describe_with_causes;
 
 /// The timeout for TCP, the proxy and TLS together, before the next server is tried.
@@ -123,7 +123,7 @@ fn percent_decoded(text: &str) -> Vec<u8> {
 
 impl Dialer {
     /// Opens an HTTP connection, with HTTP/2 if the server supports it.
-    pub async fn connect_http(&self, server: &Server) -> Result<Sender, Error> {
+    pub async fn connect_http(&self, server: &ServerAddress) -> Result<Sender, Error> {
         let (transport, multiplexed) = self.connect_stream(server, &self.multiplexed).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         if multiplexed {
@@ -145,7 +145,7 @@ impl Dialer {
     }
 
     /// Opens an HTTP/1.1 connection for a single upgrade request.
-    pub async fn connect_for_upgrade(&self, server: &Server) -> Result<http1::SendRequest<Body>, Error> {
+    pub async fn connect_for_upgrade(&self, server: &ServerAddress) -> Result<http1::SendRequest<Body>, Error> {
         let (transport, _) = self.connect_stream(server, &self.plain).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         let (sender, connection) = http1::handshake(TokioIo::new(transport)).await.map_err(failed)?;
@@ -154,7 +154,11 @@ impl Dialer {
     }
 
     /// Opens a TCP or TLS stream to a server. Also returns whether HTTP/2 was negotiated.
-    async fn connect_stream(&self, server: &Server, tls: &Arc<ClientConfig>) -> Result<(BoxedStream, bool), Error> {
+    async fn connect_stream(
+        &self,
+        server: &ServerAddress,
+        tls: &Arc<ClientConfig>,
+    ) -> Result<(BoxedStream, bool), Error> {
         let mut permit = self.dials.acquire().await.ok(); // the semaphore is never closed
         let dial = async {
             let mut connecting = std::pin::pin!(self.connect_tcp(server));
@@ -181,7 +185,7 @@ impl Dialer {
         tokio::time::timeout(CONNECT_TIMEOUT, dial).await.map_err(|_| late())?
     }
 
-    async fn connect_tcp(&self, server: &Server) -> Result<TcpStream, Error> {
+    async fn connect_tcp(&self, server: &ServerAddress) -> Result<TcpStream, Error> {
         let (host, port) = match &self.proxy {
             Some(proxy) => (proxy.host.as_str(), proxy.port),
             None => (server.host.as_str(), server.port),
@@ -229,7 +233,7 @@ fn describe_handshake_error(error: &io::Error) -> String {
 }
 
 /// Opens a tunnel through an HTTP proxy with `CONNECT` (RFC 9110).
-async fn open_http_tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy) -> io::Result<()> {
+async fn open_http_tunnel(stream: &mut TcpStream, server: &ServerAddress, proxy: &Proxy) -> io::Result<()> {
     let to = if server.host.contains(':') {
         format!("[{}]:{}", server.host, server.port)
     } else {
@@ -257,7 +261,7 @@ async fn open_http_tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy
 }
 
 /// Opens a tunnel through a SOCKS 5 proxy, without authentication. The proxy resolves the name (RFC 1928).
-async fn open_socks_tunnel(stream: &mut TcpStream, server: &Server) -> io::Result<()> {
+async fn open_socks_tunnel(stream: &mut TcpStream, server: &ServerAddress) -> io::Result<()> {
     let length =
         u8::try_from(server.host.len()).map_err(|_| io::Error::other("the host's name is too long for SOCKS"))?;
     stream.write_all(&[5, 1, 0]).await?;

@@ -24,7 +24,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method};
 use knarr_view::Receiver;
 
-use crate::{Answer, Call, Client, Error};
+use crate::{ApiRequest, ApiResponse, Client, Error};
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(800);
 const BACKOFF_RECONNECT: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The collection to watch. `select` is an encoded query (`labelSelector=..&fieldSelector=..`), or empty.
 #[derive(Clone, Debug)]
-pub struct Follow {
+pub struct FollowOptions {
     pub path: String,
     pub select: String,
     pub accept: HeaderValue,
@@ -83,7 +83,7 @@ fn is_revision_too_large(status: &serde_json::Value) -> bool {
     status["details"]["causes"][0]["reason"] == "ResourceVersionTooLarge"
 }
 
-fn classify_response(answer: &Answer) -> Interruption {
+fn classify_response(answer: &ApiResponse) -> Interruption {
     let status: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     if answer.code == 410 || is_revision_too_large(&status) {
         return Interruption::Expired;
@@ -106,7 +106,7 @@ fn classify_view_error(error: knarr_view::Error) -> Interruption {
     Interruption::Failed { why: error.to_string(), retry_after: None }
 }
 
-struct State {
+struct FollowState {
     revision: String,
     listed: bool,
     backoff: Duration,
@@ -116,9 +116,15 @@ struct State {
 
 impl Client {
     /// Keeps `feed` up to date with lists and watches, until the future is dropped.
-    pub fn follow(&self, follow: Follow, feed: Arc<dyn Receiver>, observer: Arc<dyn Observer>) -> BoxFuture<'_, ()> {
+    pub fn follow(
+        &self,
+        follow: FollowOptions,
+        feed: Arc<dyn Receiver>,
+        observer: Arc<dyn Observer>,
+    ) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let mut state = State { revision: String::new(), listed: false, backoff: BACKOFF_FIRST, short_watches: 0 };
+            let mut state =
+                FollowState { revision: String::new(), listed: false, backoff: BACKOFF_FIRST, short_watches: 0 };
             let mut opened = self.watch_opened_connections();
             loop {
                 opened.mark_unchanged();
@@ -147,10 +153,10 @@ impl Client {
 
     async fn list_and_watch(
         &self,
-        follow: &Follow,
+        follow: &FollowOptions,
         feed: &dyn Receiver,
         observer: &dyn Observer,
-        state: &mut State,
+        state: &mut FollowState,
     ) -> Result<(), Interruption> {
         if state.revision.is_empty() {
             state.revision = self.list(follow, feed, state.listed).await?;
@@ -164,7 +170,7 @@ impl Client {
 
     /// Lists all pages. The first list accepts any revision from the server's cache. After a 410, `newest` bypasses the
     /// cache, which could return the expired revision again.
-    async fn list(&self, follow: &Follow, feed: &dyn Receiver, newest: bool) -> Result<String, Interruption> {
+    async fn list(&self, follow: &FollowOptions, feed: &dyn Receiver, newest: bool) -> Result<String, Interruption> {
         feed.begin_list();
         let any = if newest { "" } else { "&resourceVersion=0&resourceVersionMatch=NotOlderThan" };
         let mut query = format!("limit={}{any}", follow.page);
@@ -184,10 +190,10 @@ impl Client {
 
     async fn watch(
         &self,
-        follow: &Follow,
+        follow: &FollowOptions,
         feed: &dyn Receiver,
         observer: &dyn Observer,
-        state: &mut State,
+        state: &mut FollowState,
     ) -> Result<(), Interruption> {
         let seconds = WATCH_SECONDS + random() % WATCH_SECONDS;
         let query =
@@ -224,9 +230,9 @@ impl Client {
     }
 }
 
-fn build_get(follow: &Follow, query: &str, accept: &HeaderValue) -> Call {
+fn build_get(follow: &FollowOptions, query: &str, accept: &HeaderValue) -> ApiRequest {
     let and = if follow.select.is_empty() { "" } else { "&" };
-    Call {
+    ApiRequest {
         method: Method::GET,
         path: format!("{}?{}{and}{query}", follow.path, follow.select),
         body: Bytes::new(),
@@ -236,7 +242,7 @@ fn build_get(follow: &Follow, query: &str, accept: &HeaderValue) -> Call {
     }
 }
 
-async fn back_off(state: &mut State, asked: Option<u64>) {
+async fn back_off(state: &mut FollowState, asked: Option<u64>) {
     let jitter = state.backoff.mul_f64((random() % 1000) as f64 / 1000.0);
     let pause = asked.map_or(state.backoff + jitter, Duration::from_secs);
     state.backoff = (state.backoff * 2).min(BACKOFF_MAX);

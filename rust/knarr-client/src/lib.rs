@@ -30,10 +30,10 @@ mod socket;
 mod tls;
 
 pub use check::check;
-pub use client::{Answer, Call, Client, Stream};
-pub use config::{Config, Exec, Login};
+pub use client::{ApiRequest, ApiResponse, Client, Stream};
+pub use config::{Config, ExecPlugin, Login};
 pub use error::Error;
-pub use follow::{Follow, Observer};
+pub use follow::{FollowOptions, Observer};
 pub use metrics::write_metrics;
 pub use plan::{Step, StepResult};
 pub use socket::Socket;

@@ -9,15 +9,15 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use knarr_metrics::{Family, Histogram, write_header, write_sample};
 
-use crate::config::Server;
+use crate::config::ServerAddress;
 
-const BOUNDS: [f64; 12] = [0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0];
+const DURATION_BUCKETS: [f64; 12] = [0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0];
 
 static RESULTS: Family<AtomicU64, 3> = Family::new(["code", "method", "host"], AtomicU64::default);
-static DURATIONS: Family<Histogram, 2> = Family::new(["verb", "host"], || Histogram::new(&BOUNDS));
+static DURATIONS: Family<Histogram, 2> = Family::new(["verb", "host"], || Histogram::new(&DURATION_BUCKETS));
 
 /// Records one request. `status` is None if there was no response.
-pub(crate) fn record(method: &Method, server: &Server, status: Option<StatusCode>, took: Duration) {
+pub(crate) fn record(method: &Method, server: &ServerAddress, status: Option<StatusCode>, took: Duration) {
     let (code, host) = (status.as_ref().map_or("<error>", StatusCode::as_str), server.authority.as_str());
     RESULTS.with([code, method.as_str(), host], |count| _ = count.fetch_add(1, Relaxed));
     DURATIONS.with([method.as_str(), host], |histogram| histogram.observe(took.as_secs_f64()));

@@ -11,9 +11,9 @@
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use knarr_view::scan::{Cursor, text_of};
+use knarr_view::scan::{Cursor, unquote_json};
 
-use crate::{Answer, Call, Client, Error};
+use crate::{ApiRequest, ApiResponse, Client, Error};
 
 /// Maximum number of concurrent requests within a group.
 const CONCURRENT_MAX: usize = 50;
@@ -21,7 +21,7 @@ const CONCURRENT_MAX: usize = 50;
 /// One request of a plan.
 #[derive(Clone, Debug)]
 pub struct Step {
-    pub call: Call,
+    pub call: ApiRequest,
     pub group: u32,
     /// 404 counts as success.
     pub missing_ok: bool,
@@ -42,7 +42,7 @@ pub enum StepResult {
     },
     /// Nothing was written, because nothing had to be, or because an earlier failure ended the plan.
     Nothing,
-    Refused(Answer),
+    Refused(ApiResponse),
     Failed(Error),
 }
 
@@ -89,7 +89,7 @@ impl Client {
 }
 
 /// Whether an error counts as success.
-fn is_tolerated(step: &Step, answer: &Answer) -> bool {
+fn is_tolerated(step: &Step, answer: &ApiResponse) -> bool {
     if answer.code == 404 && step.missing_ok {
         return true;
     }
@@ -100,10 +100,10 @@ fn is_tolerated(step: &Step, answer: &Answer) -> bool {
     ending || (step.exists_ok && status["reason"] == "AlreadyExists")
 }
 
-fn still_exists_conflict(step: &Step) -> Answer {
+fn still_exists_conflict(step: &Step) -> ApiResponse {
     let message = format!("{} is still there", step.call.path);
     let status = serde_json::json!({"kind": "Status", "code": 409, "reason": "Conflict", "message": message});
-    Answer { code: 409, retry_after: None, body: Bytes::from(status.to_string()) }
+    ApiResponse { code: 409, retry_after: None, body: Bytes::from(status.to_string()) }
 }
 
 /// Parses an object's metadata and skips the rest.
@@ -116,9 +116,9 @@ fn parse_write_response(body: &[u8]) -> StepResult {
         at.for_each_member(|key, at| {
             let value = &body[at.skip()?];
             match key {
-                b"name" => name = text_of(value).into(),
-                b"uid" => uid = text_of(value).into(),
-                b"resourceVersion" => revision = text_of(value).parse().unwrap_or(0),
+                b"name" => name = unquote_json(value).into(),
+                b"uid" => uid = unquote_json(value).into(),
+                b"resourceVersion" => revision = unquote_json(value).parse().unwrap_or(0),
                 _ => {}
             }
             Ok(())

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::Error;
-use crate::config::Server;
+use crate::config::ServerAddress;
 use crate::dial::{Body, Dialer, Sender};
 
 /// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
@@ -17,7 +17,7 @@ const STREAMS_MAX: usize = 100;
 /// Opens and reuses the connections to a client's servers.
 pub struct Pool {
     pub dialer: Dialer,
-    pub servers: Vec<Server>,
+    pub servers: Vec<ServerAddress>,
     /// The index of the server that responded last.
     current: AtomicUsize,
     shared: Mutex<Vec<SharedConnection>>,
@@ -52,7 +52,7 @@ pub enum PooledConnection {
 }
 
 impl Pool {
-    pub fn new(dialer: Dialer, servers: Vec<Server>) -> Self {
+    pub fn new(dialer: Dialer, servers: Vec<ServerAddress>) -> Self {
         Self {
             dialer,
             servers,

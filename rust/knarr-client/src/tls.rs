@@ -14,7 +14,7 @@ use rustls_pki_types::pem::PemObject;
 use crate::config::Login;
 use crate::{Config, Error};
 
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     // Prefer this suite, like Go: a handshake computes many hashes, and CPUs accelerate SHA-256 but not SHA-384.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
@@ -77,7 +77,7 @@ impl ResolvesClientCert for ClientCertificate {
     }
 }
 
-fn verifier(config: &Config) -> Result<ServerVerifier, Error> {
+fn build_server_verifier(config: &Config) -> Result<ServerVerifier, Error> {
     if config.insecure {
         return Ok(ServerVerifier::insecure());
     }
@@ -99,10 +99,10 @@ pub fn build_tls_configs(
     config: &Config,
     current: Arc<ClientCertificate>,
 ) -> Result<(Arc<ClientConfig>, Arc<ClientConfig>), Error> {
-    let builder = ClientConfig::builder_with_provider(provider())
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::Config(error.to_string()))?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier(config)?));
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(build_server_verifier(config)?));
     let mut plain = builder.with_client_cert_resolver(current);
     if matches!(config.login, Login::Certificate { .. } | Login::Exec(_)) {
         // Disable resumption: a resumed session would keep the old certificate after a renewal.

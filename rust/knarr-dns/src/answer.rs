@@ -23,7 +23,7 @@ pub enum Transport {
 
 /// What to do with a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum QueryAction {
     Reply(Vec<u8>),
     /// An alias for an external name: send `question` upstream and respond with [`append_upstream_answers`], or with
     /// `reply` alone if no server responds.
@@ -41,10 +41,10 @@ pub enum Answer {
 
 /// Answers one query. `zone` is the cluster domain in lower case, without the final dot. `rotation` should differ
 /// between queries: it rotates the addresses, to spread the clients that use only the first.
-pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rotation: u32) -> Answer {
+pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rotation: u32) -> QueryAction {
     let Ok(request) = Message::from_vec(query) else { return reject_malformed_query(query) };
     if request.metadata.message_type != MessageType::Query {
-        return Answer::Drop;
+        return QueryAction::Drop;
     }
     let mut reply = empty_response(&request);
     if request.metadata.op_code != OpCode::Query {
@@ -63,7 +63,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rot
         }
         zone.resolve(name, kind)
     } else {
-        let Some(names) = zone.reverse_lookup(name, kind) else { return Answer::Forward };
+        let Some(names) = zone.reverse_lookup(name, kind) else { return QueryAction::Forward };
         Some(names)
     };
     reply.metadata.authoritative = true;
@@ -75,7 +75,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rot
     }
     let outside = unresolved_alias(&reply.answers, kind).cloned();
     match (finish_response(reply, code, &request, transport), outside) {
-        (Answer::Reply(reply), Some(target)) => {
+        (QueryAction::Reply(reply), Some(target)) => {
             let mut further = Message::new(request.metadata.id, MessageType::Query, OpCode::Query);
             further.metadata.recursion_desired = true;
             further.add_query(Query::query(target, kind));
@@ -83,7 +83,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rot
                 further.set_edns(server_edns());
             }
             let bytes_max = response_bytes_max(&request, transport);
-            further.to_vec().map_or(Answer::Reply(reply.clone()), |question| Answer::Chase {
+            further.to_vec().map_or(QueryAction::Reply(reply.clone()), |question| QueryAction::Chase {
                 reply,
                 question,
                 bytes_max,
@@ -95,7 +95,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rot
 
 /// Appends the upstream answers for an alias's target to `reply`, unless `upstream` is unusable. If records are missing
 /// or do not fit, the result is marked as truncated, and the client uses TCP.
-pub fn join_upstream(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
+pub fn append_upstream_answers(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
     let (Ok(mut whole), Ok(more)) = (Message::from_vec(reply), Message::from_vec(upstream)) else {
         return reply.to_vec();
     };
@@ -104,7 +104,7 @@ pub fn join_upstream(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
     }
     whole.answers.extend(more.answers);
     whole.metadata.truncation |= more.metadata.truncation;
-    encode(whole, bytes_max).unwrap_or_else(|| reply.to_vec())
+    encode_within_limit(whole, bytes_max).unwrap_or_else(|| reply.to_vec())
 }
 
 /// Truncates an upstream server's response if it exceeds the client's size limit.
@@ -112,7 +112,7 @@ pub fn fit_upstream_response(query: &[u8], response: Vec<u8>, transport: Transpo
     let shortened = || {
         let bytes_max = response_bytes_max(&Message::from_vec(query).ok()?, transport);
         if response.len() > usize::from(bytes_max) {
-            encode(Message::from_vec(&response).ok()?, bytes_max)
+            encode_within_limit(Message::from_vec(&response).ok()?, bytes_max)
         } else {
             None
         }
@@ -122,10 +122,10 @@ pub fn fit_upstream_response(query: &[u8], response: Vec<u8>, transport: Transpo
 
 /// SERVFAIL for a query that no upstream server has answered. It repeats the question: resolvers ignore a response
 /// without it, and wait for their timeout.
-pub fn server_failure(query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+pub fn build_servfail_response(query: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let request = Message::from_vec(query).ok()?;
     match finish_response(empty_response(&request), ResponseCode::ServFail, &request, transport) {
-        Answer::Reply(reply) => Some(reply),
+        QueryAction::Reply(reply) => Some(reply),
         _ => None,
     }
 }
@@ -140,7 +140,7 @@ fn empty_response(request: &Message) -> Message {
 }
 
 /// Completes a response and encodes it within the client's size limit.
-fn finish_response(mut reply: Message, code: ResponseCode, request: &Message, transport: Transport) -> Answer {
+fn finish_response(mut reply: Message, code: ResponseCode, request: &Message, transport: Transport) -> QueryAction {
     reply.metadata.response_code = code;
     if let Some(theirs) = &request.edns {
         if theirs.version() > 0 {
@@ -148,7 +148,7 @@ fn finish_response(mut reply: Message, code: ResponseCode, request: &Message, tr
         }
         reply.set_edns(server_edns());
     }
-    encode(reply, response_bytes_max(request, transport)).map_or(Answer::Drop, Answer::Reply)
+    encode_within_limit(reply, response_bytes_max(request, transport)).map_or(QueryAction::Drop, QueryAction::Reply)
 }
 
 fn server_edns() -> Edns {
@@ -168,7 +168,7 @@ fn response_bytes_max(request: &Message, transport: Transport) -> u16 {
 
 /// Encodes a response within `bytes_max`, dropping additional records first. If it is still too long, it is marked as
 /// truncated but keeps the answers that fit, because some clients never retry over TCP.
-fn encode(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
+fn encode_within_limit(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
     let bytes_max = usize::from(bytes_max);
     // At 64 KiB, the encoder itself drops records and sets the truncation flag in the third byte.
     let is_whole = |reply: &Message, bytes: &[u8]| reply.metadata.truncation || bytes[2] & 2 == 0;
@@ -198,11 +198,11 @@ fn encode(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
 }
 
 /// Responds with FORMERR if the query has a valid header, and drops the query otherwise.
-fn reject_malformed_query(query: &[u8]) -> Answer {
-    let [a, b, flags, ..] = query else { return Answer::Drop };
+fn reject_malformed_query(query: &[u8]) -> QueryAction {
+    let [a, b, flags, ..] = query else { return QueryAction::Drop };
     if query.len() < 12 || flags & 0x80 != 0 {
-        return Answer::Drop;
+        return QueryAction::Drop;
     }
     let reply = Message::error_msg(u16::from_be_bytes([*a, *b]), OpCode::Query, ResponseCode::FormErr);
-    reply.to_vec().map_or(Answer::Drop, Answer::Reply)
+    reply.to_vec().map_or(QueryAction::Drop, QueryAction::Reply)
 }

@@ -106,7 +106,7 @@ impl Index {
 
     /// The names of an address, without `.svc.ZONE`: the name of the Service that owns it, or else the names of up to
     /// `count_max` endpoints.
-    pub fn names_of(&self, address: IpAddr, count_max: usize) -> BTreeSet<String> {
+    pub fn reverse_names(&self, address: IpAddr, count_max: usize) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for (_, owner) in self.reverse.range((address, Arc::default())..).take_while(|(each, _)| *each == address) {
             let (namespace, name) = &**owner;

@@ -19,6 +19,8 @@ mod index;
 mod upstreams;
 mod zone;
 
-pub use answer::{Answer, Transport, answer, fit_upstream_response, join_upstream, server_failure};
+pub use answer::{
+    QueryAction, Transport, answer, append_upstream_answers, build_servfail_response, fit_upstream_response,
+};
 pub use index::{Endpoint, Index, Port, Service};
 pub use upstreams::Upstreams;

@@ -29,7 +29,7 @@ const ALIASES_MAX: usize = 11;
 const TARGETS_MAX: usize = 65_536;
 const SPECIFICATION: &str = "1.1.0";
 /// The namespace and name of the Service at which this server answers.
-const SERVER: (&str, &str) = ("kube-system", "kube-dns");
+const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 
 /// The records of one type at a name that exists. There may be none.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Zone<'_> {
 
     /// The names of an address, if `name` is a reverse name and the cluster has that address.
     pub fn reverse_lookup(&self, name: &Name, kind: RecordType) -> Option<Records> {
-        let names = self.index.names_of(with_labels(name, parse_reverse_name)?, self.records_max);
+        let names = self.index.reverse_names(with_labels(name, parse_reverse_name)?, self.records_max);
         let data = names
             .iter()
             .filter_map(|each| self.qualified_name(&format!("{each}.svc")))
@@ -120,11 +120,11 @@ impl Zone<'_> {
     }
 
     fn server_addresses(&self) -> impl Iterator<Item = RData> {
-        self.index.get(SERVER.0, SERVER.1).into_iter().flat_map(Service::addresses).copied().map(RData::from)
+        self.index.get(DNS_SERVICE.0, DNS_SERVICE.1).into_iter().flat_map(Service::addresses).copied().map(RData::from)
     }
 
     fn name_server_records(&self, name: &Name) -> Option<Records> {
-        let server = self.qualified_name(&format!("{}.{}.svc", SERVER.1, SERVER.0))?;
+        let server = self.qualified_name(&format!("{}.{}.svc", DNS_SERVICE.1, DNS_SERVICE.0))?;
         let additional = self.server_addresses().map(|data| Record::from_rdata(server.clone(), TTL, data)).collect();
         Some(Records { additional, ..records_of_type(name, RecordType::NS, [RData::NS(NS(server))]) })
     }

@@ -5,8 +5,8 @@
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use knarr_dns::{
-    Answer, Endpoint, Index, Port, Service, Transport, Upstreams, answer, fit_upstream_response, join_upstream,
-    server_failure,
+    Endpoint, Index, Port, QueryAction, Service, Transport, Upstreams, answer, append_upstream_answers,
+    build_servfail_response, fit_upstream_response,
 };
 use proptest::prelude::*;
 
@@ -52,7 +52,9 @@ fn question(name: &str, kind: RecordType) -> Message {
 
 fn ask_over(message: &Message, transport: Transport, spin: u32) -> Message {
     match answer(&index(), ZONE, &message.to_vec().expect("query"), transport, spin) {
-        Answer::Reply(bytes) | Answer::Chase { reply: bytes, .. } => Message::from_vec(&bytes).expect("reply"),
+        QueryAction::Reply(bytes) | QueryAction::Chase { reply: bytes, .. } => {
+            Message::from_vec(&bytes).expect("reply")
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -88,7 +90,7 @@ fn an_srv_query_for_65536_endpoints_gets_a_response() {
     index.put("a", "db", Service::Headless { endpoints: (0..65_536).map(endpoint).collect() });
     let query = question("_sql._tcp.db.a.svc.cluster.local.", RecordType::SRV).to_vec().expect("query");
     for (transport, at_least) in [(Transport::Udp, 5), (Transport::Tcp, 500)] {
-        let Answer::Reply(reply) = answer(&index, ZONE, &query, transport, 0) else { panic!("no reply") };
+        let QueryAction::Reply(reply) = answer(&index, ZONE, &query, transport, 0) else { panic!("no reply") };
         let reply = Message::from_vec(&reply).expect("reply");
         assert!(reply.metadata.truncation && reply.answers.len() >= at_least);
     }
@@ -165,7 +167,7 @@ fn an_address_keeps_the_names_of_all_its_services() {
     check("6.0.244.10.in-addr.arpa.", RecordType::PTR, &expected);
     let mut index = index();
     index.remove("default", "db");
-    assert_eq!(Vec::from_iter(index.names_of([10, 244, 0, 6].into(), 10)), [dns]);
+    assert_eq!(Vec::from_iter(index.reverse_names([10, 244, 0, 6].into(), 10)), [dns]);
 }
 
 #[test]
@@ -212,7 +214,7 @@ fn the_longest_stub_domain_gets_the_query() {
 fn other_names_go_upstream() {
     for name in ["example.org.", "local.", "notcluster.local.", "1.1.168.192.in-addr.arpa.", "web."] {
         let query = question(name, RecordType::A).to_vec().expect("query");
-        assert_eq!(answer(&index(), ZONE, &query, Transport::Udp, 0), Answer::Forward, "{name}");
+        assert_eq!(answer(&index(), ZONE, &query, Transport::Udp, 0), QueryAction::Forward, "{name}");
     }
 }
 
@@ -224,7 +226,7 @@ fn aliases_are_followed_inside_and_handed_on_outside() {
         "NoError; CNAME web.default.svc.cluster.local.; A 10.96.0.20",
     );
     let query = question("outside.default.svc.cluster.local.", RecordType::A).to_vec().expect("query");
-    let Answer::Chase { reply, question, bytes_max } = answer(&index(), ZONE, &query, Transport::Udp, 0) else {
+    let QueryAction::Chase { reply, question, bytes_max } = answer(&index(), ZONE, &query, Transport::Udp, 0) else {
         panic!("no chase")
     };
     let asked = Message::from_vec(&question).expect("question");
@@ -236,11 +238,11 @@ fn aliases_are_followed_inside_and_handed_on_outside() {
         60,
         data,
     ));
-    let whole =
-        Message::from_vec(&join_upstream(&reply, &upstream.to_vec().expect("upstream"), bytes_max)).expect("joined");
+    let whole = Message::from_vec(&append_upstream_answers(&reply, &upstream.to_vec().expect("upstream"), bytes_max))
+        .expect("joined");
     let texts: Vec<String> = whole.answers.iter().map(|r| r.data.to_string()).collect();
     assert_eq!(texts, ["example.org.", "192.0.2.1"]);
-    assert_eq!(join_upstream(&reply, b"nonsense", bytes_max), reply);
+    assert_eq!(append_upstream_answers(&reply, b"nonsense", bytes_max), reply);
 }
 
 #[test]
@@ -251,7 +253,7 @@ fn an_external_name_with_many_addresses_is_complete_or_marked_as_truncated() {
             query.edns.insert(Edns::new()).set_max_payload(1232);
         }
         let answered = answer(&index(), ZONE, &query.to_vec().expect("query"), transport, 0);
-        let Answer::Chase { reply, question, bytes_max } = answered else { panic!("no chase") };
+        let QueryAction::Chase { reply, question, bytes_max } = answered else { panic!("no chase") };
         assert_eq!(Message::from_vec(&question).expect("question").edns.is_some(), edns);
         let mut upstream = Message::response(7, OpCode::Query);
         upstream.metadata.truncation = truncated;
@@ -263,8 +265,9 @@ fn an_external_name_with_many_addresses_is_complete_or_marked_as_truncated() {
                 data,
             ));
         }
-        let whole = Message::from_vec(&join_upstream(&reply, &upstream.to_vec().expect("upstream"), bytes_max))
-            .expect("joined");
+        let whole =
+            Message::from_vec(&append_upstream_answers(&reply, &upstream.to_vec().expect("upstream"), bytes_max))
+                .expect("joined");
         (whole.answers.len(), whole.metadata.truncation)
     };
     assert_eq!(resolve(Transport::Udp, false, 40, false), (28, true));
@@ -277,7 +280,7 @@ fn an_external_name_with_many_addresses_is_complete_or_marked_as_truncated() {
 #[test]
 fn a_server_failure_repeats_the_question() {
     let query = question("example.org.", RecordType::A);
-    let failure = server_failure(&query.to_vec().expect("query"), Transport::Udp).expect("a response");
+    let failure = build_servfail_response(&query.to_vec().expect("query"), Transport::Udp).expect("a response");
     let failure = Message::from_vec(&failure).expect("a message");
     assert_eq!((failure.metadata.id, failure.metadata.response_code), (7, ResponseCode::ServFail));
     assert_eq!(failure.queries, query.queries);
@@ -306,7 +309,7 @@ fn a_datagram_keeps_to_what_the_client_takes() {
     index.put("d", "many", Service::Headless { endpoints });
     let mut query = question("many.d.svc.cluster.local.", RecordType::A);
     let reply = |query: &Message, transport| match answer(&index, ZONE, &query.to_vec().expect("query"), transport, 0) {
-        Answer::Reply(bytes) => (bytes.len(), Message::from_vec(&bytes).expect("reply")),
+        QueryAction::Reply(bytes) => (bytes.len(), Message::from_vec(&bytes).expect("reply")),
         other => panic!("{other:?}"),
     };
     let (length, short) = reply(&query, Transport::Udp);
@@ -340,17 +343,17 @@ fn what_is_removed_is_gone_in_both_directions() {
         [("db.default.svc.cluster.local.", RecordType::A), ("db-0.db.default.svc.cluster.local.", RecordType::A)]
     {
         let query = question(name, kind).to_vec().expect("query");
-        let Answer::Reply(bytes) = answer(&index, ZONE, &query, Transport::Udp, 0) else { panic!("no reply") };
+        let QueryAction::Reply(bytes) = answer(&index, ZONE, &query, Transport::Udp, 0) else { panic!("no reply") };
         assert_eq!(Message::from_vec(&bytes).expect("reply").metadata.response_code, ResponseCode::NXDomain);
     }
     let reverse = question("5.0.244.10.in-addr.arpa.", RecordType::PTR).to_vec().expect("query");
-    assert_eq!(answer(&index, ZONE, &reverse, Transport::Udp, 0), Answer::Forward);
+    assert_eq!(answer(&index, ZONE, &reverse, Transport::Udp, 0), QueryAction::Forward);
 }
 
 #[test]
 fn only_queries_are_answered() {
     let reply = Message::response(1, OpCode::Query).to_vec().expect("message");
-    assert_eq!(answer(&index(), ZONE, &reply, Transport::Udp, 0), Answer::Drop);
+    assert_eq!(answer(&index(), ZONE, &reply, Transport::Udp, 0), QueryAction::Drop);
     let mut update = question("web.default.svc.cluster.local.", RecordType::A);
     update.metadata.op_code = OpCode::Notify;
     assert_eq!(ask_over(&update, Transport::Udp, 0).metadata.response_code, ResponseCode::NotImp);
@@ -360,8 +363,8 @@ proptest! {
     #[test]
     fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         answer(&index(), ZONE, &bytes, Transport::Udp, 1);
-        join_upstream(&bytes, &bytes, 512);
-server_failure(&bytes, Transport::Udp);
+        append_upstream_answers(&bytes, &bytes, 512);
+build_servfail_response(&bytes, Transport::Udp);
     }
 
     #[test]

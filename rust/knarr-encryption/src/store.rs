@@ -224,7 +224,7 @@ impl EncryptedStore {
         Ok((self.inner.txn(txn), revision))
     }
 
-    fn transact(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
+    fn run_encrypted_txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
         let (store, mut attempt) = (self.clone(), self.start_encrypted_txn(&txn));
         Box::pin(async move {
             loop {
@@ -297,11 +297,11 @@ impl Store for EncryptedStore {
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        if accesses_secrets(&txn) { self.transact(txn) } else { self.inner.txn(txn) }
+        if accesses_secrets(&txn) { self.run_encrypted_txn(txn) } else { self.inner.txn(txn) }
     }
 
     fn txn_deferrable(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        if accesses_secrets(&txn) { self.transact(txn) } else { self.inner.txn_deferrable(txn) }
+        if accesses_secrets(&txn) { self.run_encrypted_txn(txn) } else { self.inner.txn_deferrable(txn) }
     }
 
     fn barrier(&self) -> BoxFuture<Result<Revision, StoreError>> {

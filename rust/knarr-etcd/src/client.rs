@@ -83,7 +83,7 @@ enum FailureKind {
     Refused,
 }
 
-fn classify(status: &Status) -> FailureKind {
+fn classify_call_failure(status: &Status) -> FailureKind {
     if error_chain(status).any(|error| error.is::<ConnectError>()) {
         return FailureKind::Retryable;
     }
@@ -165,7 +165,7 @@ impl FailoverClient {
             let (at, channel) = self.current_member();
             match timeout(attempt, call(Client::new(channel))).await {
                 Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(status)) if matches!(classify(&status), FailureKind::Refused) => {
+                Ok(Err(status)) if matches!(classify_call_failure(&status), FailureKind::Refused) => {
                     return Err(CallError::Refused(status));
                 }
                 Ok(Err(_)) | Err(_) => self.fail_over(at),
@@ -195,7 +195,7 @@ impl FailoverClient {
                     return Err(CallError::Unknown);
                 }
             };
-            match classify(&status) {
+            match classify_call_failure(&status) {
                 FailureKind::Refused => return Err(CallError::Refused(status)),
                 FailureKind::Unknown => {
                     self.fail_over(at);

@@ -75,7 +75,7 @@ impl Options {
     }
 
     /// Creates a lazily connected channel for each member.
-    pub(crate) fn channels(&self) -> Result<Vec<(String, Channel)>, ConnectError> {
+    pub(crate) fn create_channels(&self) -> Result<Vec<(String, Channel)>, ConnectError> {
         let tls = self.tls.as_ref().map(Connector::load).transpose()?;
         let open = |address: &String| {
             let wrong = |error: tonic::transport::Error| ConnectError::Unreachable {

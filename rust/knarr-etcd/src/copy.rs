@@ -18,7 +18,7 @@ use crate::error::ConnectError;
 use crate::layout::{KeyKind, Layout};
 use crate::pages::Pager;
 use crate::preflight::{check_prefix, encode_marker, to_connect_error};
-use crate::store::Worker;
+use crate::store::EtcdThread;
 use crate::txn::OPS_MAX;
 
 /// The number of concurrent filler transactions that advance etcd's revision.
@@ -81,7 +81,7 @@ pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError
     }
     // Merge the spaces by revision. Records of both may have the same revision.
     records.sort_by_key(|(_, record)| record.mod_revision);
-    Worker::start()?.handle.block_on(write_records(records, newest, options))
+    EtcdThread::start()?.handle.block_on(write_records(records, newest, options))
 }
 
 fn put(key: &Bytes, value: &Bytes) -> RequestOp {
@@ -149,7 +149,7 @@ pub fn first_difference(one: &dyn Store, other: &dyn Store) -> Result<Option<Str
 }
 
 async fn write_records(records: Records, newest: Revision, options: &Options) -> Result<CopyReport, CopyError> {
-    let client = std::sync::Arc::new(FailoverClient::new(options.channels()?));
+    let client = std::sync::Arc::new(FailoverClient::new(options.create_channels()?));
     let layout = Layout::new(&options.prefix);
     if check_prefix(&client, &layout, &Options { cluster: String::new(), ..options.clone() }).await? {
         return Err(CopyError::Taken { prefix: options.prefix.clone() });

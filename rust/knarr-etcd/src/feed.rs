@@ -40,7 +40,7 @@ const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(96);
 type WatchStream = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
 /// Starts a watch from revision `from` on.
-async fn watch(
+async fn open_etcd_watch(
     calls: &FailoverClient,
     (key, range_end): (Bytes, Bytes),
     from: Revision,
@@ -64,7 +64,7 @@ impl Shared {
     async fn fetch_compact_revision(&self) -> Result<Revision, Status> {
         // Watch the cluster's marker key. It always exists, so the watch gets an event unless it is compacted.
         let (_requests, mut stream) =
-            watch(&self.client, (self.layout.cluster_key(), Bytes::new()), Revision(1)).await?;
+            open_etcd_watch(&self.client, (self.layout.cluster_key(), Bytes::new()), Revision(1)).await?;
         while let Some(message) = stream.message().await? {
             if message.canceled {
                 return Ok(Revision(message.compact_revision.cast_unsigned()));
@@ -122,7 +122,7 @@ impl Shared {
         for kv in kvs {
             match self.layout.classify(&kv.key) {
                 KeyKind::Record(space, key) => spaces[usize::from(space.number())].push((key, to_record(kv))),
-                kind => self.record_change(kind, Some(to_record(kv))),
+                kind => self.apply_group_change(kind, Some(to_record(kv))),
             }
         }
         for (space, records) in KeySpace::ALL.into_iter().zip(spaces) {
@@ -146,8 +146,11 @@ impl Shared {
     async fn follow_watch(&self, stall_timeout: &mut Duration) -> Result<(), String> {
         self.check_not_rolled_back().await?;
         let member = self.client.current_member().0;
-        let opened =
-            timeout(STALL_TIMEOUT, watch(&self.client, self.layout.full_range(), self.progress.applied().next())).await;
+        let opened = timeout(
+            STALL_TIMEOUT,
+            open_etcd_watch(&self.client, self.layout.full_range(), self.progress.applied().next()),
+        )
+        .await;
         let Ok(Ok((requests, mut stream))) = opened else {
             self.client.fail_over(member);
             return Ok(());
@@ -267,7 +270,7 @@ impl Shared {
             let record = (!deleted).then(|| to_record(kv));
             match kind {
                 KeyKind::Record(space, key) => spaces[usize::from(space.number())].push((key, record)),
-                kind => self.record_change(kind, record),
+                kind => self.apply_group_change(kind, record),
             }
         }
         for (space, changed) in KeySpace::ALL.into_iter().zip(spaces) {

@@ -35,7 +35,7 @@ pub enum KeyKind {
     Other,
 }
 
-fn folder(space: KeySpace) -> &'static str {
+fn space_directory(space: KeySpace) -> &'static str {
     match space {
         KeySpace::Cluster => "/objects/",
         KeySpace::Etcd => "/etcd/",
@@ -52,7 +52,7 @@ fn prefix_end(prefix: &[u8]) -> Bytes {
 }
 
 /// The part of a key up to its last slash.
-fn parent(key: &[u8]) -> &[u8] {
+fn parent_folder(key: &[u8]) -> &[u8] {
     let end = key.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
     &key[..end]
 }
@@ -96,7 +96,7 @@ impl Layout {
     }
 
     pub fn key(&self, space: KeySpace, key: &[u8]) -> Bytes {
-        self.join(folder(space), key)
+        self.join(space_directory(space), key)
     }
 
     /// Converts a range of a key space to etcd keys. An empty `to` means the end of the space.
@@ -111,7 +111,7 @@ impl Layout {
 
     /// The key to write when a key (or, with `ranged`, any number of keys) is deleted.
     pub fn deletion_marker(&self, space: KeySpace, key: &[u8], ranged: bool) -> Bytes {
-        self.folder_marker(space, if ranged { b"" } else { parent(key) })
+        self.folder_marker(space, if ranged { b"" } else { parent_folder(key) })
     }
 
     /// Returns the marker keys to check for deletions in a range: the range of folder markers, and the marker for
@@ -127,7 +127,7 @@ impl Layout {
     pub fn classify(&self, key: &[u8]) -> KeyKind {
         let Some(rest) = key.strip_prefix(self.prefix.as_bytes()) else { return KeyKind::Other };
         for space in KeySpace::ALL {
-            if let Some(key) = rest.strip_prefix(folder(space).as_bytes()) {
+            if let Some(key) = rest.strip_prefix(space_directory(space).as_bytes()) {
                 return KeyKind::Record(space, Bytes::copy_from_slice(key));
             }
         }

@@ -29,7 +29,7 @@ pub struct Member {
 }
 
 /// Fetches the status of all members concurrently.
-pub async fn fetch_all(client: &FailoverClient) -> Vec<Member> {
+pub async fn fetch_member_statuses(client: &FailoverClient) -> Vec<Member> {
     let asked: Vec<_> = client
         .members()
         .iter()

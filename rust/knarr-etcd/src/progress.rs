@@ -18,11 +18,11 @@ struct State {
 }
 
 #[derive(Default)]
-pub struct Progress {
+pub struct RevisionProgress {
     state: Mutex<State>,
 }
 
-impl Progress {
+impl RevisionProgress {
     pub fn applied(&self) -> Revision {
         self.state.lock().applied
     }
@@ -83,7 +83,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_waiter_is_woken_by_its_revision() {
-        let progress = Progress::default();
+        let progress = RevisionProgress::default();
         progress.advance(Revision(5));
         assert!(progress.wait_for(Revision(5)).await);
         let (six, eight) = (progress.wait_for(Revision(6)), progress.wait_for(Revision(8)));

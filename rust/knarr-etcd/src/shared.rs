@@ -19,7 +19,7 @@ use crate::group::Group;
 use crate::key_locks::KeyLocks;
 use crate::layout::{KeyKind, Layout};
 use crate::preflight::parse_marker;
-use crate::progress::Progress;
+use crate::progress::RevisionProgress;
 
 /// How long a read waits for etcd. It is below the server's own timeout of 4 s.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     pub layout: Layout,
     pub client: FailoverClient,
     pub machine: Machine,
-    pub progress: Progress,
+    pub progress: RevisionProgress,
     /// Signaled when a caller waits for a revision that the watch may not report by itself.
     pub progress_requested: Notify,
     pub counters: KeyLocks,
@@ -85,7 +85,7 @@ impl Shared {
             layout: Layout::new(&options.prefix),
             client,
             machine: Machine::new(),
-            progress: Progress::default(),
+            progress: RevisionProgress::default(),
             progress_requested: Notify::new(),
             counters: KeyLocks::default(),
             standing: watch::Sender::new(group.standing(&options.name)),
@@ -116,7 +116,7 @@ impl Shared {
     }
 
     /// Updates the group's state after a change of the leader, a master, the read lease or the feature level.
-    pub fn record_change(&self, key: KeyKind, record: Option<Record>) {
+    pub fn apply_group_change(&self, key: KeyKind, record: Option<Record>) {
         if self.caught_up.load(Ordering::SeqCst) {
             log_change(&key, record.as_ref());
         }

@@ -43,19 +43,19 @@ pub struct EtcdStore {
     shared: Arc<Shared>,
     handle: Handle,
     /// The background thread; None once the store is closed.
-    worker: Mutex<Option<Worker>>,
+    worker: Mutex<Option<EtcdThread>>,
 }
 
 /// The thread that runs all etcd calls. It ends when this value is dropped.
 ///
 /// One thread is faster than two, which would need more wake-ups per write. Unlike tokio's multi-threaded runtime, it
 /// also runs all waiting calls before it writes to the connection, so that they share a packet.
-pub(crate) struct Worker {
+pub(crate) struct EtcdThread {
     pub handle: Handle,
     _running: oneshot::Sender<()>,
 }
 
-impl Worker {
+impl EtcdThread {
     pub fn start() -> Result<Self, ConnectError> {
         let failed = |error: std::io::Error| ConnectError::Thread { why: error.to_string() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -73,17 +73,17 @@ impl EtcdStore {
     /// Checks whether an etcd can be used, without writing anything. An empty `options.cluster` stands for a cluster
     /// that does not exist yet.
     pub fn check(options: &Options) -> Result<(), ConnectError> {
-        Worker::start()?.handle.block_on(async {
-            let client = FailoverClient::new(options.channels()?);
+        EtcdThread::start()?.handle.block_on(async {
+            let client = FailoverClient::new(options.create_channels()?);
             check_prefix(&client, &Layout::new(&options.prefix), options).await.map(|_| ())
         })
     }
 
     /// Opens the store and reads everything under the prefix. A new prefix is marked as this cluster's.
     pub fn open(options: Options) -> Result<Arc<Self>, ConnectError> {
-        let worker = Worker::start()?;
+        let worker = EtcdThread::start()?;
         let shared = worker.handle.block_on(async {
-            let shared = Arc::new(Shared::new(options.clone(), FailoverClient::new(options.channels()?)));
+            let shared = Arc::new(Shared::new(options.clone(), FailoverClient::new(options.create_channels()?)));
             if !check_prefix(&shared.client, &shared.layout, &options).await? {
                 claim_prefix(&shared.client, &shared.layout, &options).await?;
             }
@@ -156,7 +156,7 @@ impl EtcdStore {
     /// The members of etcd, with their health.
     pub fn members(&self) -> BoxFuture<Vec<Member>> {
         let shared = self.shared.clone();
-        let listed = self.run_on_worker(async move { Ok(members::fetch_all(&shared.client).await) });
+        let listed = self.run_on_worker(async move { Ok(members::fetch_member_statuses(&shared.client).await) });
         Box::pin(async move { listed.await.unwrap_or_default() })
     }
 

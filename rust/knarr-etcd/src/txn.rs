@@ -45,9 +45,9 @@ pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, Stor
     let end = Instant::now() + RETRY_TIMEOUT;
     loop {
         let plan = if is_direct {
-            Plan::direct(&shared.layout, &txn)
+            TxnPlan::direct(&shared.layout, &txn)
         } else {
-            Plan::optimistic(&shared.layout, &shared.machine, &txn)?
+            TxnPlan::optimistic(&shared.layout, &shared.machine, &txn)?
         };
         let ops = plan.request.compare.len().max(plan.request.success.len());
         if ops > OPS_MAX {
@@ -119,7 +119,7 @@ fn counter_key(op: &Op) -> Option<&Bytes> {
 }
 
 /// A transaction for etcd.
-struct Plan {
+struct TxnPlan {
     request: TxnRequest,
     /// Whether the request executes the branch `then`; false for `otherwise`.
     succeeds: bool,
@@ -129,7 +129,7 @@ struct Plan {
     at: Revision,
 }
 
-impl Plan {
+impl TxnPlan {
     /// Translates comparisons and operations one to one.
     fn direct(layout: &Layout, txn: &Txn) -> Self {
         let compare = txn.compare.iter().flat_map(|compare| to_etcd_compares(layout, txn.space, compare)).collect();

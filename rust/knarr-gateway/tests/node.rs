@@ -107,7 +107,7 @@ async fn cri_exec(listener: TcpListener) {
                 _ => {}
             }
         }
-        tcp.write_all(&session.output()).await.expect("written");
+        tcp.write_all(&session.take_output()).await.expect("written");
     }
 }
 
@@ -348,7 +348,7 @@ async fn cri_forward(listener: TcpListener) {
                 _ => {}
             }
         }
-        tcp.write_all(&session.output()).await.expect("written");
+        tcp.write_all(&session.take_output()).await.expect("written");
     }
 }
 

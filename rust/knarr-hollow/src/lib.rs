@@ -25,7 +25,7 @@ mod watches;
 
 pub use nodes::{NodeOptions, Nodes};
 pub use requests::{RequestPlan, RequestRun};
-pub use sample::{Failure, Sample};
+pub use sample::{RequestFailure, Sample};
 pub use template::Template;
 pub use tracker::{PodStartup, TargetState, Tracker};
 pub use watch::WatchStats;

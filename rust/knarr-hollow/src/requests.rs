@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use http::{HeaderValue, Method};
-use knarr_client::{Call, Client};
+use knarr_client::{ApiRequest, Client};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Template;
-use crate::sample::{Failure, Sample, Samples, json_call, last_resource_version, send};
+use crate::sample::{RequestFailure, Sample, Samples, json_call, last_resource_version, send};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval of requests to a server that has stopped responding.
@@ -37,11 +37,11 @@ pub struct RequestPlan {
 
 /// A running series of requests. Dropping it cancels the rest.
 pub struct RequestRun {
-    state: Arc<State>,
+    state: Arc<RunState>,
     task: AbortHandle,
 }
 
-struct State {
+struct RunState {
     client: Client,
     plan: RequestPlan,
     permits: Arc<Semaphore>,
@@ -66,7 +66,7 @@ impl RequestRun {
 
     /// Starts sending the requests. Must be called inside a tokio runtime.
     pub fn new(client: Client, plan: RequestPlan) -> Self {
-        let state = Arc::new(State {
+        let state = Arc::new(RunState {
             client,
             permits: Arc::new(Semaphore::new(plan.concurrency)),
             plan,
@@ -99,7 +99,7 @@ impl RequestRun {
     }
 }
 
-impl State {
+impl RunState {
     async fn run(self: Arc<Self>) {
         let began = Instant::now();
         let mut work = JoinSet::new();
@@ -121,8 +121,10 @@ impl State {
     async fn run_request(self: Arc<Self>, number: u32, permit: OwnedSemaphorePermit) {
         let RequestPlan { method, paths, body, content_type, delete, .. } = &self.plan;
         let path = paths[number as usize % paths.len()].fill(number);
-        let first =
-            Call { content_type: content_type.clone(), ..json_call(method.clone(), path, body.fill(number), TIMEOUT) };
+        let first = ApiRequest {
+            content_type: content_type.clone(),
+            ..json_call(method.clone(), path, body.fill(number), TIMEOUT)
+        };
         let done = self.send(number, false, &first).await;
         drop(permit);
         let (true, Some((after, paths, body))) = (done, delete) else { return };
@@ -132,12 +134,12 @@ impl State {
         self.send(number, true, &json_call(Method::DELETE, path, body.fill(number), TIMEOUT)).await;
     }
 
-    async fn send(&self, number: u32, is_deletion: bool, call: &Call) -> bool {
+    async fn send(&self, number: u32, is_deletion: bool, call: &ApiRequest) -> bool {
         let began = Instant::now();
         let sent = send(&self.client, call).await;
         let took = began.elapsed();
         let outcome = sent.map(|answer| last_resource_version(&answer.body));
-        let (done, lost) = (outcome.is_ok(), matches!(outcome, Err(Failure { code: 0, .. })));
+        let (done, lost) = (outcome.is_ok(), matches!(outcome, Err(RequestFailure { code: 0, .. })));
         self.samples.add(Sample { number, is_deletion, began, took, outcome });
         if lost {
             self.wait_for_server(began).await;
@@ -153,7 +155,7 @@ impl State {
         while self.down_since.lock().is_some() {
             let version = json_call(Method::GET, "/version".to_owned(), String::new(), PROBE_TIMEOUT);
             match send(&self.client, &version).await {
-                Err(Failure { code: 0, .. }) => tokio::time::sleep(PROBE_INTERVAL).await,
+                Err(RequestFailure { code: 0, .. }) => tokio::time::sleep(PROBE_INTERVAL).await,
                 Ok(_) | Err(_) => *self.down_since.lock() = None,
             }
         }

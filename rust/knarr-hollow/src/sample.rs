@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
-use knarr_client::{Answer, Call, Client};
+use knarr_client::{ApiRequest, ApiResponse, Client};
 use memchr::memmem::FinderRev;
 use parking_lot::Mutex;
 use std::sync::LazyLock;
@@ -23,12 +23,12 @@ pub struct Sample {
     pub began: Instant,
     pub took: Duration,
     /// The response's revision, or 0 if it has none.
-    pub outcome: Result<u64, Failure>,
+    pub outcome: Result<u64, RequestFailure>,
 }
 
 /// A failed request. Code 0 means that there was no response, and the body then holds the reason.
 #[derive(Clone, Debug)]
-pub struct Failure {
+pub struct RequestFailure {
     pub code: u16,
     pub body: Bytes,
 }
@@ -50,16 +50,16 @@ impl Samples {
     }
 }
 
-pub fn json_call(method: Method, path: String, body: String, timeout: Duration) -> Call {
-    Call { method, path, body: body.into(), content_type: JSON, accept: JSON, timeout }
+pub fn json_call(method: Method, path: String, body: String, timeout: Duration) -> ApiRequest {
+    ApiRequest { method, path, body: body.into(), content_type: JSON, accept: JSON, timeout }
 }
 
 /// Sends a request; returns the response or the failure.
-pub async fn send(client: &Client, call: &Call) -> Result<Answer, Failure> {
+pub async fn send(client: &Client, call: &ApiRequest) -> Result<ApiResponse, RequestFailure> {
     match client.request(call).await {
         Ok(answer) if answer.code < 400 => Ok(answer),
-        Ok(answer) => Err(Failure { code: answer.code, body: answer.body }),
-        Err(error) => Err(Failure { code: 0, body: error.to_string().into() }),
+        Ok(answer) => Err(RequestFailure { code: answer.code, body: answer.body }),
+        Err(error) => Err(RequestFailure { code: 0, body: error.to_string().into() }),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::sample::{json_call, send};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WATCH_SECONDS: u64 = 600;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-const PAGE: usize = 500;
+const LIST_PAGE_SIZE: usize = 500;
 
 #[derive(Deserialize, Default)]
 #[serde(default)]
@@ -331,7 +331,7 @@ impl Reflector {
         self.known.lock().round += 1;
         let mut next = String::new();
         loop {
-            let path = format!("{}&limit={PAGE}{next}", self.path);
+            let path = format!("{}&limit={LIST_PAGE_SIZE}{next}", self.path);
             let answer = send(&self.client, &json_call(Method::GET, path, String::new(), TIMEOUT)).await.ok()?;
             let page: Page<'_> = serde_json::from_slice(&answer.body).ok()?;
             let now = Instant::now();

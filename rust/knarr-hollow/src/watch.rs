@@ -14,7 +14,7 @@ use knarr_client::{Client, Stream};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::Template;
-use crate::sample::{Failure, Sample, Samples, json_call, last_resource_version};
+use crate::sample::{RequestFailure, Sample, Samples, json_call, last_resource_version};
 
 /// The minimum duration of a watch. Jitter adds up to as much again, as in client-go.
 const WATCH_SECONDS: u64 = 300;
@@ -128,7 +128,7 @@ impl Watch {
                     }
                     revision = 0;
                 }
-                Err(Failure { code: 410, .. }) => revision = 0,
+                Err(RequestFailure { code: 410, .. }) => revision = 0,
                 Err(_) => {}
             }
             tokio::time::sleep(pause.mul_f64(1.0 + random_below(1000) as f64 / 1000.0)).await;
@@ -143,7 +143,7 @@ impl Watch {
         }
     }
 
-    async fn open(&self, revision: u64) -> Result<Stream, Failure> {
+    async fn open(&self, revision: u64) -> Result<Stream, RequestFailure> {
         // The semaphore is never closed.
         let _permit = self.stats.opening.acquire().await;
         let mut path = self.path.fill(self.number);
@@ -154,8 +154,8 @@ impl Watch {
         let began = Instant::now();
         let opened = match self.client.stream(&json_call(Method::GET, path, String::new(), OPEN_TIMEOUT)).await {
             Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(answer)) => Err(Failure { code: answer.code, body: answer.body }),
-            Err(error) => Err(Failure { code: 0, body: error.to_string().into() }),
+            Ok(Err(answer)) => Err(RequestFailure { code: answer.code, body: answer.body }),
+            Err(error) => Err(RequestFailure { code: 0, body: error.to_string().into() }),
         };
         if self.measured {
             let outcome = opened.as_ref().map(|_| 0).map_err(Clone::clone);

@@ -97,7 +97,7 @@ impl Visit for Line {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "message" => self.message += value,
-            name => self.fields += &format!(" {name}={}", quote(value)),
+            name => self.fields += &format!(" {name}={}", quote_field_value(value)),
         }
     }
 
@@ -123,7 +123,7 @@ impl Line {
 }
 
 /// Quotes a value as a JSON string if it is empty or contains separators.
-fn quote(value: &str) -> String {
+fn quote_field_value(value: &str) -> String {
     if !value.is_empty() && !value.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '=' | '\x1c'..='\x1f')) {
         return value.to_owned();
     }
@@ -215,7 +215,7 @@ mod tests {
             ("\0\x1b\u{ad}\u{202e}\u{e0001}", r"\x00\x1b\xad\u202e\U000e0001"),
             ("\u{2028}", r#""\u2028""#),
         ] {
-            assert_eq!(escape_unprintable(&quote(value)), expected);
+            assert_eq!(escape_unprintable(&quote_field_value(value)), expected);
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use knarr_base::{BoxFuture, SeededRng, Term, User};
 use knarr_io::SystemClock;
-use knarr_io::scheduler::{Bind, SchedulerOptions, SchedulerThread, ServerParts};
+use knarr_io::scheduler::{BindPodsFn, SchedulerOptions, SchedulerThread, ServerParts};
 use knarr_machinery::{Accept, Dependencies, Machinery, NoHooks, Options, Request, Response, Verb};
 use knarr_schema::CompiledKind;
 use knarr_store::{MemoryMember, MemoryStore, Store};
@@ -50,7 +50,7 @@ impl Master {
             machinery.add_kinds(vec![kind]);
         }
         let (binder, left) = (machinery.clone(), AtomicUsize::new(panics));
-        let bind: Bind = Arc::new(move |term: Term, bindings| -> BoxFuture<_> {
+        let bind: BindPodsFn = Arc::new(move |term: Term, bindings| -> BoxFuture<_> {
             let fails = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
             assert!(!fails, "a bug that a test put here");
             binder.create_subresources(term, ("", "pods"), "binding", &Arc::default(), bindings)

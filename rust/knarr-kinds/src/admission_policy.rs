@@ -18,7 +18,7 @@ use knarr_schema::{FieldError, Natives, check_format, formats, metadata};
 use knarr_value::Value;
 
 use crate::match_conditions::{to_field_error, validate_expression, validate_match_conditions};
-use crate::{check_enum, go_struct, list, text};
+use crate::{check_enum, format_as_go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -116,12 +116,12 @@ fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     let here = path.field("validations");
     for (index, one) in validations.iter().enumerate() {
-        check_validation(one, &environment, &here.index(index), errors);
+        check_validation_rule(one, &environment, &here.index(index), errors);
     }
     let here = path.field("auditAnnotations");
     if annotations.len() > ANNOTATIONS_MAX {
         let fields = [("Key", "key", "".into()), ("ValueExpression", "valueExpression", "".into())];
-        let shown = annotations.iter().map(|one| go_struct(one, &fields)).collect::<Value>();
+        let shown = annotations.iter().map(|one| format_as_go_struct(one, &fields)).collect::<Value>();
         let detail = format!("must not have more than {ANNOTATIONS_MAX} auditAnnotations");
         errors.push(FieldError::invalid(here.text(), shown, detail));
     }
@@ -141,7 +141,7 @@ fn is_identifier(name: &str) -> bool {
         && !escape::is_reserved(name)
 }
 
-fn check_validation(one: &Value, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn check_validation_rule(one: &Value, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let (source, message, computed) = (text(one, "expression"), text(one, "message"), text(one, "messageExpression"));
     const EMPTY: &str = "must be non-empty if specified";
     if source.trim().is_empty() {

@@ -16,7 +16,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-fn service(api_service: &Value) -> Option<&Value> {
+fn service_reference(api_service: &Value) -> Option<&Value> {
     api_service.path(&["spec", "service"]).filter(|service| !service.is_null())
 }
 
@@ -42,7 +42,7 @@ fn validate_local_ca_bundle(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Marks a new APIService as available if it is local, that is, has no Service.
 fn mark_local_available(api_service: &mut Value, _old: Option<&Value>) {
-    if service(api_service).is_none() {
+    if service_reference(api_service).is_none() {
         let condition = value!({
             "type": "Available",
             "status": "True",
@@ -56,7 +56,7 @@ fn mark_local_available(api_service: &mut Value, _old: Option<&Value>) {
 
 fn service_cell(row: &Row<'_>) -> Value {
     let named = |service: &Value| format!("{}/{}", text(service, "namespace"), text(service, "name"));
-    service(row.object).map_or_else(|| "Local".to_owned(), named).into()
+    service_reference(row.object).map_or_else(|| "Local".to_owned(), named).into()
 }
 
 fn available_cell(row: &Row<'_>) -> Value {

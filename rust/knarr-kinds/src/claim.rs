@@ -11,8 +11,8 @@ use knarr_value::{Quantity, Value};
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("accessModes", Rule::Plain(validate_access_modes)),
-        ("claimedStorage", Rule::Plain(validate_storage)),
-        ("claimTemplateWarnings", Rule::Plain(warn_about_template)),
+        ("claimedStorage", Rule::Plain(validate_storage_request)),
+        ("claimTemplateWarnings", Rule::Plain(warn_about_claim_template)),
     ],
     ..Natives::NONE
 };
@@ -40,7 +40,7 @@ fn validate_access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks that a claim's spec requests a positive amount of storage.
-fn validate_storage(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_storage_request(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let resources = scope.path.field("resources");
     let path = resources.key("storage").text();
     match storage_quantity(scope.value, "requests") {
@@ -58,7 +58,7 @@ fn storage_quantity(spec: &Value, list: &str) -> Option<Quantity> {
 
 /// Warns about fractional byte values in a StatefulSet's claim template. Kubernetes omits `spec` from the path on
 /// create, and writes it `Spec` on update.
-fn warn_about_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn warn_about_claim_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let written = scope.path.field("Spec");
     let spec: &Path<'_> = if scope.old.is_some() { &written } else { scope.path };
     warn_about_fractions(scope.value.get("spec").unwrap_or(&NULL), spec, errors);

@@ -21,7 +21,7 @@ pub const NATIVES: Natives = Natives {
 /// The maximum total size of all values in bytes.
 const DATA_MAX: usize = 1024 * 1024;
 
-fn base64_len(text: &str) -> usize {
+fn base64_decoded_len(text: &str) -> usize {
     let padding = text.bytes().rev().take_while(|b| *b == b'=').count();
     (text.len() / 4 * 3).saturating_sub(padding)
 }
@@ -33,7 +33,7 @@ fn validate_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (field, encoded) in [("data", secret), ("binaryData", true)] {
         for (_, value) in scope.get(field).entries() {
             let text = value.as_str().unwrap_or("");
-            total += if encoded { base64_len(text) } else { text.len() };
+            total += if encoded { base64_decoded_len(text) } else { text.len() };
         }
     }
     if !secret {

@@ -11,7 +11,7 @@ use knarr_schema::{FieldError, Natives, check_format, formats, metadata};
 use knarr_value::{Value, json};
 use serde::Deserialize;
 
-use crate::{go_struct, list, list_at_mut, text};
+use crate::{format_as_go_struct, list, list_at_mut, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -20,7 +20,7 @@ pub const NATIVES: Natives = Natives {
         ("deviceParameters", Rule::Plain(validate_parameters)),
         ("deviceAttributes", Rule::Plain(validate_attributes)),
         ("devicePool", Rule::Plain(validate_pool_name)),
-        ("sliceNodes", Rule::Plain(validate_slice_nodes)),
+        ("sliceNodes", Rule::Plain(validate_slice_node_selection)),
         ("allocatedDevices", Rule::Plain(validate_allocated_devices)),
     ],
     steps: &[("disabledDeviceFields", drop_disabled_fields)],
@@ -182,7 +182,7 @@ fn validate_attributes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                     ("StringValue", "string"),
                     ("VersionValue", "version"),
                 ];
-                let shown = go_struct(attribute, &fields.map(|(go, json)| (go, json, Value::Null)));
+                let shown = format_as_go_struct(attribute, &fields.map(|(go, json)| (go, json, Value::Null)));
                 errors.push(FieldError::invalid(path.text(), shown, "exactly one value must be specified"));
             }
         }
@@ -210,7 +210,7 @@ fn is_semver(version: &str) -> bool {
 }
 
 /// Checks the spec of a slice: exactly one field selects the nodes that have its devices.
-fn validate_slice_nodes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_slice_node_selection(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut set = Vec::new();
     match scope.get("nodeName").as_str() {
         None => {}
@@ -227,7 +227,7 @@ fn validate_slice_nodes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if terms.len() != 1 {
             let fields = [("MatchExpressions", "matchExpressions"), ("MatchFields", "matchFields")];
             let fields = fields.map(|(shown, name)| (shown, name, Value::Null));
-            let terms = Value::List(terms.iter().map(|term| go_struct(term, &fields)).collect());
+            let terms = Value::List(terms.iter().map(|term| format_as_go_struct(term, &fields)).collect());
             let detail = "must have exactly one node selector term";
             errors.push(FieldError::invalid(path.child("nodeSelectorTerms"), terms, detail));
         }

@@ -10,7 +10,10 @@ use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("endpointAddress", Rule::Plain(validate_endpoint)), ("sliceEndpoints", Rule::Plain(validate_slice))],
+    rules: &[
+        ("endpointAddress", Rule::Plain(validate_endpoint_ip)),
+        ("sliceEndpoints", Rule::Plain(validate_slice_addresses)),
+    ],
     cells: &[
         ("endpoints.endpoints", endpoints_cell),
         ("endpointslice.ports", slice_ports_cell),
@@ -20,7 +23,7 @@ pub const NATIVES: Natives = Natives {
 };
 
 /// Checks that an endpoint's IP address is valid and not unspecified, loopback or link-local.
-fn validate_endpoint(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_endpoint_ip(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     let path = scope.path.text();
     match formats::parse_ip_sloppy(text) {
@@ -50,7 +53,7 @@ fn reject_special_ip(ip: IpAddr, text: &str, path: &str, errors: &mut Vec<FieldE
 }
 
 /// Checks an EndpointSlice: all addresses must have the slice's address type.
-fn validate_slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_slice_addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let kind = scope.text("addressType");
     let list = scope.path.field("endpoints");
     for (index, one) in scope.get("endpoints").items().iter().enumerate() {

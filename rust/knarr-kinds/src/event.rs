@@ -22,21 +22,23 @@ pub const NATIVES: Natives = Natives {
 };
 
 /// The field names that differ between core v1 and events.k8s.io. Errors use the core names, except for `controller`.
-struct FieldNames {
+struct EventFieldNames {
     object: &'static str,
     controller: &'static str,
     message: &'static str,
 }
 
-const CORE: FieldNames = FieldNames { object: "involvedObject", controller: "reportingComponent", message: "message" };
-const EVENTS: FieldNames = FieldNames { object: "regarding", controller: "reportingController", message: "note" };
+const CORE: EventFieldNames =
+    EventFieldNames { object: "involvedObject", controller: "reportingComponent", message: "message" };
+const EVENTS: EventFieldNames =
+    EventFieldNames { object: "regarding", controller: "reportingController", message: "note" };
 
 /// Checks an Event of core v1.
 fn validate_core_event(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_common_fields(scope, &CORE, errors);
 }
 
-fn validate_common_fields(scope: &Scope<'_>, names: &FieldNames, errors: &mut Vec<FieldError>) {
+fn validate_common_fields(scope: &Scope<'_>, names: &EventFieldNames, errors: &mut Vec<FieldError>) {
     // An Event's name may be any valid URL path segment.
     let name = scope.value.str_at(&["metadata", "name"]);
     check_format(formats::validate_path_segment, name, &scope.path.field("metadata").field("name"), errors);

@@ -15,8 +15,8 @@ pub const NATIVES: Natives = Natives {
         ("distinguisherMethod", Rule::Plain(validate_distinguisher)),
         ("flowRule", Rule::Plain(validate_rule)),
         ("handSize", Rule::Plain(validate_hand_size)),
-        ("mandatoryFlowSchema", Rule::Plain(validate_mandatory_schema)),
-        ("mandatoryPriorityLevel", Rule::Plain(validate_mandatory_level)),
+        ("mandatoryFlowSchema", Rule::Plain(validate_mandatory_flow_schema)),
+        ("mandatoryPriorityLevel", Rule::Plain(validate_mandatory_priority_level)),
     ],
     cells: &[("flowschema.dangling", missing_priority_level_cell)],
     ..Natives::NONE
@@ -55,7 +55,7 @@ fn validate_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             let urls = at.field("nonResourceURLs");
             for (index, url) in list(rule, "nonResourceURLs").iter().enumerate() {
                 let url = url.as_str().unwrap_or("");
-                if let Some(detail) = url_error(url) {
+                if let Some(detail) = non_resource_url_error(url) {
                     errors.push(FieldError::invalid(urls.index(index).text(), url, detail));
                 }
             }
@@ -116,7 +116,7 @@ fn validate_wildcard_list(
     all
 }
 
-fn url_error(url: &str) -> Option<&'static str> {
+fn non_resource_url_error(url: &str) -> Option<&'static str> {
     match url {
         "" => Some("must not be empty"),
         "/" => None,
@@ -150,7 +150,7 @@ fn validate_hand_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks that the mandatory FlowSchemas `exempt` and `catch-all` keep their fixed specs.
-fn validate_mandatory_schema(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_mandatory_flow_schema(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut rule = value!({
         "resourceRules": [{ "verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "clusterScope": true, "namespaces": ["*"] }],
         "nonResourceRules": [{ "verbs": ["*"], "nonResourceURLs": ["*"] }]
@@ -174,7 +174,7 @@ fn validate_mandatory_schema(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_fixed_spec(scope, &fixed, "", errors);
 }
 
-fn validate_mandatory_level(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_mandatory_priority_level(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value.str_at(&["metadata", "name"]) {
         "exempt" => {
             let mut fixed = value!({ "type": "Exempt" });

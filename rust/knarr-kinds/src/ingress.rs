@@ -1,19 +1,19 @@
 //! Ingress and IngressClass: their annotations, table cells, and the admission plugin DefaultIngressClass, which sets
 //! the default class on an Ingress without a class.
 
-use knarr_schema::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads, find_objects};
+use knarr_schema::admission::{AdmissionRequest, Denial, ObjectQuery, Pass, Plugin, Reads, find_objects};
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
-use crate::{text, without_settings};
+use crate::{plugin_without_settings, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("ingressClassAnnotation", Rule::Plain(validate_annotation)),
-        ("ingressClassWarning", Rule::Plain(warn_about_annotation)),
+        ("ingressClassAnnotation", Rule::Plain(validate_class_annotation)),
+        ("ingressClassWarning", Rule::Plain(warn_about_class_annotation)),
         ("domainPrefixedPath", Rule::Plain(validate_domain_prefixed_path)),
     ],
     cells: &[
@@ -22,7 +22,7 @@ pub const NATIVES: Natives = Natives {
         ("ingress.ports", ports_cell),
         ("ingressclass.parameters", parameters_cell),
     ],
-    plugins: &[("DefaultIngressClass", |settings| without_settings(settings, DefaultIngressClass))],
+    plugins: &[("DefaultIngressClass", |settings| plugin_without_settings(settings, DefaultIngressClass))],
     ..Natives::NONE
 };
 
@@ -42,7 +42,7 @@ fn class_name(ingress: &Value) -> Option<&str> {
 }
 
 /// Checks that a new Ingress's class annotation matches `ingressClassName`, if both are set.
-fn validate_annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_class_annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if let (Some(old), Some(new)) = (annotated_class(scope.value), class_name(scope.value))
         && old != new
     {
@@ -52,7 +52,7 @@ fn validate_annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn warn_about_annotation(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
+fn warn_about_class_annotation(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
     if annotated_class(scope.value).is_some() && class_name(scope.value).is_none() {
         let message =
             format!("annotation \"{CLASS_ANNOTATION}\" is deprecated, please use 'spec.ingressClassName' instead");
@@ -132,9 +132,9 @@ fn has_no_class(request: &AdmissionRequest<'_>, ingress: &Value) -> bool {
 }
 
 impl Plugin for DefaultIngressClass {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, ingress: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, ingress: &Value, reads: &mut Vec<ObjectQuery>) {
         if pass == Pass::Mutate && has_no_class(request, ingress) {
-            reads.push(Read::new("networking.k8s.io", CLASSES, "", ""));
+            reads.push(ObjectQuery::new("networking.k8s.io", CLASSES, "", ""));
         }
     }
 

@@ -106,7 +106,7 @@ use serde::de::DeserializeOwned;
 
 /// Returns the library of all native functions that kind declarations can refer to.
 pub fn library() -> Library {
-    Library::of(FILES)
+    Library::from_natives(FILES)
 }
 
 /// Creates an admission plugin from its settings.
@@ -115,7 +115,7 @@ fn build_plugin<P: Plugin + DeserializeOwned + 'static>(settings: serde_json::Va
 }
 
 /// Returns a plugin that has no settings. Fails if any are given.
-fn without_settings(settings: serde_json::Value, plugin: impl Plugin + 'static) -> BuildResult<dyn Plugin> {
+fn plugin_without_settings(settings: serde_json::Value, plugin: impl Plugin + 'static) -> BuildResult<dyn Plugin> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     struct NoSettings {}
@@ -172,7 +172,7 @@ fn index_by_field<'v>(items: &'v [Value], field: &str) -> BTreeMap<&'v str, &'v 
 
 /// Formats a struct like Go's internal type, which has no JSON tags. Each of `fields` has the Go name, the JSON name,
 /// and the value to print if it is missing.
-fn go_struct(value: &Value, fields: &[(&str, &str, Value)]) -> Value {
+fn format_as_go_struct(value: &Value, fields: &[(&str, &str, Value)]) -> Value {
     let mut shown = Map::with_capacity(fields.len());
     for (go, json, zero) in fields {
         shown.insert(*go, value.get(json).unwrap_or(zero).clone());

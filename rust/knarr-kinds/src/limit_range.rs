@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use knarr_pod::resources::Quantities;
-use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_objects};
+use knarr_schema::admission::{AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_objects};
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
@@ -12,12 +12,12 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Map, Quantity, Str, Value};
 
 use crate::pod::{allows_overcommit, validate_container_resource_name, validate_resource_name};
-use crate::{list, parse_quantity, text, without_settings};
+use crate::{list, parse_quantity, plugin_without_settings, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[("limitRange", Rule::Plain(validate_limits))],
     defaults: &[("containerLimits", default_container_limits)],
-    plugins: &[("LimitRanger", |settings| without_settings(settings, LimitRanger))],
+    plugins: &[("LimitRanger", |settings| plugin_without_settings(settings, LimitRanger))],
     ..Natives::NONE
 };
 
@@ -162,9 +162,9 @@ fn applies_to_request(request: &AdmissionRequest<'_>) -> bool {
 }
 
 impl Plugin for LimitRanger {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<ObjectQuery>) {
         if matches!(pass, Pass::Mutate | Pass::Validate) && applies_to_request(request) {
-            reads.push(Read::new("", RANGES, request.namespace, ""));
+            reads.push(ObjectQuery::new("", RANGES, request.namespace, ""));
         }
     }
 
@@ -246,17 +246,17 @@ fn add_missing_resources(container: &mut Value, which: &str, defaults: &Map) -> 
 }
 
 /// The requests and limits of a container, pod or claim.
-struct Requirements {
+struct ResourceRequirements {
     requests: Quantities,
     limits: Quantities,
 }
 
-fn requirements_of(holder: &Value) -> Requirements {
-    Requirements { requests: Quantities::read(holder, "requests"), limits: Quantities::read(holder, "limits") }
+fn requirements_of(holder: &Value) -> ResourceRequirements {
+    ResourceRequirements { requests: Quantities::read(holder, "requests"), limits: Quantities::read(holder, "limits") }
 }
 
 /// The total resources of a pod: those of its containers, or its pod-level resources.
-fn pod_requirements(spec: &Value) -> Requirements {
+fn pod_requirements(spec: &Value) -> ResourceRequirements {
     let total = |which: &str| {
         let mut sum = Quantities::sum_containers(spec, which);
         for (name, quantity) in
@@ -266,7 +266,7 @@ fn pod_requirements(spec: &Value) -> Requirements {
         }
         sum
     };
-    Requirements { requests: total("requests"), limits: total("limits") }
+    ResourceRequirements { requests: total("requests"), limits: total("limits") }
 }
 
 fn check_limit_item(resource: &str, item: &Value, object: &Value, violations: &mut Vec<String>) {
@@ -279,7 +279,8 @@ fn check_limit_item(resource: &str, item: &Value, object: &Value, violations: &m
         }
         ("pods", "Pod") => check_bounds(item, "Pod", &pod_requirements(spec), violations),
         ("persistentvolumeclaims", kind @ "PersistentVolumeClaim") => {
-            let claim = Requirements { requests: Quantities::read(spec, "requests"), limits: Quantities::default() };
+            let claim =
+                ResourceRequirements { requests: Quantities::read(spec, "requests"), limits: Quantities::default() };
             for (name, min) in quantity_entries(item, "min") {
                 violations.extend(check_min(kind, name, &min, &claim));
             }
@@ -302,7 +303,7 @@ fn check_limit_item(resource: &str, item: &Value, object: &Value, violations: &m
     }
 }
 
-fn check_bounds(item: &Value, kind: &str, requirements: &Requirements, violations: &mut Vec<String>) {
+fn check_bounds(item: &Value, kind: &str, requirements: &ResourceRequirements, violations: &mut Vec<String>) {
     for (name, min) in quantity_entries(item, "min") {
         violations.extend(check_min(kind, name, &min, requirements));
     }
@@ -314,7 +315,7 @@ fn check_bounds(item: &Value, kind: &str, requirements: &Requirements, violation
     }
 }
 
-fn check_min(kind: &str, name: &str, min: &Quantity, requirements: &Requirements) -> Option<String> {
+fn check_min(kind: &str, name: &str, min: &Quantity, requirements: &ResourceRequirements) -> Option<String> {
     let words = format!("minimum {name} usage per {kind} is {}", min.canonical());
     let below = |amount: &&Quantity| *amount < min;
     let Some(request) = requirements.requests.0.get(name) else {
@@ -326,7 +327,7 @@ fn check_min(kind: &str, name: &str, min: &Quantity, requirements: &Requirements
     requirements.limits.0.get(name).filter(below).map(|limit| format!("{words}, but limit is {}", limit.canonical()))
 }
 
-fn check_max(kind: &str, name: &str, max: &Quantity, requirements: &Requirements) -> Option<String> {
+fn check_max(kind: &str, name: &str, max: &Quantity, requirements: &ResourceRequirements) -> Option<String> {
     let words = format!("maximum {name} usage per {kind} is {}", max.canonical());
     let above = |amount: &&Quantity| *amount > max;
     let Some(limit) = requirements.limits.0.get(name) else { return Some(format!("{words}.  No limit is specified")) };
@@ -341,7 +342,7 @@ fn check_max(kind: &str, name: &str, max: &Quantity, requirements: &Requirements
         .map(|request| format!("{words}, but request is {}", request.canonical()))
 }
 
-fn check_ratio(kind: &str, name: &str, ratio: &Quantity, requirements: &Requirements) -> Option<String> {
+fn check_ratio(kind: &str, name: &str, ratio: &Quantity, requirements: &ResourceRequirements) -> Option<String> {
     let words = format!("{name} max limit to request ratio per {kind} is {}", ratio.canonical());
     let given = |amounts: &Quantities| amounts.0.get(name).copied().filter(|amount| !amount.is_zero());
     let Some(request) = given(&requirements.requests) else {

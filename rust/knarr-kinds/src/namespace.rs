@@ -1,7 +1,9 @@
 //! Namespace: its finalizers, the label with its name, its deletion, and the admission plugin NamespaceLifecycle, which
 //! refuses new objects in a namespace that is missing or being deleted.
 
-use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, not_found};
+use knarr_schema::admission::{
+    AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_object, not_found,
+};
 use knarr_schema::behavior::{Behavior, DeleteAction, Deletion};
 use knarr_schema::library::{Rule, rule_with_args};
 use knarr_schema::metadata::{self, FOREGROUND, ORPHAN};
@@ -81,10 +83,10 @@ fn is_namespace_request(request: &AdmissionRequest<'_>) -> bool {
 }
 
 impl Plugin for NamespaceLifecycle {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<ObjectQuery>) {
         let inside = !request.namespace.is_empty() && !is_namespace_request(request);
         if pass == Pass::Mutate && inside && request.operation != Operation::Delete {
-            reads.push(Read::new("", "namespaces", "", request.namespace));
+            reads.push(ObjectQuery::new("", "namespaces", "", request.namespace));
         }
     }
 

@@ -3,14 +3,14 @@
 
 use knarr_schema::Natives;
 use knarr_schema::admission::{
-    AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, find_objects,
+    AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_object, find_objects,
 };
 use knarr_value::Value;
 
-use crate::without_settings;
+use crate::plugin_without_settings;
 
 pub const NATIVES: Natives =
-    Natives { plugins: &[("Priority", |settings| without_settings(settings, Priority))], ..Natives::NONE };
+    Natives { plugins: &[("Priority", |settings| plugin_without_settings(settings, Priority))], ..Natives::NONE };
 
 struct Priority;
 
@@ -34,7 +34,7 @@ fn default_class<'r>(reads: Reads<'r>) -> Option<&'r Value> {
 }
 
 impl Plugin for Priority {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<ObjectQuery>) {
         if !request.subresource.is_empty() {
             return;
         }
@@ -44,7 +44,7 @@ impl Plugin for Priority {
             (Pass::Validate, true, Operation::Create | Operation::Update) => is_default(object).then_some(""),
             _ => None,
         };
-        reads.extend(wanted.map(|name| Read::new(GROUP, CLASSES, "", name)));
+        reads.extend(wanted.map(|name| ObjectQuery::new(GROUP, CLASSES, "", name)));
     }
 
     fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_schema::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads, find_object};
+use knarr_schema::admission::{AdmissionRequest, Denial, ObjectQuery, Pass, Plugin, Reads, find_object};
 use knarr_schema::error::quote;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;
@@ -11,8 +11,8 @@ use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives};
 use knarr_value::{Map, Quantity, Value, value};
 
-use crate::pod::{check_limits, deprecated_label_warning};
-use crate::{go_struct, text, without_settings};
+use crate::pod::{deprecated_label_warning, validate_as_container_resources};
+use crate::{format_as_go_struct, plugin_without_settings, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -20,14 +20,14 @@ pub const NATIVES: Natives = Natives {
         ("classTolerations", Rule::Plain(validate_tolerations)),
         ("nodeLabelWarnings", Rule::Plain(warn_about_deprecated_labels)),
     ],
-    plugins: &[("RuntimeClass", |settings| without_settings(settings, RuntimeClass))],
+    plugins: &[("RuntimeClass", |settings| plugin_without_settings(settings, RuntimeClass))],
     ..Natives::NONE
 };
 
 /// Checks `overhead`: its amounts are validated like the limits of a container.
 fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let resources = value!({"limits": scope.get("podFixed").clone()});
-    check_limits(&Scope { value: &resources, old: None, ..*scope }, errors);
+    validate_as_container_resources(&Scope { value: &resources, old: None, ..*scope }, errors);
 }
 
 /// Rejects duplicate tolerations in a RuntimeClass, ignoring `tolerationSeconds`.
@@ -37,7 +37,7 @@ fn validate_tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, one) in list.iter().enumerate() {
         if !seen.insert(key(one)) {
-            let shown = go_struct(
+            let shown = format_as_go_struct(
                 one,
                 &[
                     ("Key", "key", "".into()),
@@ -65,10 +65,10 @@ struct RuntimeClass;
 const CLASSES: &str = "runtimeclasses";
 
 impl Plugin for RuntimeClass {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<ObjectQuery>) {
         let name = pod.str_at(&["spec", "runtimeClassName"]);
         if pass == Pass::Mutate && request.creates_object() && !name.is_empty() {
-            reads.push(Read::new("node.k8s.io", CLASSES, "", name));
+            reads.push(ObjectQuery::new("node.k8s.io", CLASSES, "", name));
         }
     }
 
@@ -84,7 +84,7 @@ impl Plugin for RuntimeClass {
         }
         let class = class.unwrap_or(&NULL);
         add_overhead(class, pod).map_err(|why| request.forbidden(pod, why))?;
-        add_scheduling(class, pod).map_err(|why| request.forbidden(pod, why))
+        add_scheduling_constraints(class, pod).map_err(|why| request.forbidden(pod, why))
     }
 }
 
@@ -115,7 +115,7 @@ fn same_amounts(a: &Map, b: &Map) -> bool {
     a.len() == b.len() && a.iter().all(|(key, value)| b.get(key).is_some_and(|other| amount(value) == amount(other)))
 }
 
-fn add_scheduling(class: &Value, pod: &mut Value) -> Result<(), String> {
+fn add_scheduling_constraints(class: &Value, pod: &mut Value) -> Result<(), String> {
     let Some(scheduling) = class.get("scheduling").filter(|value| !value.is_null()) else { return Ok(()) };
     if let Some(wanted) = non_empty_map_at(scheduling, &["nodeSelector"]) {
         let mut selector = non_empty_map_at(pod, &["spec", "nodeSelector"]).cloned().unwrap_or_default();

@@ -3,7 +3,9 @@
 
 use knarr_pod::{MIRROR, ReferenceKind, refers_to};
 use knarr_schema::Natives;
-use knarr_schema::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads, append_at, find_object};
+use knarr_schema::admission::{
+    AdmissionRequest, Denial, ObjectQuery, Pass, Plugin, Reads, append_to_list_at, find_object,
+};
 use knarr_schema::error::quote;
 use knarr_value::{Value, value};
 use serde::Deserialize;
@@ -43,7 +45,7 @@ fn is_mirror(pod: &Value) -> bool {
     pod.path(&["metadata", "annotations", MIRROR]).is_some()
 }
 
-fn adds_containers(request: &AdmissionRequest<'_>) -> bool {
+fn adds_ephemeral_containers(request: &AdmissionRequest<'_>) -> bool {
     request.subresource == "ephemeralcontainers"
 }
 
@@ -61,14 +63,14 @@ fn find_service_account<'r>(
 }
 
 impl Plugin for ServiceAccount {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<ObjectQuery>) {
         let needed = match pass {
             Pass::Mutate => request.creates_object(),
-            Pass::Validate => request.creates_object() || adds_containers(request),
+            Pass::Validate => request.creates_object() || adds_ephemeral_containers(request),
             Pass::Warn | Pass::Count => false,
         };
         if needed && !is_mirror(pod) {
-            reads.push(Read::new("", "serviceaccounts", request.namespace, account_name(pod)));
+            reads.push(ObjectQuery::new("", "serviceaccounts", request.namespace, account_name(pod)));
         }
     }
 
@@ -98,7 +100,7 @@ impl Plugin for ServiceAccount {
 
     /// Checks the pod's references to Secrets. It runs again after webhooks, which may have added some.
     fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
-        if !request.creates_object() && !adds_containers(request) {
+        if !request.creates_object() && !adds_ephemeral_containers(request) {
             return Ok(());
         }
         if is_mirror(pod) {
@@ -111,7 +113,7 @@ impl Plugin for ServiceAccount {
         ) {
             return Ok(());
         }
-        let checked = if adds_containers(request) {
+        let checked = if adds_ephemeral_containers(request) {
             check_env_secrets(account, pod, "ephemeralContainers", "ephemeral container")
         } else {
             check_mountable_secrets(account, pod)
@@ -133,13 +135,13 @@ impl ServiceAccount {
             for container in containers.into_iter().flatten() {
                 let mounted = container.list_at(&["volumeMounts"]).iter().any(|m| text(m, "mountPath") == MOUNT_PATH);
                 if !mounted {
-                    append_at(container, &[], "volumeMounts", mount.clone());
+                    append_to_list_at(container, &[], "volumeMounts", mount.clone());
                     needed = true;
                 }
             }
         }
         if needed && !has_volume {
-            append_at(pod, &["spec"], "volumes", self.token_volume(&name));
+            append_to_list_at(pod, &["spec"], "volumes", self.token_volume(&name));
         }
     }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
+use knarr_schema::behavior::{AllocationChanges, Behavior, Cluster, Refusal};
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::rules::immutable::semantic_eq;
@@ -19,7 +19,7 @@ use knarr_value::{Value, value};
 
 use crate::network::Network;
 use crate::service::ip_key;
-use crate::{go_struct, text};
+use crate::{format_as_go_struct, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -48,7 +48,7 @@ impl Behavior for ServiceCidrBehavior {
         new: &mut Value,
         _old: Option<&Value>,
         _subresource: &str,
-    ) -> Result<Claims, Refusal> {
+    ) -> Result<AllocationChanges, Refusal> {
         let name = metadata::name(new);
         let cidrs = new.list_at(&["spec", "cidrs"]);
         let usable = cidrs.iter().filter_map(Value::as_str).filter(|cidr| Network::parse(cidr).is_some());
@@ -60,11 +60,14 @@ impl Behavior for ServiceCidrBehavior {
         };
         let reserved = reserved_range_keys(cluster, name);
         let (take, release) = (&wanted - &reserved, &reserved - &wanted);
-        Ok(Claims { holder: name.to_owned(), take, release, counts: Vec::new() })
+        Ok(AllocationChanges { holder: name.to_owned(), take, release, counts: Vec::new() })
     }
 
-    fn release(&self, cluster: &dyn Cluster, object: &Value) -> Claims {
-        Claims { release: reserved_range_keys(cluster, metadata::name(object)), ..Claims::default() }
+    fn release(&self, cluster: &dyn Cluster, object: &Value) -> AllocationChanges {
+        AllocationChanges {
+            release: reserved_range_keys(cluster, metadata::name(object)),
+            ..AllocationChanges::default()
+        }
     }
 }
 
@@ -86,17 +89,20 @@ impl Behavior for IpAddressBehavior {
         new: &mut Value,
         _old: Option<&Value>,
         _subresource: &str,
-    ) -> Result<Claims, Refusal> {
-        let mut claims = Claims { holder: metadata::name(new).to_owned(), ..Claims::default() };
+    ) -> Result<AllocationChanges, Refusal> {
+        let mut claims = AllocationChanges { holder: metadata::name(new).to_owned(), ..AllocationChanges::default() };
         if new.str_at(&["metadata", "labels", "ipaddress.kubernetes.io/managed-by"]) != "ipallocator.k8s.io" {
             claims.take.extend(address_key(new).filter(|key| cluster.holder(key).is_none()));
         }
         Ok(claims)
     }
 
-    fn release(&self, cluster: &dyn Cluster, object: &Value) -> Claims {
+    fn release(&self, cluster: &dyn Cluster, object: &Value) -> AllocationChanges {
         let ours = |key: &String| cluster.holder(key).is_some_and(|holder| holder == metadata::name(object));
-        Claims { release: address_key(object).filter(ours).into_iter().collect(), ..Claims::default() }
+        AllocationChanges {
+            release: address_key(object).filter(ours).into_iter().collect(),
+            ..AllocationChanges::default()
+        }
     }
 }
 
@@ -154,7 +160,7 @@ fn validate_parent_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let fields = [("Group", "group"), ("Resource", "resource"), ("Namespace", "namespace"), ("Name", "name")];
         let shown = match scope.value {
             Value::Null => Value::Null,
-            parent => go_struct(parent, &fields.map(|(go, json)| (go, json, "".into()))),
+            parent => format_as_go_struct(parent, &fields.map(|(go, json)| (go, json, "".into()))),
         };
         errors.push(FieldError::invalid(scope.path.text(), shown, IMMUTABLE));
     }

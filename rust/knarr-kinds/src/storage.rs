@@ -13,7 +13,7 @@ use knarr_value::{Map, Value};
 use serde::Deserialize;
 
 use crate::pod::deprecated_label_warning;
-use crate::{go_struct, list, text};
+use crate::{format_as_go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -22,7 +22,7 @@ pub const NATIVES: Natives = Natives {
         ("storageParameters", Rule::With(|given| rule_with_args(given, validate_parameters))),
         ("lifecycleModes", Rule::Plain(validate_lifecycle_modes)),
         ("csiNodeDrivers", Rule::Plain(validate_node_drivers)),
-        ("attachedMetadata", Rule::Plain(validate_attached_metadata)),
+        ("attachedMetadata", Rule::Plain(validate_attachment_metadata)),
         ("attachmentError", Rule::Plain(validate_attachment_error)),
         ("sameAttachment", Rule::Plain(validate_attachment_unchanged)),
         ("topologyWarnings", Rule::Plain(warn_about_topology)),
@@ -155,17 +155,17 @@ fn validate_node_driver(driver: &Value, place: &Path<'_>, errors: &mut Vec<Field
 fn format_driver(driver: &Value) -> Value {
     let allocatable = match driver.get("allocatable") {
         None | Some(Value::Null) => Value::Null,
-        Some(allocatable) => go_struct(allocatable, &[("Count", "count", Value::Null)]),
+        Some(allocatable) => format_as_go_struct(allocatable, &[("Count", "count", Value::Null)]),
     };
     let fields =
         [("Name", "name", "".into()), ("NodeID", "nodeID", "".into()), ("TopologyKeys", "topologyKeys", Value::Null)];
-    let mut shown = go_struct(driver, &fields);
+    let mut shown = format_as_go_struct(driver, &fields);
     shown.set_path(&["Allocatable"], allocatable);
     shown
 }
 
 /// Checks the total size of a VolumeAttachment's `attachmentMetadata`.
-fn validate_attached_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_attachment_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if map_size_bytes(scope.value) > MAP_BYTES_MAX {
         errors.push(FieldError::too_long(scope.path.text(), MAP_BYTES_MAX));
     }
@@ -185,8 +185,8 @@ fn validate_attachment_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>
             ("PersistentVolumeName", "persistentVolumeName", Value::Null),
             ("InlineVolumeSpec", "inlineVolumeSpec", Value::Null),
         ];
-        let mut shown = go_struct(scope.value, &[("Attacher", "attacher", "".into())]);
-        shown.set_path(&["Source"], go_struct(scope.get("source"), &source));
+        let mut shown = format_as_go_struct(scope.value, &[("Attacher", "attacher", "".into())]);
+        shown.set_path(&["Source"], format_as_go_struct(scope.get("source"), &source));
         shown.set_path(&["NodeName"], scope.text("nodeName"));
         errors.push(FieldError::invalid(scope.path.text(), shown, "field is immutable"));
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use knarr_schema::admission::{
-    AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, find_objects,
+    AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_object, find_objects,
 };
 use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;
@@ -13,9 +13,9 @@ use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::{Quantity, Value};
 
-use crate::pod::update::diff;
+use crate::pod::update::format_spec_diff;
 use crate::storage::{ParameterOptions, validate_parameters};
-use crate::{annotation, text, without_settings};
+use crate::{annotation, plugin_without_settings, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -42,9 +42,9 @@ pub const NATIVES: Natives = Natives {
         ("volume.phase", phase_cell),
     ],
     plugins: &[
-        ("DefaultStorageClass", |settings| without_settings(settings, DefaultStorageClass)),
-        ("PersistentVolumeClaimResize", |settings| without_settings(settings, PersistentVolumeClaimResize)),
-        ("StorageObjectInUseProtection", |settings| without_settings(settings, StorageObjectInUseProtection)),
+        ("DefaultStorageClass", |settings| plugin_without_settings(settings, DefaultStorageClass)),
+        ("PersistentVolumeClaimResize", |settings| plugin_without_settings(settings, PersistentVolumeClaimResize)),
+        ("StorageObjectInUseProtection", |settings| plugin_without_settings(settings, StorageObjectInUseProtection)),
     ],
     ..Natives::NONE
 };
@@ -208,7 +208,7 @@ fn validate_claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if !semantic_eq(&now, before) {
         let why =
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
-        let detail = format!("{why}\n{}", diff(before, &now));
+        let detail = format!("{why}\n{}", format_spec_diff(before, &now));
         errors.push(FieldError::forbidden(scope.path.child("spec"), detail));
     }
     let requests = ["spec", "resources", "requests"];
@@ -298,9 +298,9 @@ fn has_class(claim: &Value) -> bool {
 }
 
 impl Plugin for DefaultStorageClass {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<ObjectQuery>) {
         if pass == Pass::Mutate && request.operation == Operation::Create && !has_class(claim) {
-            reads.push(Read::new(GROUP, CLASSES, "", ""));
+            reads.push(ObjectQuery::new(GROUP, CLASSES, "", ""));
         }
     }
 
@@ -328,9 +328,9 @@ fn is_expansion(request: &AdmissionRequest<'_>, claim: &Value) -> bool {
 }
 
 impl Plugin for PersistentVolumeClaimResize {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<ObjectQuery>) {
         if pass == Pass::Validate && is_expansion(request, claim) && !storage_class_name(claim).is_empty() {
-            reads.push(Read::new(GROUP, CLASSES, "", storage_class_name(claim)));
+            reads.push(ObjectQuery::new(GROUP, CLASSES, "", storage_class_name(claim)));
         }
     }
 

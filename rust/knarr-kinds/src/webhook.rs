@@ -15,8 +15,8 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("admissionRule", Rule::Plain(validate_admission_rule)),
         ("reviewVersions", Rule::Plain(validate_review_versions)),
-        ("webhookClient", Rule::Plain(validate_client)),
-        ("webhookName", Rule::Plain(validate_name)),
+        ("webhookClient", Rule::Plain(validate_client_config)),
+        ("webhookName", Rule::Plain(validate_webhook_name)),
     ],
     ..Natives::NONE
 };
@@ -25,7 +25,7 @@ const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const REVIEW_VERSIONS: &str = "v1, v1beta1";
 
 /// Checks that a webhook's name is a domain with at least three segments.
-fn validate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_webhook_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (path, name) = (scope.path.text(), scope.value.as_str().unwrap_or(""));
     let invalid = formats::validate_dns1123_subdomain(name);
     if name.is_empty() {
@@ -59,7 +59,7 @@ fn validate_admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::required(path.field("apiVersions").index(index).text(), ""));
         }
     }
-    validate_resources(rule, &path.field("resources"), errors);
+    validate_resource_patterns(rule, &path.field("resources"), errors);
     let scopes = ["*", "Cluster", "Namespaced"];
     if !scopes.contains(&text(rule, "scope")) {
         errors.push(FieldError::not_supported(path.child("scope"), text(rule, "scope"), &scopes));
@@ -79,7 +79,7 @@ fn validate_wildcard(rule: &Value, field: &str, others: &str, path: &Path<'_>, e
 }
 
 /// Checks that no resource pattern (`pods`, `pods/log`, `pods/*`, `*/scale`, `*`, `*/*`) covers another.
-fn validate_resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_resource_patterns(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let given = string_list(rule, "resources");
     if given.is_empty() {
         errors.push(FieldError::required(path.text(), ""));
@@ -130,11 +130,11 @@ fn validate_review_versions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::required(path.text(), format!("must specify one of {REVIEW_VERSIONS}")));
         return;
     }
-    check_versions(scope.value, path, true, errors);
+    check_review_versions(scope.value, path, true, errors);
 }
 
 /// Validates review versions. With `known`, this server must support one of them.
-pub(crate) fn check_versions(versions: &Value, path: &Path<'_>, known: bool, errors: &mut Vec<FieldError>) {
+pub(crate) fn check_review_versions(versions: &Value, path: &Path<'_>, known: bool, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, version) in versions.items().iter().enumerate() {
         let (version, place) = (version.as_str().unwrap_or(""), path.index(index).text());
@@ -156,15 +156,15 @@ pub(crate) fn has_known_version(versions: &Value) -> bool {
 }
 
 /// Checks that `clientConfig` has either a valid URL or a valid Service.
-fn validate_client(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    check_client(scope.value, scope.path, errors);
+fn validate_client_config(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    check_client_config(scope.value, scope.path, errors);
 }
 
-pub(crate) fn check_client(config: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub(crate) fn check_client_config(config: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let service = config.get("service").filter(|service| !service.is_null());
     match (config.get("url").and_then(Value::as_str), service) {
         (Some(url), None) => check_url(url, &path.child("url"), errors),
-        (None, Some(service)) => check_service(service, &path.field("service"), errors),
+        (None, Some(service)) => check_service_reference(service, &path.field("service"), errors),
         _ => errors.push(FieldError::required(path.text(), "exactly one of url or service is required")),
     }
 }
@@ -196,7 +196,7 @@ fn check_url(given: &str, path: &str, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn check_service(service: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn check_service_reference(service: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     // Kubernetes swaps the field paths of a missing name and a missing namespace.
     for (missing, reported) in [("namespace", "name"), ("name", "namespace")] {
         if text(service, missing).is_empty() {

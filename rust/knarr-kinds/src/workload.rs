@@ -11,7 +11,7 @@ use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::{LabelSelector, Value, value};
 use serde::Deserialize;
 
-use crate::go_struct;
+use crate::format_as_go_struct;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -167,8 +167,7 @@ struct StrategyTypes {
 fn validate_strategy_type(given: &StrategyTypes, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let fields = [("MaxUnavailable", "maxUnavailable", Value::Int(0)), ("MaxSurge", "maxSurge", Value::Int(0))];
     let update = scope.get("rollingUpdate");
-    let shown =
-        value!({"Type": scope.text("type"), "RollingUpdate": update.as_map().map(|_| go_struct(update, &fields))});
+    let shown = value!({"Type": scope.text("type"), "RollingUpdate": update.as_map().map(|_| format_as_go_struct(update, &fields))});
     errors.push(FieldError::not_supported(scope.path.text(), shown, &given.types));
 }
 

@@ -16,7 +16,7 @@ fn columns() -> BTreeMap<String, Columns> {
         serde_json::from_str(include_str!("../testdata/columns.json")).expect("columns");
     let library = library();
     docs.into_iter()
-        .map(|(kind, docs)| (kind, Columns::build(docs, |at, name| library.cell(at, name)).expect("known cells")))
+        .map(|(kind, docs)| (kind, Columns::build(docs, |at, name| library.find_cell(at, name)).expect("known cells")))
         .collect()
 }
 
@@ -56,5 +56,5 @@ fn cells_take_anything() {
         }
     }
     let unknown = serde_json::from_str(r#"{"name":"x","type":"string","cell":"nonsense"}"#).expect("a column");
-    assert!(Columns::build(vec![unknown], |at, name| library().cell(at, name)).is_err());
+    assert!(Columns::build(vec![unknown], |at, name| library().find_cell(at, name)).is_err());
 }

@@ -9,7 +9,7 @@
 use knarr_base::User;
 use knarr_kinds::library;
 use knarr_schema::admission::Operation;
-use knarr_schema::{AdmissionRequest, CompiledKind, FieldError, Pass, Read, Subresource};
+use knarr_schema::{AdmissionRequest, CompiledKind, FieldError, ObjectQuery, Pass, Subresource};
 use knarr_value::types::TypeTable;
 use knarr_value::{Value, json};
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ fn admit(kind: &CompiledKind, object: &mut Value, old: Option<&Value>) -> Result
         old,
         suffix: "abcde",
     };
-    let found = |read: &Read| match &read.resource[..] {
+    let found = |read: &ObjectQuery| match &read.resource[..] {
         "namespaces" => {
             Some(value(&serde_json::json!({"metadata": {"name": "default"}, "status": {"phase": "Active"}})))
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::line::Source;
 
 /// A namespace's time slice, which is about the duration of one turn of a busy log.
-const SLICE: Duration = Duration::from_millis(20);
+const TIME_SLICE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(crate) struct Backlog {
@@ -47,7 +47,7 @@ impl Backlog {
                     Ok(false) => {}
                     Err(error) => result = Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
                 }
-                if began.elapsed() >= SLICE {
+                if began.elapsed() >= TIME_SLICE {
                     break;
                 }
             }

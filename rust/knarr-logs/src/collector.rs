@@ -17,8 +17,8 @@ use crate::line::{Source, Span, now};
 use crate::losses::{Losses, Reason};
 use crate::record::Format;
 use crate::segment::{LoadResult, Preamble, Segment, SegmentId};
-use crate::tail::{Phase, ReadMode, Tail};
-use crate::writer::Writer;
+use crate::tail::{ContainerPhase, LogTailer, ReadMode};
+use crate::writer::SegmentWriter;
 
 /// A segment's size limit is the store's divided by this, so that retention removes little at a time.
 const SEGMENTS_PER_STORE: u64 = 128;
@@ -30,23 +30,23 @@ const EIO: i32 = 5;
 
 /// A log whose files exist.
 struct TrackedLog {
-    tail: Tail,
-    phase: Phase,
+    tail: LogTailer,
+    phase: ContainerPhase,
     source: Arc<Source>,
     format: Format,
     /// Appends to the log's last segment. None until the first segment is created.
-    writer: Option<Writer>,
+    writer: Option<SegmentWriter>,
 }
 
 pub(crate) struct Collector {
     followed: BTreeMap<PathBuf, TrackedLog>,
-    output: Output,
+    output: SegmentOutput,
     buffer: Vec<u8>,
     batch: Batch,
 }
 
 /// The directory, catalog, encoder and limits used to write the segments of all logs.
-struct Output {
+struct SegmentOutput {
     directory: PathBuf,
     node: String,
     catalog: Arc<Mutex<Catalog>>,
@@ -71,7 +71,7 @@ impl Collector {
         catalog.lock().losses = Losses::load(directory);
         let (directory, node, last_log) = (directory.to_owned(), node.to_owned(), ids.last().map_or(0, |id| id.log));
         let (encoder, max_bytes) = (Encoder::new()?, u64::MAX);
-        let output = Output { directory, node, catalog, encoder, max_bytes, max_age, last_log };
+        let output = SegmentOutput { directory, node, catalog, encoder, max_bytes, max_age, last_log };
         let mut collector =
             Collector { followed: BTreeMap::new(), output, buffer: Vec::new(), batch: Batch::default() };
         let mut labels = Interner::default();
@@ -82,7 +82,7 @@ impl Collector {
     }
 
     fn load(&mut self, ids: &[SegmentId], labels: &mut Interner) -> io::Result<()> {
-        let Output { directory, node, catalog, .. } = &self.output;
+        let SegmentOutput { directory, node, catalog, .. } = &self.output;
         let mut catalog = catalog.lock();
         let (mut last, mut damaged): (Option<(Box<Preamble>, Segment, bool)>, _) = (None, false);
         for &id in ids {
@@ -116,9 +116,12 @@ impl Collector {
                 preamble.source = Arc::new(Source { labels: labels.intern(source.labels), ..source });
                 // Resume at the stored cursor, so that the lines of a block truncated by a crash are read again.
                 let (path, source, format) = (preamble.path.clone(), preamble.source.clone(), preamble.format);
-                let (tail, writer) = (Tail::new(&path, format, preamble.cursor), Writer::new(*preamble, segment));
-                self.followed
-                    .insert(path, TrackedLog { tail, phase: Phase::Running, source, format, writer: Some(writer) });
+                let (tail, writer) =
+                    (LogTailer::new(&path, format, preamble.cursor), SegmentWriter::new(*preamble, segment));
+                self.followed.insert(
+                    path,
+                    TrackedLog { tail, phase: ContainerPhase::Running, source, format, writer: Some(writer) },
+                );
             }
         }
         if damaged {
@@ -128,10 +131,10 @@ impl Collector {
     }
 
     /// Starts following a log. After an error it is still followed, but would not be found again after a crash.
-    pub fn track(&mut self, path: &Path, format: Format, source: Source, phase: Phase) -> io::Result<()> {
+    pub fn track(&mut self, path: &Path, format: Format, source: Source, phase: ContainerPhase) -> io::Result<()> {
         let source = Arc::new(Source { node: self.output.node.clone(), ..source.truncated() });
         let followed = self.followed.entry(path.to_owned()).or_insert_with(|| {
-            let tail = Tail::new(path, format, Cursor::default());
+            let tail = LogTailer::new(path, format, Cursor::default());
             TrackedLog { tail, phase, source: source.clone(), format, writer: None }
         });
         (followed.source, followed.phase) = (source, phase);
@@ -139,7 +142,7 @@ impl Collector {
     }
 
     /// The logs that `which` selects.
-    pub fn select_logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
+    pub fn select_logs(&self, which: impl Fn(&Source, ContainerPhase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
         let selected = self.followed.iter().filter(|(_, log)| which(&log.source, log.phase));
         selected.map(|(path, log)| (path.clone(), log.source.clone())).collect()
     }
@@ -166,7 +169,7 @@ impl Collector {
         let written = if self.batch.is_empty() { Ok(()) } else { self.output.write(path, log, &self.batch) };
         let outcome = match (outcome, &written) {
             (_, Err(_)) if read_mode == ReadMode::Repeatable => {
-                log.tail = Tail::new(path, log.format, before);
+                log.tail = LogTailer::new(path, log.format, before);
                 return written.map(|()| false);
             }
             (outcome, _) => outcome?,
@@ -187,7 +190,7 @@ impl Collector {
         Ok(outcome.more)
     }
 
-    pub fn set_phase(&mut self, path: &Path, phase: Phase) {
+    pub fn set_phase(&mut self, path: &Path, phase: ContainerPhase) {
         if let Some(log) = self.followed.get_mut(path) {
             log.phase = phase;
         }
@@ -231,14 +234,14 @@ impl Collector {
     }
 
     fn remove(&mut self, segments: &[Segment], reason: Reason) -> io::Result<()> {
-        let Output { directory, catalog, .. } = &self.output;
+        let SegmentOutput { directory, catalog, .. } = &self.output;
         let mut result = Ok(());
         let writers = self.followed.values_mut().filter_map(|log| log.writer.as_mut());
         let mut writers: HashMap<_, _> = writers.map(|writer| (writer.segment.id.log, writer)).collect();
         for segment in segments {
             // Start a new segment before removing the last: without its cursor, the files would be collected again.
             if let Some(writer) = writers.get_mut(&segment.id.log).filter(|writer| writer.segment.id == segment.id) {
-                if let Err(error) = writer.roll(directory, writer.preamble.source.clone()) {
+                if let Err(error) = writer.start_next_segment(directory, writer.preamble.source.clone()) {
                     result = Err(error);
                     continue;
                 }
@@ -270,8 +273,8 @@ impl Collector {
     }
 }
 
-impl Output {
-    fn ensure_writer<'a>(&mut self, path: &Path, log: &'a mut TrackedLog) -> io::Result<&'a mut Writer> {
+impl SegmentOutput {
+    fn ensure_writer<'a>(&mut self, path: &Path, log: &'a mut TrackedLog) -> io::Result<&'a mut SegmentWriter> {
         let writer = match log.writer.take() {
             Some(writer) => writer,
             None => {
@@ -281,7 +284,7 @@ impl Output {
                 let preamble = Preamble { source, path, format: log.format, first_line: 0, cursor };
                 let segment = Segment::create(&self.directory, SegmentId { log: self.last_log, number: 0 }, &preamble)?;
                 self.catalog.lock().put(&segment);
-                Writer::new(preamble, segment)
+                SegmentWriter::new(preamble, segment)
             }
         };
         Ok(log.writer.insert(writer))
@@ -301,14 +304,14 @@ impl Output {
             if !is_gone {
                 self.seal(writer)?;
             }
-            writer.roll(&self.directory, source)?;
+            writer.start_next_segment(&self.directory, source)?;
         }
         let result = writer.append(&self.directory, &mut self.encoder, batch, cursor);
         self.catalog.lock().put(&writer.segment);
         result
     }
 
-    fn seal(&mut self, writer: &mut Writer) -> io::Result<()> {
+    fn seal(&mut self, writer: &mut SegmentWriter) -> io::Result<()> {
         let result = writer.seal(&self.directory, &mut self.encoder);
         self.catalog.lock().put(&writer.segment);
         result

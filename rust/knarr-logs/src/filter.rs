@@ -6,7 +6,7 @@ use std::time::Instant;
 use knarr_value::{LabelSelector, Value, json};
 use memchr::{memchr, memchr_iter, memmem, memrchr};
 
-use crate::grep::{Grep, LineMatch};
+use crate::grep::{Grep, MatchProgress};
 use crate::line::{Source, Span};
 
 /// A scan checks its deadline after at most this many bytes.
@@ -66,7 +66,7 @@ pub(crate) struct Scan {
     start: usize,
     /// The end offset of the next line, once it is known.
     end: Option<usize>,
-    line: LineMatch,
+    line: MatchProgress,
     /// Set after a match across lines. The scan then goes line by line, to avoid rereading the same text.
     has_crossed_lines: bool,
 }

@@ -31,7 +31,7 @@ pub(crate) struct Grep {
 
 /// How far a long line has been matched.
 #[derive(Default)]
-pub(crate) struct LineMatch {
+pub(crate) struct MatchProgress {
     cache: Option<Box<Cache>>,
     /// The offset reached in the line, and the DFA state at that offset.
     reached: Option<(usize, LazyStateID)>,
@@ -43,7 +43,7 @@ impl Grep {
             let error = error.trim_start_matches("error parsing regexp: ").replace('\n', "\\n");
             return Err(format!("invalid pattern: {error}"));
         }
-        let (regex, dfa) = compile(&pattern::translate(text)).ok_or("invalid pattern: it is too large")?;
+        let (regex, dfa) = compile(&pattern::translate_go_syntax(text)).ok_or("invalid pattern: it is too large")?;
         let clears_flags =
             text.split("(?").skip(1).any(|rest| rest.trim_start_matches(char::is_alphabetic).starts_with('-'));
         let fits_blocks = !text.contains("\\A") && !text.contains("\\z") && !clears_flags;
@@ -61,7 +61,7 @@ impl Grep {
     }
 
     /// Whether the line matches. None means undecided: call again with the same arguments.
-    pub fn match_step(&self, line: &[u8], progress: &mut LineMatch) -> Option<bool> {
+    pub fn match_step(&self, line: &[u8], progress: &mut MatchProgress) -> Option<bool> {
         if line.len() <= self.step_bytes {
             return Some(self.regex.is_match(line));
         }

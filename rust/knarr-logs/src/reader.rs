@@ -54,7 +54,7 @@ pub struct Reader {
     /// Whether to report a loss if a log's first lines are missing.
     expects_all: bool,
     round: Option<Round>,
-    pub(crate) scanner: Scanner,
+    pub(crate) scanner: BlockScanner,
 }
 
 struct Round {
@@ -92,7 +92,7 @@ struct OpenSegment {
 
 /// Finds the selected lines of blocks.
 #[derive(Default)]
-pub(crate) struct Scanner {
+pub(crate) struct BlockScanner {
     decoder: Decoder,
     payload: Vec<u8>,
     /// The lines of the most recently scanned block.
@@ -107,7 +107,7 @@ pub(crate) enum ScanResult {
     Damaged,
 }
 
-impl Scanner {
+impl BlockScanner {
     pub fn scan(
         &mut self,
         blocks: &BlockReader,
@@ -331,7 +331,7 @@ impl LogReader {
     fn scan_block(
         &mut self,
         filter: &Filter,
-        scanner: &mut Scanner,
+        scanner: &mut BlockScanner,
         share: usize,
         deadline: Instant,
         sink: &mut dyn Sink,

@@ -31,13 +31,13 @@ const CATCH_UP_TURNS: usize = 4;
 pub struct Search {
     store: Arc<Store>,
     reader: Reader,
-    stage: Stage,
+    stage: SearchStage,
     tail: Option<usize>,
     follow: bool,
-    output: Output,
+    output: SearchOutput,
 }
 
-enum Stage {
+enum SearchStage {
     New,
     /// Collecting the latest lines of these logs. `turns` counts the turns of the last log.
     CatchUp {
@@ -63,9 +63,10 @@ impl Search {
     pub fn new(store: Arc<Store>, mut filter: Filter, tail: Option<u64>, limit: Option<u64>, follow: bool) -> Search {
         // Hide expired lines, which stay on disk until the newest line of their segment expires.
         filter.since = filter.since.max(Some(now().saturating_sub(store.max_age)));
-        let output = Output { node: store.node.clone(), left: limit.unwrap_or(u64::MAX), ..Output::default() };
+        let output =
+            SearchOutput { node: store.node.clone(), left: limit.unwrap_or(u64::MAX), ..SearchOutput::default() };
         let tail = tail.map(|lines| lines.min(TAIL_LINES_MAX) as usize);
-        Search { reader: Reader::new(store.clone(), filter), store, stage: Stage::New, tail, follow, output }
+        Search { reader: Reader::new(store.clone(), filter), store, stage: SearchStage::New, tail, follow, output }
     }
 
     /// Searches for a short time and returns `(records, is_idle)`, or None after the end record. The records may be
@@ -77,14 +78,14 @@ impl Search {
     pub(crate) fn read_until(&mut self, deadline: Instant) -> Option<(Vec<u8>, bool)> {
         let is_idle = loop {
             match self.stage {
-                Stage::New => {
+                SearchStage::New => {
                     let logs = self.store.select_logs(|source, _| self.reader.filter.selects_name(source));
-                    self.stage = Stage::CatchUp { logs, turns: 0 };
+                    self.stage = SearchStage::CatchUp { logs, turns: 0 };
                 }
-                Stage::CatchUp { .. } => self.catch_up(),
-                Stage::Tail { .. } => self.scan_for_tail(deadline),
-                Stage::Stored | Stage::Live => break self.read_lines(deadline),
-                Stage::Ended => return None,
+                SearchStage::CatchUp { .. } => self.catch_up(),
+                SearchStage::Tail { .. } => self.scan_for_tail(deadline),
+                SearchStage::Stored | SearchStage::Live => break self.read_lines(deadline),
+                SearchStage::Ended => return None,
             }
             if Instant::now() >= deadline {
                 break false;
@@ -96,7 +97,7 @@ impl Search {
 
     /// Runs one collector turn for the next log, or begins the search if no log is left.
     fn catch_up(&mut self) {
-        let Stage::CatchUp { logs, turns } = &mut self.stage else { return };
+        let SearchStage::CatchUp { logs, turns } = &mut self.stage else { return };
         let Some((path, source)) = logs.last() else { return self.begin() };
         // Ignore errors here; the collector's thread reports them.
         let has_more =
@@ -119,13 +120,17 @@ impl Search {
         let mut segments = self.reader.begin_round(&mut self.output);
         segments.sort_by_key(|segment| segment.span.max);
         self.output.since = self.reader.filter.since;
-        self.stage =
-            self.tail.map_or(Stage::Stored, |count| Stage::Tail { segments, open: None, times: Vec::new(), count });
+        self.stage = self.tail.map_or(SearchStage::Stored, |count| SearchStage::Tail {
+            segments,
+            open: None,
+            times: Vec::new(),
+            count,
+        });
     }
 
     /// Opens a segment, or scans one block. The filter's `since` rises as lines are found, so older blocks are skipped.
     fn scan_for_tail(&mut self, deadline: Instant) {
-        let Stage::Tail { segments, open, times, count } = &mut self.stage else { return };
+        let SearchStage::Tail { segments, open, times, count } = &mut self.stage else { return };
         let (filter, count) = (&mut self.reader.filter, *count);
         if count == 0 {
             filter.since = Some(i64::MAX);
@@ -134,7 +139,7 @@ impl Search {
             segments.last().filter(|segment| filter.since.is_none_or(|since| segment.span.max >= since))
         else {
             self.output.skipped = (filter.since, times.len().saturating_sub(count));
-            self.stage = Stage::Stored;
+            self.stage = SearchStage::Stored;
             return;
         };
         let Some((blocks, headers)) = open else {
@@ -173,12 +178,13 @@ impl Search {
         let is_over = self.reader.filter.until.is_some_and(|until| until < now() - 5 * NANOS_PER_SECOND);
         if self.output.left == 0 || (is_caught_up && (!self.follow || is_over)) {
             self.output.bytes.extend(b"{\"end\":true}\n");
-            self.stage = Stage::Ended;
+            self.stage = SearchStage::Ended;
             return false;
         }
-        if is_caught_up && matches!(self.stage, Stage::Stored) {
+        if is_caught_up && matches!(self.stage, SearchStage::Stored) {
             self.output.bytes.extend(b"{\"caughtUp\":true}\n");
-            (self.stage, self.reader.filter.since, self.output.skipped) = (Stage::Live, self.output.since, (None, 0));
+            (self.stage, self.reader.filter.since, self.output.skipped) =
+                (SearchStage::Live, self.output.since, (None, 0));
         }
         is_caught_up
     }
@@ -192,7 +198,7 @@ fn keep_newest(times: &mut Vec<i64>, count: usize) -> i64 {
 }
 
 #[derive(Default)]
-pub(crate) struct Output {
+pub(crate) struct SearchOutput {
     bytes: Vec<u8>,
     node: String,
     /// The number of lines left before the limit.
@@ -206,9 +212,9 @@ pub(crate) struct Output {
     second: (i64, String),
 }
 
-impl Output {
-    pub fn unlimited() -> Output {
-        Output { left: u64::MAX, ..Output::default() }
+impl SearchOutput {
+    pub fn unlimited() -> SearchOutput {
+        SearchOutput { left: u64::MAX, ..SearchOutput::default() }
     }
 
     /// Takes the encoded records that were written since the last call.
@@ -217,7 +223,7 @@ impl Output {
     }
 }
 
-impl Sink for Output {
+impl Sink for SearchOutput {
     fn line(&mut self, source: &Arc<Source>, _: u64, line: Line<'_>) {
         if self.skipped.1 > 0 && self.skipped.0 == Some(line.time) {
             self.skipped.1 -= 1;

@@ -20,7 +20,7 @@ use crate::labels::Interner;
 use crate::line::{NANOS_PER_SECOND, Source};
 use crate::losses::Reason;
 use crate::record::Format;
-use crate::tail::{Phase, ReadMode};
+use crate::tail::{ContainerPhase, ReadMode};
 
 /// How often the files are polled, with one stat(2) each. A search polls its own logs immediately.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -101,7 +101,7 @@ impl Store {
 
     /// Follows the file at `path`, which need not exist yet. Called again, it changes the source of later lines.
     pub fn track(&self, path: &Path, format: Format, source: Source, running: bool) -> io::Result<()> {
-        let phase = if running { Phase::Running } else { Phase::Exited };
+        let phase = if running { ContainerPhase::Running } else { ContainerPhase::Exited };
         self.with_collector(|collector| collector.track(path, format, source, phase))?
     }
 
@@ -112,7 +112,7 @@ impl Store {
 
     /// Like `flush`, but also stores unfinished lines. Call it before removing the files, then `untrack_removed`.
     pub fn finish(&self, prefix: &Path) -> io::Result<()> {
-        self.drain(prefix, Some(Phase::Removed))
+        self.drain(prefix, Some(ContainerPhase::Removed))
     }
 
     pub fn untrack_removed(&self, prefix: &Path) -> io::Result<()> {
@@ -138,7 +138,7 @@ impl Store {
         }
     }
 
-    pub(crate) fn select_logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
+    pub(crate) fn select_logs(&self, which: impl Fn(&Source, ContainerPhase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
         self.with_collector(|collector| collector.select_logs(which)).unwrap_or_default()
     }
 
@@ -155,7 +155,7 @@ impl Store {
         while stop.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
             let is_due = maintained.is_none_or(|at| at.elapsed() >= MAINTENANCE_INTERVAL);
             if is_due || backlog.is_empty() || polled.elapsed() >= POLL_INTERVAL {
-                backlog.add(self.select_logs(|_, phase| phase == Phase::Running || is_due));
+                backlog.add(self.select_logs(|_, phase| phase == ContainerPhase::Running || is_due));
                 polled = Instant::now();
             }
             let round = catch_unwind(AssertUnwindSafe(|| {
@@ -174,7 +174,7 @@ impl Store {
         }
     }
 
-    fn drain(&self, prefix: &Path, phase: Option<Phase>) -> io::Result<()> {
+    fn drain(&self, prefix: &Path, phase: Option<ContainerPhase>) -> io::Result<()> {
         /// Stop after 4 GiB, so that a writer that outpaces the collector cannot block the caller forever.
         const TURNS_MAX: usize = 1024;
         let mut result = Ok(());

@@ -49,7 +49,7 @@ struct StreamState {
 
 /// The lifecycle phase of the container that writes the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum ContainerPhase {
     Running,
     /// The container has exited, so unfinished lines are final.
     Exited,
@@ -75,7 +75,7 @@ pub(crate) struct ReadOutcome {
     pub unreadable_records: u64,
 }
 
-pub(crate) struct Tail {
+pub(crate) struct LogTailer {
     path: PathBuf,
     format: Format,
     parser: Parser,
@@ -87,15 +87,15 @@ pub(crate) struct Tail {
     unchanged: Option<(u64, u64, i64, i64)>,
 }
 
-impl Tail {
-    pub fn new(path: &Path, format: Format, cursor: Cursor) -> Tail {
+impl LogTailer {
+    pub fn new(path: &Path, format: Format, cursor: Cursor) -> LogTailer {
         let streams = [0, 1].map(|index| StreamState {
             partial: None,
             discarding: cursor.discarding[index],
             stored_to: Some(cursor.positions[index]),
         });
         let (path, parser) = (path.to_owned(), Parser::default());
-        Tail { path, format, parser, at: None, streams, time: cursor.time, unchanged: None }
+        LogTailer { path, format, parser, at: None, streams, time: cursor.time, unchanged: None }
     }
 
     /// The cursor after the lines that `read` has returned.
@@ -111,14 +111,14 @@ impl Tail {
     /// Adds the next lines to `batch`. `buffer` is only scratch space.
     pub fn read(
         &mut self,
-        phase: Phase,
+        phase: ContainerPhase,
         read_mode: ReadMode,
         buffer: &mut Vec<u8>,
         batch: &mut Batch,
     ) -> io::Result<ReadOutcome> {
         let mut outcome = ReadOutcome::default();
         let stat = fs::metadata(&self.path).ok().map(|now| (now.ino(), now.len(), now.mtime(), now.mtime_nsec()));
-        if stat.is_none() || stat != self.unchanged || phase == Phase::Removed {
+        if stat.is_none() || stat != self.unchanged || phase == ContainerPhase::Removed {
             self.unchanged = None;
             let files = self.locate_files(batch, &mut outcome)?;
             if let Some(file) = files.first() {
@@ -128,7 +128,8 @@ impl Tail {
                 let is_quiet =
                     !file.renamed_while_open || !(-CLOCK_STEP_NANOS..QUIET_NANOS).contains(&(now() - file.modified));
                 if !outcome.more
-                    && (phase == Phase::Removed || (files.len() > 1 && (is_quiet || read_mode == ReadMode::Final)))
+                    && (phase == ContainerPhase::Removed
+                        || (files.len() > 1 && (is_quiet || read_mode == ReadMode::Final)))
                 {
                     self.finish_file(file, files.get(1), buffer, batch, &mut outcome)?;
                 }
@@ -138,7 +139,7 @@ impl Tail {
             }
             self.unchanged = stat;
         }
-        if phase != Phase::Running {
+        if phase != ContainerPhase::Running {
             self.flush_partial_lines(batch, |_| true);
         }
         Ok(outcome)

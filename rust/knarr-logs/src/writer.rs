@@ -24,7 +24,7 @@ const MERGED_LINES: u64 = 16_384;
 /// copied only a few times.
 const SMALL_BLOCKS_MAX: u64 = 256;
 
-pub(crate) struct Writer {
+pub(crate) struct SegmentWriter {
     /// The next segment's preamble, with the current source and the newest cursor.
     pub preamble: Preamble,
     pub segment: Segment,
@@ -32,11 +32,11 @@ pub(crate) struct Writer {
     small_bytes: u64,
 }
 
-impl Writer {
-    pub fn new(preamble: Preamble, segment: Segment) -> Writer {
+impl SegmentWriter {
+    pub fn new(preamble: Preamble, segment: Segment) -> SegmentWriter {
         // Assume that blocks written before a restart are small, so that `seal` compacts them.
         let small_blocks = segment.line_count().min(2);
-        Writer { preamble, segment, small_blocks, small_bytes: 0 }
+        SegmentWriter { preamble, segment, small_blocks, small_bytes: 0 }
     }
 
     /// Appends a batch as one block. After an error, the segment is unchanged.
@@ -72,7 +72,7 @@ impl Writer {
     }
 
     /// Begins the next segment.
-    pub fn roll(&mut self, directory: &Path, source: Arc<Source>) -> io::Result<()> {
+    pub fn start_next_segment(&mut self, directory: &Path, source: Arc<Source>) -> io::Result<()> {
         let preamble = Preamble { source, first_line: self.segment.end_line, ..self.preamble.clone() };
         let id = SegmentId { number: self.segment.id.number + 1, ..self.segment.id };
         self.segment = Segment::create(directory, id, &preamble)?;

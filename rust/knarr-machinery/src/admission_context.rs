@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use knarr_admission::{Access, Cluster, Kind, Resource, Verdict, resource_and_kind};
+use knarr_admission::{AuthorizationAttributes, Cluster, Kind, Resource, Verdict, resource_and_kind};
 use knarr_base::User;
 use knarr_value::Value;
 
@@ -19,7 +19,7 @@ impl AdmissionContext<'_> {
 }
 
 impl Cluster for AdmissionContext<'_> {
-    fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
+    fn authorize(&self, user: &User, access: &AuthorizationAttributes<'_>) -> Verdict {
         self.0.authorize(user, access)
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use knarr_base::{Revision, User};
 use knarr_schema::admission::Operation;
-use knarr_schema::{AdmissionRequest, Behavior, Pass, Read};
+use knarr_schema::{AdmissionRequest, Behavior, ObjectQuery, Pass};
 use knarr_store::{Cmp, Compare, KeySpace, Op, Record, Txn};
 use knarr_value::{Value, stored};
 
@@ -92,7 +92,7 @@ fn released_usage_of(
     let registry = machinery.registry();
     let Some(pods) = registry.find_storage_version("", "pods") else { return Ok(ReleasedUsage::default()) };
     let (namespace, name) = reporter.split_key(key);
-    let read = Read::new(&reporter.compiled.group, &reporter.compiled.plural, namespace, name);
+    let read = ObjectQuery::new(&reporter.compiled.group, &reporter.compiled.plural, namespace, name);
     machinery.released_usage(
         pods,
         &synthetic_create_request(pods, namespace, &User::default()),
@@ -111,7 +111,7 @@ async fn initialize_counters(
 ) -> Result<(), Status> {
     let (namespace, name) = reporter.split_key(key);
     let (group, plural) = (&reporter.compiled.group, &reporter.compiled.plural);
-    let found = [(Read::new(group, plural, namespace, name), Some(object))];
+    let found = [(ObjectQuery::new(group, plural, namespace, name), Some(object))];
     let mut sums: BTreeMap<String, i64> = missing.into_iter().map(|name| (name, 0)).collect();
     let user = User::default();
     let registry = machinery.registry();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use knarr_admission::{Access, Target, Verdict};
+use knarr_admission::{AuthorizationAttributes, Target, Verdict};
 use knarr_base::{BoxFuture, User};
 use knarr_schema::{FieldError, HookSteps};
 use knarr_value::{Str, Value};
@@ -72,7 +72,7 @@ pub trait Guard: Send + Sync {
     fn may_create(&self, request: &Request) -> Result<(), Status>;
 
     /// Runs an authorization check for a match condition or a policy.
-    fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict;
+    fn authorize(&self, user: &User, access: &AuthorizationAttributes<'_>) -> Verdict;
 
     /// Adds annotations to the audit events of the current request.
     fn annotate(&self, annotations: Vec<(String, String)>);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use knarr_admission::{Access, AdmissionConfig, Target, Verdict};
+use knarr_admission::{AdmissionConfig, AuthorizationAttributes, Target, Verdict};
 use knarr_base::limits::PROTOBUF_CACHE_BYTES_MAX;
 use knarr_base::{Clock, Revision, Rng, User};
 use knarr_schema::CompiledKind;
@@ -192,7 +192,7 @@ impl Machinery {
         }
     }
 
-    pub(crate) fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
+    pub(crate) fn authorize(&self, user: &User, access: &AuthorizationAttributes<'_>) -> Verdict {
         self.guard.get().map(|guard| guard.authorize(user, access)).unwrap_or_default()
     }
 

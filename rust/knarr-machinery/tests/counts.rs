@@ -2,7 +2,7 @@
 //! Method: a plugin limits the total size of all ConfigMaps to the size of the Secret `bound`. There are two masters,
 //! and one has not yet seen the writes of the other.
 
-use knarr_schema::admission::{AdmissionRequest, Count, Pass, Plugin, Read, Reads, find_object};
+use knarr_schema::admission::{AdmissionRequest, CounterContribution, ObjectQuery, Pass, Plugin, Reads, find_object};
 use knarr_schema::{Library, Natives};
 use knarr_value::{Value, value};
 
@@ -15,22 +15,22 @@ fn size(object: &Value) -> i64 {
 }
 
 impl Plugin for Sizes {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<ObjectQuery>) {
         if pass == Pass::Count {
-            reads.push(Read::new("", "secrets", request.namespace, "bound"));
+            reads.push(ObjectQuery::new("", "secrets", request.namespace, "bound"));
         }
     }
 
-    fn counts(&self, _: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<Count> {
+    fn counts(&self, _: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<CounterContribution> {
         let Some(bound) = find_object(reads, "secrets", "bound") else { return Vec::new() };
-        vec![Count { counter: "sizes".to_owned(), amount: size(object), max: size(bound) }]
+        vec![CounterContribution { counter: "sizes".to_owned(), amount: size(object), max: size(bound) }]
     }
 }
 
 const NATIVES: Natives = Natives { plugins: &[("Sizes", |_| Ok(Box::new(Sizes)))], ..Natives::NONE };
 
 fn add_kinds(world: &World) {
-    let library = Library::of(&[&NATIVES]);
+    let library = Library::from_natives(&[&NATIVES]);
     for (kind, singular, plugins) in
         [("ConfigMap", "configmap", value!([{ "plugin": "Sizes" }])), ("Secret", "secret", value!([]))]
     {

@@ -60,7 +60,7 @@ const CONVERSION: Conversion = Conversion {
 #[test]
 fn versions_of_a_kind_are_forms_of_one_object() {
     let world = World::new();
-    let library = Library::of(&[&Natives { conversions: &[("note", CONVERSION)], ..Natives::NONE }]);
+    let library = Library::from_natives(&[&Natives { conversions: &[("note", CONVERSION)], ..Natives::NONE }]);
     for version in ["v2", "v1"] {
         let mut document = value!({
             "group": (format!("{version}.example")),

@@ -31,7 +31,7 @@ const CONVERSIONS: &[(&str, Conversion)] = &[
 
 /// Serves both versions of the note. stored: the version that it is stored in.
 fn serve(world: &World, stored: &str) {
-    let library = Library::of(&[&Natives { conversions: CONVERSIONS, ..Natives::NONE }]);
+    let library = Library::from_natives(&[&Natives { conversions: CONVERSIONS, ..Natives::NONE }]);
     world.add_together(&[declared("v1", stored), declared("v2", stored)], &library);
 }
 

@@ -39,13 +39,14 @@ impl<T, const N: usize> Family<T, N> {
     /// Calls `write` with the escaped labels of each series.
     pub fn for_each(&self, mut write: impl FnMut(&str, &T)) {
         for (values, series) in self.series.read().iter() {
-            let pairs = self.names.iter().zip(values).map(|(name, value)| format!("{name}=\"{}\"", escape(value)));
+            let pairs =
+                self.names.iter().zip(values).map(|(name, value)| format!("{name}=\"{}\"", escape_label_value(value)));
             write(&pairs.collect::<Vec<_>>().join(","), series);
         }
     }
 }
 
-fn escape(value: &str) -> String {
+fn escape_label_value(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 

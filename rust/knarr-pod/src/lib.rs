@@ -14,7 +14,7 @@ pub mod qos;
 mod references;
 pub mod resources;
 
-pub use placement::{Placement, Requirement, Taint, Term, Toleration, labels_of, taints_of};
+pub use placement::{NodeSelectorTerm, Placement, Requirement, Taint, Toleration, labels_of, taints_of};
 pub use ports::{HostPort, host_ports};
 pub use references::{ReferenceKind, refers_to, visit_references};
 pub use resources::Resources;
@@ -22,7 +22,7 @@ pub use resources::Resources;
 use knarr_value::Value;
 
 /// The items of a list field; empty if the field is missing or not a list.
-fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
+fn list_field<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 

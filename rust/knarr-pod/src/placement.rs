@@ -2,7 +2,7 @@
 
 use knarr_value::{Str, Value};
 
-use crate::list;
+use crate::list_field;
 
 /// A taint of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Requirement {
         Self {
             key: Str::from(value.str_at(&["key"])),
             operator: Str::from(value.str_at(&["operator"])),
-            values: list(value, "values").iter().filter_map(Value::as_str).map(Str::from).collect(),
+            values: list_field(value, "values").iter().filter_map(Value::as_str).map(Str::from).collect(),
         }
     }
 
@@ -80,14 +80,14 @@ impl Requirement {
 
 /// One term of node affinity: all of its requirements must match. A term without any matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Term {
+pub struct NodeSelectorTerm {
     pub labels: Vec<Requirement>,
     pub fields: Vec<Requirement>,
 }
 
-impl Term {
+impl NodeSelectorTerm {
     pub fn from_value(value: &Value) -> Self {
-        let requirements = |field: &str| list(value, field).iter().map(Requirement::from_value).collect();
+        let requirements = |field: &str| list_field(value, field).iter().map(Requirement::from_value).collect();
         Self { labels: requirements("matchExpressions"), fields: requirements("matchFields") }
     }
 
@@ -103,7 +103,7 @@ impl Term {
             requirement.key == "metadata.name" && requirement.values.len() == 1 && requirement.matches(Some(name))
         };
         !(self.labels.is_empty() && self.fields.is_empty())
-            && self.labels.iter().all(|requirement| requirement.matches(label(labels, &requirement.key)))
+            && self.labels.iter().all(|requirement| requirement.matches(find_label(labels, &requirement.key)))
             && self.fields.iter().all(field)
     }
 }
@@ -116,7 +116,7 @@ pub struct Placement {
     /// The labels that the node must have, sorted by key.
     pub selector: Vec<(Str, Str)>,
     /// The terms of the required node affinity, if any. At least one must match.
-    pub required: Option<Vec<Term>>,
+    pub required: Option<Vec<NodeSelectorTerm>>,
     pub tolerations: Vec<Toleration>,
 }
 
@@ -129,14 +129,14 @@ impl Placement {
         Self {
             node_name: Str::from(spec.str_at(&["nodeName"])),
             selector: labels_of(spec.get("nodeSelector")),
-            required: terms.map(|terms| terms.iter().map(Term::from_value).collect()),
-            tolerations: list(spec, "tolerations").iter().map(Toleration::from_value).collect(),
+            required: terms.map(|terms| terms.iter().map(NodeSelectorTerm::from_value).collect()),
+            tolerations: list_field(spec, "tolerations").iter().map(Toleration::from_value).collect(),
         }
     }
 
     /// Whether the node matches selector and required affinity. `labels` must be sorted by key.
     pub fn selects(&self, name: &str, labels: &[(Str, Str)]) -> bool {
-        self.selector.iter().all(|(key, value)| label(labels, key) == Some(value.as_str()))
+        self.selector.iter().all(|(key, value)| find_label(labels, key) == Some(value.as_str()))
             && self.required.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(name, labels)))
     }
 
@@ -157,7 +157,7 @@ impl Placement {
     }
 }
 
-fn label<'a>(labels: &'a [(Str, Str)], key: &str) -> Option<&'a str> {
+fn find_label<'a>(labels: &'a [(Str, Str)], key: &str) -> Option<&'a str> {
     labels.binary_search_by(|(k, _)| k.as_str().cmp(key)).ok().map(|at| labels[at].1.as_str())
 }
 

@@ -2,7 +2,7 @@
 
 use knarr_value::{Str, Value};
 
-use crate::{is_sidecar, list};
+use crate::{is_sidecar, list_field};
 
 /// A port of the host. `address` is empty for all addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -24,9 +24,11 @@ impl HostPort {
 
 /// The host ports of the containers that run together, including sidecars but not other init containers.
 pub fn host_ports(spec: &Value) -> Vec<HostPort> {
-    let sidecars = list(spec, "initContainers").iter().filter(|container| is_sidecar(container));
+    let sidecars = list_field(spec, "initContainers").iter().filter(|container| is_sidecar(container));
     let mut found = Vec::new();
-    for port in list(spec, "containers").iter().chain(sidecars).flat_map(|container| list(container, "ports")) {
+    for port in
+        list_field(spec, "containers").iter().chain(sidecars).flat_map(|container| list_field(container, "ports"))
+    {
         let number = port.get("hostPort").and_then(Value::as_i64).unwrap_or(0);
         if number > 0 {
             let or = |field: &str, default: &str, text: &str| {

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use knarr_value::{Quantity, Str, Value};
 
-use crate::list;
-use crate::resources::{Quantities, amounts};
+use crate::list_field;
+use crate::resources::{Quantities, resource_quantities};
 
 /// Returns Guaranteed if all cpu and memory limits are set and equal the requests, BestEffort if nothing is set, else
 /// Burstable. A missing request equals the limit. Pod-level resources, if set, decide alone. Source: component-helpers'
 /// `ComputePodQOS`.
 pub fn class(spec: &Value) -> &'static str {
-    let has_pod_resources = amounts(spec, "requests").chain(amounts(spec, "limits")).next().is_some();
-    let containers = || list(spec, "containers").iter().chain(list(spec, "initContainers"));
+    let has_pod_resources =
+        resource_quantities(spec, "requests").chain(resource_quantities(spec, "limits")).next().is_some();
+    let containers = || list_field(spec, "containers").iter().chain(list_field(spec, "initContainers"));
     let holders: Vec<&Value> = if has_pod_resources { vec![spec] } else { containers().collect() };
     let (mut used, mut guaranteed) = (false, true);
     for holder in holders {

@@ -2,7 +2,7 @@
 
 use knarr_value::Value;
 
-use crate::list;
+use crate::list_field;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ReferenceKind {
@@ -22,22 +22,22 @@ pub fn visit_references(pod: &Value, mut visit: impl FnMut(ReferenceKind, &str))
         }
     };
     add(ReferenceKind::ServiceAccount, spec.str_at(&["serviceAccountName"]));
-    for secret in list(spec, "imagePullSecrets") {
+    for secret in list_field(spec, "imagePullSecrets") {
         add(ReferenceKind::Secret, secret.str_at(&["name"]));
     }
     for containers in ["initContainers", "containers", "ephemeralContainers"] {
-        for container in list(spec, containers) {
-            for source in list(container, "envFrom") {
+        for container in list_field(spec, containers) {
+            for source in list_field(container, "envFrom") {
                 add(ReferenceKind::Secret, source.str_at(&["secretRef", "name"]));
                 add(ReferenceKind::ConfigMap, source.str_at(&["configMapRef", "name"]));
             }
-            for variable in list(container, "env") {
+            for variable in list_field(container, "env") {
                 add(ReferenceKind::Secret, variable.str_at(&["valueFrom", "secretKeyRef", "name"]));
                 add(ReferenceKind::ConfigMap, variable.str_at(&["valueFrom", "configMapKeyRef", "name"]));
             }
         }
     }
-    for volume in list(spec, "volumes") {
+    for volume in list_field(spec, "volumes") {
         add(ReferenceKind::Secret, volume.str_at(&["secret", "secretName"]));
         add(ReferenceKind::ConfigMap, volume.str_at(&["configMap", "name"]));
         add(ReferenceKind::Claim, volume.str_at(&["persistentVolumeClaim", "claimName"]));
@@ -59,14 +59,14 @@ pub fn visit_references(pod: &Value, mut visit: impl FnMut(ReferenceKind, &str))
             add(ReferenceKind::Secret, volume.str_at(secret));
         }
         if let Some(projected) = volume.get("projected") {
-            for source in list(projected, "sources") {
+            for source in list_field(projected, "sources") {
                 add(ReferenceKind::Secret, source.str_at(&["secret", "name"]));
                 add(ReferenceKind::ConfigMap, source.str_at(&["configMap", "name"]));
             }
         }
     }
-    let generated = pod.get("status").map(|status| list(status, "resourceClaimStatuses")).unwrap_or_default();
-    for claim in list(spec, "resourceClaims").iter().chain(generated) {
+    let generated = pod.get("status").map(|status| list_field(status, "resourceClaimStatuses")).unwrap_or_default();
+    for claim in list_field(spec, "resourceClaims").iter().chain(generated) {
         add(ReferenceKind::ResourceClaim, claim.str_at(&["resourceClaimName"]));
     }
 }

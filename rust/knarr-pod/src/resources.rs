@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use knarr_value::{Map, Quantity, Str, Value};
 
-use crate::{is_sidecar, list};
+use crate::{is_sidecar, list_field};
 
 /// The cpu request that kube-scheduler assumes for scoring if a container has none (`DefaultMilliCPURequest`).
 pub const DEFAULT_MILLI_CPU: i64 = 100;
@@ -28,12 +28,12 @@ pub trait Amounts: Clone + Default {
 /// k8s.io/component-helpers/resource.
 pub fn aggregate_containers<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) -> T {
     let mut sum = T::default();
-    for container in list(spec, "containers") {
+    for container in list_field(spec, "containers") {
         sum.add(&of(container));
     }
     let mut sidecars = T::default();
     let mut floor = T::default();
-    for container in list(spec, "initContainers") {
+    for container in list_field(spec, "initContainers") {
         let mut requested = of(container);
         if is_sidecar(container) {
             sum.add(&requested);
@@ -56,7 +56,7 @@ impl Quantities {
     /// Reads the requests or limits (`which`) of a container or a PodSpec.
     pub fn read(holder: &Value, which: &str) -> Self {
         let mut found = Self::default();
-        amounts(holder, which).for_each(|(name, quantity)| found.add_one(name, quantity));
+        resource_quantities(holder, which).for_each(|(name, quantity)| found.add_one(name, quantity));
         found
     }
 
@@ -98,7 +98,7 @@ impl Amounts for Quantities {
 }
 
 /// The requests or limits (`which`) of a container or a PodSpec.
-pub fn amounts<'v>(holder: &'v Value, which: &str) -> impl Iterator<Item = (&'v str, Quantity)> {
+pub fn resource_quantities<'v>(holder: &'v Value, which: &str) -> impl Iterator<Item = (&'v str, Quantity)> {
     let map = holder.path(&["resources", which]).and_then(Value::as_map);
     map.into_iter().flat_map(|map| map.iter()).filter_map(|(key, value)| {
         let quantity = Quantity::parse(value.as_str()?).ok()?;

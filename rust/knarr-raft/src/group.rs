@@ -68,7 +68,7 @@ pub struct CommittedEntry {
 
 /// The result of [`Group::process_ready`].
 #[derive(Debug, Default)]
-pub struct Output {
+pub struct GroupOutput {
     /// The pages and the file size of a snapshot that replaces everything before it.
     pub restored: Option<(Snapshot, Vec<Bytes>, u64)>,
     /// Entries to apply, after `restored`.
@@ -89,7 +89,7 @@ pub struct OpenedGroup {
 
 /// The leader's view of another member's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct ReplicationProgress {
     /// The last entry that the member has confirmed.
     pub matched: LogIndex,
     /// Ticks since its last message; None: never.
@@ -301,10 +301,10 @@ impl Group {
 
     /// The state of another member; None if it does not exist. Only the leader knows which entries it has.
     #[must_use]
-    pub fn progress(&self, id: MemberId) -> Option<Progress> {
+    pub fn progress(&self, id: MemberId) -> Option<ReplicationProgress> {
         let silent_ticks = self.last_contact.get(&id).map(|at| self.ticks - at);
         let matched = LogIndex(self.node.raft.prs().get(id.0)?.matched);
-        Some(Progress { matched, silent_ticks })
+        Some(ReplicationProgress { matched, silent_ticks })
     }
 
     /// Proposes an entry, which may still be lost. Returns false if there is no leader.
@@ -443,13 +443,13 @@ impl Group {
     /// is committed.
     ///
     /// Errors: the disk failed. This member must not be used any more: end the process, the log restores its state.
-    pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<Output, LogError> {
-        let mut done = Output::default();
+    pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<GroupOutput, LogError> {
+        let mut done = GroupOutput::default();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             self.persist_membership_commit(ready.committed_entries())?;
             // Send a leader's messages before the write. A follower's messages confirm the write, so they go later.
-            self.send(ready.take_messages(), net)?;
+            self.send_messages(ready.take_messages(), net)?;
             if !ready.snapshot().is_empty() {
                 self.restore_snapshot(ready.snapshot().get_metadata().clone(), &mut done)?;
             }
@@ -467,13 +467,13 @@ impl Group {
                 self.log.append(self.hard_state(), &records)?;
             }
             self.node.mut_store().append(entries);
-            self.send(ready.take_persisted_messages(), net)?;
+            self.send_messages(ready.take_persisted_messages(), net)?;
             let mut light = self.node.advance(ready);
             if let Some(commit) = light.commit_index() {
                 self.node.mut_store().hard.commit = commit;
             }
             self.persist_membership_commit(light.committed_entries())?;
-            self.send(light.take_messages(), net)?;
+            self.send_messages(light.take_messages(), net)?;
             self.collect_committed(light.take_committed_entries(), &mut done.committed);
             self.node.advance_apply();
             self.apply_membership_changes();
@@ -494,7 +494,7 @@ impl Group {
         }
     }
 
-    fn send(&mut self, messages: Vec<Message>, net: &mut dyn Net) -> Result<(), LogError> {
+    fn send_messages(&mut self, messages: Vec<Message>, net: &mut dyn Net) -> Result<(), LogError> {
         for message in messages {
             let to = MemberId(message.to);
             if message.msg_type != MessageType::MsgSnapshot {
@@ -516,7 +516,7 @@ impl Group {
     }
 
     /// Adopts a snapshot that Raft has accepted. Power may be lost after any step: see [`Group::open`].
-    fn restore_snapshot(&mut self, snapshot: SnapshotMetadata, done: &mut Output) -> Result<(), LogError> {
+    fn restore_snapshot(&mut self, snapshot: SnapshotMetadata, done: &mut GroupOutput) -> Result<(), LogError> {
         let Some(received) = self.received.take().filter(|received| received.loaded.snapshot.index.0 == snapshot.index)
         else {
             panic!("Raft restores a snapshot that nobody received");
@@ -544,7 +544,7 @@ impl Group {
                 // Skip a membership change that is no longer valid. Every member makes the same decision.
                 let change = Change::decode(&entry.data).ok();
                 if let Some(change) = change.filter(|change| self.membership.apply(change)) {
-                    self.log_change(&change);
+                    self.log_membership_change(&change);
                     self.changes.push(change);
                 }
                 Bytes::new()

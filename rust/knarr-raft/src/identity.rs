@@ -11,7 +11,7 @@ use crate::membership::Membership;
 use crate::message;
 
 const FILE: &str = "member";
-const TEMPORARY: &str = "member.tmp";
+const TEMPORARY_IDENTITY_FILE: &str = "member.tmp";
 
 /// A member's id and its group's initial membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,10 +61,10 @@ pub fn read(disk: &dyn Disk) -> Result<Option<Identity>, OpenError> {
 /// Records `identity` as the owner of the directory; durable when this returns.
 pub fn write(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
     let body = identity.encode();
-    remove_temporary_file(disk, TEMPORARY)?;
-    let mut file = disk.create(TEMPORARY, 0)?;
+    remove_temporary_file(disk, TEMPORARY_IDENTITY_FILE)?;
+    let mut file = disk.create(TEMPORARY_IDENTITY_FILE, 0)?;
     file.write_at(0, &[&crc32fast::hash(&body).to_le_bytes()[..], &body].concat())?;
     file.sync_data()?;
-    disk.rename(TEMPORARY, FILE)?;
+    disk.rename(TEMPORARY_IDENTITY_FILE, FILE)?;
     disk.sync_dir()
 }

@@ -23,7 +23,7 @@ mod storage;
 
 pub use checkpoint::Checkpoint;
 pub use error::{LogError, OpenError};
-pub use group::{CommittedEntry, Group, OpenedGroup, Options, Output, Progress};
+pub use group::{CommittedEntry, Group, GroupOutput, OpenedGroup, Options, ReplicationProgress};
 pub use identity::Identity;
 pub use log::{LogOptions, oldest_segment};
 pub use membership::{Change, Member, Membership};

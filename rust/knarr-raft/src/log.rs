@@ -16,7 +16,7 @@ use knarr_base::{Disk, DiskError, DiskErrorKind, File, limits, marks};
 
 use crate::error::OpenError;
 use crate::message::NUMBER_MAX;
-use crate::sector::{self, HEADER_BYTES, Sector};
+use crate::sector::{self, HEADER_BYTES, SectorState};
 
 /// The log's segment size and sync mode. Simulations use smaller segments.
 #[derive(Clone, Copy, Debug)]
@@ -50,19 +50,19 @@ pub(crate) struct Entry {
     pub data: Bytes,
 }
 
-const SEGMENT: u8 = 1;
-const HARD_STATE: u8 = 2;
-const ENTRY: u8 = 3;
+const SEGMENT_SIZE_RECORD: u8 = 1;
+const HARD_STATE_RECORD: u8 = 2;
+const ENTRY_RECORD: u8 = 3;
 /// The kind of record that discards all earlier entries, because a received snapshot has replaced them.
-const RESTART: u8 = 4;
+const RESTART_RECORD: u8 = 4;
 /// The kind of record that names the incarnation which wrote the following records.
-const INCARNATION: u8 = 5;
+const INCARNATION_RECORD: u8 = 5;
 
-const SPARE: &str = "spare.seg";
+const SPARE_SEGMENT_FILE: &str = "spare.seg";
 /// The temporary name of a segment that the Raft thread creates itself, because there is no spare.
-const NEW: &str = "new.tmp";
+const NEW_SEGMENT_TEMP_FILE: &str = "new.tmp";
 /// The temporary name of a spare segment while the maintenance thread fills it with zeros.
-const NEW_SPARE: &str = "spare.tmp";
+const SPARE_SEGMENT_TEMP_FILE: &str = "spare.tmp";
 
 struct Segment {
     number: u32,
@@ -132,14 +132,14 @@ fn create_preallocated_file(disk: &dyn Disk, name: &str, size: u64) -> Result<()
 }
 
 /// Makes sure that a zero-filled file for the next segment exists. Writing it is slow, so call this in the background.
-pub(crate) fn prepare_spare(disk: &dyn Disk, size: u64) -> Result<(), DiskError> {
+pub(crate) fn ensure_spare_segment(disk: &dyn Disk, size: u64) -> Result<(), DiskError> {
     let names = disk.list()?;
-    if names.iter().any(|name| name == SPARE) {
+    if names.iter().any(|name| name == SPARE_SEGMENT_FILE) {
         return Ok(());
     }
-    remove_temporary_file(disk, NEW_SPARE)?;
-    create_preallocated_file(disk, NEW_SPARE, size)?;
-    disk.rename(NEW_SPARE, SPARE)?;
+    remove_temporary_file(disk, SPARE_SEGMENT_TEMP_FILE)?;
+    create_preallocated_file(disk, SPARE_SEGMENT_TEMP_FILE, size)?;
+    disk.rename(SPARE_SEGMENT_TEMP_FILE, SPARE_SEGMENT_FILE)?;
     disk.sync_dir()
 }
 
@@ -209,17 +209,17 @@ impl Log {
     /// Creates the file of a new segment, reusing the spare file if it is large enough. Its name is durable on return.
     fn create_segment_file(disk: &dyn Disk, number: u32, size: u64) -> Result<(Box<dyn File>, u64), DiskError> {
         let name = segment_name(number);
-        let spare = match disk.open(SPARE) {
+        let spare = match disk.open(SPARE_SEGMENT_FILE) {
             Ok(file) => file.len()? >= size,
             Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => false,
             Err(error) => return Err(error),
         };
         if spare {
-            disk.rename(SPARE, &name)?;
+            disk.rename(SPARE_SEGMENT_FILE, &name)?;
         } else {
-            remove_temporary_file(disk, NEW)?;
-            create_preallocated_file(disk, NEW, size)?;
-            disk.rename(NEW, &name)?;
+            remove_temporary_file(disk, NEW_SEGMENT_TEMP_FILE)?;
+            create_preallocated_file(disk, NEW_SEGMENT_TEMP_FILE, size)?;
+            disk.rename(NEW_SEGMENT_TEMP_FILE, &name)?;
         }
         disk.sync_dir()?;
         let file = disk.open(&name)?;
@@ -239,12 +239,12 @@ impl Log {
         self.hard = hard;
         let mut payload = Vec::with_capacity(64 + entries.iter().map(|entry| entry.data.len() + 32).sum::<usize>());
         if self.offset == 0 {
-            put_number(&mut payload, SEGMENT, self.size);
+            put_number(&mut payload, SEGMENT_SIZE_RECORD, self.size);
         }
-        put_number(&mut payload, INCARNATION, self.incarnation);
+        put_number(&mut payload, INCARNATION_RECORD, self.incarnation);
         put_hard_state(&mut payload, hard);
         if std::mem::take(&mut self.restarts) {
-            payload.push(RESTART);
+            payload.push(RESTART_RECORD);
         }
         for entry in entries {
             put_entry(&mut payload, entry);
@@ -253,7 +253,7 @@ impl Log {
         if self.offset + bytes > self.size {
             self.roll_segment(bytes + SECTOR_BYTES as u64)?;
             let mut first = Vec::with_capacity(payload.len() + 16);
-            put_number(&mut first, SEGMENT, self.size);
+            put_number(&mut first, SEGMENT_SIZE_RECORD, self.size);
             first.extend_from_slice(&payload);
             payload = first;
         }
@@ -284,7 +284,9 @@ impl Log {
         if self.offset > 0 {
             match self.roll_segment(0) {
                 // Recover from a full disk only while creating the temporary file, before the segment exists.
-                Err(error) if error.kind == DiskErrorKind::Full && error.file == NEW => return Ok(None),
+                Err(error) if error.kind == DiskErrorKind::Full && error.file == NEW_SEGMENT_TEMP_FILE => {
+                    return Ok(None);
+                }
                 rolled => rolled?,
             }
         }
@@ -332,14 +334,14 @@ fn put_number(out: &mut Vec<u8>, kind: u8, number: u64) {
 }
 
 fn put_hard_state(out: &mut Vec<u8>, hard: StoredHardState) {
-    out.push(HARD_STATE);
+    out.push(HARD_STATE_RECORD);
     for number in [hard.term, hard.vote, hard.commit] {
         out.extend(number.to_le_bytes());
     }
 }
 
 fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
-    out.push(ENTRY);
+    out.push(ENTRY_RECORD);
     out.push(entry.kind);
     out.extend(entry.index.to_le_bytes());
     out.extend(entry.term.to_le_bytes());
@@ -386,11 +388,11 @@ impl Recovery {
             let mut payload = Vec::new();
             let mut at = offset;
             for expected in 0u32.. {
-                let found = if at < bytes.len() { read_sector(at) } else { Sector::Damaged };
+                let found = if at < bytes.len() { read_sector(at) } else { SectorState::Damaged };
                 match found {
-                    Sector::Damaged => return Err(damaged(at, "a sector's checksum does not match")),
-                    Sector::Zero => break 'batches,
-                    Sector::Intact { batch, sector, last, used } => {
+                    SectorState::Damaged => return Err(damaged(at, "a sector's checksum does not match")),
+                    SectorState::Zero => break 'batches,
+                    SectorState::Intact { batch, sector, last, used } => {
                         let wanted = *self.batch.get_or_insert(batch);
                         if let Some((file, offset)) = &self.torn {
                             return Err(OpenError::Damaged {
@@ -418,9 +420,9 @@ impl Recovery {
         let mut torn = None;
         for at in (offset..bytes.len()).step_by(SECTOR_BYTES) {
             match read_sector(at) {
-                Sector::Zero => {}
-                Sector::Damaged => return Err(damaged(at, "a sector's checksum does not match")),
-                Sector::Intact { batch, sector, .. } => {
+                SectorState::Zero => {}
+                SectorState::Damaged => return Err(damaged(at, "a sector's checksum does not match")),
+                SectorState::Intact { batch, sector, .. } => {
                     let place = offset + sector as usize * SECTOR_BYTES;
                     if Some(batch) != self.batch && self.batch.is_some() || place != at {
                         return Err(damaged(offset, "a batch that was synced is missing"));
@@ -442,22 +444,22 @@ impl Recovery {
         while let Some((kind, rest)) = payload.split_first() {
             payload = rest;
             match *kind {
-                SEGMENT => {
+                SEGMENT_SIZE_RECORD => {
                     has_size = true;
                     if take_number(&mut payload).ok_or(SHORT)? != file_bytes as u64 {
                         return Err("the file's length has changed");
                     }
                 }
-                HARD_STATE => {
+                HARD_STATE_RECORD => {
                     let mut next = || take_number(&mut payload).ok_or(SHORT);
                     self.hard = StoredHardState { term: next()?, vote: next()?, commit: next()? };
                 }
-                INCARNATION => self.incarnation = take_number(&mut payload).ok_or(SHORT)?,
-                RESTART => {
+                INCARNATION_RECORD => self.incarnation = take_number(&mut payload).ok_or(SHORT)?,
+                RESTART_RECORD => {
                     self.entries.clear();
                     self.last_index_of_segment = 0;
                 }
-                ENTRY => {
+                ENTRY_RECORD => {
                     let (kind, rest) = payload.split_first().ok_or(SHORT)?;
                     payload = rest;
                     let (index, term) =

@@ -22,7 +22,7 @@ pub(crate) const PAYLOAD_BYTES: usize = SECTOR_BYTES - HEADER_BYTES;
 
 /// The state of a sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sector {
+pub(crate) enum SectorState {
     Zero,
     Intact { batch: u64, sector: u32, last: bool, used: usize },
     Damaged,
@@ -53,19 +53,19 @@ pub(crate) fn encode_batch(payload: &[u8], batch: u64, segment: u32) -> Vec<u8> 
 }
 
 /// Checks one sector of the segment numbered `segment`.
-pub(crate) fn decode_header(sector: &[u8], segment: u32) -> Sector {
+pub(crate) fn decode_header(sector: &[u8], segment: u32) -> SectorState {
     if sector.len() < SECTOR_BYTES {
-        return Sector::Damaged;
+        return SectorState::Damaged;
     }
     if sector.iter().all(|byte| *byte == 0) {
-        return Sector::Zero;
+        return SectorState::Zero;
     }
     let word = |at: usize| u32::from_le_bytes([sector[at], sector[at + 1], sector[at + 2], sector[at + 3]]);
     let used = usize::from(u16::from_le_bytes([sector[4], sector[5]]));
     if word(0) != crc32fast::hash(&sector[4..SECTOR_BYTES]) || word(20) != segment || used > PAYLOAD_BYTES {
-        return Sector::Damaged;
+        return SectorState::Damaged;
     }
-    Sector::Intact {
+    SectorState::Intact {
         batch: u64::from(word(8)) | u64::from(word(12)) << 32,
         sector: word(16),
         last: sector[6] == 1,
@@ -80,16 +80,16 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_damage_and_never_zero_or_whole() {
         let sealed = encode_batch(b"some payload", 7, 3);
-        assert_eq!(decode_header(&sealed, 3), Sector::Intact { batch: 7, sector: 0, last: true, used: 12 });
-        assert_eq!(decode_header(&sealed, 4), Sector::Damaged, "a sector of another segment");
+        assert_eq!(decode_header(&sealed, 3), SectorState::Intact { batch: 7, sector: 0, last: true, used: 12 });
+        assert_eq!(decode_header(&sealed, 4), SectorState::Damaged, "a sector of another segment");
         for bit in 0..SECTOR_BYTES * 8 {
             let mut flipped = sealed.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode_header(&flipped, 3), Sector::Damaged, "bit {bit}");
+            assert_eq!(decode_header(&flipped, 3), SectorState::Damaged, "bit {bit}");
         }
         let mut zero = vec![0; SECTOR_BYTES];
-        assert_eq!(decode_header(&zero, 3), Sector::Zero);
+        assert_eq!(decode_header(&zero, 3), SectorState::Zero);
         zero[100] = 4;
-        assert_eq!(decode_header(&zero, 3), Sector::Damaged);
+        assert_eq!(decode_header(&zero, 3), SectorState::Damaged);
     }
 }

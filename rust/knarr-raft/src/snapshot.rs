@@ -21,9 +21,9 @@ const MAGIC: &[u8; 8] = b"knarrsnp";
 const VERSION: u32 = 2;
 /// The old format with only one member: index, term and the voter's id. Still supported.
 const SINGLE_MEMBER_VERSION: u32 = 1;
-const TEMPORARY: &str = "snap.tmp";
+const TEMPORARY_SNAPSHOT_FILE: &str = "snap.tmp";
 /// The name prefix of snapshot files that are being received: `incoming-<number>.tmp`.
-const INCOMING: &str = "incoming";
+const INCOMING_FILE_PREFIX: &str = "incoming";
 /// How many bytes are collected before a write.
 const WRITE_BYTES: usize = 1 << 20;
 
@@ -49,8 +49,8 @@ pub struct SnapshotWriter<'a> {
 impl<'a> SnapshotWriter<'a> {
     /// Creates the temporary file and writes the header page.
     pub fn new(disk: &'a dyn Disk, snapshot: &Snapshot) -> Result<Self, DiskError> {
-        remove_temporary_file(disk, TEMPORARY)?;
-        let file = disk.create(TEMPORARY, 0)?;
+        remove_temporary_file(disk, TEMPORARY_SNAPSHOT_FILE)?;
+        let file = disk.create(TEMPORARY_SNAPSHOT_FILE, 0)?;
         let mut writer = Self { disk, file, index: snapshot.index.0, number: 0, offset: 0, buffer: Vec::new() };
         let mut head = MAGIC.to_vec();
         head.extend(VERSION.to_le_bytes());
@@ -81,14 +81,14 @@ impl<'a> SnapshotWriter<'a> {
         self.write_page(&[])?;
         self.flush()?;
         self.file.sync_data()?;
-        publish_snapshot_file(self.disk, TEMPORARY, self.index)?;
+        publish_snapshot_file(self.disk, TEMPORARY_SNAPSHOT_FILE, self.index)?;
         Ok(self.offset)
     }
 }
 
 /// Removes the file of a writer that failed, because on a full disk it takes up space.
 pub fn discard_unfinished(disk: &dyn Disk) -> Result<(), DiskError> {
-    remove_temporary_file(disk, TEMPORARY)
+    remove_temporary_file(disk, TEMPORARY_SNAPSHOT_FILE)
 }
 
 /// Renames a complete, synced file to become the snapshot at `index`, and removes older snapshots.
@@ -139,7 +139,7 @@ impl SnapshotReceiver {
     pub fn new(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let mut number = 0;
         loop {
-            let name = format!("{INCOMING}-{number}.tmp");
+            let name = format!("{INCOMING_FILE_PREFIX}-{number}.tmp");
             match disk.create(&name, 0) {
                 Ok(file) => return Ok(Self { file, name: TemporaryFile { disk, name: Some(name) }, offset: 0 }),
                 Err(DiskError { kind: DiskErrorKind::Exists, .. }) => number += 1,
@@ -165,7 +165,7 @@ impl SnapshotReceiver {
         self.file.sync_data()?;
         // Sync the name too, because it may have belonged to another file whose removal a power loss could still undo.
         self.name.disk.sync_dir()?;
-        let loaded = read(&*self.name.disk, self.name.name.as_deref().unwrap_or_default())?;
+        let loaded = read_and_verify_snapshot(&*self.name.disk, self.name.name.as_deref().unwrap_or_default())?;
         Ok(ReceivedSnapshot { loaded, name: self.name })
     }
 }
@@ -186,7 +186,7 @@ pub(crate) fn install_snapshot(disk: &dyn Disk, mut received: ReceivedSnapshot) 
 
 /// Removes received snapshot files of earlier processes.
 pub(crate) fn remove_incoming_snapshots(disk: &dyn Disk) -> Result<(), DiskError> {
-    disk.list()?.iter().filter(|name| name.starts_with(INCOMING)).try_for_each(|name| disk.remove(name))
+    disk.list()?.iter().filter(|name| name.starts_with(INCOMING_FILE_PREFIX)).try_for_each(|name| disk.remove(name))
 }
 
 fn page_checksum(number: u32, bytes: &[u8]) -> u32 {
@@ -199,7 +199,7 @@ fn page_checksum(number: u32, bytes: &[u8]) -> u32 {
 
 /// Reads and verifies a snapshot file with any name: its metadata and its pages.
 pub fn read_file(disk: &dyn Disk, name: &str) -> Result<(Snapshot, Vec<Bytes>), OpenError> {
-    read(disk, name).map(|loaded| (loaded.snapshot, loaded.pages))
+    read_and_verify_snapshot(disk, name).map(|loaded| (loaded.snapshot, loaded.pages))
 }
 
 /// A verified snapshot file: its metadata, its pages and its size on disk.
@@ -218,7 +218,7 @@ pub fn find_newest(disk: &dyn Disk) -> Result<Option<(String, LogIndex)>, DiskEr
 /// Reads and verifies the newest snapshot, if there is one.
 pub(crate) fn load_newest(disk: &dyn Disk) -> Result<Option<SnapshotFile>, OpenError> {
     let Some((file, index)) = find_newest(disk)? else { return Ok(None) };
-    let loaded = read(disk, &file)?;
+    let loaded = read_and_verify_snapshot(disk, &file)?;
     if loaded.snapshot.index != index {
         return Err(OpenError::Damaged { file, offset: 0, what: "the file has the name of another snapshot" });
     }
@@ -226,7 +226,7 @@ pub(crate) fn load_newest(disk: &dyn Disk) -> Result<Option<SnapshotFile>, OpenE
 }
 
 /// Reads and verifies a snapshot file.
-fn read(disk: &dyn Disk, file: &str) -> Result<SnapshotFile, OpenError> {
+fn read_and_verify_snapshot(disk: &dyn Disk, file: &str) -> Result<SnapshotFile, OpenError> {
     let bytes = Bytes::from(read_all(&*disk.open(file)?)?);
     let damaged = |offset: usize, what| OpenError::Damaged { file: file.to_owned(), offset: offset as u64, what };
     let mut pages = Vec::new();

@@ -23,12 +23,12 @@ struct State {
 }
 
 #[derive(Default)]
-pub struct Inbox {
+pub struct ChangeInbox {
     state: Mutex<State>,
     changed: Condvar,
 }
 
-impl Inbox {
+impl ChangeInbox {
     /// Forgets all changes, because everything is listed again.
     pub fn clear(&self) {
         let mut state = self.state.lock();
@@ -74,7 +74,7 @@ impl Inbox {
 /// Reads the lists and watches of one kind.
 pub struct KindReceiver {
     kind: usize,
-    inbox: Arc<Inbox>,
+    inbox: Arc<ChangeInbox>,
     known: Mutex<ListState>,
 }
 
@@ -90,7 +90,7 @@ struct ListState {
 }
 
 impl KindReceiver {
-    pub fn new(kind: usize, inbox: Arc<Inbox>) -> Self {
+    pub fn new(kind: usize, inbox: Arc<ChangeInbox>) -> Self {
         KindReceiver { kind, inbox, known: Mutex::default() }
     }
 
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_list_and_its_watch_leave_the_newest_state_of_each_object() {
-        let inbox = Arc::new(Inbox::default());
+        let inbox = Arc::new(ChangeInbox::default());
         let listing = KindReceiver::new(0, inbox.clone());
         let item = |name: &str| format!(r#"{{"metadata":{{"name":"{name}","resourceVersion":"7"}}}}"#);
         let list = |names: &[&str]| {

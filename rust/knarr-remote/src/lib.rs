@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method};
 use knarr_base::{BoxFuture, Term};
-use knarr_client::{Call, Client, Follow, Observer};
+use knarr_client::{ApiRequest, Client, FollowOptions, Observer};
 use knarr_io::scheduler::{Action, Cluster, ObjectHandler, Write, build_binding};
 use knarr_scheduler::Assignment;
 use knarr_scheduler::changes::{WATCHED_KINDS, WatchedKind};
@@ -28,24 +28,24 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tracing::warn;
 
-use inbox::{Inbox, KindReceiver};
+use inbox::{ChangeInbox, KindReceiver};
 
 /// Maximum number of concurrent binding requests.
 const BINDINGS_MAX: usize = 100;
 /// Objects per list request.
-const PAGE: usize = 500;
+const LIST_PAGE_OBJECTS: usize = 500;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before a server that cannot be reached is asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const JSON: &str = "application/json";
 /// A placeholder term: a Lease elects the leader here, not Raft.
-const TERM: Term = Term(1);
+const PLACEHOLDER_TERM: Term = Term(1);
 
 /// A remote API server. The scheduler follows all changes, but places pods only after `set_leading(true)`.
 pub struct RemoteCluster {
     client: Client,
     runtime: Handle,
-    inbox: Arc<Inbox>,
+    inbox: Arc<ChangeInbox>,
     leads: AtomicBool,
     watches: Mutex<Vec<AbortHandle>>,
 }
@@ -120,12 +120,12 @@ impl Cluster for RemoteCluster {
             }
             // Skip terminated pods, because they use no resources.
             let running = "fieldSelector=status.phase%21%3DSucceeded%2Cstatus.phase%21%3DFailed";
-            let follow = Follow {
+            let follow = FollowOptions {
                 path,
                 select: if *subject == WatchedKind::Pod { running.into() } else { String::new() },
                 accept: HeaderValue::from_static(JSON),
                 list_accept: HeaderValue::from_static(JSON),
-                page: PAGE,
+                page: LIST_PAGE_OBJECTS,
             };
             let (client, listing) = (self.client.clone(), Arc::new(KindReceiver::new(at, self.inbox.clone())));
             let log = Arc::new(FailureLog { resource: plural, failing: false.into() });
@@ -148,11 +148,11 @@ impl Cluster for RemoteCluster {
     }
 
     fn term(&self) -> Option<Term> {
-        self.leads.load(Ordering::Acquire).then_some(TERM)
+        self.leads.load(Ordering::Acquire).then_some(PLACEHOLDER_TERM)
     }
 
     fn bind(&self, _term: Term, assignments: &[Assignment]) -> BoxFuture<Vec<bool>> {
-        let calls: Vec<Call> = assignments
+        let calls: Vec<ApiRequest> = assignments
             .iter()
             .map(|assignment| {
                 let Assignment { namespace, name, .. } = assignment;
@@ -169,11 +169,11 @@ impl Cluster for RemoteCluster {
     }
 }
 
-async fn send(client: Client, call: Call) -> bool {
+async fn send(client: Client, call: ApiRequest) -> bool {
     client.request(&call).await.is_ok_and(|answer| answer.code < 300)
 }
 
-fn build_write_call(write: Write) -> Call {
+fn build_write_call(write: Write) -> ApiRequest {
     let collection = collection_path("", &write.namespace, write.resource);
     let path = format!("{collection}/{}", write.name);
     let (method, path, body, content_type) = match write.action {
@@ -191,8 +191,8 @@ fn collection_path(group: &str, namespace: &str, plural: &str) -> String {
     if namespace.is_empty() { format!("{root}/{plural}") } else { format!("{root}/namespaces/{namespace}/{plural}") }
 }
 
-fn build_call(method: Method, path: String, body: Option<&Value>, content_type: &'static str) -> Call {
-    Call {
+fn build_call(method: Method, path: String, body: Option<&Value>, content_type: &'static str) -> ApiRequest {
+    ApiRequest {
         method,
         path,
         body: body.map_or_else(Bytes::new, |body| json::to_vec(body).into()),

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use knarr_base::limits::{ENTRY_BYTES_MAX, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
 use knarr_base::{MemberId, Term};
 use knarr_raft::Group;
-use knarr_store::{Batch, ProposalId, StoreError};
+use knarr_store::{CommandBatch, ProposalId, StoreError};
 
 struct PendingProposal<R> {
     /// The encoded command, for resending. A single member never resends, and leaves it empty.
@@ -29,7 +29,7 @@ pub(crate) struct Completions<R> {
     pub bytes: usize,
 }
 
-pub(crate) struct Proposals<R> {
+pub(crate) struct ProposalTracker<R> {
     member: MemberId,
     incarnation: u64,
     /// The last assigned sequence number.
@@ -37,7 +37,7 @@ pub(crate) struct Proposals<R> {
     /// One slot per sequence number, in order, up to `sequence`. Completed proposals are None.
     waiting: VecDeque<Option<PendingProposal<R>>>,
     /// The entry that is being filled.
-    batch: Option<Batch>,
+    batch: Option<CommandBatch>,
     /// The term and leader to which the pending proposals were sent.
     leader: Option<(Term, MemberId)>,
     /// The tick at which the pending proposals were last sent, or the oldest of them was applied.
@@ -49,7 +49,7 @@ pub(crate) struct Proposals<R> {
     bytes: usize,
 }
 
-impl<R> Proposals<R> {
+impl<R> ProposalTracker<R> {
     pub fn new(member: MemberId, incarnation: u64) -> Self {
         Self {
             member,
@@ -86,7 +86,7 @@ impl<R> Proposals<R> {
 
     fn push_to_batch(&mut self, group: &mut Group, sequence: u64, command: &[u8]) -> bool {
         let floor = self.first_sequence();
-        let open = self.batch.get_or_insert_with(|| Batch::new(self.member, self.incarnation, floor));
+        let open = self.batch.get_or_insert_with(|| CommandBatch::new(self.member, self.incarnation, floor));
         open.push(sequence, command);
         open.len() < ENTRY_BYTES_MAX || self.flush(group)
     }

@@ -24,7 +24,7 @@ use knarr_store::{
 use tracing::info;
 
 use crate::LEVEL;
-use crate::proposals::Proposals;
+use crate::proposals::ProposalTracker;
 use crate::reads::ReadIndexQueue;
 
 /// The options for opening a member.
@@ -80,7 +80,7 @@ pub enum FatalError {
 }
 
 /// The results of [`Replica::process_ready`] for its driver.
-pub struct Output<R> {
+pub struct ReplicaOutput<R> {
     /// Callers and their results. A successful read yields [`CommandOutcome::Done`].
     pub answers: Vec<(R, Result<CommandOutcome, StoreError>)>,
     /// The number and bytes of completed commands, which no longer count against the queue's limit.
@@ -116,7 +116,7 @@ pub struct Replica<R> {
     group: Group,
     machine: Arc<Machine>,
     options: Options,
-    proposals: Proposals<R>,
+    proposals: ProposalTracker<R>,
     /// Pending reads. A read without a caller is internal, and completes when this member has caught up.
     reads: ReadIndexQueue<Option<R>>,
     catching_up: CatchUpState,
@@ -173,7 +173,7 @@ impl<R> Replica<R> {
             group: started.group,
             machine: Arc::new(machine),
             options,
-            proposals: Proposals::new(member, 0),
+            proposals: ProposalTracker::new(member, 0),
             reads: ReadIndexQueue::new(),
             catching_up: CatchUpState::Due,
             leader_seen_at: 0,
@@ -197,7 +197,7 @@ impl<R> Replica<R> {
         }
         let known = replica.machine.incarnation(member);
         let incarnation = replica.group.begin_incarnation(known).map_err(|error| OpenError::Log(error.0.into()))?;
-        replica.proposals = Proposals::new(member, incarnation);
+        replica.proposals = ProposalTracker::new(member, incarnation);
         Ok(replica)
     }
 
@@ -350,7 +350,7 @@ impl<R> Replica<R> {
     /// Does all pending work: sends, writes, syncs, applies.
     ///
     /// Errors: [`FatalError`]: this member must not be used any more.
-    pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<Output<R>, FatalError> {
+    pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<ReplicaOutput<R>, FatalError> {
         let mut output = self.run_round(net)?;
         // Raise the feature level here and not in `tick`, because an idle single member gets no ticks.
         if self.group.is_established_leader()
@@ -370,8 +370,8 @@ impl<R> Replica<R> {
         Ok(output)
     }
 
-    fn run_round(&mut self, net: &mut dyn Net) -> Result<Output<R>, FatalError> {
-        let mut output = Output { answers: Vec::new(), completed: (0, 0), applied: false, gap: false };
+    fn run_round(&mut self, net: &mut dyn Net) -> Result<ReplicaOutput<R>, FatalError> {
+        let mut output = ReplicaOutput { answers: Vec::new(), completed: (0, 0), applied: false, gap: false };
         self.unsynced = 0;
         // Keep entries for absent members while replaying them is faster than sending a snapshot.
         self.group.set_retention_bytes(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);

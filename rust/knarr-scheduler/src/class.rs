@@ -108,12 +108,12 @@ impl FailureCache {
 
 /// The classes in use.
 #[derive(Debug, Default)]
-pub struct Classes {
+pub struct ClassCache {
     by_constraints: HashMap<Arc<SchedulingConstraints>, Class>,
     uses: u64,
 }
 
-impl Classes {
+impl ClassCache {
     /// Returns the class for these constraints, after applying recent node changes to it.
     pub fn get(&mut self, profile: &Profile, nodes: &Nodes, constraints: &Arc<SchedulingConstraints>) -> &mut Class {
         self.uses += 1;

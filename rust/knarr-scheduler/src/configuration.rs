@@ -35,7 +35,7 @@ impl<'v> Field<'v> {
     }
 
     /// Returns the `known` fields of an object, and reports all others as problems.
-    fn fields(&self, known: &[&str], problems: &mut Problems) -> Vec<Field<'v>> {
+    fn read_known_fields(&self, known: &[&str], problems: &mut Problems) -> Vec<Field<'v>> {
         let Some(map) = self.value.as_map() else {
             self.report_invalid(problems, "must be an object");
             return Vec::new();
@@ -53,7 +53,7 @@ impl<'v> Field<'v> {
         found
     }
 
-    fn items(&self, problems: &mut Problems) -> Vec<Field<'v>> {
+    fn read_items(&self, problems: &mut Problems) -> Vec<Field<'v>> {
         let Some(items) = self.value.as_list() else {
             self.report_invalid(problems, "must be a list");
             return Vec::new();
@@ -119,7 +119,7 @@ fn read_options(object: &Value) -> Result<Options, Vec<Problem>> {
     let mut profiles: Vec<Profile> = Vec::new();
     let mut percent = 0;
     let known = ["apiVersion", "kind", "parallelism", "percentageOfNodesToScore", "profiles"];
-    for field in (Field { path: String::new(), value: object }).fields(&known, problems) {
+    for field in (Field { path: String::new(), value: object }).read_known_fields(&known, problems) {
         match field.path.as_str() {
             "apiVersion" if field.read_string(problems) != API_VERSION => {
                 field.report_invalid(problems, &format!("must be {API_VERSION}"));
@@ -133,7 +133,7 @@ fn read_options(object: &Value) -> Result<Options, Vec<Problem>> {
                 percent = field.read_integer(0, 100, PERCENT_RANGE_MESSAGE, problems) as usize
             }
             "profiles" => {
-                let items = field.items(problems);
+                let items = field.read_items(problems);
                 for item in &items {
                     let new = read_profile(item, items.len() == 1, problems);
                     if profiles.iter().any(|profile| profile.name == new.name) {
@@ -168,7 +168,7 @@ fn read_profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Prof
         problems.push(Problem { field: format!("{}.schedulerName", field.path), message: "Required value".into() });
     }
     let known = ["schedulerName", "percentageOfNodesToScore", "plugins", "pluginConfig"];
-    for field in field.fields(&known, problems) {
+    for field in field.read_known_fields(&known, problems) {
         if field.has_name("schedulerName") {
             profile.name = Str::from(field.read_string(problems));
             if profile.name.is_empty() {
@@ -179,7 +179,7 @@ fn read_profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Prof
         } else if field.has_name("plugins") {
             read_plugins(&field, &mut profile, problems);
         } else {
-            for item in field.items(problems) {
+            for item in field.read_items(problems) {
                 arguments::read_plugin_config(&item, &mut profile, problems);
             }
         }
@@ -207,14 +207,14 @@ const EXTENSION_POINTS: [(&str, ExtensionPoint); 4] = [
 const MANDATORY_PLUGINS: [&str; 3] = ["PrioritySort", "SchedulingGates", "DefaultBinder"];
 
 fn read_plugins(field: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
-    let fields = field.fields(&EXTENSION_POINTS.map(|(name, _)| name), problems);
+    let fields = field.read_known_fields(&EXTENSION_POINTS.map(|(name, _)| name), problems);
     for (name, point) in EXTENSION_POINTS {
         let Some(field) = fields.iter().find(|field| field.has_name(name)) else { continue };
-        let lists = field.fields(&["enabled", "disabled"], problems);
+        let lists = field.read_known_fields(&["enabled", "disabled"], problems);
         // Apply `disabled` first, so that a plugin can be re-enabled with another weight.
         for (list, enabled) in [("disabled", false), ("enabled", true)] {
             let items =
-                lists.iter().find(|field| field.has_name(list)).map_or_else(Vec::new, |list| list.items(problems));
+                lists.iter().find(|field| field.has_name(list)).map_or_else(Vec::new, |list| list.read_items(problems));
             for item in items {
                 set_plugin(&item, point, enabled, profile, problems);
             }
@@ -224,7 +224,7 @@ fn read_plugins(field: &Field<'_>, profile: &mut Profile, problems: &mut Problem
 
 fn set_plugin(item: &Field<'_>, point: ExtensionPoint, enabled: bool, profile: &mut Profile, problems: &mut Problems) {
     let (mut name, mut weight) = ("", None);
-    for field in item.fields(&["name", "weight"], problems) {
+    for field in item.read_known_fields(&["name", "weight"], problems) {
         if field.has_name("name") {
             name = field.read_string(problems);
         } else {

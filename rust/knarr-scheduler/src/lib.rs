@@ -53,7 +53,7 @@ pub use pod::Pod;
 pub use pod::gang::{GROUP, Gang, MIN_AVAILABLE, TIMEOUT};
 pub use problem::Problem;
 pub use scheduler::{
-    Assignment, Explanation, Failure, GangRelease, NodeResult, Options, Outcome, PendingAssignment, Scheduler,
+    Assignment, BindingFailure, Explanation, GangRelease, NodeResult, Options, Outcome, PendingAssignment, Scheduler,
     Unschedulable,
 };
 pub use snapshot::{Decisions, DuplicatePod, Snapshot};

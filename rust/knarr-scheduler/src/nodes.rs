@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use fixedbitset::FixedBitSet;
 use knarr_pod::resources::quantity_to_i64;
-use knarr_pod::{Resources, Taint, Term, labels_of, taints_of};
+use knarr_pod::{NodeSelectorTerm, Resources, Taint, labels_of, taints_of};
 use knarr_value::{Str, Value};
 
 use crate::HashMap;
@@ -35,7 +35,7 @@ pub struct Host<'a> {
 
 impl Host<'_> {
     /// Whether the node matches one of the terms. None: every node does.
-    pub fn matches(&self, terms: Option<&[Term]>) -> bool {
+    pub fn matches(&self, terms: Option<&[NodeSelectorTerm]>) -> bool {
         terms.is_none_or(|terms| terms.iter().any(|term| term.matches(self.name, self.labels)))
     }
 }

@@ -8,16 +8,16 @@ pub mod spread;
 use std::sync::Arc;
 
 use knarr_pod::resources::{DEFAULT_MEMORY, DEFAULT_MILLI_CPU, pod_requests};
-use knarr_pod::{HostPort, Placement, Resources, Term, host_ports, labels_of};
+use knarr_pod::{HostPort, NodeSelectorTerm, Placement, Resources, host_ports, labels_of};
 use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value};
 
 use crate::HashSet;
 use crate::plugin_result::PluginResult;
 use affinity::AffinityTerm;
-use disks::{Disk, disks};
+use disks::{Disk, parse_inline_disks};
 use gang::Gang;
-use spread::{Constraint, NodeFilter};
+use spread::{NodeFilter, SpreadConstraint};
 
 pub type FamilyId = usize;
 
@@ -35,7 +35,7 @@ pub struct SchedulingConstraints {
     /// For scoring: (cpu, memory), with defaults for containers without requests.
     pub nonzero: (i64, i64),
     pub placement: Placement,
-    pub preferred: Vec<(i64, Term)>,
+    pub preferred: Vec<(i64, NodeSelectorTerm)>,
     pub ports: Vec<HostPort>,
     /// The node affinities of the pod's bound volumes. Filled in at scheduling time.
     pub volumes: Vec<VolumeAffinity>,
@@ -51,7 +51,7 @@ pub struct SchedulingConstraints {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum VolumeAffinity {
     /// The nodes that match any of these terms.
-    Terms(Vec<Term>),
+    Terms(Vec<NodeSelectorTerm>),
     /// No node, because the volume does not exist.
     Missing,
 }
@@ -60,7 +60,7 @@ pub enum VolumeAffinity {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InterPodSpec {
     pub terms: Vec<AffinityTerm>,
-    pub spread: Vec<Constraint>,
+    pub spread: Vec<SpreadConstraint>,
     /// The nodes that the pod selects, used by the default spread constraints.
     pub node_filter: NodeFilter,
     /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
@@ -219,7 +219,7 @@ fn parse_constraints(spec: &Value) -> SchedulingConstraints {
         .map(|a| list_field(a, "preferredDuringSchedulingIgnoredDuringExecution"))
         .unwrap_or_default()
         .iter()
-        .filter_map(|each| Some((each.get("weight")?.as_i64()?, Term::from_value(each.get("preference")?))))
+        .filter_map(|each| Some((each.get("weight")?.as_i64()?, NodeSelectorTerm::from_value(each.get("preference")?))))
         .collect();
     SchedulingConstraints {
         requests: pod_requests(spec, (0, 0)),
@@ -229,7 +229,7 @@ fn parse_constraints(spec: &Value) -> SchedulingConstraints {
         preferred,
         ports: host_ports(spec),
         volumes: Vec::new(),
-        disks: disks(spec),
+        disks: parse_inline_disks(spec),
         zones: Vec::new(),
         devices: !list_field(spec, "resourceClaims").is_empty(),
     }
@@ -252,6 +252,6 @@ fn with_default_tag(image: &str) -> Str {
 }
 
 /// Looks up a label. `labels` must be sorted by key.
-pub fn label<'a>(labels: &'a [(Str, Str)], key: &str) -> Option<&'a str> {
+pub fn find_label<'a>(labels: &'a [(Str, Str)], key: &str) -> Option<&'a str> {
     labels.binary_search_by(|(each, _)| each.as_str().cmp(key)).ok().map(|at| labels[at].1.as_str())
 }

@@ -2,7 +2,7 @@
 
 use knarr_value::Str;
 
-use crate::pod::spread::{self, Constraint};
+use crate::pod::spread::{self, SpreadConstraint};
 
 /// The plugins, in the order in which nodes are filtered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,11 +25,11 @@ pub enum Plugin {
     ImageLocality,
 }
 
-const COUNT: usize = 16;
+const PLUGIN_COUNT: usize = 16;
 
 /// All plugins, with kube-scheduler's names and the weights of the default profile (`getDefaultPlugins`). 0: the plugin
 /// does not score.
-pub static PLUGINS: [(Plugin, &str, i64); COUNT] = [
+pub static PLUGINS: [(Plugin, &str, i64); PLUGIN_COUNT] = [
     (Plugin::NodeUnschedulable, "NodeUnschedulable", 0),
     (Plugin::NodeName, "NodeName", 0),
     (Plugin::TaintToleration, "TaintToleration", 3),
@@ -54,9 +54,9 @@ pub struct Profile {
     /// The `spec.schedulerName` that selects this profile.
     pub name: Str,
     /// Plugins that filter nodes, by their position in `PLUGINS`; for DefaultPreemption: whether pods are evicted.
-    enabled: [bool; COUNT],
+    enabled: [bool; PLUGIN_COUNT],
     /// The weights of the scores; 0: not scored.
-    weights: [i64; COUNT],
+    weights: [i64; PLUGIN_COUNT],
     /// The arguments of InterPodAffinity and PodTopologySpread.
     pub settings: InterPodSettings,
     /// The percentage of nodes that are examined; 0 or None: fewer in larger clusters (`percentageOfNodesToScore`).
@@ -77,7 +77,7 @@ pub struct InterPodSettings {
     pub hard_affinity_weight: i64,
     /// Whether pods without preferred terms ignore other pods' terms (`ignorePreferredTermsOfExistingPods`).
     pub ignore_preferences_of_others: bool,
-    pub default_constraints: Vec<Constraint>,
+    pub default_constraints: Vec<SpreadConstraint>,
     /// Whether `default_constraints` are the built-in defaults rather than configured.
     pub system_defaults: bool,
 }
@@ -114,7 +114,7 @@ impl Default for Profile {
         let weights = PLUGINS.map(|(_, _, weight)| weight);
         Profile {
             name: Str::from("default-scheduler"),
-            enabled: [true; COUNT],
+            enabled: [true; PLUGIN_COUNT],
             weights,
             settings: InterPodSettings::default(),
             nodes_percent: None,

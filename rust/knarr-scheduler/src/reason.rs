@@ -4,7 +4,7 @@ use knarr_value::Str;
 
 /// Why a node was filtered out, in kube-scheduler's words.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Reason {
+pub enum RejectionReason {
     Unschedulable,
     NodeName,
     Taint,
@@ -30,42 +30,46 @@ pub enum Reason {
     Other(Str),
 }
 
-impl std::fmt::Display for Reason {
+impl std::fmt::Display for RejectionReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Reason::Unschedulable => "node(s) were unschedulable",
-            Reason::NodeName => "node(s) didn't match the requested node name",
-            Reason::Taint => "node(s) had untolerated taint(s)",
-            Reason::Affinity => "node(s) didn't match Pod's node affinity/selector",
-            Reason::Ports => "node(s) didn't have free ports for the requested pod ports",
-            Reason::TooManyPods => "Too many pods",
-            Reason::Insufficient(resource) => return write!(f, "Insufficient {resource}"),
-            Reason::DiskInUse => "node(s) had no available disk",
-            Reason::ClaimInUse => {
+            RejectionReason::Unschedulable => "node(s) were unschedulable",
+            RejectionReason::NodeName => "node(s) didn't match the requested node name",
+            RejectionReason::Taint => "node(s) had untolerated taint(s)",
+            RejectionReason::Affinity => "node(s) didn't match Pod's node affinity/selector",
+            RejectionReason::Ports => "node(s) didn't have free ports for the requested pod ports",
+            RejectionReason::TooManyPods => "Too many pods",
+            RejectionReason::Insufficient(resource) => return write!(f, "Insufficient {resource}"),
+            RejectionReason::DiskInUse => "node(s) had no available disk",
+            RejectionReason::ClaimInUse => {
                 "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by \
                  another pod"
             }
-            Reason::TooManyVolumes => "node(s) exceed max volume count",
-            Reason::VolumeElsewhere => "node(s) didn't match PersistentVolume's node affinity",
-            Reason::NoVolume => "node(s) didn't find available persistent volumes to bind",
-            Reason::VolumeMissing => "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)",
-            Reason::NoStorage => "node(s) did not have enough free storage",
-            Reason::VolumeZone => "node(s) had no available volume zone",
-            Reason::NoTopology => "node(s) didn't match pod topology spread constraints (missing required label)",
-            Reason::Skewed => "node(s) didn't match pod topology spread constraints",
-            Reason::PodAffinity => "node(s) didn't match pod affinity rules",
-            Reason::PodAntiAffinity => "node(s) didn't match pod anti-affinity rules",
-            Reason::ExistingAntiAffinity => "node(s) didn't satisfy existing pods anti-affinity rules",
-            Reason::Devices => "cannot allocate all claims",
-            Reason::Other(why) => why.as_str(),
+            RejectionReason::TooManyVolumes => "node(s) exceed max volume count",
+            RejectionReason::VolumeElsewhere => "node(s) didn't match PersistentVolume's node affinity",
+            RejectionReason::NoVolume => "node(s) didn't find available persistent volumes to bind",
+            RejectionReason::VolumeMissing => {
+                "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)"
+            }
+            RejectionReason::NoStorage => "node(s) did not have enough free storage",
+            RejectionReason::VolumeZone => "node(s) had no available volume zone",
+            RejectionReason::NoTopology => {
+                "node(s) didn't match pod topology spread constraints (missing required label)"
+            }
+            RejectionReason::Skewed => "node(s) didn't match pod topology spread constraints",
+            RejectionReason::PodAffinity => "node(s) didn't match pod affinity rules",
+            RejectionReason::PodAntiAffinity => "node(s) didn't match pod anti-affinity rules",
+            RejectionReason::ExistingAntiAffinity => "node(s) didn't satisfy existing pods anti-affinity rules",
+            RejectionReason::Devices => "cannot allocate all claims",
+            RejectionReason::Other(why) => why.as_str(),
         })
     }
 }
 
-impl Reason {
+impl RejectionReason {
     /// Whether the node may become suitable if pods there are evicted.
     pub fn is_resolvable(&self) -> bool {
-        use Reason::{
+        use RejectionReason::{
             ClaimInUse, DiskInUse, ExistingAntiAffinity, Insufficient, PodAntiAffinity, Ports, Skewed, TooManyPods,
             TooManyVolumes,
         };

@@ -26,7 +26,7 @@ use crate::pod::{FamilyId, InterPodSpec, Pod};
 use crate::profile::Profile;
 use crate::queue::Key;
 use crate::tally::{Skew, Tally};
-use crate::topology::Column;
+use crate::topology::TopologyColumn;
 use crate::{HashMap, HashSet};
 
 pub type TallyId = usize;
@@ -78,7 +78,7 @@ pub struct SoftConstraint {
 
 /// The tallies that decide which nodes a family's next pod may use.
 #[derive(Debug, Default)]
-pub struct Rules {
+pub struct InterPodRules {
     /// A unique id of this rule set; 0 if the set is empty.
     pub serial: u64,
     /// Tallies for required affinity: the node's domain must contain matching pods.
@@ -93,7 +93,7 @@ pub struct Rules {
     pub spread: Vec<TallyId>,
 }
 
-impl Rules {
+impl InterPodRules {
     fn tallies(&self) -> impl Iterator<Item = TallyId> {
         self.affinity.iter().chain(&self.anti_affinity).chain(&self.existing_anti_affinity).chain(&self.spread).copied()
     }
@@ -139,7 +139,7 @@ struct Family {
     /// Pod counts for each node: `[not terminating, terminating]`.
     pods_per_node: HashMap<u32, [u32; 2]>,
     counted_by: Vec<TallyId>,
-    rules: Option<(CacheKey, Arc<Rules>)>,
+    rules: Option<(CacheKey, Arc<InterPodRules>)>,
     preferences: Option<(CacheKey, Arc<Preferences>)>,
     members: usize,
 }
@@ -195,7 +195,7 @@ pub struct Relations {
     anywhere: NamespaceState,
     tallies: Vec<TallyEntry>,
     by_definition: HashMap<Arc<TallyDefinition>, TallyId>,
-    columns: Vec<Column>,
+    columns: Vec<TopologyColumn>,
     /// Counts changes after which rules must be made again.
     version: u64,
     /// Counts changes of selectors.
@@ -309,7 +309,7 @@ impl Relations {
         RulesVersion { version: self.version, services, owner: owner.map_or(0, |(changed, _)| *changed) }
     }
 
-    pub fn tally(&self, id: TallyId) -> (&Tally, &Column) {
+    pub fn tally(&self, id: TallyId) -> (&Tally, &TopologyColumn) {
         let tally = &self.tallies[id].tally;
         (tally, &self.columns[tally.column])
     }
@@ -322,7 +322,7 @@ impl Relations {
         let TallyDefinition { topology, by_node, node_filter, skew, pods } = definition.clone();
         let column = self.columns.iter().position(|column| column.has_key(&topology, by_node));
         let column = column.unwrap_or_else(|| {
-            self.columns.push(Column::new(topology, by_node));
+            self.columns.push(TopologyColumn::new(topology, by_node));
             self.columns.len() - 1
         });
         let id = self.tallies.len();
@@ -369,7 +369,7 @@ impl Relations {
     }
 
     /// The labels of a namespace.
-    pub fn labels_of(&self, namespace: &str) -> &[(Str, Str)] {
+    pub fn namespace_labels(&self, namespace: &str) -> &[(Str, Str)] {
         self.spaces.get(namespace).map_or(&[], |space| &space.labels[..])
     }
 
@@ -412,12 +412,12 @@ impl Relations {
     }
 
     /// Counts the changes of the tallies that the rules read.
-    pub fn change_count(&self, rules: &Rules) -> u64 {
+    pub fn change_count(&self, rules: &InterPodRules) -> u64 {
         rules.tallies().map(|tally| self.tallies[tally].tally.changes).fold(0, u64::wrapping_add)
     }
 
     /// Registers a pod to be retried when one of its affinity or spread tallies grows.
-    pub fn register_waiting_pod(&mut self, rules: &Rules, key: &Key) {
+    pub fn register_waiting_pod(&mut self, rules: &InterPodRules, key: &Key) {
         for tally in rules.affinity.iter().chain(&rules.spread) {
             self.tallies[*tally].tally.waiting.insert(key.clone());
         }

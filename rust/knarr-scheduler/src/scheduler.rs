@@ -16,18 +16,18 @@ use knarr_value::{LabelSelector, Str, Value};
 
 use crate::HashMap;
 use crate::budgets::Budgets;
-use crate::class::Classes;
+use crate::class::ClassCache;
 use crate::gang::Gangs;
 use crate::interner::Interner;
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::{InterPodSpec, LIST_MAX, Pod, SchedulingConstraints};
 use crate::profile::{Plugin, Profile};
 use crate::queue::{Key, Queue};
-use crate::state::{Request, State};
+use crate::state::{ClusterState, SchedulingRequest};
 use crate::volumes::{Reservation, Volumes};
-use claims::Binding;
+use claims::PendingBinding;
 pub use explanation::{Explanation, NodeResult};
-use place::Scratch;
+use place::ScratchBuffers;
 use preempt::Nomination;
 
 /// The scheduler's configuration.
@@ -88,7 +88,7 @@ pub struct PendingAssignment {
 
 /// A failed assignment. The pod is scheduled again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct BindingFailure {
     pub assignment: Assignment,
     pub message: String,
 }
@@ -105,7 +105,7 @@ pub struct GangRelease {
 pub enum Outcome {
     Assigned(Assignment),
     Chosen(PendingAssignment),
-    Failed(Failure),
+    Failed(BindingFailure),
     Unschedulable(Unschedulable),
     Released(GangRelease),
 }
@@ -113,10 +113,10 @@ pub enum Outcome {
 /// Nodes, pods and the queue. All methods are deterministic for the given changes, times and random numbers.
 pub struct Scheduler {
     /// Each profile with the classes of its pods.
-    profiles: Vec<(Arc<Profile>, Classes)>,
-    state: State,
+    profiles: Vec<(Arc<Profile>, ClassCache)>,
+    state: ClusterState,
     pub(crate) queue: Queue,
-    pods: HashMap<Key, Entry>,
+    pods: HashMap<Key, PodEntry>,
     constraints: Interner<SchedulingConstraints>,
     labels: Interner<Vec<(Str, Str)>>,
     inter_pod: Interner<InterPodSpec>,
@@ -128,7 +128,7 @@ pub struct Scheduler {
     nominated_by_priority: BTreeSet<(i64, Key)>,
     gangs: Gangs,
     /// Pods with a node whose claims are not bound yet.
-    binding: HashMap<Key, Binding>,
+    binding: HashMap<Key, PendingBinding>,
     /// Claims, volumes or nodes have changed since `binding` was last checked.
     claims_changed: bool,
     /// A lower bound on the deadlines in `binding`.
@@ -142,14 +142,14 @@ pub struct Scheduler {
     openings: u64,
     /// Pods on unknown nodes, by node name. They are counted once their node appears.
     on_unknown_nodes: HashMap<Str, BTreeSet<Key>>,
-    scratch: Scratch,
+    scratch: ScratchBuffers,
     pod_to_explain: Option<Key>,
     explanation: Option<Explanation>,
 }
 
 /// A pod, and the node that it is bound to or was assigned to. Its resources are counted there while the node is known.
 #[derive(Clone)]
-struct Entry {
+struct PodEntry {
     pod: Arc<Pod>,
     placed_on: Option<Str>,
 }
@@ -158,8 +158,8 @@ impl Scheduler {
     /// Creates an empty scheduler. `rng` breaks ties between nodes with equal scores.
     pub fn new(options: Options, rng: Box<dyn Rng>) -> Self {
         Scheduler {
-            profiles: options.profiles.into_iter().map(|each| (Arc::new(each), Classes::default())).collect(),
-            state: State::default(),
+            profiles: options.profiles.into_iter().map(|each| (Arc::new(each), ClassCache::default())).collect(),
+            state: ClusterState::default(),
             queue: Queue::default(),
             pods: HashMap::default(),
             constraints: Interner::default(),
@@ -178,7 +178,7 @@ impl Scheduler {
             start: 0,
             openings: 0,
             on_unknown_nodes: HashMap::default(),
-            scratch: Scratch::default(),
+            scratch: ScratchBuffers::default(),
             pod_to_explain: None,
             explanation: None,
         }
@@ -275,7 +275,7 @@ impl Scheduler {
         pod.inter_pod = self.inter_pod.intern(pod.inter_pod);
         pod.images = self.images.intern(pod.images);
         pod.family = self.state.relations.join_family(&pod);
-        let key = key_of(&pod.namespace, &pod.name);
+        let key = pod_key(&pod.namespace, &pod.name);
         let before = self.pods.remove(&key);
         let nominated_before = before.as_ref().is_none_or(|b| b.pod.uid != pod.uid || !b.pod.nominated.is_empty());
         let same = before.as_ref().filter(|before| before.pod.uid == pod.uid);
@@ -291,7 +291,7 @@ impl Scheduler {
         let node = if pod.node.is_empty() { assumed } else { Some(pod.node.clone()) };
         let node = node.filter(|_| !pod.ended);
         let left = before.as_ref().and_then(|before| before.placed_on.clone());
-        let alike = |before: &Entry| {
+        let alike = |before: &PodEntry| {
             let (before, now) = (&before.pod, &pod);
             (before.deleting, before.priority, before.started, &before.claims)
                 == (now.deleting, now.priority, now.started, &now.claims)
@@ -327,12 +327,12 @@ impl Scheduler {
         }
         let pod = Arc::new(pod);
         self.sync_nomination(&key, &pod, waits, nominated_before);
-        self.pods.insert(key, Entry { pod, placed_on: node });
+        self.pods.insert(key, PodEntry { pod, placed_on: node });
         self.requeue_woken_pods();
     }
 
     pub fn remove_pod(&mut self, namespace: &str, name: &str) {
-        let key = key_of(namespace, name);
+        let key = pod_key(namespace, name);
         self.queue.remove(&key);
         self.cancel_binding(&key);
         let Some(entry) = self.pods.remove(&key) else { return };
@@ -347,7 +347,7 @@ impl Scheduler {
 
     /// Undoes an assignment whose binding failed, and retries the pod later.
     pub fn forget(&mut self, assignment: &Assignment, now: Instant) {
-        let key = key_of(&assignment.namespace, &assignment.name);
+        let key = pod_key(&assignment.namespace, &assignment.name);
         let binding = self.cancel_binding(&key);
         let Some(entry) = self.pods.get(&key) else { return };
         if entry.pod.uid != assignment.uid || !entry.pod.node.is_empty() {
@@ -474,19 +474,19 @@ impl Scheduler {
     }
 
     /// Builds the input of the filters for a pod. Fails with the reason if the pod cannot run on any node yet.
-    fn build_request(&mut self, pod: &Pod) -> Result<Request, String> {
-        let State { profile, nodes, relations, volumes } = &mut self.state;
+    fn build_request(&mut self, pod: &Pod) -> Result<SchedulingRequest, String> {
+        let ClusterState { profile, nodes, relations, volumes } = &mut self.state;
         if let Some(list) = pod.overlong_list {
             return Err(format!("0/{} nodes are available: the pod has more than {LIST_MAX} {list}.", nodes.len()));
         }
-        let mut request = Request {
+        let mut request = SchedulingRequest {
             profile: self.profiles.iter().position(|(each, _)| Arc::ptr_eq(each, profile)).unwrap_or(0),
             family: pod.family,
             constraints: pod.constraints.clone(),
             rules: relations.rules(profile, nodes, pod.family),
             images: pod.images.clone(),
             plugin_results: pod.plugin_results.clone(),
-            ..Request::default()
+            ..SchedulingRequest::default()
         };
         if pod.claims.is_empty() {
             return Ok(request);
@@ -539,6 +539,6 @@ impl Scheduler {
     }
 }
 
-fn key_of(namespace: &str, name: &str) -> Key {
+fn pod_key(namespace: &str, name: &str) -> Key {
     Key::from(format!("{namespace}/{name}"))
 }

@@ -19,7 +19,7 @@ use crate::scheduler::{Assignment, Explanation, GangRelease, Options, Outcome, P
 use crate::{HashMap, HashSet};
 
 /// Virtual time between two attempts: the longest back-off of a pod.
-const PAUSE_NS: u64 = 10_000_000_000;
+const RETRY_INTERVAL_NS: u64 = 10_000_000_000;
 
 /// A cluster without an API server. Equal objects, pods and seeds give equal decisions.
 pub struct Snapshot {
@@ -185,7 +185,7 @@ fn schedule_all(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
                 made_progress |= record_outcome(scheduler, &position, &mut decisions, outcome);
             }
         }
-        now = Instant(now.0.saturating_add(PAUSE_NS));
+        now = Instant(now.0.saturating_add(RETRY_INTERVAL_NS));
     }
     for (index, pod) in pods.iter().enumerate().filter(|(index, _)| decisions.nodes[*index].is_none()) {
         decisions.reasons.entry(index).or_insert_with(|| skip_reason(pod));

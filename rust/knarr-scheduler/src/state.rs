@@ -9,11 +9,11 @@ use crate::nodes::{Nodes, Ordinal};
 use crate::plugin_result::PluginResult;
 use crate::pod::{FamilyId, Pod, SchedulingConstraints};
 use crate::profile::Profile;
-use crate::relations::{Relations, Rules};
+use crate::relations::{InterPodRules, Relations};
 use crate::volumes::Volumes;
 
 #[derive(Clone, Debug, Default)]
-pub struct State {
+pub struct ClusterState {
     /// The profile of the pod that is being scheduled.
     pub profile: Arc<Profile>,
     pub nodes: Nodes,
@@ -23,12 +23,12 @@ pub struct State {
 
 /// A pod that needs a node, as the filters see it.
 #[derive(Clone, Debug, Default)]
-pub struct Request {
+pub struct SchedulingRequest {
     /// The index of the pod's profile in the scheduler's list.
     pub profile: usize,
     pub family: FamilyId,
     pub constraints: Arc<SchedulingConstraints>,
-    pub rules: Arc<Rules>,
+    pub rules: Arc<InterPodRules>,
     pub images: Arc<Vec<Str>>,
     /// Volumes that must be attached to the node.
     pub to_attach: Vec<Attachment>,
@@ -39,7 +39,7 @@ pub struct Request {
     pub plugin_results: Option<Arc<[PluginResult]>>,
 }
 
-impl Request {
+impl SchedulingRequest {
     /// Whether volumes or external plugins affect this pod. Its result then cannot be cached for its class.
     pub fn has_pod_specific_constraints(&self) -> bool {
         !self.to_attach.is_empty()
@@ -54,7 +54,7 @@ impl Request {
     }
 }
 
-impl State {
+impl ClusterState {
     /// Adds a pod to a node (`sign` 1) or removes it (-1).
     pub fn add_pod_load(&mut self, at: Ordinal, pod: &Pod, sign: i64) {
         self.nodes.add_load(at, &pod.constraints, sign);

@@ -10,10 +10,10 @@
 use fixedbitset::FixedBitSet;
 
 use crate::nodes::Nodes;
-use crate::pod::label;
+use crate::pod::find_label;
 use crate::pod::spread::NodeFilter;
 use crate::queue::Key;
-use crate::topology::{Column, NO_DOMAIN};
+use crate::topology::{NO_DOMAIN, TopologyColumn};
 use crate::{HashMap, HashSet};
 
 impl NodeFilter {
@@ -23,7 +23,7 @@ impl NodeFilter {
 
     fn contains(&self, nodes: &Nodes, at: usize) -> bool {
         let labels = &nodes.labels[at];
-        self.keys.iter().all(|key| label(labels, key).is_some())
+        self.keys.iter().all(|key| find_label(labels, key).is_some())
             && self.selected.as_ref().is_none_or(|placement| placement.selects(&nodes.name[at], labels))
             && (self.tolerated.as_ref())
                 .is_none_or(|placement| placement.tolerates_all(&nodes.taints[at], &["NoSchedule", "NoExecute"]))
@@ -76,7 +76,7 @@ impl Tally {
     }
 
     /// Recounts from scratch. `column` must be current, and `pods` yields (node, pod count).
-    pub fn rebuild(&mut self, nodes: &Nodes, column: &Column, pods: impl Iterator<Item = (u32, i64)>) {
+    pub fn rebuild(&mut self, nodes: &Nodes, column: &TopologyColumn, pods: impl Iterator<Item = (u32, i64)>) {
         self.counts.clear();
         self.counts.resize(column.members.len(), 0);
         self.eligible = (!self.node_filter.matches_all_nodes()).then(|| {
@@ -116,7 +116,7 @@ impl Tally {
     }
 
     /// Adds `pods`, which may be negative, to a node's domain. `column` must be unchanged since the last rebuild.
-    pub fn add(&mut self, column: &Column, node: usize, pods: i64) {
+    pub fn add(&mut self, column: &TopologyColumn, node: usize, pods: i64) {
         let Some(domain) = self.domain(column, node) else { return };
         let before = self.counts[domain];
         let now = before + pods;
@@ -139,12 +139,12 @@ impl Tally {
     }
 
     /// The number of pods in the node's domain.
-    pub fn count_in_domain_of(&self, column: &Column, node: usize) -> i64 {
+    pub fn count_in_domain_of(&self, column: &TopologyColumn, node: usize) -> i64 {
         let domain = column.domain[node];
         if domain == NO_DOMAIN { 0 } else { self.counts[domain as usize] }
     }
 
-    fn domain(&self, column: &Column, node: usize) -> Option<usize> {
+    fn domain(&self, column: &TopologyColumn, node: usize) -> Option<usize> {
         let eligible = self.eligible.as_ref().is_none_or(|nodes| nodes.contains(node));
         column.domain.get(node).filter(|domain| eligible && **domain != NO_DOMAIN).map(|domain| *domain as usize)
     }
@@ -174,7 +174,7 @@ impl Tally {
     }
 
     /// Updates `over` for a domain's nodes. `was` says whether the domain exceeded the bound before.
-    fn update_nodes_over_bound(&mut self, column: &Column, domain: usize, was: bool) {
+    fn update_nodes_over_bound(&mut self, column: &TopologyColumn, domain: usize, was: bool) {
         let over = self.counts[domain] > self.bound;
         if over != was {
             column.members[domain].iter().for_each(|node| self.over.set(*node as usize, over));

@@ -10,14 +10,14 @@ use knarr_value::Str;
 
 use crate::HashMap;
 use crate::nodes::Nodes;
-use crate::pod::label;
+use crate::pod::find_label;
 
 /// The domain of a node that lacks the label.
 pub const NO_DOMAIN: u32 = u32::MAX;
 
 /// The nodes by the value of one label.
 #[derive(Clone, Debug, Default)]
-pub struct Column {
+pub struct TopologyColumn {
     key: Str,
     /// Each node with the label is a domain of its own, whatever the value.
     by_node: bool,
@@ -29,9 +29,9 @@ pub struct Column {
     version: u64,
 }
 
-impl Column {
+impl TopologyColumn {
     pub fn new(key: Str, by_node: bool) -> Self {
-        Column { key, by_node, version: u64::MAX, ..Column::default() }
+        TopologyColumn { key, by_node, version: u64::MAX, ..TopologyColumn::default() }
     }
 
     pub fn has_key(&self, key: &str, by_node: bool) -> bool {
@@ -51,7 +51,7 @@ impl Column {
         self.labelled.clear();
         self.labelled.grow(width);
         for at in nodes.live.ones() {
-            let Some(value) = label(&nodes.labels[at], &self.key) else { continue };
+            let Some(value) = find_label(&nodes.labels[at], &self.key) else { continue };
             let next = self.members.len() as u32;
             let domain = if self.by_node { next } else { *values.entry(value).or_insert(next) };
             if domain == next {

@@ -22,9 +22,9 @@ use crate::attachments::{Attachment, Attachments, ClaimName};
 use crate::nodes::Host;
 use crate::pod::{Pod, PodClaim, VolumeAffinity};
 use crate::{HashMap, HashSet};
-use index::Index;
+use index::StorageIndex;
 use objects::{Capacity, Claim, Class, Volume};
-pub use objects::{Identity, SELECTED_NODE};
+pub use objects::{ObjectVersion, SELECTED_NODE};
 pub use reservation::Reservation;
 
 const READ_WRITE_ONCE_POD: &str = "ReadWriteOncePod";
@@ -49,7 +49,7 @@ pub struct Volumes {
     claims: HashMap<ClaimName, Claim>,
     volumes: HashMap<Str, Volume>,
     /// The volumes that any claim may take.
-    free: Index,
+    free: StorageIndex,
     /// The volumes that name a claim, or are reserved for it.
     prebound: HashMap<ClaimName, BTreeSet<Str>>,
     classes: HashMap<Str, Class>,
@@ -57,7 +57,7 @@ pub struct Volumes {
     publishing: HashSet<Str>,
     /// CSIStorageCapacities by `namespace/name`.
     capacities: HashMap<Str, Capacity>,
-    capacity_index: Index,
+    capacity_index: StorageIndex,
     pub attachments: Attachments,
 }
 

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use knarr_base::{Instant, Rng, SeededRng};
 use knarr_scheduler::changes::WatchedKind::{self, Claim, Driver, Node, Pod, StorageCapacity, StorageClass, Volume};
 use knarr_scheduler::volumes::SELECTED_NODE;
-use knarr_scheduler::{Failure, GROUP, MIN_AVAILABLE, Options, Outcome, PendingAssignment, Scheduler, configuration};
+use knarr_scheduler::{
+    BindingFailure, GROUP, MIN_AVAILABLE, Options, Outcome, PendingAssignment, Scheduler, configuration,
+};
 use knarr_value::{Value, json, value};
 
 const SECOND: u64 = 1_000_000_000;
@@ -155,7 +157,7 @@ impl World {
         match outcome {
             Outcome::Assigned(to) => format!("{} on {}", to.name, to.node),
             Outcome::Chosen(choice) => self.write(&choice),
-            Outcome::Failed(Failure { assignment, message }) => {
+            Outcome::Failed(BindingFailure { assignment, message }) => {
                 let why = message.strip_prefix("running PreBind plugin \"VolumeBinding\": binding volumes: ");
                 format!("{} failed: {}", assignment.name, why.expect("the plugin is named"))
             }

@@ -50,14 +50,14 @@ pub struct AdmissionRequest<'a> {
 /// Names the objects that a plugin reads. An empty name selects all objects, and an empty namespace all namespaces. The
 /// transaction checks that none of them has been changed, created or deleted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Read {
+pub struct ObjectQuery {
     pub group: Str,
     pub resource: Str,
     pub namespace: Str,
     pub name: Str,
 }
 
-impl Read {
+impl ObjectQuery {
     pub fn new(group: &str, resource: &str, namespace: &str, name: &str) -> Self {
         Self { group: group.into(), resource: resource.into(), namespace: namespace.into(), name: name.into() }
     }
@@ -120,7 +120,7 @@ pub fn not_found(resource: &str, name: &str) -> Denial {
 
 /// The results of a plugin's reads, with one entry per object. The objects are shared, because many requests read the
 /// same Namespace.
-pub type Reads<'r> = &'r [(Read, Option<Arc<Value>>)];
+pub type Reads<'r> = &'r [(ObjectQuery, Option<Arc<Value>>)];
 
 /// Finds an object among the reads by resource and name.
 pub fn find_object<'r>(reads: Reads<'r>, resource: &str, name: &str) -> Option<&'r Value> {
@@ -150,7 +150,7 @@ pub enum Pass {
 
 /// An object's contribution to a limited counter, such as the number of pods in a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Count {
+pub struct CounterContribution {
     /// The counter's name, below `alloc/`. The counter is released when its owning object is deleted
     /// ([`crate::behavior::AllocationChanges`]).
     pub counter: String,
@@ -172,7 +172,7 @@ pub struct ExceededLimit {
 /// An admission plugin with its settings.
 pub trait Plugin: Send + Sync {
     /// Lists the objects that a pass needs. The list depends only on the request and the object.
-    fn reads(&self, _pass: Pass, _request: &AdmissionRequest<'_>, _object: &Value, _reads: &mut Vec<Read>) {}
+    fn reads(&self, _pass: Pass, _request: &AdmissionRequest<'_>, _object: &Value, _reads: &mut Vec<ObjectQuery>) {}
 
     /// Changes a decoded object that has its defaults, or refuses it.
     fn mutate(&self, _request: &AdmissionRequest<'_>, _object: &mut Value, _reads: Reads<'_>) -> Result<(), Denial> {
@@ -202,7 +202,7 @@ pub trait Plugin: Send + Sync {
     /// Returns the object's contributions to counters, based on the reads of [`Pass::Count`]. It is called for the new
     /// and the old object, and the transaction adds the difference, so that writers do not conflict. To initialize a
     /// counter, it is called for all objects of the kind in the namespace.
-    fn counts(&self, _request: &AdmissionRequest<'_>, _object: &Value, _reads: Reads<'_>) -> Vec<Count> {
+    fn counts(&self, _request: &AdmissionRequest<'_>, _object: &Value, _reads: Reads<'_>) -> Vec<CounterContribution> {
         Vec::new()
     }
 
@@ -214,7 +214,7 @@ pub trait Plugin: Send + Sync {
         _pod: &Value,
         _reads: Reads<'_>,
         _now: WallTime,
-    ) -> Vec<Count> {
+    ) -> Vec<CounterContribution> {
         Vec::new()
     }
 
@@ -232,7 +232,7 @@ pub trait Plugin: Send + Sync {
 }
 
 /// Appends to a list below an existing struct; creates the list if it is missing.
-pub fn append_at(value: &mut Value, at: &[&str], list: &str, item: Value) {
+pub fn append_to_list_at(value: &mut Value, at: &[&str], list: &str, item: Value) {
     let Some(map) = value.path_mut(at).and_then(Value::as_map_mut) else { return };
     match map.get_mut(list) {
         Some(Value::List(items)) => items.push(item),

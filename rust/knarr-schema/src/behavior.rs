@@ -25,13 +25,13 @@ pub trait Cluster {
 /// The keys that a write reserves and releases. This happens in the transaction that writes the object, so both always
 /// agree. If another writer takes a key first, the write is retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Claims {
+pub struct AllocationChanges {
     /// The name of the object that holds the keys.
     pub holder: String,
     pub take: BTreeSet<String>,
     pub release: BTreeSet<String>,
     /// Counters that the write adds to. If one would exceed its maximum, the write is decided again.
-    pub counts: Vec<crate::admission::Count>,
+    pub counts: Vec<crate::admission::CounterContribution>,
 }
 
 /// Why a write is refused; the machinery creates the Status.
@@ -77,13 +77,13 @@ pub trait Behavior: Send + Sync {
         _new: &mut Value,
         _old: Option<&Value>,
         _subresource: &str,
-    ) -> Result<Claims, Refusal> {
-        Ok(Claims::default())
+    ) -> Result<AllocationChanges, Refusal> {
+        Ok(AllocationChanges::default())
     }
 
     /// Returns the allocation keys to release when the object is deleted.
-    fn release(&self, _cluster: &dyn Cluster, _object: &Value) -> Claims {
-        Claims::default()
+    fn release(&self, _cluster: &dyn Cluster, _object: &Value) -> AllocationChanges {
+        AllocationChanges::default()
     }
 
     /// Whether objects report counters in their status ([`crate::admission::CounterContribution`]).

@@ -1,6 +1,6 @@
 //! A compiled kind: its identity for routing and discovery, and a tree of nodes for each step of a request.
 
-use crate::admission::{AdmissionRequest, Denial, Pass, Plugin, Read, Reads};
+use crate::admission::{AdmissionRequest, Denial, ObjectQuery, Pass, Plugin, Reads};
 use crate::behavior::Behavior;
 use crate::custom::{self, CustomKind};
 use crate::decode::{DecodeError, DecodedObject};
@@ -167,7 +167,7 @@ impl CompiledKind {
         let custom = doc.custom.as_ref();
         let custom =
             custom.map(|own| CustomKind::build(own, &doc.version, types, find_subresource("status").is_some(), scale));
-        let plugins = doc.admission.iter().map(|one| library.plugin(&one.plugin, one.settings.clone()));
+        let plugins = doc.admission.iter().map(|one| library.build_plugin(&one.plugin, one.settings.clone()));
         let warnings = Warnings::build(&doc.warnings, &mut builder)?;
         let rules = Rules { create, update, subresources: subresource_updates, groups: builder.finish()? };
         Ok(Self {
@@ -194,12 +194,12 @@ impl CompiledKind {
             type_id,
             types: Arc::clone(types),
             conversion: match &doc.storage {
-                Some(storage) if !storage.conversion.is_empty() => Some(library.conversion(&storage.conversion)?),
+                Some(storage) if !storage.conversion.is_empty() => Some(library.find_conversion(&storage.conversion)?),
                 _ => None,
             },
             storage: doc.storage,
             subresources,
-            columns: Columns::build(doc.columns, |at, name| library.cell(at, name))?,
+            columns: Columns::build(doc.columns, |at, name| library.find_cell(at, name))?,
             create_on_update: doc.create_on_update,
             unconditional_update: doc.unconditional_update,
             heartbeat_path: doc.renewed.split('.').filter(|name| !name.is_empty()).map(Str::from).collect(),
@@ -207,7 +207,7 @@ impl CompiledKind {
             returns_deleted: doc.returns_deleted,
             protobuf: doc.protobuf,
             creates: doc.creates,
-            behavior: doc.behavior.map(|one| library.behavior(&one.name, one.settings)).transpose()?,
+            behavior: doc.behavior.map(|one| library.build_behavior(&one.name, one.settings)).transpose()?,
             dependents: doc.dependents,
             delete_warning: doc.delete_warning,
             virtual_kind: doc.virtual_kind,
@@ -291,7 +291,7 @@ impl CompiledKind {
     /// Fill in defaults. `value` is the result of [`Self::decode`].
     pub fn apply_defaults(&self, value: &mut Value) {
         if let Some(custom) = &self.custom {
-            return custom.default(value);
+            return custom.apply_schema_defaults(value);
         }
         self.defaults.run(self.type_id, value);
         crate::decode::restore_field_order(&self.types, self.type_id, value);
@@ -300,14 +300,14 @@ impl CompiledKind {
     /// Prepares a new object, like Kubernetes' strategies: drops the status, sets the generation, and clears fields
     /// that clients may not set.
     pub fn prepare_create(&self, value: &mut Value) {
-        self.prepare.create(&self.types, self.type_id, value);
+        self.prepare.run_on_create(&self.types, self.type_id, value);
         self.sort_custom_fields(value);
     }
 
     /// Prepares an update: `new` keeps the fields of `old` that the request may not change, and the generation
     /// increases if a relevant field changed.
     pub fn prepare_update(&self, new: &mut Value, old: &Value, subresource: Subresource) {
-        self.prepare.update(&self.types, self.type_id, new, old, &subresource);
+        self.prepare.run_on_update(&self.types, self.type_id, new, old, &subresource);
         self.sort_custom_fields(new);
     }
 
@@ -319,7 +319,7 @@ impl CompiledKind {
     }
 
     /// Lists the objects that the admission plugins need to read in this pass.
-    pub fn admission_reads(&self, pass: Pass, request: &AdmissionRequest<'_>, value: &Value) -> Vec<Read> {
+    pub fn admission_reads(&self, pass: Pass, request: &AdmissionRequest<'_>, value: &Value) -> Vec<ObjectQuery> {
         let mut reads = Vec::new();
         self.plugins().for_each(|plugin| plugin.reads(pass, request, value, &mut reads));
         reads.dedup();
@@ -356,7 +356,7 @@ impl CompiledKind {
 
     /// Returns the validation errors of a new object, in Kubernetes' order.
     pub fn validate_create(&self, value: &Value) -> Vec<FieldError> {
-        let mut errors = self.rules.create(value);
+        let mut errors = self.rules.validate_create(value);
         if let Some(custom) = &self.custom {
             errors.extend(custom.validate(value, None, &Subresource::None));
         }
@@ -364,7 +364,7 @@ impl CompiledKind {
     }
 
     pub fn validate_update(&self, new: &Value, old: &Value, subresource: Subresource) -> Vec<FieldError> {
-        let mut errors = self.rules.update(new, old, &subresource);
+        let mut errors = self.rules.validate_update(new, old, &subresource);
         if let Some(custom) = &self.custom {
             errors.extend(custom.validate(new, Some(old), &subresource));
         }

@@ -10,7 +10,7 @@ use knarr_value::types::{Field, Shape, Type, TypeId, TypeTable};
 use knarr_value::{Map, Str, Value};
 
 /// The maximum number of reported unknown fields; the rest is removed silently, as in Kubernetes.
-const UNKNOWN_MAX: usize = 100;
+const UNKNOWN_FIELDS_MAX: usize = 100;
 
 /// The maximum nesting of an object. It is less than a document's ([`knarr_value::json::DEPTH_MAX`]), so that the object
 /// can still be parsed with its managedFields, and inside a list or a review.
@@ -144,7 +144,7 @@ impl Decoder<'_> {
                     }
                 }
                 None => {
-                    if self.unknown.len() < UNKNOWN_MAX {
+                    if self.unknown.len() < UNKNOWN_FIELDS_MAX {
                         let mut path = String::new();
                         Location { parent: Some(location), step: Step::Name(&name), owner }.write(true, &mut path);
                         self.unknown.push(format!("unknown field {}", crate::error::quote(&path)));

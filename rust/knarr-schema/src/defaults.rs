@@ -80,7 +80,7 @@ impl DefaultNode {
                     args.defaults.iter().map(|d| DefaultNode::build(at, d, library)).collect::<Result<_, _>>()?;
                 DefaultNode::Each { path, nodes }
             }
-            "native" => DefaultNode::Native(library.defaulter(at, &args.name)?),
+            "native" => DefaultNode::Native(library.find_defaulter(at, &args.name)?),
             other => return Err(CompileError::new(at, format!("no default is called {other:?}"))),
         })
     }
@@ -89,7 +89,7 @@ impl DefaultNode {
         match self {
             DefaultNode::Set { path, value, when, zero, make } => {
                 if step_applies(when, map, None)
-                    && let Some((parent, last)) = parent_of(map, path, *make)
+                    && let Some((parent, last)) = parent_map_and_key(map, path, *make)
                     && is_absent(parent.get(last), *zero)
                 {
                     parent.insert(last.clone(), value.clone());
@@ -100,7 +100,7 @@ impl DefaultNode {
                     return;
                 }
                 let Some(value) = from.iter().try_fold(&*map, |v, step| v.get(step)).cloned() else { return };
-                if let (false, Some((parent, last))) = (value.is_null(), parent_of(map, path, false))
+                if let (false, Some((parent, last))) = (value.is_null(), parent_map_and_key(map, path, false))
                     && is_absent(parent.get(last), *zero)
                 {
                     parent.insert(last.clone(), value);
@@ -108,7 +108,7 @@ impl DefaultNode {
             }
             DefaultNode::Clear { path, when } => {
                 if step_applies(when, map, None)
-                    && let Some((parent, last)) = parent_of(map, path, false)
+                    && let Some((parent, last)) = parent_map_and_key(map, path, false)
                 {
                     parent.remove(last);
                 }
@@ -129,7 +129,11 @@ fn is_absent(value: Option<&Value>, zero: bool) -> bool {
 }
 
 /// Returns the parent map and last name of a path. With `make`, creates missing parents.
-pub(crate) fn parent_of<'v, 'p>(value: &'v mut Value, path: &'p [Str], make: bool) -> Option<(&'v mut Map, &'p Str)> {
+pub(crate) fn parent_map_and_key<'v, 'p>(
+    value: &'v mut Value,
+    path: &'p [Str],
+    make: bool,
+) -> Option<(&'v mut Map, &'p Str)> {
     let (last, parents) = path.split_last()?;
     let mut at = value;
     for step in parents {

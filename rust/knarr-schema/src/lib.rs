@@ -31,7 +31,7 @@ pub mod warnings;
 
 pub use knarr_value::formats;
 
-pub use admission::{AdmissionRequest, Denial, Pass, Read, Reads};
+pub use admission::{AdmissionRequest, Denial, ObjectQuery, Pass, Reads};
 pub use behavior::Behavior;
 pub use compiled::{CompiledKind, HookSteps, SubresourceInfo};
 pub use custom::CustomKind;

@@ -79,18 +79,18 @@ impl Natives {
 }
 
 /// Functions with their names. A linear search is enough, because names are resolved only when a kind is compiled.
-type Table<T> = Vec<(&'static str, T)>;
+type NamedFunctions<T> = Vec<(&'static str, T)>;
 
 /// All native functions, by name.
 #[derive(Default)]
 pub struct Library {
-    rules: Table<Rule>,
-    defaults: Table<Defaulter>,
-    steps: Table<Step>,
-    cells: Table<Cell>,
-    conversions: Table<Conversion>,
-    plugins: Table<MakePlugin>,
-    behaviors: Table<MakeBehavior>,
+    rules: NamedFunctions<Rule>,
+    defaults: NamedFunctions<Defaulter>,
+    steps: NamedFunctions<Step>,
+    cells: NamedFunctions<Cell>,
+    conversions: NamedFunctions<Conversion>,
+    plugins: NamedFunctions<MakePlugin>,
+    behaviors: NamedFunctions<MakeBehavior>,
 }
 
 impl fmt::Debug for Library {
@@ -102,8 +102,8 @@ impl fmt::Debug for Library {
 impl Library {
     /// Collects the functions of these files and the common cells. Panics if two functions of one type have the same
     /// name.
-    pub fn of(files: &[&Natives]) -> Self {
-        fn add<T: Copy>(to: &mut Table<T>, from: &[(&'static str, T)]) {
+    pub fn from_natives(files: &[&Natives]) -> Self {
+        fn add<T: Copy>(to: &mut NamedFunctions<T>, from: &[(&'static str, T)]) {
             for (name, function) in from {
                 assert!(to.iter().all(|(known, _)| known != name), "two native functions are called {name}");
                 to.push((name, *function));
@@ -124,7 +124,7 @@ impl Library {
     }
 
     /// Builds the native rule `name` with the given arguments.
-    pub(crate) fn rule(&self, at: &str, name: &str, given: Option<Json>) -> Result<Box<Check>, CompileError> {
+    pub(crate) fn build_rule(&self, at: &str, name: &str, given: Option<Json>) -> Result<Box<Check>, CompileError> {
         match (find_native(at, &self.rules, "rule", name)?, given) {
             (Rule::Plain(run), None) => Ok(Box::new(run)),
             (Rule::Plain(_), Some(_)) => Err(CompileError::new(at, format!("the rule {name} takes no arguments"))),
@@ -133,30 +133,30 @@ impl Library {
         }
     }
 
-    pub(crate) fn defaulter(&self, at: &str, name: &str) -> Result<Defaulter, CompileError> {
+    pub(crate) fn find_defaulter(&self, at: &str, name: &str) -> Result<Defaulter, CompileError> {
         find_native(at, &self.defaults, "default", name)
     }
 
-    pub(crate) fn step(&self, at: &str, name: &str) -> Result<Step, CompileError> {
+    pub(crate) fn find_step(&self, at: &str, name: &str) -> Result<Step, CompileError> {
         find_native(at, &self.steps, "step", name)
     }
 
     /// Looks up a table cell function by name.
-    pub fn cell(&self, at: &str, name: &str) -> Result<Cell, CompileError> {
+    pub fn find_cell(&self, at: &str, name: &str) -> Result<Cell, CompileError> {
         find_native(at, &self.cells, "cell", name)
     }
 
-    pub(crate) fn conversion(&self, name: &str) -> Result<Conversion, CompileError> {
+    pub(crate) fn find_conversion(&self, name: &str) -> Result<Conversion, CompileError> {
         find_native("storage", &self.conversions, "conversion", name)
     }
 
-    pub(crate) fn plugin(&self, name: &str, settings: Json) -> Result<Box<dyn Plugin>, CompileError> {
+    pub(crate) fn build_plugin(&self, name: &str, settings: Json) -> Result<Box<dyn Plugin>, CompileError> {
         let make = find_native("admission", &self.plugins, "plugin", name)?;
         make(settings_or_empty_object(settings))
             .map_err(|error| CompileError::new(format!("admission/{name}"), error.to_string()))
     }
 
-    pub(crate) fn behavior(&self, name: &str, settings: Json) -> Result<Box<dyn Behavior>, CompileError> {
+    pub(crate) fn build_behavior(&self, name: &str, settings: Json) -> Result<Box<dyn Behavior>, CompileError> {
         let make = find_native("behavior", &self.behaviors, "behavior", name)?;
         make(settings_or_empty_object(settings))
             .map_err(|error| CompileError::new(format!("behavior/{name}"), error.to_string()))
@@ -167,7 +167,7 @@ fn settings_or_empty_object(settings: Json) -> Json {
     if settings.is_null() { serde_json::json!({}) } else { settings }
 }
 
-fn find_native<T: Copy>(at: &str, among: &Table<T>, what: &str, name: &str) -> Result<T, CompileError> {
+fn find_native<T: Copy>(at: &str, among: &NamedFunctions<T>, what: &str, name: &str) -> Result<T, CompileError> {
     let found = among.iter().find(|(known, _)| *known == name).map(|(_, function)| *function);
     found.ok_or_else(|| CompileError::new(at, format!("no native {what} is called {name:?}")))
 }

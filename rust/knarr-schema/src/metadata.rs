@@ -73,7 +73,7 @@ pub fn grace_period(value: &Value) -> Option<i64> {
 }
 
 /// The order of ObjectMeta's fields in the Go struct.
-const ORDER: [&str; 15] = [
+const FIELD_ORDER: [&str; 15] = [
     "name",
     "generateName",
     "namespace",
@@ -94,7 +94,7 @@ const ORDER: [&str; 15] = [
 /// Brings metadata's fields into canonical order, in which objects are stored.
 pub fn canonicalize(value: &mut Value) {
     let map = metadata(value);
-    let rank = |key: &str| ORDER.iter().position(|one| *one == key).unwrap_or(ORDER.len());
+    let rank = |key: &str| FIELD_ORDER.iter().position(|one| *one == key).unwrap_or(FIELD_ORDER.len());
     if !map.keys().map(|key| rank(key)).is_sorted() {
         map.sort_by_key(rank);
     }

@@ -1,7 +1,7 @@
 //! The steps of Kubernetes' registry strategies before validation: they separate status and spec, set generations, and
 //! reset fields that clients may not set.
 
-use crate::defaults::{parent_of, step_applies};
+use crate::defaults::{parent_map_and_key, step_applies};
 use crate::doc::{PrepareDoc, SubresourceDoc, parse_node_args, to_value};
 use crate::error::CompileError;
 use crate::library::{self, Library};
@@ -53,7 +53,7 @@ impl Step {
             "set" => Step::Set { path, value: to_value(&args.value), when },
             "clear" => Step::Set { path, value: Value::Null, when },
             "keep" => Step::Keep { path, when },
-            "native" => Step::Native(library.step(at, &args.name)?),
+            "native" => Step::Native(library.find_step(at, &args.name)?),
             other => return Err(CompileError::new(at, format!("no step is called {other:?}"))),
         })
     }
@@ -79,7 +79,7 @@ impl Step {
 /// Sets a field, or removes it if the value is null; creates missing parent structs.
 pub fn set_or_remove(value: &mut Value, path: &[Str], new: Value) {
     let make = !new.is_null();
-    if let Some((parent, last)) = parent_of(value, path, make) {
+    if let Some((parent, last)) = parent_map_and_key(value, path, make) {
         if new.is_null() {
             parent.remove(last);
         } else {
@@ -114,7 +114,7 @@ impl PrepareSteps {
         })
     }
 
-    pub fn create(&self, types: &TypeTable, id: TypeId, value: &mut Value) {
+    pub fn run_on_create(&self, types: &TypeTable, id: TypeId, value: &mut Value) {
         if self.status {
             reset_status(types, id, value);
         }
@@ -124,7 +124,14 @@ impl PrepareSteps {
         crate::decode::restore_field_order(types, id, value);
     }
 
-    pub fn update(&self, types: &TypeTable, id: TypeId, new: &mut Value, old: &Value, subresource: &Subresource) {
+    pub fn run_on_update(
+        &self,
+        types: &TypeTable,
+        id: TypeId,
+        new: &mut Value,
+        old: &Value,
+        subresource: &Subresource,
+    ) {
         let steps: &[Step] = match subresource {
             Subresource::None => &self.update,
             Subresource::Status => &self.status_update,

@@ -2,7 +2,7 @@
 //! detail`.
 
 use crate::error::CompileError;
-use crate::rules::{self, Builder, Groups, Node};
+use crate::rules::{self, Builder, Node, RuleGroups};
 use knarr_value::Value;
 use serde_json::Value as Json;
 
@@ -14,7 +14,7 @@ impl Warnings {
         builder.build_nodes("warnings", docs).map(Self)
     }
 
-    pub fn run(&self, groups: &Groups, new: &Value, old: Option<&Value>) -> Vec<String> {
+    pub fn run(&self, groups: &RuleGroups, new: &Value, old: Option<&Value>) -> Vec<String> {
         let found = rules::run(&self.0, groups, new, old);
         found
             .into_iter()

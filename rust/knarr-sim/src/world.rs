@@ -45,7 +45,7 @@ struct Process {
     snapshot: Option<(Snapshot, SnapshotPin)>,
 }
 
-struct World {
+struct SingleStoreSimulation {
     disk: SimDisk,
     model: Model,
     rng: SeededRng,
@@ -75,7 +75,7 @@ pub fn run(seed: u64) -> Result<Report, String> {
 
 /// Like [`run`], with a reintroduced bug.
 pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, String> {
-    let mut world = World::new(seed, bug);
+    let mut world = SingleStoreSimulation::new(seed, bug);
     let lives = 3 + world.rng.below(6);
     for incarnation in 0..lives {
         // The last process does not lose power: the store must start and serve.
@@ -114,7 +114,7 @@ pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, String> {
 /// Cuts the power in disk operation `at` (from 1) of the first process, and in operation `again` of the second. The
 /// third process must serve. Returns whether the first reached `at`; fails if an invariant is violated.
 pub fn run_losing_power_at(seed: u64, at: u64, again: u64) -> Result<bool, String> {
-    let mut world = World::new(seed, Bug::None);
+    let mut world = SingleStoreSimulation::new(seed, Bug::None);
     for (incarnation, after) in [Some(at), Some(again), None].into_iter().enumerate() {
         if let Some(after) = after {
             world.disk.fail_after(after);
@@ -132,7 +132,7 @@ pub fn run_losing_power_at(seed: u64, at: u64, again: u64) -> Result<bool, Strin
     Ok(true)
 }
 
-impl World {
+impl SingleStoreSimulation {
     /// Creates a simulation with an empty disk, and derives all parameters from the seed.
     fn new(seed: u64, bug: Bug) -> Self {
         let root = SeededRng::new(mix(seed));

@@ -39,7 +39,7 @@ const ZSTD_LEVEL: i32 = 1;
 
 /// The newest and the earlier versions of one key.
 #[derive(Debug)]
-pub(crate) struct Chain {
+pub(crate) struct VersionChain {
     pub head: Version,
     /// The superseded versions, oldest first. They are boxed, because most keys have none.
     #[allow(clippy::box_collection)] // 8 bytes instead of 24 for each of a million keys
@@ -136,7 +136,7 @@ pub(crate) const PACKED_BYTES: usize = 112;
 /// The overhead of a key in the index: its `Bytes`, its chain, and its share of a half-filled B-tree node.
 pub(crate) const KEY_BYTES: usize = 112;
 
-impl Chain {
+impl VersionChain {
     pub fn new(head: Version) -> Self {
         Self { head, older: None }
     }
@@ -258,7 +258,7 @@ impl Chain {
 }
 
 /// Packs a replaced record as a delta to its successor's value (None: independently).
-pub(crate) fn pack<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option<&'a [u8]>) -> PackedVersion {
+pub(crate) fn pack_version<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option<&'a [u8]>) -> PackedVersion {
     let value: &[u8] = &record.value;
     let newer_value = newer.unwrap_or(&[]);
     let prefix = common_prefix_len(value.iter(), newer_value.iter());
@@ -407,11 +407,11 @@ mod tests {
             (&"0123456789".repeat(50), &"9876543210".repeat(50), false),
         ] {
             let mut zstd = Compressor::new();
-            let packed = pack(&mut zstd, &record(value), Some(newer.as_bytes()));
+            let packed = pack_version(&mut zstd, &record(value), Some(newer.as_bytes()));
             assert_eq!(packed.runs, runs, "{value} {newer}");
             assert_eq!(decode(&packed, newer.as_bytes()), value);
-            assert_eq!(decode(&pack(&mut zstd, &record(value), None), &[]), value);
+            assert_eq!(decode(&pack_version(&mut zstd, &record(value), None), &[]), value);
         }
-        assert!(pack(&mut Compressor::new(), &record(&old), Some(new.as_bytes())).middle.len() < 20);
+        assert!(pack_version(&mut Compressor::new(), &record(&old), Some(new.as_bytes())).middle.len() < 20);
     }
 }

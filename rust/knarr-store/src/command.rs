@@ -8,7 +8,7 @@ use bytes::Bytes;
 use knarr_base::limits::{LEASE_SECONDS_MAX, TXN_BYTES_MAX, TXN_OPS_MAX};
 use knarr_base::{MemberId, Revision, Term};
 
-use crate::space::check_writes;
+use crate::space::check_written_keys;
 use crate::types::{Cmp, Compare, KeySpace, Op, StoreError, Txn};
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 
@@ -83,8 +83,8 @@ pub fn encode_command(command: &Command) -> Result<Vec<u8>, StoreError> {
 /// [`StoreError::EmptyKey`].
 pub fn check_txn(txn: &Txn) -> Result<(), StoreError> {
     check_size(txn)?;
-    check_writes(&txn.then)?;
-    check_writes(&txn.otherwise)
+    check_written_keys(&txn.then)?;
+    check_written_keys(&txn.otherwise)
 }
 
 /// Checks a transaction against the limits, and returns its approximate size in bytes.
@@ -282,12 +282,12 @@ fn decode_ops(reader: &mut Reader) -> Result<Vec<Op>, Malformed> {
 
 /// Collects encoded commands of one proposer for the data of one entry.
 #[derive(Debug)]
-pub struct Batch {
+pub struct CommandBatch {
     data: Vec<u8>,
     count: usize,
 }
 
-impl Batch {
+impl CommandBatch {
     /// Creates an empty batch. `floor` is the lowest sequence number whose outcome the proposer still awaits.
     #[must_use]
     pub fn new(member: MemberId, incarnation: u64, floor: u64) -> Self {

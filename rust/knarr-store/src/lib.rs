@@ -18,7 +18,7 @@ mod store;
 mod types;
 mod wire;
 
-pub use command::{Batch, Command, ProposalId, check_txn, encode_command};
+pub use command::{Command, CommandBatch, ProposalId, check_txn, encode_command};
 pub use machine::{CommandOutcome, Lessor, Machine, ProposalResult, txn_outcome};
 pub use member::MemoryMember;
 pub use memory::{MemoryStore, put};

@@ -14,7 +14,7 @@ use knarr_base::rng::mix;
 use knarr_base::{LogIndex, MemberId, Revision, Term};
 use parking_lot::{Mutex, RwLock};
 
-use crate::chain::{Compressor, pack};
+use crate::chain::{Compressor, pack_version};
 use crate::command::{Command, ProposalId, decode_batch};
 use crate::space::{Space, record_hash};
 use crate::types::{
@@ -38,7 +38,7 @@ pub type ProposalResult = (ProposalId, Result<CommandOutcome, StoreError>);
 
 /// The applied proposals of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Proposer {
+pub(crate) struct ProposerState {
     pub incarnation: u64,
     /// The lowest sequence number whose outcome the proposer still awaits. Lower numbers are skipped as duplicates.
     pub floor: u64,
@@ -52,7 +52,7 @@ pub(crate) struct ApplyState {
     pub applied: LogIndex,
     pub level: u32,
     pub leases: BTreeMap<u64, Lease>,
-    pub proposers: BTreeMap<MemberId, Proposer>,
+    pub proposers: BTreeMap<MemberId, ProposerState>,
 }
 
 /// The replicated state of a store.
@@ -367,7 +367,7 @@ impl Machine {
             let mut zstd = Compressor::new();
             let packed: Vec<_> = work
                 .iter()
-                .map(|(key, (record, newer))| (key, record, pack(&mut zstd, record, newer.as_deref())))
+                .map(|(key, (record, newer))| (key, record, pack_version(&mut zstd, record, newer.as_deref())))
                 .collect();
             let mut guard = lock.write();
             for (key, record, packed) in packed {
@@ -435,7 +435,7 @@ impl ApplyState {
             return false;
         }
         if incarnation > proposer.incarnation {
-            *proposer = Proposer { incarnation, ..Proposer::default() };
+            *proposer = ProposerState { incarnation, ..ProposerState::default() };
         }
         if floor > proposer.floor {
             proposer.floor = floor;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use knarr_base::{BoxFuture, LogIndex, MemberId, Revision, Term};
 use parking_lot::Mutex;
 
-use crate::command::{Batch, Command, encode_command};
+use crate::command::{Command, CommandBatch, encode_command};
 use crate::machine::{CommandOutcome, Machine, txn_outcome};
 use crate::store::Store;
 use crate::types::{KeySpace, LEVEL_VERSIONS, Lease, Standing, StoreError, Txn, TxnOutcome};
@@ -47,7 +47,7 @@ impl MemoryStore {
         let encoded = encode_command(command)?;
         let mut next = self.next.lock();
         *next += 1;
-        let mut batch = Batch::new(MemberId(1), 1, *next);
+        let mut batch = CommandBatch::new(MemberId(1), 1, *next);
         batch.push(*next, &encoded);
         match self.machine.apply(LogIndex(*next), self.term(), batch.into_data().into()) {
             Ok(mut answers) => answers.pop().map_or(Err(StoreError::Closed), |(_, answer)| answer),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use knarr_base::{LogIndex, Revision};
 
-use crate::chain::{Chain, KEY_BYTES, Version};
+use crate::chain::{KEY_BYTES, Version, VersionChain};
 use crate::machine::Machine;
 use crate::space::{Space, record_hash};
 use crate::types::{Change, Compare, KeySpace, Op, OpResult, Page, Record, StoreError};
@@ -89,7 +89,7 @@ impl Space {
         let head = Version::Live(Arc::new(record));
         self.usage.keys += 1;
         self.usage.live_bytes += KEY_BYTES + key.len() + head.heap_bytes();
-        self.index.insert(Bytes::copy_from_slice(key), Chain::new(head));
+        self.index.insert(Bytes::copy_from_slice(key), VersionChain::new(head));
     }
 
     fn mirror_change(&mut self, key: &Bytes, record: Option<Record>, revision: Revision) -> Option<Change> {

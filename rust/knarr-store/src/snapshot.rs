@@ -20,8 +20,8 @@ use bytes::Bytes;
 use knarr_base::limits::SNAPSHOT_PAGE_BYTES;
 use knarr_base::{LogIndex, MemberId, Revision};
 
-use crate::chain::{Chain, KEY_BYTES, PackedVersion, Version};
-use crate::machine::{Machine, Proposer};
+use crate::chain::{KEY_BYTES, PackedVersion, Version, VersionChain};
+use crate::machine::{Machine, ProposerState};
 use crate::space::{CHANGE_BYTES, Space, record_hash};
 use crate::types::{KeySpace, LEVEL_PACKED, Lease, Record, Usage};
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
@@ -29,14 +29,14 @@ use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 /// The largest buffer that is preallocated for a page's claimed size. Larger pages are decompressed as a stream.
 const PAGE_RESERVED_BYTES_MAX: usize = 64 << 20;
 
-const HEAD: u8 = 0;
-const KEYS: u8 = 1;
-const CHANGES: u8 = 2;
-const END: u8 = 3;
+const HEAD_PAGE: u8 = 0;
+const KEYS_PAGE: u8 = 1;
+const CHANGES_PAGE: u8 = 2;
+const END_PAGE: u8 = 3;
 
-const DELETED: u8 = 0;
-const LIVE: u8 = 1;
-const PACKED: u8 = 2;
+const DELETED_VERSION_TAG: u8 = 0;
+const LIVE_VERSION_TAG: u8 = 1;
+const PACKED_VERSION_TAG: u8 = 2;
 
 const TRAILING_BYTES: Malformed = Malformed("snapshot: bytes left over");
 const MISSING_SUCCESSOR: Malformed = Malformed("snapshot: a packed version without its successor");
@@ -67,7 +67,7 @@ impl Machine {
     pub fn pin(&self) -> SnapshotPin {
         let state = self.apply_state.lock();
         let digest = self.combine_digests(&state, |space| space.digest);
-        let mut head = vec![HEAD];
+        let mut head = vec![HEAD_PAGE];
         put_varint(&mut head, state.applied.0);
         let mut revisions = Vec::new();
         for space in KeySpace::ALL {
@@ -126,7 +126,7 @@ impl Machine {
                 after = last;
             }
         }
-        let mut end = vec![END];
+        let mut end = vec![END_PAGE];
         put_varint(&mut end, pin.digest);
         emit(compress(&end))
     }
@@ -139,7 +139,7 @@ impl Machine {
         from: Bound<Bytes>,
     ) -> (Vec<u8>, Option<Bytes>) {
         let guard = self.space(space).read();
-        let mut page = vec![KEYS, space.number()];
+        let mut page = vec![KEYS_PAGE, space.number()];
         let mut last = None;
         for (key, chain) in guard.index.range((from, Bound::Unbounded)) {
             last = Some(key);
@@ -159,7 +159,7 @@ impl Machine {
         after: (Revision, usize),
     ) -> (Vec<u8>, Option<(Revision, usize)>) {
         let guard = self.space(space).read();
-        let mut page = vec![CHANGES, space.number()];
+        let mut page = vec![CHANGES_PAGE, space.number()];
         let mut last: Option<(Revision, usize)> = None;
         let (revision, skip) = after;
         // `skip` changes of the revision are already written; those of the compacted revision are not needed.
@@ -232,7 +232,7 @@ impl Machine {
             for _ in 0..reader.read_count()? {
                 applied.insert(reader.varint()?);
             }
-            state.proposers.insert(member, Proposer { incarnation, floor, applied });
+            state.proposers.insert(member, ProposerState { incarnation, floor, applied });
         }
         // Old snapshots have no feature level, which means level 0.
         if !reader.is_empty() {
@@ -283,7 +283,7 @@ enum PageContent {
 /// A decoded page of keys, with its contribution to the space's usage and digest.
 struct KeysPage {
     space: KeySpace,
-    chains: Vec<(Bytes, Chain)>,
+    chains: Vec<(Bytes, VersionChain)>,
     leased: Vec<(u64, Bytes)>,
     usage: Usage,
     digest: u64,
@@ -295,10 +295,10 @@ fn unpack_page(page: &[u8]) -> Result<PageContent, Malformed> {
         .map_err(|_| Malformed("snapshot page"))?;
     let mut reader = Reader::new(plain.into());
     match reader.byte()? {
-        HEAD => Ok(PageContent::Head(reader)),
-        KEYS => unpack_keys(&mut reader).map(PageContent::Keys),
-        CHANGES => Ok(PageContent::Changes(reader)),
-        END => match (reader.varint()?, reader.is_empty()) {
+        HEAD_PAGE => Ok(PageContent::Head(reader)),
+        KEYS_PAGE => unpack_keys(&mut reader).map(PageContent::Keys),
+        CHANGES_PAGE => Ok(PageContent::Changes(reader)),
+        END_PAGE => match (reader.varint()?, reader.is_empty()) {
             (digest, true) => Ok(PageContent::End(digest)),
             _ => Err(TRAILING_BYTES),
         },
@@ -311,11 +311,11 @@ fn unpack_keys(reader: &mut Reader) -> Result<KeysPage, Malformed> {
     let mut keys = KeysPage { space, chains: Vec::new(), leased: Vec::new(), usage: Usage::default(), digest: 0 };
     while !reader.is_empty() {
         let key = Bytes::copy_from_slice(reader.slice()?);
-        let mut chain: Option<Chain> = None;
+        let mut chain: Option<VersionChain> = None;
         for _ in 0..reader.read_count()? {
             let version = decode_version(reader)?;
             match &mut chain {
-                None => chain = Some(Chain::new(version)),
+                None => chain = Some(VersionChain::new(version)),
                 Some(chain) => {
                     if version.is_deleted() && matches!(&chain.head, Version::Packed(packed) if packed.delta) {
                         return Err(MISSING_SUCCESSOR);
@@ -353,7 +353,7 @@ struct VersionFilter {
 
 impl VersionFilter {
     /// Appends a key and its versions that pass this filter to `page`. Omits the key if no version passes.
-    fn encode(&self, page: &mut Vec<u8>, key: &[u8], chain: &Chain) {
+    fn encode(&self, page: &mut Vec<u8>, key: &[u8], chain: &VersionChain) {
         let count = chain.older().len() + 1;
         let visible = |index: usize| {
             let version = chain.version(index);
@@ -371,16 +371,16 @@ impl VersionFilter {
         for index in wanted {
             match chain.version(index) {
                 Version::Deleted(revision) => {
-                    page.push(DELETED);
+                    page.push(DELETED_VERSION_TAG);
                     put_varint(page, revision.0);
                 }
                 Version::Packed(packed) if self.packed && index != newest => {
-                    page.push(PACKED);
+                    page.push(PACKED_VERSION_TAG);
                     packed.encode(page);
                 }
                 _ => {
                     let Some(record) = chain.record(index) else { continue };
-                    page.push(LIVE);
+                    page.push(LIVE_VERSION_TAG);
                     for number in [record.create_revision.0, record.mod_revision.0, record.version, record.lease] {
                         put_varint(page, number);
                     }
@@ -393,14 +393,14 @@ impl VersionFilter {
 
 fn decode_version(reader: &mut Reader) -> Result<Version, Malformed> {
     match reader.byte()? {
-        DELETED => Ok(Version::Deleted(Revision(reader.varint()?))),
-        LIVE => {
+        DELETED_VERSION_TAG => Ok(Version::Deleted(Revision(reader.varint()?))),
+        LIVE_VERSION_TAG => {
             let (create_revision, mod_revision) = (Revision(reader.varint()?), Revision(reader.varint()?));
             let (version, lease) = (reader.read_counter()?, reader.varint()?);
             let value = Bytes::copy_from_slice(reader.slice()?);
             Ok(Version::Live(Arc::new(Record { value, create_revision, mod_revision, version, lease })))
         }
-        PACKED => Ok(Version::Packed(Arc::new(PackedVersion::decode(reader)?))),
+        PACKED_VERSION_TAG => Ok(Version::Packed(Arc::new(PackedVersion::decode(reader)?))),
         _ => Err(Malformed("snapshot: kind of version")),
     }
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_base::rng::mix;
 
-use crate::chain::{Chain, KEY_BYTES, PackedVersion, Version};
+use crate::chain::{KEY_BYTES, PackedVersion, Version, VersionChain};
 use crate::types::{Change, Cmp, Compare, Op, OpResult, Page, Record, StoreError, Usage, Visit};
 
 /// The size of one entry in the list of changes: a revision and a shared key.
@@ -22,7 +22,7 @@ const SKIPS_PER_READ: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct Space {
-    pub index: BTreeMap<Bytes, Chain>,
+    pub index: BTreeMap<Bytes, VersionChain>,
     /// Every change after `dropped`, in order.
     pub changes: VecDeque<(Revision, Bytes)>,
     pub revision: Revision,
@@ -149,7 +149,7 @@ impl Space {
         };
         let ordered = |key: &Bytes, op: Cmp, wanted: u64, of: fn(&Record) -> u64| {
             let found = record(key).map_or(0, |record| of(&record));
-            matches(op, found.cmp(&wanted))
+            ordering_satisfies(op, found.cmp(&wanted))
         };
         match compare {
             Compare::ModRevision { key, op, revision } => ordered(key, *op, revision.0, |record| record.mod_revision.0),
@@ -164,7 +164,7 @@ impl Space {
                 counter_value(record(key).as_deref()).saturating_add(*add) <= *max
             }
             Compare::Value { key, op, value } => {
-                record(key).is_some_and(|record| matches(*op, record.value.cmp(value)))
+                record(key).is_some_and(|record| ordering_satisfies(*op, record.value.cmp(value)))
             }
         }
     }
@@ -174,7 +174,7 @@ impl Space {
     /// log decides what is compacted, so all members agree.
     fn is_unchanged(&self, from: &[u8], to: &[u8], since: Revision, at: Revision) -> bool {
         let Some(range) = key_bounds(from, Some(to)) else { return true };
-        let settled = |chain: &Chain| chain.last_change_until(at).is_none_or(|revision| revision <= since);
+        let settled = |chain: &VersionChain| chain.last_change_until(at).is_none_or(|revision| revision <= since);
         since >= self.compacted && self.index.range::<[u8], _>(range).all(|(_, chain)| settled(chain))
     }
 
@@ -183,7 +183,7 @@ impl Space {
     /// Errors: [`StoreError::DuplicateKey`], [`StoreError::EmptyKey`]; then nothing has changed.
     pub fn transact(&mut self, compare: &[Compare], then: &[Op], otherwise: &[Op]) -> Result<TxnEffects, StoreError> {
         for branch in [then, otherwise] {
-            check_writes(branch)?;
+            check_written_keys(branch)?;
         }
         let succeeded = compare.iter().all(|compare| self.evaluate_at(compare, self.revision));
         let revision = self.revision.next();
@@ -285,7 +285,7 @@ impl Space {
             known
         } else {
             let own = Bytes::copy_from_slice(key);
-            self.index.insert(own.clone(), Chain::new(head));
+            self.index.insert(own.clone(), VersionChain::new(head));
             own
         };
         self.usage.changes += 1;
@@ -399,7 +399,7 @@ pub fn counter_value(record: Option<&Record>) -> i64 {
     text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-fn matches(op: Cmp, found: std::cmp::Ordering) -> bool {
+fn ordering_satisfies(op: Cmp, found: std::cmp::Ordering) -> bool {
     match op {
         Cmp::Equal => found.is_eq(),
         Cmp::Greater => found.is_gt(),
@@ -409,7 +409,7 @@ fn matches(op: Cmp, found: std::cmp::Ordering) -> bool {
 }
 
 /// Rejects a branch that changes a key twice, because a revision has one change per key (etcd `checkIntervals`).
-pub(crate) fn check_writes(ops: &[Op]) -> Result<(), StoreError> {
+pub(crate) fn check_written_keys(ops: &[Op]) -> Result<(), StoreError> {
     let mut puts: Vec<&Bytes> = Vec::new();
     for op in ops {
         if let Op::Put { key, .. } | Op::Add { key, .. } = op {

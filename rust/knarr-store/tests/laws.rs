@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use knarr_base::{LogIndex, MemberId, Revision, Term};
 use knarr_store::{
-    Batch, Cmp, Command, CommandOutcome, Compare, KeySpace, LEVEL_PACKED, Machine, MemoryStore, Op, OpResult,
+    Cmp, Command, CommandBatch, CommandOutcome, Compare, KeySpace, LEVEL_PACKED, Machine, MemoryStore, Op, OpResult,
     SnapshotPin, Store, StoreError, Txn, encode_command, put,
 };
 use proptest::prelude::*;
@@ -240,7 +240,7 @@ proptest! {
     fn damaged_entries_are_refused_and_change_nothing(cut in 0usize..60, flip in any::<u8>()) {
         let machine = Machine::new();
         let command = encode_command(&Command::Txn(put(SPACE, "key", "some value"))).unwrap();
-        let mut batch = Batch::new(MemberId(1), 1, 1);
+        let mut batch = CommandBatch::new(MemberId(1), 1, 1);
         batch.push(1, &command);
         let mut data = batch.into_data();
         data.truncate(cut.max(1));
@@ -258,7 +258,7 @@ fn a_repeated_proposal_is_applied_once_and_stragglers_of_a_former_life_never() {
     let mut index = 0;
     let mut apply = |incarnation: u64, floor: u64, sequence: u64| {
         index += 1;
-        let mut batch = Batch::new(MemberId(1), incarnation, floor);
+        let mut batch = CommandBatch::new(MemberId(1), incarnation, floor);
         batch.push(sequence, &encode_command(&Command::Txn(put(SPACE, "a", "b"))).unwrap());
         machine.apply(LogIndex(index), Term(1), batch.into_data().into()).unwrap().len()
     };
@@ -278,7 +278,7 @@ fn what_an_earlier_leader_decided_is_refused_and_a_full_space_is_no_matter_of_th
         index += 1;
         let mut txn = put(SPACE, "a", "b");
         txn.compare.push(Compare::Term { term: Term(decided) });
-        let mut batch = Batch::new(MemberId(1), 1, index);
+        let mut batch = CommandBatch::new(MemberId(1), 1, index);
         batch.push(index, &encode_command(&Command::Txn(txn)).unwrap());
         machine.apply(LogIndex(index), Term(entry), batch.into_data().into()).unwrap().remove(0).1
     };

@@ -62,33 +62,33 @@ impl Protocol {
     }
 
     /// Parses one message. None for a message without a meaning in this protocol (an empty one is valid and ignored).
-    pub fn decode(self, message: &Bytes) -> Option<Input> {
+    pub fn decode(self, message: &Bytes) -> Option<ClientChannelMessage> {
         let (&first, _) = message.split_first()?;
         if self.is_base64() {
             let channel = first.checked_sub(b'0').filter(|channel| *channel < CHANNELS_MAX)?;
-            return Some(Input::Data(channel, Bytes::from(STANDARD.decode(&message[1..]).ok()?)));
+            return Some(ClientChannelMessage::Data(channel, Bytes::from(STANDARD.decode(&message[1..]).ok()?)));
         }
         if first == CLOSE && self == Self::V5 {
-            return message.get(1).map(|channel| Input::Close(*channel));
+            return message.get(1).map(|channel| ClientChannelMessage::Close(*channel));
         }
-        (first < CHANNELS_MAX).then(|| Input::Data(first, message.slice(1..)))
+        (first < CHANNELS_MAX).then(|| ClientChannelMessage::Data(first, message.slice(1..)))
     }
 
     /// Encodes `bytes` as a WebSocket message for `channel`, which must be below [`CHANNELS_MAX`].
-    pub fn encode(self, channel: u8, bytes: &[u8]) -> Output {
+    pub fn encode(self, channel: u8, bytes: &[u8]) -> ServerChannelMessage {
         if self.is_base64() {
             let mut text = String::with_capacity(1 + bytes.len().div_ceil(3) * 4);
             text.push(char::from(b'0' + channel % CHANNELS_MAX));
             STANDARD.encode_string(bytes, &mut text);
-            return Output::Text(text);
+            return ServerChannelMessage::Text(text);
         }
-        Output::Binary([&[channel], bytes].concat().into())
+        ServerChannelMessage::Binary([&[channel], bytes].concat().into())
     }
 }
 
 /// The contents of a client's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Input {
+pub enum ClientChannelMessage {
     Data(u8, Bytes),
     /// The client sends no more on this channel (v5 only).
     Close(u8),
@@ -96,7 +96,7 @@ pub enum Input {
 
 /// A message to the client, with the frame type that its protocol requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
+pub enum ServerChannelMessage {
     Binary(Bytes),
     Text(String),
 }
@@ -107,10 +107,10 @@ mod tests {
 
     use super::*;
 
-    fn back(output: Output) -> Bytes {
+    fn back(output: ServerChannelMessage) -> Bytes {
         match output {
-            Output::Binary(bytes) => bytes,
-            Output::Text(text) => Bytes::from(text),
+            ServerChannelMessage::Binary(bytes) => bytes,
+            ServerChannelMessage::Text(text) => Bytes::from(text),
         }
     }
 
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn only_v5_closes_a_channel() {
         let close = Bytes::from_static(&[255, 0]);
-        assert_eq!(Protocol::V5.decode(&close), Some(Input::Close(STDIN)));
+        assert_eq!(Protocol::V5.decode(&close), Some(ClientChannelMessage::Close(STDIN)));
         assert_eq!(Protocol::V4.decode(&close), None);
         assert_eq!(Protocol::V5.decode(&Bytes::from_static(&[255])), None);
         assert_eq!(Protocol::V5.decode(&Bytes::new()), None);
@@ -134,10 +134,10 @@ mod tests {
 
     #[test]
     fn base64_messages_start_with_a_digit() {
-        assert_eq!(Protocol::V4Base64.encode(STDOUT, b"hello"), Output::Text("1aGVsbG8=".to_owned()));
+        assert_eq!(Protocol::V4Base64.encode(STDOUT, b"hello"), ServerChannelMessage::Text("1aGVsbG8=".to_owned()));
         assert_eq!(
             Protocol::V4Base64.decode(&Bytes::from_static(b"0aGk=")),
-            Some(Input::Data(STDIN, Bytes::from_static(b"hi")))
+            Some(ClientChannelMessage::Data(STDIN, Bytes::from_static(b"hi")))
         );
         assert_eq!(Protocol::V4Base64.decode(&Bytes::from_static(b"0!")), None);
     }
@@ -147,7 +147,7 @@ mod tests {
         fn what_is_encoded_is_decoded(channel in 0u8..CHANNELS_MAX, data in proptest::collection::vec(any::<u8>(), 0..300)) {
             for protocol in Protocol::ALL {
                 let message = back(protocol.encode(channel, &data));
-                prop_assert_eq!(protocol.decode(&message), Some(Input::Data(channel, Bytes::from(data.clone()))));
+                prop_assert_eq!(protocol.decode(&message), Some(ClientChannelMessage::Data(channel, Bytes::from(data.clone()))));
             }
         }
 

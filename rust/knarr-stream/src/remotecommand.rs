@@ -6,14 +6,14 @@
 
 /// The streams that a client can request in its query (`stdin=true&stdout=1&tty=...`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Streams {
+pub struct RequestedStreams {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
     pub tty: bool,
 }
 
-impl Streams {
+impl RequestedStreams {
     /// The header `streamtype` of each SPDY stream, in the order that servers expect.
     pub fn types(self) -> Vec<(&'static str, u8)> {
         use crate::channel::{ERROR, RESIZE, STDERR, STDIN, STDOUT};
@@ -68,10 +68,10 @@ mod tests {
 
     #[test]
     fn a_terminal_has_no_stderr_and_gets_resize() {
-        let names = |streams: Streams| streams.types().into_iter().map(|(name, _)| name).collect::<Vec<_>>();
-        let all = Streams { stdin: true, stdout: true, stderr: true, tty: false };
+        let names = |streams: RequestedStreams| streams.types().into_iter().map(|(name, _)| name).collect::<Vec<_>>();
+        let all = RequestedStreams { stdin: true, stdout: true, stderr: true, tty: false };
         assert_eq!(names(all), ["error", "stdin", "stdout", "stderr"]);
-        assert_eq!(names(Streams { tty: true, ..all }), ["error", "stdin", "stdout", "resize"]);
+        assert_eq!(names(RequestedStreams { tty: true, ..all }), ["error", "stdin", "stdout", "resize"]);
     }
 
     #[test]

@@ -72,7 +72,7 @@ fn a_server_reads_what_spdystream_wrote() {
             ]
         );
         // The response to the client's ping has the same bytes.
-        assert_eq!(server.output().as_ref(), [0x80, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 1]);
+        assert_eq!(server.take_output().as_ref(), [0x80, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 1]);
     }
 }
 
@@ -98,21 +98,21 @@ fn halves_close_one_by_one() {
     assert!(client.send_data(stream, b"input"));
     client.finish(stream);
     assert!(!client.send_data(stream, b"late"), "nothing is sent after FIN");
-    let events = server.receive(&client.output()).expect("valid frames");
+    let events = server.receive(&client.take_output()).expect("valid frames");
     assert!(matches!(events.as_slice(), [Event::Open { .. }, Event::Data { .. }, Event::Fin { .. }]));
     assert!(server.send_data(stream, b"output"), "the other half is still open");
     server.finish(stream);
-    assert_eq!(server.open_streams(), 0);
-    let events = client.receive(&server.output()).expect("valid frames");
+    assert_eq!(server.open_stream_count(), 0);
+    let events = client.receive(&server.take_output()).expect("valid frames");
     assert_eq!(events, [Event::Data { stream, data: Bytes::from_static(b"output") }, Event::Fin { stream }]);
-    assert_eq!(client.open_streams(), 0);
+    assert_eq!(client.open_stream_count(), 0);
 }
 
 #[test]
 fn ids_of_the_wrong_side_end_the_session() {
     let mut first = Session::new(Role::Client);
     first.open(&Headers::default());
-    let bytes = first.output();
+    let bytes = first.take_output();
     assert_eq!(Session::new(Role::Client).receive(&bytes), Err(Error::StreamId(1)));
     let mut server = Session::new(Role::Server);
     assert!(server.receive(&bytes).is_ok());
@@ -122,7 +122,7 @@ fn ids_of_the_wrong_side_end_the_session() {
 fn a_header_block_may_not_unfold_into_much_memory() {
     let mut client = Session::new(Role::Client);
     client.open(&Headers(vec![("streamtype".to_owned(), "x".repeat(HEADER_BLOCK_BYTES_MAX * 4))]));
-    let bytes = client.output();
+    let bytes = client.take_output();
     assert!(bytes.len() < HEADER_BLOCK_BYTES_MAX, "the bomb is small on the wire: {}", bytes.len());
     assert!(matches!(Session::new(Role::Server).receive(&bytes), Err(Error::TooLarge(_))));
 }
@@ -168,7 +168,7 @@ proptest! {
             client.send_data(stream, payload);
             client.finish(stream);
         }
-        let events = receive(&mut server, &client.output(), step);
+        let events = receive(&mut server, &client.take_output(), step);
         let data: Vec<Bytes> = events.iter().filter_map(|event| match event {
             Event::Data { data, .. } => Some(data.clone()),
             _ => None,

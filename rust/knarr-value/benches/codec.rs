@@ -127,7 +127,7 @@ fn main() {
         black_box(TypeTable::load(packed).unwrap());
     }
     println!("load the types table: {:.2} ms", started.elapsed().as_secs_f64() * 1e3 / f64::from(loads));
-    let id = types.kind("", "v1", "Pod").unwrap();
+    let id = types.id_of_kind("", "v1", "Pod").unwrap();
     for v in [pod(1), owned_pod(), pod(38)] {
         let text = json::to_vec(&v);
         let n = text.len();

@@ -71,21 +71,21 @@ fn matches_name_pattern(text: &[u8], edge: fn(u8) -> bool, inner: &[u8]) -> bool
     }
 }
 
-fn is_label(text: &[u8]) -> bool {
+fn is_dns_label(text: &[u8]) -> bool {
     matches_name_pattern(text, is_lower_alnum, b"-")
 }
 
 fn is_subdomain(text: &str) -> bool {
-    text.as_bytes().split(|b| *b == b'.').all(is_label)
+    text.as_bytes().split(|b| *b == b'.').all(is_dns_label)
 }
 
-fn is_qualified(text: &str) -> bool {
+fn is_qualified_name_part(text: &str) -> bool {
     matches_name_pattern(text.as_bytes(), |b| b.is_ascii_alphanumeric(), b"-_.")
 }
 
 pub fn validate_dns1123_label(value: &str) -> Vec<String> {
     let mut out = check_length(value, 63);
-    if !is_label(value.as_bytes()) {
+    if !is_dns_label(value.as_bytes()) {
         if is_subdomain(value) {
             out.push("must not contain dots".into());
         } else {
@@ -127,7 +127,7 @@ pub fn validate_underscore_subdomain(value: &str) -> Vec<String> {
 
 pub fn validate_dns1035_label(value: &str) -> Vec<String> {
     let mut out = check_length(value, 63);
-    if !(is_label(value.as_bytes()) && value.as_bytes()[0].is_ascii_lowercase()) {
+    if !(is_dns_label(value.as_bytes()) && value.as_bytes()[0].is_ascii_lowercase()) {
         out.push(regex_error(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character",
             "[a-z]([-a-z0-9]*[a-z0-9])?",
@@ -179,7 +179,7 @@ pub fn validate_qualified_name(value: &str) -> Vec<String> {
     } else if name.len() > 63 {
         out.push(format!("name part {}", max_len_error(63)));
     }
-    if !is_qualified(name) {
+    if !is_qualified_name_part(name) {
         out.push(format!("name part {}", regex_error(MESSAGE, QUALIFIED, EXAMPLES)));
     }
     out
@@ -187,7 +187,7 @@ pub fn validate_qualified_name(value: &str) -> Vec<String> {
 
 pub fn validate_label_value(value: &str) -> Vec<String> {
     let mut out = check_length(value, 63);
-    if !value.is_empty() && !is_qualified(value) {
+    if !value.is_empty() && !is_qualified_name_part(value) {
         out.push(regex_error(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character",
             &format!("({QUALIFIED})?"),

@@ -27,12 +27,12 @@ pub const DUPLICATES_MAX: usize = 100;
 /// Collects the distinct paths of a document's duplicate keys. Their total size is limited, because a short key may
 /// have a long path.
 #[derive(Default)]
-pub(crate) struct Duplicates {
+pub(crate) struct DuplicateKeys {
     pub paths: Vec<String>,
     written_bytes: usize,
 }
 
-impl Duplicates {
+impl DuplicateKeys {
     /// After this many bytes of paths, further duplicates are not reported.
     const WRITTEN_BYTES_MAX: usize = 1 << 20;
 

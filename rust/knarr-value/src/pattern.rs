@@ -40,7 +40,7 @@ impl Pattern {
 /// Compiles a pattern. Fails on a [`syntax_error`], or if it needs more than `bytes_max` of memory.
 pub fn compile(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
     let too_large = || format!("error parsing regexp: expression too large: `{pattern}`");
-    let built = RegexBuilder::new(&translate(pattern)).size_limit(bytes_max).build();
+    let built = RegexBuilder::new(&translate_go_syntax(pattern)).size_limit(bytes_max).build();
     built.map_err(|_| syntax_error(pattern).unwrap_or_else(too_large))
 }
 
@@ -49,7 +49,7 @@ pub fn syntax_error(pattern: &str) -> Option<String> {
     if let Some(message) = find_go_only_syntax_error(pattern) {
         return Some(format!("error parsing regexp: {message}"));
     }
-    let translated = translate(pattern);
+    let translated = translate_go_syntax(pattern);
     let regex::Error::Syntax(why) = RegexBuilder::new(&translated).size_limit(0).build().err()? else { return None };
     // In the `regex` crate's message, line 2 repeats the pattern and line 3 marks the error with carets.
     let marks = why.lines().nth(2).unwrap_or_default();
@@ -136,7 +136,7 @@ fn find_go_only_syntax_error(pattern: &str) -> Option<String> {
 }
 
 /// Translates a pattern from Go's syntax to that of the `regex` crate.
-pub fn translate(pattern: &str) -> String {
+pub fn translate_go_syntax(pattern: &str) -> String {
     let chars: Vec<char> = pattern.chars().collect();
     let mut out = String::with_capacity(pattern.len() + 16);
     let (mut at, mut in_class, mut is_class) = (0, false, false);
@@ -295,8 +295,8 @@ mod tests {
 
     #[test]
     fn a_million_braces_or_brackets_are_translated() {
-        assert!(translate(&"{".repeat(1_000_000)) == "\\{".repeat(1_000_000));
-        assert!(translate(&"[".repeat(1_000_001)) == "[".to_owned() + &"\\[".repeat(1_000_000));
+        assert!(translate_go_syntax(&"{".repeat(1_000_000)) == "\\{".repeat(1_000_000));
+        assert!(translate_go_syntax(&"[".repeat(1_000_001)) == "[".to_owned() + &"\\[".repeat(1_000_000));
     }
 
     #[test]

@@ -224,12 +224,12 @@ impl<'a> StoredRef<'a> {
         self.labels().find(|(k, _)| *k == key).map(|(_, v)| v)
     }
 
-    pub fn fields(&self) -> HeaderPairs<'a> {
+    pub fn selectable_fields(&self) -> HeaderPairs<'a> {
         HeaderPairs(&self.bytes[self.fields_at..self.owners_at])
     }
 
     pub fn field(&self, name: &str) -> Option<&'a str> {
-        self.fields().find(|(k, _)| *k == name).map(|(_, v)| v)
+        self.selectable_fields().find(|(k, _)| *k == name).map(|(_, v)| v)
     }
 
     /// Returns the value of a selectable field, or "" if it is unset. If the object was stored before the field became
@@ -247,7 +247,7 @@ impl<'a> StoredRef<'a> {
         }
     }
 
-    pub fn owners(&self) -> impl ExactSizeIterator<Item = [u8; 16]> + 'a {
+    pub fn owner_uids(&self) -> impl ExactSizeIterator<Item = [u8; 16]> + 'a {
         let (owners, _) = self.bytes[self.owners_at..self.json_at].as_chunks::<16>();
         owners.iter().copied()
     }
@@ -410,8 +410,8 @@ mod tests {
         assert_eq!(r.labels().collect::<Vec<_>>(), [("app", "web"), ("tier", "")]);
         assert_eq!((r.label("app"), r.label("nope")), (Some("web"), None));
         assert_eq!(r.field("spec.nodeName"), Some("n<1>"));
-        assert_eq!(r.owners().len(), 2);
-        assert_eq!(r.owners().next().unwrap()[0], 0xff);
+        assert_eq!(r.owner_uids().len(), 2);
+        assert_eq!(r.owner_uids().next().unwrap()[0], 0xff);
         assert!(r.has_finalizers() && !r.is_deleting());
         assert!(LabelSelector::parse("app=web,!zone").unwrap().matches(&r));
         let text = String::from_utf8(r.to_json(42)).unwrap();
@@ -505,7 +505,7 @@ mod tests {
             let r = decode(&bytes).unwrap();
             let owned = |p: HeaderPairs<'_>| p.map(|(k, v)| (k.into(), v.into())).collect::<Vec<(Str, Str)>>();
             let back = Header {
-                version: r.version().into(), uid: r.uid(), labels: owned(r.labels()), owners: r.owners().collect(), fields: owned(r.fields()),
+                version: r.version().into(), uid: r.uid(), labels: owned(r.labels()), owners: r.owner_uids().collect(), fields: owned(r.selectable_fields()),
                 hole: r.json_before_hole().len() as u32, deleting: r.is_deleting(), finalizers: r.has_finalizers(),
             };
             prop_assert_eq!(back, h);
@@ -519,7 +519,7 @@ mod tests {
                 let mut whole = from_value("v1", &pod(), &[]); whole.truncate(cut); whole
             }] {
                 if let Ok(r) = decode(&candidate) {
-                    let _ = (r.labels().count(), r.fields().count(), r.owners().len(), r.to_value(1));
+                    let _ = (r.labels().count(), r.selectable_fields().count(), r.owner_uids().len(), r.to_value(1));
                 }
             }
         }

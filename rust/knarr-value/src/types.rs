@@ -247,7 +247,7 @@ impl TypeTable {
     }
 
     /// Looks up a type by group, version and kind. The core group is "".
-    pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<TypeId> {
+    pub fn id_of_kind(&self, group: &str, version: &str, kind: &str) -> Option<TypeId> {
         let found = self.iter().find(|(_, t)| t.kinds.iter().any(|k| k.0 == group && k.1 == version && k.2 == kind));
         found.map(|(id, _)| id)
     }

@@ -13,7 +13,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use crate::path::{LABELS, OWNERS};
-use crate::pool::{Atom, Pool};
+use crate::pool::{Atom, TextPool};
 use crate::record::Record;
 use crate::uid::Uid;
 
@@ -21,7 +21,7 @@ type Map<K, V> = HashMap<K, V, FixedState>;
 
 /// The counts for one choice of grouping fields.
 #[derive(Debug)]
-pub(crate) struct Counts {
+pub(crate) struct GroupCounts {
     /// The slots to group by, besides the namespace: the labels, then the requested fields.
     slots: Box<[usize]>,
     by_controller: Map<Uid, Map<Box<[Atom]>, u32>>,
@@ -38,11 +38,11 @@ pub struct Group<'v> {
 }
 
 /// The uid of a record's controller.
-pub(crate) fn controller<'p>(pool: &'p Pool, record: &Record) -> Option<&'p Uid> {
+pub(crate) fn controller_uid<'p>(pool: &'p TextPool, record: &Record) -> Option<&'p Uid> {
     pool.owners(record.slots[OWNERS]).iter().find(|owner| owner.controller).map(|owner| &owner.uid)
 }
 
-impl Counts {
+impl GroupCounts {
     pub fn new(fields: &[usize]) -> Self {
         Self { slots: std::iter::once(LABELS).chain(fields.iter().copied()).collect(), by_controller: Map::default() }
     }
@@ -60,14 +60,14 @@ impl Counts {
         std::iter::once(record.namespace).chain(self.slots.iter().map(|&slot| record.slots[slot])).collect()
     }
 
-    pub fn add(&mut self, pool: &Pool, record: &Record) {
-        let Some(controller) = controller(pool, record) else { return };
+    pub fn add(&mut self, pool: &TextPool, record: &Record) {
+        let Some(controller) = controller_uid(pool, record) else { return };
         let group = self.group_of(record);
         *self.by_controller.entry(controller.clone()).or_default().entry(group).or_default() += 1;
     }
 
-    pub fn remove(&mut self, pool: &Pool, record: &Record) {
-        let Some(controller) = controller(pool, record) else { return };
+    pub fn remove(&mut self, pool: &TextPool, record: &Record) {
+        let Some(controller) = controller_uid(pool, record) else { return };
         let group = self.group_of(record);
         let Some(groups) = self.by_controller.get_mut(controller) else { return };
         if let Some(count) = groups.get_mut(&group) {

@@ -19,7 +19,7 @@ use crate::Error;
 use crate::path::OWNERS;
 use crate::pool::{Atom, Owner};
 use crate::record::Record;
-use crate::scan::{Cursor, text_of};
+use crate::scan::{Cursor, unquote_json};
 use crate::uid::Uid;
 use crate::view::View;
 
@@ -65,7 +65,7 @@ impl TrackedKind {
         let text = view.pool().text(record.slots[self.finalizers_slot]);
         let mut found = false;
         let outcome = Cursor::new(text).for_each_element(|at| {
-            found |= finalizers.contains(&&*text_of(&text[at.skip()?]));
+            found |= finalizers.contains(&&*unquote_json(&text[at.skip()?]));
             Ok(())
         });
         outcome.is_ok() && found

@@ -12,7 +12,7 @@
 use std::ops::Range;
 
 use crate::Error;
-use crate::scan::{Cursor, text_of};
+use crate::scan::{Cursor, unquote_json};
 
 /// The slots of every projection; the declared fields follow.
 pub(crate) const LABELS: usize = 0;
@@ -26,25 +26,25 @@ const REVISION: usize = 3;
 const IDENTITY_SLOTS: usize = 4;
 
 #[derive(Debug, Default)]
-struct Node {
+struct TrieNode {
     slot: Option<usize>,
-    fields: Vec<(Box<[u8]>, Node)>,
+    fields: Vec<(Box<[u8]>, TrieNode)>,
     /// The paths below `[max]`. They are applied to every element, and the largest value wins.
-    max: Option<Box<Node>>,
+    max: Option<Box<TrieNode>>,
     /// The `[member=value]` filters, each with the paths below it.
-    items: Vec<(Box<[u8]>, Box<str>, Node)>,
+    items: Vec<(Box<[u8]>, Box<str>, TrieNode)>,
 }
 
 /// The fields that are read from every object of one kind.
 #[derive(Debug, Default)]
 pub struct Projection {
-    root: Node,
+    root: TrieNode,
     paths: Vec<String>,
 }
 
 /// What happened to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ChangeKind {
     /// The object was listed, added or modified.
     Put,
     Deleted,
@@ -60,7 +60,7 @@ pub struct FieldRanges {
 
 #[derive(Debug)]
 pub struct Change {
-    pub kind: Kind,
+    pub kind: ChangeKind,
     pub field_ranges: FieldRanges,
 }
 
@@ -87,17 +87,17 @@ impl Batch {
 
 impl FieldRanges {
     pub(crate) fn name<'t>(&self, text: &'t [u8]) -> std::borrow::Cow<'t, str> {
-        text_of(&text[self.identity[NAME].clone()])
+        unquote_json(&text[self.identity[NAME].clone()])
     }
     pub(crate) fn namespace<'t>(&self, text: &'t [u8]) -> &'t [u8] {
         let raw = &text[self.identity[NAMESPACE].clone()];
         if raw.len() >= 2 { &raw[1..raw.len() - 1] } else { raw }
     }
     pub(crate) fn uid<'t>(&self, text: &'t [u8]) -> std::borrow::Cow<'t, str> {
-        text_of(&text[self.identity[UID].clone()])
+        unquote_json(&text[self.identity[UID].clone()])
     }
     pub(crate) fn revision(&self, text: &[u8]) -> u64 {
-        text_of(&text[self.identity[REVISION].clone()]).parse().unwrap_or(0)
+        unquote_json(&text[self.identity[REVISION].clone()]).parse().unwrap_or(0)
     }
 }
 
@@ -172,7 +172,7 @@ impl Projection {
 
     fn scan_object(&self, text: &[u8], cursor: &mut Cursor<'_>) -> Result<FieldRanges, Error> {
         let mut ranges = vec![0..0; IDENTITY_SLOTS + self.paths.len()];
-        walk(&self.root, text, cursor, &mut ranges)?;
+        collect_field_ranges(&self.root, text, cursor, &mut ranges)?;
         let slots = ranges.split_off(IDENTITY_SLOTS).into_boxed_slice();
         let identity = <[Range<usize>; IDENTITY_SLOTS]>::try_from(ranges).unwrap_or_default();
         Ok(FieldRanges { identity, slots })
@@ -183,7 +183,7 @@ impl Projection {
         let (mut page, mut changes) = (Page::default(), Vec::new());
         Cursor::new(body).for_each_member(|key, at| match key {
             b"metadata" if at.peek() == b'{' => at.for_each_member(|key, at| {
-                let value = text_of(&body[at.skip()?]).into_owned();
+                let value = unquote_json(&body[at.skip()?]).into_owned();
                 match key {
                     b"resourceVersion" => page.resource_version = value,
                     b"continue" => page.continue_token = value,
@@ -192,7 +192,7 @@ impl Projection {
                 Ok(())
             }),
             b"items" if at.peek() == b'[' => at.for_each_element(|at| {
-                changes.push(Change { kind: Kind::Put, field_ranges: self.scan_object(body, at)? });
+                changes.push(Change { kind: ChangeKind::Put, field_ranges: self.scan_object(body, at)? });
                 Ok(())
             }),
             _ => at.skip().map(drop),
@@ -228,14 +228,14 @@ impl Projection {
                 return Err(Error::Json { offset: cursor.offset(), why: "a watch event without an object" });
             };
             let kind = match kind {
-                Some(b"\"ADDED\"" | b"\"MODIFIED\"") => Kind::Put,
-                Some(b"\"DELETED\"") => Kind::Deleted,
-                Some(b"\"BOOKMARK\"") => Kind::Bookmark,
+                Some(b"\"ADDED\"" | b"\"MODIFIED\"") => ChangeKind::Put,
+                Some(b"\"DELETED\"") => ChangeKind::Deleted,
+                Some(b"\"BOOKMARK\"") => ChangeKind::Bookmark,
                 Some(b"\"ERROR\"") => return Err(Error::Status(String::from_utf8_lossy(&lines[range]).into())),
                 _ => return Err(Error::Json { offset: range.start, why: "an unknown type of watch event" }),
             };
             let field_ranges = field_ranges?;
-            if kind != Kind::Bookmark {
+            if kind != ChangeKind::Bookmark {
                 check_identity(&field_ranges, lines)?;
             }
             changes.push(Change { kind, field_ranges });
@@ -255,43 +255,48 @@ fn check_identity(field_ranges: &FieldRanges, text: &[u8]) -> Result<(), Error> 
     if field_ranges.revision(text) == 0 { missing("resourceVersion") } else { Ok(()) }
 }
 
-fn ensure_field_node<'n>(node: &'n mut Node, key: &str) -> &'n mut Node {
+fn ensure_field_node<'n>(node: &'n mut TrieNode, key: &str) -> &'n mut TrieNode {
     let at = node.fields.iter().position(|(known, _)| **known == *key.as_bytes()).unwrap_or_else(|| {
-        node.fields.push((key.as_bytes().into(), Node::default()));
+        node.fields.push((key.as_bytes().into(), TrieNode::default()));
         node.fields.len() - 1
     });
     &mut node.fields[at].1
 }
 
-fn ensure_filter_node<'n>(node: &'n mut Node, member: &str, value: &str) -> &'n mut Node {
-    let same = |(m, v, _): &(Box<[u8]>, Box<str>, Node)| **m == *member.as_bytes() && **v == *value;
+fn ensure_filter_node<'n>(node: &'n mut TrieNode, member: &str, value: &str) -> &'n mut TrieNode {
+    let same = |(m, v, _): &(Box<[u8]>, Box<str>, TrieNode)| **m == *member.as_bytes() && **v == *value;
     let at = node.items.iter().position(same).unwrap_or_else(|| {
-        node.items.push((member.as_bytes().into(), value.into(), Node::default()));
+        node.items.push((member.as_bytes().into(), value.into(), TrieNode::default()));
         node.items.len() - 1
     });
     &mut node.items[at].2
 }
 
 /// Scans one value and records the ranges of the wanted fields. A value whose type does not match the path is skipped.
-fn walk(node: &Node, text: &[u8], cursor: &mut Cursor<'_>, ranges: &mut [Range<usize>]) -> Result<(), Error> {
+fn collect_field_ranges(
+    node: &TrieNode,
+    text: &[u8],
+    cursor: &mut Cursor<'_>,
+    ranges: &mut [Range<usize>],
+) -> Result<(), Error> {
     let first = cursor.peek();
     let start = cursor.offset();
     if first == b'{' && !node.items.is_empty() {
         let (mut ahead, mut again) = (*cursor, *cursor);
         if let Some(below) = match_filter(node, text, &mut ahead)? {
-            walk(below, text, &mut again, ranges)?;
+            collect_field_ranges(below, text, &mut again, ranges)?;
         }
     }
     if first == b'{' && !node.fields.is_empty() {
         cursor.for_each_member(|key, at| match node.fields.iter().find(|(known, _)| **known == *key) {
-            Some((_, below)) => walk(below, text, at, ranges),
+            Some((_, below)) => collect_field_ranges(below, text, at, ranges),
             None => at.skip().map(drop),
         })?;
     } else if let Some(below) = node.max.as_deref().filter(|_| first == b'[') {
         let mut best = ranges.to_vec();
         cursor.for_each_element(|at| {
             let mut found = vec![0..0; ranges.len()];
-            walk(below, text, at, &mut found)?;
+            collect_field_ranges(below, text, at, &mut found)?;
             for (best, found) in best.iter_mut().zip(found) {
                 if (found.len(), &text[found.clone()]) > (best.len(), &text[best.clone()]) {
                     *best = found;
@@ -304,7 +309,7 @@ fn walk(node: &Node, text: &[u8], cursor: &mut Cursor<'_>, ranges: &mut [Range<u
         cursor.for_each_element(|at| {
             let mut again = *at;
             match match_filter(node, text, at)? {
-                Some(below) => walk(below, text, &mut again, ranges),
+                Some(below) => collect_field_ranges(below, text, &mut again, ranges),
                 None => Ok(()),
             }
         })?;
@@ -319,12 +324,12 @@ fn walk(node: &Node, text: &[u8], cursor: &mut Cursor<'_>, ranges: &mut [Range<u
 }
 
 /// Scans an object and returns the trie node of the first `[member=value]` filter that it matches.
-fn match_filter<'n>(node: &'n Node, text: &[u8], cursor: &mut Cursor<'_>) -> Result<Option<&'n Node>, Error> {
+fn match_filter<'n>(node: &'n TrieNode, text: &[u8], cursor: &mut Cursor<'_>) -> Result<Option<&'n TrieNode>, Error> {
     let mut chosen = None;
     cursor.for_each_member(|key, at| {
         let value = &text[at.skip()?];
         if chosen.is_none() {
-            chosen = node.items.iter().find(|(m, v, _)| **m == *key && text_of(value) == **v);
+            chosen = node.items.iter().find(|(m, v, _)| **m == *key && unquote_json(value) == **v);
         }
         Ok(())
     })?;
@@ -386,7 +391,7 @@ mod tests {
         let lines = event("ADDED") + &event("MODIFIED") + &event("DELETED") + &event("BOOKMARK");
         let kinds: Vec<_> =
             projection.parse_watch(lines.as_bytes()).expect("watch").changes.iter().map(|c| c.kind).collect();
-        assert_eq!(kinds, [Kind::Put, Kind::Put, Kind::Deleted, Kind::Bookmark]);
+        assert_eq!(kinds, [ChangeKind::Put, ChangeKind::Put, ChangeKind::Deleted, ChangeKind::Bookmark]);
         let gone = br#"{"type":"ERROR","object":{"kind":"Status","code":410}}"#;
         assert_eq!(
             projection.parse_watch(gone).map(|_| ()),

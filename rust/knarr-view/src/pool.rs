@@ -4,7 +4,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
 
-use crate::scan::{Cursor, text_of, unescape};
+use crate::scan::{Cursor, unescape, unquote_json};
 use crate::uid::Uid;
 
 /// The id of a text in a pool; equal texts have equal atoms. 0 means absent.
@@ -47,7 +47,7 @@ struct Entry {
 }
 
 #[derive(Debug, Default)]
-pub struct Pool {
+pub struct TextPool {
     entries: Vec<Entry>, // atom n is entries[n - 1]
     free: Vec<u32>,
     table: HashTable<u32>,
@@ -55,7 +55,7 @@ pub struct Pool {
 
 const HASH: FixedState = FixedState::with_seed(0);
 
-impl Pool {
+impl TextPool {
     /// Interns a text, increments its reference count, and returns its atom.
     pub fn intern(&mut self, text: &[u8]) -> Atom {
         let hash = HASH.hash_one(text);
@@ -162,7 +162,7 @@ pub(crate) fn parse_labels(text: &[u8]) -> Box<Labels> {
     let mut pairs: Vec<(Box<str>, Box<str>)> = Vec::new();
     let outcome = Cursor::new(text).for_each_member(|key, at| {
         let range = at.skip()?;
-        pairs.push((unescape(key).into(), text_of(&text[range]).into()));
+        pairs.push((unescape(key).into(), unquote_json(&text[range]).into()));
         Ok(())
     });
     if outcome.is_err() {
@@ -178,7 +178,7 @@ fn parse_owners(text: &[u8]) -> Box<[Owner]> {
         let mut owner =
             Owner { uid: Uid::new(""), api_version: "".into(), kind: "".into(), name: "".into(), controller: false };
         at.for_each_member(|key, at| {
-            let value = text_of(&text[at.skip()?]);
+            let value = unquote_json(&text[at.skip()?]);
             match key {
                 b"uid" => owner.uid = Uid::new(&value),
                 b"apiVersion" => owner.api_version = value.into(),
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_text_is_held_once_and_freed_with_its_last_holder() {
-        let mut pool = Pool::default();
+        let mut pool = TextPool::default();
         let (a, b, c) = (pool.intern(b"\"x\""), pool.intern(b"\"x\""), pool.intern(b"\"y\""));
         assert_eq!(a, b);
         assert_ne!(a, c);

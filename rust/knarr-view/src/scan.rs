@@ -138,7 +138,7 @@ impl<'t> Cursor<'t> {
 }
 
 /// Unquotes and unescapes a JSON string. Other values, such as numbers, are returned unchanged.
-pub fn text_of(raw: &[u8]) -> Cow<'_, str> {
+pub fn unquote_json(raw: &[u8]) -> Cow<'_, str> {
     match raw {
         [b'"', inner @ .., b'"'] => unescape(inner),
         _ => String::from_utf8_lossy(raw),
@@ -218,8 +218,8 @@ mod tests {
 
     #[test]
     fn resolves_escapes() {
-        assert_eq!(text_of(br#""a\n\"\u00e9\ud83d\ude00\/\\""#), "a\n\"\u{e9}\u{1f600}/\\");
-        assert_eq!(text_of(br#""\ud83d x""#), "\u{fffd} x");
-        assert_eq!(text_of(b"12"), "12");
+        assert_eq!(unquote_json(br#""a\n\"\u00e9\ud83d\ude00\/\\""#), "a\n\"\u{e9}\u{1f600}/\\");
+        assert_eq!(unquote_json(br#""\ud83d x""#), "\u{fffd} x");
+        assert_eq!(unquote_json(b"12"), "12");
     }
 }

@@ -2,7 +2,7 @@
 //! spec.selector.
 
 use crate::pool::{Labels, parse_labels};
-use crate::scan::{Cursor, text_of};
+use crate::scan::{Cursor, unquote_json};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Requirement {
@@ -50,10 +50,10 @@ impl Selector {
                 b"matchExpressions" if !null => at.for_each_element(|at| {
                     let (mut name, mut operator, mut values) = (String::new(), String::new(), Vec::<Box<str>>::new());
                     at.for_each_member(|key, at| match key {
-                        b"key" => at.skip().map(|range| name = text_of(&text[range]).into_owned()),
-                        b"operator" => at.skip().map(|range| operator = text_of(&text[range]).into_owned()),
+                        b"key" => at.skip().map(|range| name = unquote_json(&text[range]).into_owned()),
+                        b"operator" => at.skip().map(|range| operator = unquote_json(&text[range]).into_owned()),
                         b"values" if at.peek() == b'[' => at.for_each_element(|at| {
-                            values.push(text_of(&text[at.skip()?]).into());
+                            values.push(unquote_json(&text[at.skip()?]).into());
                             Ok(())
                         }),
                         _ => at.skip().map(drop),

@@ -12,9 +12,9 @@ use hashbrown::{HashMap, HashTable};
 
 use self::subscription::Subscription;
 use crate::Error;
-use crate::counts::{Counts, Group, controller};
-use crate::path::{Batch, FIXED_SLOTS, Kind, LABELS, OWNERS, Projection};
-use crate::pool::{Atom, Labels, Owner, Pool};
+use crate::counts::{Group, GroupCounts, controller_uid};
+use crate::path::{Batch, ChangeKind, FIXED_SLOTS, LABELS, OWNERS, Projection};
+use crate::pool::{Atom, Labels, Owner, TextPool};
 use crate::record::Record;
 use crate::selector::Selector;
 use crate::uid::Uid;
@@ -46,7 +46,7 @@ pub(crate) struct OwnershipChanges {
 #[derive(Default)]
 pub struct View {
     projection: std::sync::Arc<Projection>,
-    pool: Pool,
+    pool: TextPool,
     slab: Vec<Option<Record>>,
     free: Vec<u32>,
     by_key: HashTable<u32>,
@@ -58,7 +58,7 @@ pub struct View {
     /// The objects without a controller, by namespace. Empty unless the label index is enabled.
     orphans: Map<Atom, Ids>,
     by_field: Vec<(usize, Map<Atom, Ids>)>,
-    counts: Vec<Counts>,
+    counts: Vec<GroupCounts>,
     subscriptions: Vec<Subscription>,
     /// The slots that a garbage collector watches, and its pending changes. None without a garbage collector.
     ownership_changes: Option<([usize; 3], OwnershipChanges)>,
@@ -108,7 +108,7 @@ impl View {
         self.by_key.is_empty()
     }
 
-    pub fn pool(&self) -> &Pool {
+    pub fn pool(&self) -> &TextPool {
         &self.pool
     }
 
@@ -195,7 +195,7 @@ impl View {
 
     /// The uid of a record's controller.
     pub fn controller_of(&self, record: &Record) -> Option<&Uid> {
-        controller(&self.pool, record)
+        controller_uid(&self.pool, record)
     }
 
     /// Records with this controller.
@@ -233,7 +233,7 @@ impl View {
         if let Some(known) = self.counts.iter().position(|counts| counts.fields() == slots) {
             return Ok(known);
         }
-        let mut counts = Counts::new(&slots);
+        let mut counts = GroupCounts::new(&slots);
         self.all().for_each(|record| counts.add(&self.pool, record));
         self.counts.push(counts);
         Ok(self.counts.len() - 1)
@@ -320,7 +320,7 @@ impl View {
         for change in &batch.changes {
             let revision = change.field_ranges.revision(text);
             self.revision = self.revision.max(revision);
-            if change.kind == Kind::Bookmark {
+            if change.kind == ChangeKind::Bookmark {
                 continue;
             }
             let uid = Uid::new(&change.field_ranges.uid(text));
@@ -331,7 +331,7 @@ impl View {
                 self.remove(id); // another object has this name now; the deletion in between was not seen
                 found = None;
             }
-            if change.kind == Kind::Deleted {
+            if change.kind == ChangeKind::Deleted {
                 if let Some(id) = found {
                     self.remove(id);
                 }
@@ -445,7 +445,7 @@ impl View {
                 }
             }
         }
-        if self.by_label.is_some() && !same.contains(&OWNERS) && controller(&self.pool, record).is_none() {
+        if self.by_label.is_some() && !same.contains(&OWNERS) && controller_uid(&self.pool, record).is_none() {
             self.orphans.entry(record.namespace).or_default().insert(id);
         }
         for (slot, index) in &mut self.by_field {

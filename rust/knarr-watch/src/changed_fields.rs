@@ -42,12 +42,12 @@ impl fmt::Display for ChangedFields {
 }
 
 /// The new and the old state of an object. Each of its fields is compared once, however many watches name it.
-pub(crate) struct Comparison {
+pub(crate) struct FieldComparison {
     states: [Value; 2],
     differs: RefCell<HashMap<Str, bool>>,
 }
 
-impl Comparison {
+impl FieldComparison {
     pub fn of(new: &Record, old: &Record) -> Option<Self> {
         Some(Self { states: [parse_if_small(new)?, parse_if_small(old)?], differs: RefCell::default() })
     }

@@ -17,14 +17,14 @@ use knarr_store::Record;
 use knarr_value::stored::StoredRef;
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
-use crate::changed_fields::{ChangedFields, Comparison};
-use crate::event::{Entry, Kind};
+use crate::changed_fields::{ChangedFields, FieldComparison};
+use crate::event::{Kind, RingEntry};
 use crate::labels::StoredLabels;
 use crate::match_cache::MatchCache;
 use crate::wheel::WatcherId;
 
 /// The name field, whose value comes from the store key rather than the object.
-pub(crate) const NAME: &str = "metadata.name";
+pub(crate) const OBJECT_NAME_FIELD: &str = "metadata.name";
 
 /// The selection of a watcher within a resource.
 #[derive(Clone, Debug)]
@@ -60,19 +60,20 @@ impl Selection {
             return true;
         }
         let Some(object) = object() else { return false };
-        self.labels.matches(object) && self.fields.matches(|field| Some(field_of(&object.stored, key, field)))
+        self.labels.matches(object)
+            && self.fields.matches(|field| Some(selectable_field_value(&object.stored, key, field)))
     }
 }
 
 /// The new and the previous state of an object, each decoded at most once for all selections.
 pub(crate) struct DecodedChange<'a> {
-    entry: &'a Entry,
+    entry: &'a RingEntry,
     labels: [OnceCell<Option<StoredLabels<'a>>>; 2],
-    comparison: OnceCell<Option<Comparison>>,
+    comparison: OnceCell<Option<FieldComparison>>,
 }
 
 impl<'a> DecodedChange<'a> {
-    pub fn new(entry: &'a Entry) -> Self {
+    pub fn new(entry: &'a RingEntry) -> Self {
         Self { entry, labels: Default::default(), comparison: OnceCell::new() }
     }
 
@@ -93,14 +94,14 @@ impl<'a> DecodedChange<'a> {
     }
 
     fn changes_any_of(&self, fields: &ChangedFields) -> bool {
-        let parse = || Comparison::of(self.entry.record.as_deref()?, self.entry.previous.as_deref()?);
+        let parse = || FieldComparison::of(self.entry.record.as_deref()?, self.entry.previous.as_deref()?);
         let compare = || self.comparison.get_or_init(parse).as_ref().is_none_or(|states| states.differs_in(fields));
         let (compared, differ) = &**self.entry.compared.get_or_init(|| Box::new((fields.clone(), compare())));
         if compared == fields { *differ } else { compare() }
     }
 }
 
-pub(crate) fn field_of<'a>(stored: &StoredRef<'a>, key: Key<'a>, field: &str) -> Cow<'a, str> {
+pub(crate) fn selectable_field_value<'a>(stored: &StoredRef<'a>, key: Key<'a>, field: &str) -> Cow<'a, str> {
     match field {
         "metadata.name" => key.name.into(),
         "metadata.namespace" => key.namespace.into(),
@@ -126,7 +127,7 @@ impl<'a> Key<'a> {
 
 /// The state of one watcher in its class.
 #[derive(Debug, Default)]
-pub(crate) struct Slot {
+pub(crate) struct WatcherSlot {
     pub waker: Option<Waker>,
     /// The second of the hub's clock in which the stream ends.
     pub deadline: u32,
@@ -141,7 +142,7 @@ pub(crate) struct Slot {
     pub expired: bool,
 }
 
-impl Slot {
+impl WatcherSlot {
     /// Sets `next` to the first second after `now` in which a bookmark or the timeout is due.
     pub fn schedule_next_wake(&mut self, now: u32, bookmark_seconds: u32) {
         self.next = self.deadline.max(now + 1);
@@ -163,7 +164,7 @@ pub(crate) struct WatcherClass {
     pub selection: Selection,
     log: VecDeque<(u64, Kind)>,
     first: u64,
-    pub slots: Vec<Slot>,
+    pub slots: Vec<WatcherSlot>,
     free: Vec<u32>,
     watchers: u32,
     /// Watchers that have read the whole log.
@@ -223,7 +224,7 @@ impl WatcherClass {
     /// The field and value that the selection requires, if the class is indexed by name or by field.
     pub fn required_field<'a>(&'a self, indexed: &'a [Str]) -> Option<(&'a str, &'a str)> {
         match &self.index_key {
-            IndexKey::Name(name) => Some((NAME, name)),
+            IndexKey::Name(name) => Some((OBJECT_NAME_FIELD, name)),
             IndexKey::Field(field, value) => Some((&indexed[*field], value)),
             IndexKey::All | IndexKey::Namespace(_) | IndexKey::Label(..) => None,
         }
@@ -272,7 +273,7 @@ impl WatcherClass {
     }
 
     /// Adds a watcher at the log's end.
-    pub fn attach(&mut self, slot: Slot) -> u32 {
+    pub fn attach(&mut self, slot: WatcherSlot) -> u32 {
         self.watchers += 1;
         self.caught_up += 1;
         match self.free.pop() {
@@ -289,7 +290,7 @@ impl WatcherClass {
 
     /// Removes a watcher. Returns whether the class is empty now.
     pub fn detach(&mut self, slot: u32, position: u64) -> bool {
-        self.slots[slot as usize] = Slot::default();
+        self.slots[slot as usize] = WatcherSlot::default();
         self.free.push(slot);
         if position == self.end_position() {
             self.caught_up -= 1;
@@ -348,7 +349,7 @@ impl WatcherClasses {
     }
 
     /// Returns a watcher's slot, or None if the watcher or its class is gone.
-    pub fn slot(&mut self, (class, slot): WatcherId) -> Option<&mut Slot> {
+    pub fn slot(&mut self, (class, slot): WatcherId) -> Option<&mut WatcherSlot> {
         self.slab.get_mut(class as usize)?.as_mut()?.slots.get_mut(slot as usize).filter(|slot| slot.taken)
     }
 

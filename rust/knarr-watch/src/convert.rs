@@ -7,7 +7,7 @@ use bytes::Bytes;
 use knarr_base::BoxFuture;
 use knarr_store::Record;
 
-use crate::event::{Entry, Kind};
+use crate::event::{Kind, RingEntry};
 
 /// A change before its conversion.
 #[derive(Clone, Debug)]
@@ -44,12 +44,12 @@ impl Conversion {
     /// Polls the result for the last event in `pending`. Once it is ready, the caller must pop that event.
     pub fn poll(
         &mut self,
-        pending: &[(Arc<Entry>, Kind)],
+        pending: &[(Arc<RingEntry>, Kind)],
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<ConvertedEvent>, Bytes>> {
         if self.done.is_empty() {
             let running = self.running.get_or_insert_with(|| {
-                let change = |(entry, kind): &(Arc<Entry>, Kind)| Change {
+                let change = |(entry, kind): &(Arc<RingEntry>, Kind)| Change {
                     kind: *kind,
                     key: entry.key.clone(),
                     record: entry.record.clone(),

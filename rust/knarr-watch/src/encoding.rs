@@ -10,7 +10,7 @@ use knarr_base::BoxFuture;
 pub type EncodeJob = Box<dyn FnOnce() -> Vec<Bytes> + Send>;
 
 /// Runs a job on another thread. Yields None if the job failed, which ends the watch.
-pub type Worker = Arc<dyn Fn(EncodeJob) -> BoxFuture<Option<Vec<Bytes>>> + Send + Sync>;
+pub type EncodeWorker = Arc<dyn Fn(EncodeJob) -> BoxFuture<Option<Vec<Bytes>>> + Send + Sync>;
 
 /// A job in progress, and then its frames.
 pub(crate) enum EncodeJobState {

@@ -59,7 +59,7 @@ pub struct EncodingId(pub(crate) u16);
 
 /// A change in the ring, with the frames encoded so far.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct RingEntry {
     pub revision: Revision,
     pub key: Bytes,
     pub record: Option<Arc<Record>>,
@@ -81,7 +81,7 @@ struct Frame {
     next: OnceLock<Box<Frame>>,
 }
 
-impl Entry {
+impl RingEntry {
     pub fn new(change: knarr_store::Change, at: u64) -> Self {
         let knarr_store::Change { revision, key, record, previous, .. } = change;
         Self { revision, key, record, previous, at, compared: OnceLock::new(), frames: OnceLock::new() }

@@ -14,8 +14,8 @@ use knarr_value::Str;
 use parking_lot::{Mutex, RwLock};
 
 use crate::class::{Key, WatcherClasses};
-use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
-use crate::index::Index;
+use crate::event::{Encoder, EncodingId, HubEvent, Kind, RingEntry};
+use crate::index::FieldValueIndex;
 use crate::occurrences::PositionIndex;
 use crate::replays::ReplayCache;
 use crate::ring::Ring;
@@ -23,7 +23,7 @@ use crate::wheel::TimerWheel;
 use wake_queue::{PendingWake, WakeQueue};
 
 /// Number of attempts to read an index while changes arrive. Each takes some microseconds.
-const SELECT_TRIES: usize = 100;
+const INDEX_LOOKUP_ATTEMPTS: usize = 100;
 
 /// The size and age limits of the hub's ring buffers, and its bookmark interval.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +81,7 @@ struct Resources {
 /// The watch state of one resource. `state` is locked only to match one change or to read a few events.
 pub(crate) struct Resource {
     pub prefix: Bytes,
-    pub state: Mutex<State>,
+    pub state: Mutex<ResourceWatchState>,
     encoders: RwLock<Vec<(u64, Encoder)>>,
     /// Caches the last bookmark frame, because most bookmarks of a tick are identical.
     bookmark: Mutex<Option<(EncodingId, Revision, Bytes)>>,
@@ -90,14 +90,14 @@ pub(crate) struct Resource {
     pub replays: ReplayCache,
 }
 
-pub(crate) struct State {
+pub(crate) struct ResourceWatchState {
     pub ring: Ring,
     pub classes: WatcherClasses,
     pub occurrences: PositionIndex,
     pub wheel: TimerWheel,
     /// The hub's revision when bookmarks were last requested.
     pub bookmarked: Revision,
-    index: Option<Index>,
+    index: Option<FieldValueIndex>,
     candidates: Vec<u32>,
     /// Set once the resource is unregistered. New watches then end immediately.
     pub unregistered: bool,
@@ -166,7 +166,7 @@ impl Hub {
         // which is harmless.
         let resources = self.shared.resources.write();
         let Some(resource) = &resources.all[resource.0 as usize] else { return };
-        let mut index = Index::new(Str::from(field));
+        let mut index = FieldValueIndex::new(Str::from(field));
         let mut end = resource.prefix.to_vec();
         if let Some(last) = end.last_mut() {
             *last += 1; // a prefix ends in a slash
@@ -189,7 +189,7 @@ impl Hub {
         at_least: Revision,
     ) -> Option<(Revision, Vec<Bytes>)> {
         let resource = self.shared.resource(resource);
-        for _ in 0..SELECT_TRIES {
+        for _ in 0..INDEX_LOOKUP_ATTEMPTS {
             // Read the revision before the index, so that the index has at least all changes up to that revision.
             let seen = self.shared.seen_revision();
             if seen >= at_least {
@@ -301,7 +301,7 @@ impl Hub {
     }
 
     /// Calls `visit` with each resource's locked state, then wakes the watchers that `visit` collected.
-    fn for_each_resource(&self, mut visit: impl FnMut(&Arc<Resource>, &mut State, &mut Vec<Waker>)) {
+    fn for_each_resource(&self, mut visit: impl FnMut(&Arc<Resource>, &mut ResourceWatchState, &mut Vec<Waker>)) {
         let resources: Vec<_> = self.shared.resources.read().all.iter().flatten().cloned().collect();
         let mut wake = Vec::new();
         for resource in resources {
@@ -349,7 +349,7 @@ impl Resource {
     fn new(prefix: Bytes, indexed: &[&str], floor: Revision, unregistered: bool) -> Self {
         Self {
             prefix,
-            state: Mutex::new(State {
+            state: Mutex::new(ResourceWatchState {
                 ring: Ring::new(floor),
                 classes: WatcherClasses::new(indexed.iter().map(|field| Str::from(*field)).collect()),
                 occurrences: PositionIndex::default(),
@@ -398,7 +398,7 @@ impl Resource {
         let changes = shared.store.history_of(KeySpace::Cluster, (from.next(), floor), &self.prefix);
         let Ok(changes) = changes else { return };
         let now = shared.clock.now().0;
-        let entry = |change: Change| Entry::new(change, now);
+        let entry = |change: Change| RingEntry::new(change, now);
         let older = changes.into_iter().map(entry).collect();
         let mut state = self.state.lock();
         // If the ring has evicted entries meanwhile, prepending would leave a gap.
@@ -413,11 +413,11 @@ impl Resource {
 
     fn push(&self, shared: &Shared, change: &Change, now: u64, wake: &mut Vec<Waker>) {
         let mut state = self.state.lock();
-        let State { ring, classes, index, candidates, .. } = &mut *state;
+        let ResourceWatchState { ring, classes, index, candidates, .. } = &mut *state;
         if let Some(index) = index {
             index.apply_change(&change.key, change.record.as_deref(), change.previous.as_deref());
         }
-        let entry = Arc::new(Entry::new(change.clone(), now));
+        let entry = Arc::new(RingEntry::new(change.clone(), now));
         let position = ring.push(Arc::clone(&entry));
         shared.evict(ring);
         let key = Key::parse(&change.key[self.prefix.len()..]);
@@ -434,7 +434,7 @@ impl Resource {
 }
 
 /// The first two segments of a key, with their slashes.
-fn prefix_of(key: &[u8]) -> Option<&[u8]> {
+fn resource_prefix_of(key: &[u8]) -> Option<&[u8]> {
     let first = key.iter().position(|byte| *byte == b'/')?;
     let second = key[first + 1..].iter().position(|byte| *byte == b'/')?;
     Some(&key[..first + second + 2])
@@ -449,7 +449,7 @@ impl Sink for Shared {
         let mut wake: Vec<Waker> = Vec::new();
         let resources = self.resources.read();
         for change in changes {
-            let id = prefix_of(&change.key).and_then(|prefix| resources.by_prefix.get(prefix));
+            let id = resource_prefix_of(&change.key).and_then(|prefix| resources.by_prefix.get(prefix));
             if let Some(resource) = id.and_then(|id| resources.all[id.0 as usize].as_ref()) {
                 resource.push(self, change, now, &mut wake);
             }

@@ -11,12 +11,12 @@ use knarr_store::Record;
 use knarr_value::{Str, stored};
 
 #[derive(Debug)]
-pub(crate) struct Index {
+pub(crate) struct FieldValueIndex {
     field: Str,
     keys: HashMap<Str, BTreeSet<Bytes>>,
 }
 
-impl Index {
+impl FieldValueIndex {
     pub fn new(field: Str) -> Self {
         Self { field, keys: HashMap::new() }
     }

@@ -33,7 +33,7 @@ mod wheel;
 
 pub use changed_fields::ChangedFields;
 pub use convert::{Change, ConversionResult, Convert, ConvertedEvent};
-pub use encoding::{EncodeJob, Worker};
+pub use encoding::{EncodeJob, EncodeWorker};
 pub use event::{Encoder, EncodingId, HubEvent, Kind};
 pub use hub::{Hub, Limits, ResourceId};
 pub use labels::StoredLabels;

@@ -11,7 +11,7 @@ use std::ops::Range;
 use hashbrown::{DefaultHashBuilder, HashMap};
 use knarr_value::{Str, stored};
 
-use crate::class::{Key, NAME, field_of};
+use crate::class::{Key, OBJECT_NAME_FIELD, selectable_field_value};
 use crate::ring::Ring;
 
 /// The minimum number of stale positions that triggers a cleanup of the index.
@@ -46,13 +46,13 @@ impl PositionIndex {
         {
             let key = Key::parse(&entry.key[prefix..]);
             let mut add = |value: &str| known.by_hash.insert((self.hasher.hash_one(value), position));
-            if field == NAME {
+            if field == OBJECT_NAME_FIELD {
                 add(key.name);
                 continue;
             }
             for record in entry.record.iter().chain(&entry.previous) {
                 if let Ok(object) = stored::decode(&record.value) {
-                    add(&field_of(&object, key, field));
+                    add(&selectable_field_value(&object, key, field));
                 }
             }
         }

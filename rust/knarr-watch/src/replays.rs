@@ -9,7 +9,7 @@ use knarr_base::Revision;
 use knarr_store::StoreError;
 use parking_lot::Mutex;
 
-use crate::event::{Entry, Kind};
+use crate::event::{Kind, RingEntry};
 
 const CACHED_REPLAYS_MAX: usize = 4;
 /// How long a replay is cached after its last use.
@@ -19,7 +19,7 @@ const REPLAY_TTL_SECONDS: u32 = 5;
 pub(crate) struct Replay {
     pub from: Revision,
     pub to: Revision,
-    pub events: Vec<(Arc<Entry>, Kind)>,
+    pub events: Vec<(Arc<RingEntry>, Kind)>,
 }
 
 struct CachedReplay {

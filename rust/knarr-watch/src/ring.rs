@@ -16,13 +16,13 @@ use std::sync::Arc;
 
 use knarr_base::Revision;
 
-use crate::event::Entry;
+use crate::event::RingEntry;
 
 const FIRST_POSITION: u64 = 1 << 48;
 
 #[derive(Debug)]
 pub(crate) struct Ring {
-    entries: VecDeque<Arc<Entry>>,
+    entries: VecDeque<Arc<RingEntry>>,
     first: u64,
     floor: Revision,
     bytes: usize,
@@ -49,13 +49,13 @@ impl Ring {
         self.bytes
     }
 
-    pub fn get(&self, position: u64) -> Option<&Arc<Entry>> {
+    pub fn get(&self, position: u64) -> Option<&Arc<RingEntry>> {
         let index = position.checked_sub(self.first)?;
         self.entries.get(usize::try_from(index).ok()?)
     }
 
     /// Appends an entry and returns its position.
-    pub fn push(&mut self, entry: Arc<Entry>) -> u64 {
+    pub fn push(&mut self, entry: Arc<RingEntry>) -> u64 {
         if let Some(last) = self.entries.back() {
             assert!(last.revision <= entry.revision, "the store feeds the hub in revision order");
         }
@@ -69,7 +69,7 @@ impl Ring {
     }
 
     /// Prepends `older`, which must hold all changes between `floor` and the ring's current floor, in order.
-    pub fn prepend_history(&mut self, older: Vec<Entry>, floor: Revision) {
+    pub fn prepend_history(&mut self, older: Vec<RingEntry>, floor: Revision) {
         for entry in older.into_iter().rev() {
             self.bytes += entry.memory_bytes();
             self.entries.push_front(Arc::new(entry));
@@ -101,12 +101,12 @@ impl Ring {
     }
 
     /// Positions and entries with a revision greater than `from`. `None` if some of them were evicted.
-    pub fn since(&self, from: Revision) -> Option<impl Iterator<Item = (u64, &Arc<Entry>)>> {
+    pub fn since(&self, from: Revision) -> Option<impl Iterator<Item = (u64, &Arc<RingEntry>)>> {
         Some(self.range(self.position_after(from)?..self.end_position()))
     }
 
     /// Returns the entries at these positions, skipping evicted positions.
-    pub fn range(&self, positions: Range<u64>) -> impl Iterator<Item = (u64, &Arc<Entry>)> {
+    pub fn range(&self, positions: Range<u64>) -> impl Iterator<Item = (u64, &Arc<RingEntry>)> {
         positions.filter_map(|position| Some((position, self.get(position)?)))
     }
 }

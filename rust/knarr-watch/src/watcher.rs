@@ -19,14 +19,14 @@ use knarr_store::Record;
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
 use crate::changed_fields::ChangedFields;
-use crate::class::{Selection, Slot};
+use crate::class::{Selection, WatcherSlot};
 use crate::convert::{Conversion, Convert, ConvertedEvent};
-use crate::encoding::{EncodeError, EncodeJob, EncodeJobState, Worker};
-use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
-use crate::hub::{Hub, Resource, ResourceId, Shared, State};
+use crate::encoding::{EncodeError, EncodeJob, EncodeJobState, EncodeWorker};
+use crate::event::{Encoder, EncodingId, HubEvent, Kind, RingEntry};
+use crate::hub::{Hub, Resource, ResourceId, ResourceWatchState, Shared};
 
 /// Number of events read from the ring under one lock.
-const BATCH: usize = 32;
+const EVENTS_PER_READ: usize = 32;
 
 /// The assumed size of one object: a pod with one or two containers.
 const INITIAL_OBJECT_BYTES: usize = 2 << 10;
@@ -85,7 +85,7 @@ pub enum WatchItem {
 }
 
 /// The changes that match a watcher, each with its event type.
-type Events = VecDeque<(Arc<Entry>, Kind)>;
+type Events = VecDeque<(Arc<RingEntry>, Kind)>;
 
 enum Backlog {
     /// Ring positions.
@@ -119,9 +119,9 @@ pub struct Watcher {
     initial: Option<Box<InitialState>>,
     backlog: Option<Box<Backlog>>,
     /// Events waiting to be sent, in reverse order. Unallocated while the watcher is idle.
-    pending: Vec<(Arc<Entry>, Kind)>,
+    pending: Vec<(Arc<RingEntry>, Kind)>,
     converting: Option<Box<Conversion>>,
-    worker: Option<Worker>,
+    worker: Option<EncodeWorker>,
     job: Option<Box<EncodeJobState>>,
 }
 
@@ -147,7 +147,14 @@ impl Watcher {
         let deadline = now.saturating_add(spec.timeout_seconds.max(1));
         // Watches of up to two seconds get no bookmarks. Kubernetes sends its last one that long before the end.
         let bookmarks = spec.bookmarks && spec.timeout_seconds > 2;
-        let mut slot = Slot { bookmarks, deadline, turn: spec.turn, owner: spec.owner, taken: true, ..Slot::default() };
+        let mut slot = WatcherSlot {
+            bookmarks,
+            deadline,
+            turn: spec.turn,
+            owner: spec.owner,
+            taken: true,
+            ..WatcherSlot::default()
+        };
         slot.schedule_next_wake(now, bookmark_seconds);
         let next = slot.next;
         let (class, slot, position, unregistered) = {
@@ -194,7 +201,7 @@ impl Watcher {
     }
 
     /// Lets a worker encode large objects, and the initial objects unless they are few.
-    pub fn set_worker(&mut self, worker: Worker) {
+    pub fn set_worker(&mut self, worker: EncodeWorker) {
         self.worker = Some(worker);
     }
 
@@ -265,7 +272,7 @@ impl Watcher {
         }
     }
 
-    fn pop(&mut self) -> Option<(Arc<Entry>, Kind)> {
+    fn pop(&mut self) -> Option<(Arc<RingEntry>, Kind)> {
         let popped = self.pending.pop();
         if self.pending.is_empty() {
             self.pending = Vec::new();
@@ -278,7 +285,7 @@ impl Watcher {
     }
 
     /// Returns the event's frame, or None if a worker job was started to encode it.
-    fn encode_event(&mut self, entry: Arc<Entry>, kind: Kind, converted: Option<ConvertedEvent>) -> Option<Bytes> {
+    fn encode_event(&mut self, entry: Arc<RingEntry>, kind: Kind, converted: Option<ConvertedEvent>) -> Option<Bytes> {
         let encoding = self.next_encoding();
         let (kind, object) = converted.map_or((kind, None), |(kind, object)| (kind, Some(object)));
         if let Some(frame) = entry.cached_frame(kind, encoding) {
@@ -339,7 +346,7 @@ impl Watcher {
     fn read_events(&mut self, cx: &Context<'_>) -> ReadOutcome {
         let resource = Arc::clone(&self.resource);
         let mut state = resource.state.lock();
-        let State { ring, classes, bookmarked, .. } = &mut *state;
+        let ResourceWatchState { ring, classes, bookmarked, .. } = &mut *state;
         let class = classes.get_mut(self.class);
         let slot = &class.slots[self.slot as usize];
         // Send a final bookmark before ending, so that the client's next watch has little to catch up on.
@@ -350,14 +357,14 @@ impl Watcher {
         let mut lost = false;
         match self.backlog.as_deref_mut() {
             Some(Backlog::History(entries)) => {
-                while self.pending.len() < BATCH
+                while self.pending.len() < EVENTS_PER_READ
                     && let Some(one) = entries.pop_front()
                 {
                     self.pending.push(one);
                 }
             }
             Some(Backlog::Ring(positions)) => {
-                while self.pending.len() < BATCH
+                while self.pending.len() < EVENTS_PER_READ
                     && let Some((position, kind)) = positions.pop_front()
                 {
                     let Some(entry) = ring.get(position) else {
@@ -371,7 +378,7 @@ impl Watcher {
                 let start = self.position;
                 lost = start < class.first_position();
                 while !lost
-                    && self.pending.len() < BATCH
+                    && self.pending.len() < EVENTS_PER_READ
                     && let Some((position, kind)) = class.get(self.position)
                 {
                     let Some(entry) = ring.get(position) else {

@@ -17,7 +17,7 @@ const COST_MAX: u64 = 100_000;
 static RULE_DATA: LazyLock<Value> =
     LazyLock::new(|| json::from_slice(include_bytes!("../../../rust/knarr-cel/testdata/data.json")).unwrap());
 static ROOT: LazyLock<Arc<Decl>> =
-    LazyLock::new(|| knarr_schema::custom::cel_types::decl(RULE_DATA.get("schema").unwrap(), true));
+    LazyLock::new(|| knarr_schema::custom::cel_types::schema_to_decl(RULE_DATA.get("schema").unwrap(), true));
 static POLICY_DATA: LazyLock<Value> =
     LazyLock::new(|| json::from_slice(include_bytes!("../../../rust/knarr-cel/testdata/admission.json")).unwrap());
 static POLICY: LazyLock<(Environment, Variables)> = LazyLock::new(|| {

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
-use knarr_dns::{Answer, Endpoint, Index, Port, Service, Transport};
+use knarr_dns::{Endpoint, Index, Port, QueryAction, Service, Transport};
 
 const ZONE: &str = "cluster.local";
 const UDP_BYTES_MAX: usize = 4096;
@@ -41,16 +41,16 @@ const NAMES: [&str; 11] = [
 pub fn run(data: &[u8]) {
     for (transport, bytes_max) in [(Transport::Udp, UDP_BYTES_MAX), (Transport::Tcp, usize::from(u16::MAX))] {
         let response = match knarr_dns::answer(&INDEX, ZONE, data, transport, data.len() as u32) {
-            Answer::Reply(reply) | Answer::Chase { reply, .. } => reply,
-            Answer::Forward => knarr_dns::server_failure(data, transport).unwrap(),
-            Answer::Drop => continue,
+            QueryAction::Reply(reply) | QueryAction::Chase { reply, .. } => reply,
+            QueryAction::Forward => knarr_dns::build_servfail_response(data, transport).unwrap(),
+            QueryAction::Drop => continue,
         };
         assert!(response.len() <= bytes_max && response[..2] == data[..2]);
         assert_eq!(Message::from_vec(&response).unwrap().metadata.message_type, MessageType::Response);
     }
     let alias = knarr_dns::answer(&INDEX, ZONE, &query(NAMES[2], RecordType::A, false), Transport::Udp, 0);
-    let Answer::Chase { reply, bytes_max, .. } = alias else { panic!("{alias:?}") };
-    assert!(knarr_dns::join_upstream(&reply, data, bytes_max).len() <= usize::from(bytes_max));
+    let QueryAction::Chase { reply, bytes_max, .. } = alias else { panic!("{alias:?}") };
+    assert!(knarr_dns::append_upstream_answers(&reply, data, bytes_max).len() <= usize::from(bytes_max));
 }
 
 fn query(name: &str, kind: RecordType, edns: bool) -> Vec<u8> {
@@ -67,7 +67,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let queries: Vec<_> =
         NAMES.iter().flat_map(|name| kinds.map(|kind| query(name, kind, kind == RecordType::SRV))).collect();
     let response = |query: &Vec<u8>| match knarr_dns::answer(&INDEX, ZONE, query, Transport::Udp, 0) {
-        Answer::Reply(reply) => Some(reply),
+        QueryAction::Reply(reply) => Some(reply),
         _ => None,
     };
     queries.iter().filter_map(response).chain(queries.iter().cloned()).collect()

@@ -63,7 +63,7 @@ fn write(
         return objects::write(kind, body, old, manager);
     }
     let mut object = CUSTOM.decode(&TYPES, "Thing", body).ok()?.value;
-    CUSTOM.default(&mut object);
+    CUSTOM.apply_schema_defaults(&mut object);
     if let Some(manager) = manager {
         object = ownership::update(schema, old, object, manager, NOW);
     }

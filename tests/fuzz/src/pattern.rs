@@ -7,7 +7,7 @@ const COMPILED_BYTES_MAX: usize = 64;
 
 pub fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
-    pattern::translate(text);
+    pattern::translate_go_syntax(text);
     if text.len() > COMPILED_BYTES_MAX {
         return;
     }

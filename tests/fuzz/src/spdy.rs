@@ -2,7 +2,7 @@
 //! channels get the same bytes.
 
 use bytes::Bytes;
-use knarr_stream::channel::{Input, Output, Protocol};
+use knarr_stream::channel::{ClientChannelMessage, Protocol, ServerChannelMessage};
 use knarr_stream::spdy::{Error, Event, Headers, Role, STREAMS_MAX, Session};
 
 /// The first byte chooses the role and the size of the pieces; the rest is what the peer sends.
@@ -15,12 +15,14 @@ pub fn run(data: &[u8]) {
         Session::new(if role == Role::Server { Role::Client } else { Role::Server }).receive(&output).unwrap();
     }
     for protocol in [Protocol::V5, Protocol::V4, Protocol::V4Base64] {
-        let Some(Input::Data(channel, data)) = protocol.decode(&Bytes::copy_from_slice(bytes)) else { continue };
-        let message = match protocol.encode(channel, &data) {
-            Output::Binary(message) => message,
-            Output::Text(message) => message.into(),
+        let Some(ClientChannelMessage::Data(channel, data)) = protocol.decode(&Bytes::copy_from_slice(bytes)) else {
+            continue;
         };
-        assert_eq!(protocol.decode(&message), Some(Input::Data(channel, data)));
+        let message = match protocol.encode(channel, &data) {
+            ServerChannelMessage::Binary(message) => message,
+            ServerChannelMessage::Text(message) => message.into(),
+        };
+        assert_eq!(protocol.decode(&message), Some(ClientChannelMessage::Data(channel, data)));
     }
 }
 
@@ -40,9 +42,9 @@ fn receive<'a>(role: Role, pieces: impl Iterator<Item = &'a [u8]>) -> Result<(Ve
                 (_, event) => events.push(event),
             }
         }
-        assert!(session.open_streams() <= STREAMS_MAX);
+        assert!(session.open_stream_count() <= STREAMS_MAX);
     }
-    Ok((events, session.output()))
+    Ok((events, session.take_output()))
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {

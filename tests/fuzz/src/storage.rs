@@ -10,7 +10,9 @@ use knarr_base::{Disk, LogIndex, MemberId, Revision, SeededRng, Term};
 use knarr_raft::{LogOptions, SnapshotWriter};
 use knarr_replica::{OpenError, Options, Replica};
 use knarr_sim::SimDisk;
-use knarr_store::{Batch, Cmp, Command, Compare, KeySpace, Machine, Op, Txn, encode_command, put, run_sequentially};
+use knarr_store::{
+    Cmp, Command, CommandBatch, Compare, KeySpace, Machine, Op, Txn, encode_command, put, run_sequentially,
+};
 use knarr_value::stored;
 
 use crate::{join_records, records};
@@ -37,7 +39,8 @@ pub fn run(data: &[u8]) {
         [ENTRIES, rest @ ..] => apply_and_restore(rest),
         [STORED_OBJECT, rest @ ..] => {
             let Ok(record) = stored::decode(rest) else { return };
-            let _ = (record.labels().count(), record.owners().count(), record.uid(), record.selectable_value("spec.a"));
+            let _ =
+                (record.labels().count(), record.owner_uids().count(), record.uid(), record.selectable_value("spec.a"));
             let _ = stored::to_value_without_managed_fields(rest, 1);
         }
         _ => {}
@@ -153,7 +156,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let log = disk.file_bytes(SEGMENT);
     let used = |sector: &[u8]| sector.iter().rposition(|byte| *byte != 0).map(|last| sector[4..=last].to_vec());
     let entries = (1..).zip(commands()).map(|(sequence, command)| {
-        let mut batch = Batch::new(MemberId(1), 1, 0);
+        let mut batch = CommandBatch::new(MemberId(1), 1, 0);
         batch.push(sequence, &encode_command(&command).unwrap());
         batch.into_data()
     });

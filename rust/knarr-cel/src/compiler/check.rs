@@ -2,7 +2,7 @@
 
 use crate::compiler::types::{Param, Substitution, Type, most_general};
 use crate::library::signatures::{self, Overload};
-use crate::syntax::ast::{Ast, Fold, Id, Literal, Node};
+use crate::syntax::ast::{Ast, Fold, Literal, Node, NodeId};
 use crate::syntax::issues::Issue;
 use knarr_value::Str;
 
@@ -13,12 +13,12 @@ pub struct TypeInfo {
 }
 
 impl TypeInfo {
-    pub fn type_of(&self, id: Id) -> &Type {
+    pub fn type_of(&self, id: NodeId) -> &Type {
         &self.types[id.index()]
     }
 
     /// The overloads that fit a call. There are several if an argument's type is not known.
-    pub fn overloads(&self, id: Id) -> &[&'static Overload] {
+    pub fn overloads(&self, id: NodeId) -> &[&'static Overload] {
         &self.overloads[id.index()]
     }
 }
@@ -36,7 +36,7 @@ struct Checker<'a> {
 
 /// Type-checks the tree below `root`. Rewrites nodes that turn out to be type names or qualified calls, such as
 /// `sets.contains()`. The result is complete if there are no new issues.
-pub fn check(ast: &mut Ast, root: Id, variables: &[(Str, Type)], issues: &mut Vec<Issue>) -> TypeInfo {
+pub fn check(ast: &mut Ast, root: NodeId, variables: &[(Str, Type)], issues: &mut Vec<Issue>) -> TypeInfo {
     let n = ast.len();
     let mut checker = Checker {
         ast,
@@ -57,15 +57,15 @@ pub fn check(ast: &mut Ast, root: Id, variables: &[(Str, Type)], issues: &mut Ve
 }
 
 impl Checker<'_> {
-    fn report(&mut self, id: Id, message: String) {
+    fn report(&mut self, id: NodeId, message: String) {
         self.issues.push(Issue::new(self.ast.offset(id), message));
     }
 
-    fn report_mismatch(&mut self, id: Id, expected: &Type, found: &Type) {
+    fn report_mismatch(&mut self, id: NodeId, expected: &Type, found: &Type) {
         self.report(id, format!("expected type '{expected}' but found '{found}'"));
     }
 
-    fn type_of(&self, id: Id) -> Type {
+    fn type_of(&self, id: NodeId) -> Type {
         self.types[id.index()].clone().unwrap_or(Type::Error)
     }
 
@@ -74,7 +74,7 @@ impl Checker<'_> {
         Type::Param(Param::Number(self.params - 1))
     }
 
-    fn check(&mut self, id: Id) -> Type {
+    fn check(&mut self, id: NodeId) -> Type {
         // Check each node only once: optMap() uses its target node twice.
         if let Some(t) = &self.types[id.index()] {
             return t.clone();
@@ -125,18 +125,18 @@ impl Checker<'_> {
         t
     }
 
-    fn report_undefined_field(&mut self, id: Id, field: &str) -> Type {
+    fn report_undefined_field(&mut self, id: NodeId, field: &str) -> Type {
         self.report(id, format!("undefined field '{field}'"));
         Type::Error
     }
 
-    fn report_undeclared(&mut self, id: Id, name: &str) -> Type {
+    fn report_undeclared(&mut self, id: NodeId, name: &str) -> Type {
         self.report(id, format!("undeclared reference to '{name}' (in container '')"));
         Type::Error
     }
 
     /// Returns the type of a variable or type name. A leading dot is ignored, because there are no namespaces.
-    fn check_ident(&mut self, id: Id, name: &str) -> Option<Type> {
+    fn check_ident(&mut self, id: NodeId, name: &str) -> Option<Type> {
         let bare_name = name.strip_prefix('.').unwrap_or(name);
         if let Some((name, t)) = self.variables.iter().rev().find(|(n, _)| n == bare_name).cloned() {
             self.ast.replace(id, Node::Ident(name));
@@ -147,7 +147,7 @@ impl Checker<'_> {
         Some(Type::Type(Some(named.into())))
     }
 
-    fn check_select(&mut self, id: Id, operand: Id, field: &str, test: bool) -> Type {
+    fn check_select(&mut self, id: NodeId, operand: NodeId, field: &str, test: bool) -> Type {
         if !test
             && let Some(name) = self.ast.qualified_name(id)
             && (signatures::type_by_name(&name).is_some() || self.variables.iter().any(|(n, _)| *n == name))
@@ -160,7 +160,7 @@ impl Checker<'_> {
     }
 
     /// The type of `operand.field`. A field of an optional value is optional.
-    fn field_type(&mut self, id: Id, operand: Id, field: &str, optional: bool) -> Type {
+    fn field_type(&mut self, id: NodeId, operand: NodeId, field: &str, optional: bool) -> Type {
         let t = self.check(operand);
         let t = self.substitution.resolve(&t, false);
         let (t, optional) = match &t {
@@ -195,7 +195,7 @@ impl Checker<'_> {
         if optional { Type::optional(result) } else { result }
     }
 
-    fn check_call(&mut self, id: Id, function: &str, target: Option<Id>, args: &[Id]) -> Type {
+    fn check_call(&mut self, id: NodeId, function: &str, target: Option<NodeId>, args: &[NodeId]) -> Type {
         if function == "_?._"
             && let Node::Literal(Literal::Str(field)) = self.ast.node(args[1]).clone()
         {
@@ -231,11 +231,11 @@ impl Checker<'_> {
 
     fn resolve_overload(
         &mut self,
-        id: Id,
+        id: NodeId,
         function: &str,
         overloads: &'static [Overload],
-        target: Option<Id>,
-        args: &[Id],
+        target: Option<NodeId>,
+        args: &[NodeId],
     ) -> Type {
         let given: Vec<Type> = target.iter().chain(args).map(|arg| self.type_of(*arg)).collect();
         if matches!(function, "_&&_" | "_||_") {
@@ -279,7 +279,7 @@ impl Checker<'_> {
     }
 
     /// Returns the inner type of an optional element such as `?x`.
-    fn unwrap_optional(&mut self, id: Id, t: Type, optional: bool) -> Type {
+    fn unwrap_optional(&mut self, id: NodeId, t: Type, optional: bool) -> Type {
         match &t {
             _ if !optional => t,
             Type::Optional(inner) => Type::clone(inner),

@@ -4,40 +4,40 @@
 use crate::compiler::check::TypeInfo;
 use crate::compiler::types::Type;
 use crate::library::signatures::{CostRule, READ_COST, REGEX_COST};
-use crate::schema::{Decl, Kind};
-use crate::syntax::ast::{Ast, Fold, Id, Literal, MacroForm, Node};
+use crate::schema::{Decl, DeclKind};
+use crate::syntax::ast::{Ast, Fold, Literal, MacroForm, Node, NodeId};
 use knarr_value::Str;
 
 /// The lower and upper bound of a size or a cost. Arithmetic saturates.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Range {
+pub struct Bounds {
     pub min: u64,
     pub max: u64,
 }
 
-const UNKNOWN: Range = Range { min: 0, max: u64::MAX };
+const UNKNOWN: Bounds = Bounds { min: 0, max: u64::MAX };
 
-impl Range {
+impl Bounds {
     const fn exactly(n: u64) -> Self {
-        Range { min: n, max: n }
+        Bounds { min: n, max: n }
     }
 
     fn plus(self, other: Self) -> Self {
-        Range { min: self.min.saturating_add(other.min), max: self.max.saturating_add(other.max) }
+        Bounds { min: self.min.saturating_add(other.min), max: self.max.saturating_add(other.max) }
     }
 
     fn times(self, other: Self) -> Self {
-        Range { min: self.min.saturating_mul(other.min), max: self.max.saturating_mul(other.max) }
+        Bounds { min: self.min.saturating_mul(other.min), max: self.max.saturating_mul(other.max) }
     }
 
     fn scaled(self, factor: f64) -> Self {
         // Converting from a float saturates, too.
         let scale = |n: u64| (n as f64 * factor).ceil() as u64;
-        Range { min: scale(self.min), max: scale(self.max) }
+        Bounds { min: scale(self.min), max: scale(self.max) }
     }
 
     fn union(self, other: Self) -> Self {
-        Range { min: self.min.min(other.min), max: self.max.max(other.max) }
+        Bounds { min: self.min.min(other.min), max: self.max.max(other.max) }
     }
 }
 
@@ -58,14 +58,14 @@ type Path = Vec<PathStep>;
 #[derive(Clone, Copy, Debug)]
 struct EntrySizeBounds {
     list: bool,
-    keys: Range,
-    values: Range,
+    keys: Bounds,
+    values: Bounds,
 }
 
 struct LocalVariable {
     name: Str,
     path: Path,
-    size: Option<Range>,
+    size: Option<Bounds>,
     entries: Option<EntrySizeBounds>,
 }
 
@@ -74,14 +74,14 @@ struct Estimator<'a> {
     checked: &'a TypeInfo,
     root: &'a Decl,
     locals: Vec<LocalVariable>,
-    costs: Vec<Option<Range>>,
+    costs: Vec<Option<Bounds>>,
     paths: Vec<Path>,
-    sizes: Vec<Option<Range>>,
+    sizes: Vec<Option<Bounds>>,
     entries: Vec<Option<EntrySizeBounds>>,
 }
 
 /// Estimates the cost of the expression at `root`. `decl` has the size limits of its variables.
-pub fn estimate(ast: &Ast, root: Id, checked: &TypeInfo, decl: &Decl) -> Range {
+pub fn estimate(ast: &Ast, root: NodeId, checked: &TypeInfo, decl: &Decl) -> Bounds {
     let n = ast.len();
     let mut estimate = Estimator {
         ast,
@@ -97,22 +97,22 @@ pub fn estimate(ast: &Ast, root: Id, checked: &TypeInfo, decl: &Decl) -> Range {
 }
 
 impl Estimator<'_> {
-    fn estimate_cost(&mut self, id: Id) -> Range {
+    fn estimate_cost(&mut self, id: NodeId) -> Bounds {
         if let Some(cost) = self.costs[id.index()] {
             return cost;
         }
         let cost = match self.ast.node(id).clone() {
-            Node::Invalid | Node::Message(_) | Node::Literal(_) => Range::exactly(0),
+            Node::Invalid | Node::Message(_) | Node::Literal(_) => Bounds::exactly(0),
             Node::TypeName(_) => {
                 self.paths[id.index()] = vec![PathStep::Root];
-                Range::exactly(1)
+                Bounds::exactly(1)
             }
             Node::Ident(name) => {
                 self.paths[id.index()] = match self.find_local(&name) {
                     Some(local) => local.path.clone(),
                     None => vec![PathStep::Root],
                 };
-                Range::exactly(1)
+                Bounds::exactly(1)
             }
             Node::Select { operand, test: true, .. } => self.estimate_cost(operand),
             Node::Select { operand, field, .. } => {
@@ -122,22 +122,22 @@ impl Estimator<'_> {
                     Type::Map(_) | Type::Object(..) | Type::Struct(_) | Type::Param(_)
                 );
                 self.paths[id.index()] = self.child_path(operand, PathStep::Field(field));
-                cost.plus(Range::exactly(lookup.into()))
+                cost.plus(Bounds::exactly(lookup.into()))
             }
             Node::List(elements) => {
-                let mut values = Range { min: if elements.is_empty() { 0 } else { u64::MAX }, max: 0 };
-                let mut cost = Range::exactly(10);
+                let mut values = Bounds { min: if elements.is_empty() { 0 } else { u64::MAX }, max: 0 };
+                let mut cost = Bounds::exactly(10);
                 for element in elements {
                     cost = cost.plus(self.estimate_cost(element.value));
                     values = values.union(self.estimate_size(element.value));
                 }
-                self.entries[id.index()] = Some(EntrySizeBounds { list: true, keys: Range::exactly(1), values });
+                self.entries[id.index()] = Some(EntrySizeBounds { list: true, keys: Bounds::exactly(1), values });
                 cost
             }
             Node::Map(entries) => {
-                let none = Range { min: if entries.is_empty() { 0 } else { u64::MAX }, max: 0 };
+                let none = Bounds { min: if entries.is_empty() { 0 } else { u64::MAX }, max: 0 };
                 let (mut keys, mut values) = (none, none);
-                let mut cost = Range::exactly(30);
+                let mut cost = Bounds::exactly(30);
                 for entry in entries {
                     cost = cost.plus(self.estimate_cost(entry.key)).plus(self.estimate_cost(entry.value));
                     keys = keys.union(self.estimate_size(entry.key));
@@ -158,7 +158,7 @@ impl Estimator<'_> {
         self.locals.iter().rev().find(|local| local.name == name)
     }
 
-    fn path(&self, id: Id) -> Path {
+    fn path(&self, id: NodeId) -> Path {
         match self.ast.node(id) {
             Node::Ident(name) if self.find_local(name).is_some() => {
                 self.find_local(name).map_or_else(Vec::new, |local| local.path.clone())
@@ -167,42 +167,42 @@ impl Estimator<'_> {
         }
     }
 
-    fn child_path(&self, id: Id, step: PathStep) -> Path {
+    fn child_path(&self, id: NodeId, step: PathStep) -> Path {
         let mut path = self.path(id);
         path.push(step);
         path
     }
 
     /// The size that the schema allows at a path.
-    fn declared_size(&self, path: &[PathStep]) -> Option<Range> {
+    fn declared_size(&self, path: &[PathStep]) -> Option<Bounds> {
         let (_, steps) = path.split_first()?;
         let mut decl = self.root;
         for step in steps {
             decl = match (step, &decl.kind) {
-                (PathStep::Items, Kind::List(inner, _) | Kind::Map(inner)) => inner,
+                (PathStep::Items, DeclKind::List(inner, _) | DeclKind::Map(inner)) => inner,
                 // Kubernetes estimates the size of a map key as 0, because schemas cannot limit it.
-                (PathStep::Keys, Kind::Map(_)) => return Some(Range::exactly(0)),
+                (PathStep::Keys, DeclKind::Map(_)) => return Some(Bounds::exactly(0)),
                 (PathStep::Field(name), _) => &decl.field(name).filter(|field| field.name.as_ref() == Some(name))?.decl,
                 _ => return None,
             };
         }
-        Some(Range { min: 0, max: decl.size_max })
+        Some(Bounds { min: 0, max: decl.size_max })
     }
 
-    fn known_size(&mut self, id: Id) -> Option<Range> {
+    fn known_size(&mut self, id: NodeId) -> Option<Bounds> {
         if let Some(size) = self.sizes[id.index()] {
             return Some(size);
         }
         match self.ast.node(id) {
             Node::Literal(literal) => {
-                return Some(Range::exactly(match literal {
+                return Some(Bounds::exactly(match literal {
                     Literal::Str(s) => s.chars().count() as u64,
                     Literal::Bytes(b) => b.len() as u64,
                     _ => 1,
                 }));
             }
-            Node::List(elements) => return Some(Range::exactly(elements.len() as u64)),
-            Node::Map(entries) => return Some(Range::exactly(entries.len() as u64)),
+            Node::List(elements) => return Some(Bounds::exactly(elements.len() as u64)),
+            Node::Map(entries) => return Some(Bounds::exactly(entries.len() as u64)),
             _ => {}
         }
         if let Some(size) = self.declared_size(&self.path(id)) {
@@ -210,7 +210,7 @@ impl Estimator<'_> {
             return Some(size);
         }
         if is_scalar(self.checked.type_of(id)) {
-            return Some(Range::exactly(1));
+            return Some(Bounds::exactly(1));
         }
         match self.ast.node(id) {
             Node::Ident(name) => self.find_local(name).and_then(|local| local.size),
@@ -218,25 +218,25 @@ impl Estimator<'_> {
         }
     }
 
-    fn estimate_size(&mut self, id: Id) -> Range {
+    fn estimate_size(&mut self, id: NodeId) -> Bounds {
         self.known_size(id).unwrap_or(UNKNOWN)
     }
 
-    fn entry_sizes_of(&self, id: Id) -> Option<EntrySizeBounds> {
+    fn entry_sizes_of(&self, id: NodeId) -> Option<EntrySizeBounds> {
         self.entries[id.index()].or_else(|| match self.ast.node(id) {
             Node::Ident(name) => self.find_local(name).and_then(|local| local.entries),
             _ => None,
         })
     }
 
-    fn estimate_call(&mut self, id: Id, function: &str, target: Option<Id>, args: &[Id]) -> Range {
+    fn estimate_call(&mut self, id: NodeId, function: &str, target: Option<NodeId>, args: &[NodeId]) -> Bounds {
         if function == "dyn" {
-            let cost = self.estimate_cost(args[0]).plus(Range::exactly(1));
+            let cost = self.estimate_cost(args[0]).plus(Bounds::exactly(1));
             self.sizes[id.index()] = self.known_size(args[0]);
             self.entries[id.index()] = self.entry_sizes_of(args[0]);
             return cost;
         }
-        let costs: Vec<Range> = args
+        let costs: Vec<Bounds> = args
             .iter()
             .map(|arg| {
                 let cost = self.estimate_cost(*arg);
@@ -244,17 +244,17 @@ impl Estimator<'_> {
                 cost
             })
             .collect();
-        let of_args = costs.iter().fold(Range::exactly(0), |sum, cost| sum.plus(*cost));
-        let of_target = target.map_or(Range::exactly(0), |target| self.estimate_cost(target));
+        let of_args = costs.iter().fold(Bounds::exactly(0), |sum, cost| sum.plus(*cost));
+        let of_target = target.map_or(Bounds::exactly(0), |target| self.estimate_cost(target));
         let mut rules: Vec<CostRule> = self.checked.overloads(id).iter().map(|o| o.rule).collect();
         if function == "_?._" {
             rules.push(CostRule::Unit);
         }
-        let mut cost = Range { min: u64::MAX, max: 0 };
-        let mut size: Option<Range> = None;
+        let mut cost = Bounds { min: u64::MAX, max: 0 };
+        let mut size: Option<Bounds> = None;
         for rule in rules {
             let (own, result) = match rule {
-                CostRule::And | CostRule::Or => (Range { min: costs[0].min, max: of_args.max }, None),
+                CostRule::And | CostRule::Or => (Bounds { min: costs[0].min, max: of_args.max }, None),
                 CostRule::If => {
                     let result = self.estimate_size(args[1]).union(self.estimate_size(args[2]));
                     self.entries[id.index()] =
@@ -288,21 +288,21 @@ impl Estimator<'_> {
     /// Returns the cost of a call, excluding its arguments, and the size of its result.
     fn call_cost(
         &mut self,
-        id: Id,
+        id: NodeId,
         function: &str,
         rule: CostRule,
-        target: Option<Id>,
-        args: &[Id],
-    ) -> (Range, Option<Range>) {
-        let mut size = |at: usize| args.get(at).map_or(Range::exactly(0), |arg| self.estimate_size(*arg));
+        target: Option<NodeId>,
+        args: &[NodeId],
+    ) -> (Bounds, Option<Bounds>) {
+        let mut size = |at: usize| args.get(at).map_or(Bounds::exactly(0), |arg| self.estimate_size(*arg));
         let (first, second) = (size(0), size(1));
         let of_target = target.map_or(UNKNOWN, |target| self.estimate_size(target));
-        let one = Range::exactly(1);
+        let one = Bounds::exactly(1);
         match rule {
             CostRule::Equals if function == "_==_" && is_fixed_size(self.checked.type_of(args[0])) => (one, None),
             CostRule::Equals | CostRule::Order => {
                 let max = first.max.min(second.max);
-                (Range { min: u64::from(max > 0), max }.scaled(READ_COST), None)
+                (Bounds { min: u64::from(max > 0), max }.scaled(READ_COST), None)
             }
             CostRule::Add | CostRule::Concat => {
                 let size = first.plus(second);
@@ -320,15 +320,15 @@ impl Estimator<'_> {
             CostRule::Matches => (of_target.plus(one).scaled(READ_COST).times(first.scaled(REGEX_COST)), None),
             CostRule::Find => {
                 let cost = of_target.plus(one).scaled(READ_COST).times(first.scaled(REGEX_COST));
-                (cost, Some(Range { min: 0, max: of_target.max }))
+                (cost, Some(Bounds { min: 0, max: of_target.max }))
             }
             CostRule::BytesOfString => {
-                (first.scaled(READ_COST), Some(Range { min: first.min, max: first.max.wrapping_mul(4) }))
+                (first.scaled(READ_COST), Some(Bounds { min: first.min, max: first.max.wrapping_mul(4) }))
             }
-            CostRule::StringOfBytes => (first.scaled(READ_COST), Some(Range { min: first.min / 4, max: first.max })),
+            CostRule::StringOfBytes => (first.scaled(READ_COST), Some(Bounds { min: first.min / 4, max: first.max })),
             CostRule::Quote => {
                 let max = first.max.wrapping_mul(2).wrapping_add(2);
-                (first.scaled(READ_COST), Some(Range { min: first.min + 2, max }))
+                (first.scaled(READ_COST), Some(Bounds { min: first.min + 2, max }))
             }
             CostRule::Format => (of_target.scaled(READ_COST), None),
             CostRule::Traverse => (self.traversal_cost(target, of_target), None),
@@ -340,22 +340,22 @@ impl Estimator<'_> {
                     Some(Node::Literal(Literal::Int(n))) => *n as u64,
                     _ => of_target.max,
                 };
-                (of_target.scaled(2.0 * READ_COST), Some(Range { min: 0, max: limit }))
+                (of_target.scaled(2.0 * READ_COST), Some(Bounds { min: 0, max: limit }))
             }
             CostRule::Join => {
                 let items = match target.map(|target| self.checked.type_of(target)) {
                     Some(Type::List(_)) => of_target.times(self.item_size(target)),
-                    _ => Range::exactly(0),
+                    _ => Bounds::exactly(0),
                 };
-                let between = Range { min: of_target.min.saturating_sub(1), max: of_target.max.saturating_sub(1) };
+                let between = Bounds { min: of_target.min.saturating_sub(1), max: of_target.max.saturating_sub(1) };
                 let size = if args.is_empty() { items } else { items.plus(first.times(between)) };
                 (size.scaled(READ_COST), Some(size))
             }
             // The cost is that of reading two addresses of 4 to 16 bytes each.
-            CostRule::ContainsIp => (Range { min: 1, max: 4 }, None),
-            CostRule::ContainsIpString => (Range { min: 1, max: 4 }.plus(first.scaled(READ_COST)), None),
-            CostRule::ContainsCidr => (Range { min: 3, max: 7 }, None),
-            CostRule::ContainsCidrString => (Range { min: 3, max: 7 }.plus(first.scaled(READ_COST)), None),
+            CostRule::ContainsIp => (Bounds { min: 1, max: 4 }, None),
+            CostRule::ContainsIpString => (Bounds { min: 1, max: 4 }.plus(first.scaled(READ_COST)), None),
+            CostRule::ContainsCidr => (Bounds { min: 3, max: 7 }, None),
+            CostRule::ContainsCidrString => (Bounds { min: 3, max: 7 }.plus(first.scaled(READ_COST)), None),
             CostRule::Validate => (first.scaled(READ_COST).scaled(128.0 * REGEX_COST), None),
             CostRule::Sets(times) => (first.times(second).scaled(times as f64).plus(one), None),
             // Only policies use the authorizer, and their costs are never estimated.
@@ -367,17 +367,17 @@ impl Estimator<'_> {
     }
 
     /// The size bounds of each element of a list.
-    fn item_size(&self, list: Option<Id>) -> Range {
+    fn item_size(&self, list: Option<NodeId>) -> Bounds {
         let path = list.map_or_else(Vec::new, |list| self.path(list));
         // Only values that are read from a variable have a path.
         let declared = if path.is_empty() { None } else { self.declared_size(&[path, vec![PathStep::Items]].concat()) };
         declared.unwrap_or(UNKNOWN)
     }
 
-    fn traversal_cost(&self, target: Option<Id>, size: Range) -> Range {
+    fn traversal_cost(&self, target: Option<NodeId>, size: Bounds) -> Bounds {
         match target.map(|target| self.checked.type_of(target)) {
             Some(Type::List(element)) => {
-                let mut each = Range::exactly(1);
+                let mut each = Bounds::exactly(1);
                 if matches!(**element, Type::Str | Type::Bytes) {
                     each = each.plus(self.item_size(target).scaled(READ_COST));
                 }
@@ -387,7 +387,7 @@ impl Estimator<'_> {
         }
     }
 
-    fn estimate_bind(&mut self, id: Id, fold: &Fold) -> Range {
+    fn estimate_bind(&mut self, id: NodeId, fold: &Fold) -> Bounds {
         let before = self.estimate_cost(fold.range).plus(self.estimate_cost(fold.init));
         self.push_local(&fold.accumulator, fold.init);
         let cost = before.plus(self.estimate_cost(fold.result));
@@ -397,7 +397,7 @@ impl Estimator<'_> {
         cost
     }
 
-    fn push_local(&mut self, name: &Str, value: Id) {
+    fn push_local(&mut self, name: &Str, value: NodeId) {
         let local = LocalVariable {
             name: name.clone(),
             path: self.path(value),
@@ -407,7 +407,7 @@ impl Estimator<'_> {
         self.locals.push(local);
     }
 
-    fn estimate_fold(&mut self, id: Id, fold: &Fold) -> Range {
+    fn estimate_fold(&mut self, id: NodeId, fold: &Fold) -> Bounds {
         let before = self.estimate_cost(fold.range).plus(self.estimate_cost(fold.init));
         self.push_local(&fold.accumulator, fold.init);
         let inside = self.entry_sizes_of(fold.range);
@@ -461,7 +461,7 @@ fn is_fixed_size(t: &Type) -> bool {
 }
 
 /// The size of a string after `replace(old, new)`.
-fn size_after_replace(text: Range, old: Range, new: Range) -> Range {
+fn size_after_replace(text: Bounds, old: Bounds, new: Bounds) -> Bounds {
     let (count, kept) = if old.min == 0 {
         (text.max.saturating_add(1), text.max)
     } else if new.max <= old.min {
@@ -477,5 +477,5 @@ fn size_after_replace(text: Range, old: Range, new: Range) -> Range {
     } else {
         ((text.min as f64 / old.max as f64).ceil() as u64, 0)
     };
-    Range { min: count.saturating_mul(new.min).saturating_add(kept), max }
+    Bounds { min: count.saturating_mul(new.min).saturating_add(kept), max }
 }

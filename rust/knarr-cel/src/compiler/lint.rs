@@ -4,8 +4,8 @@
 use crate::compiler::check::TypeInfo;
 use crate::compiler::plan;
 use crate::compiler::types::Type;
-use crate::library::printf::{self, Clause};
-use crate::syntax::ast::{Ast, Element, Id, Literal, Node};
+use crate::library::printf::{self, FormatClause};
+use crate::syntax::ast::{Ast, ListElement, Literal, Node, NodeId};
 use crate::syntax::issues::Issue;
 use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 
@@ -16,17 +16,17 @@ struct Linter<'a> {
     seen: Vec<bool>,
 }
 
-pub fn lint(ast: &Ast, root: Id, checked: &TypeInfo, issues: &mut Vec<Issue>) {
+pub fn lint(ast: &Ast, root: NodeId, checked: &TypeInfo, issues: &mut Vec<Issue>) {
     Linter { ast, checked, issues, seen: vec![false; ast.len()] }.visit(root, false);
 }
 
 impl Linter<'_> {
-    fn report(&mut self, id: Id, message: String) {
+    fn report(&mut self, id: NodeId, message: String) {
         self.issues.push(Issue::new(self.ast.offset(id), message));
     }
 
     /// Lints a subtree. `mixed` is set inside the arguments of format(), where literals may mix types.
-    fn visit(&mut self, id: Id, mut mixed: bool) {
+    fn visit(&mut self, id: NodeId, mut mixed: bool) {
         if std::mem::replace(&mut self.seen[id.index()], true) {
             return;
         }
@@ -60,7 +60,7 @@ impl Linter<'_> {
     }
 
     /// Checks that all elements have the type of the first.
-    fn check_same_type(&mut self, elements: impl Iterator<Item = (Id, bool)>, only_once: bool) {
+    fn check_same_type(&mut self, elements: impl Iterator<Item = (NodeId, bool)>, only_once: bool) {
         let mut expected: Option<Type> = None;
         for (id, optional) in elements {
             let t = match self.checked.type_of(id) {
@@ -80,7 +80,7 @@ impl Linter<'_> {
         }
     }
 
-    fn check_format(&mut self, id: Id, text: &str, elements: &[Element]) {
+    fn check_format(&mut self, id: NodeId, text: &str, elements: &[ListElement]) {
         let mut used = 0;
         let mut wrong = None;
         let checked = printf::expand_clauses(text, elements.len(), |i, clause| {
@@ -104,21 +104,21 @@ impl Linter<'_> {
     }
 
     /// Finds a node whose type the clause cannot format.
-    fn find_unformattable(&self, id: Id, clause: Clause) -> Option<Id> {
+    fn find_unformattable(&self, id: NodeId, clause: FormatClause) -> Option<NodeId> {
         let t = self.checked.type_of(id);
         let fits = match (clause, t) {
             (_, Type::Dyn) => true,
-            (Clause::Text, t) => {
+            (FormatClause::Text, t) => {
                 !matches!(t, Type::Library(_) | Type::Optional(_) | Type::Object(..) | Type::Struct(_) | Type::Error)
             }
-            (Clause::Fixed(_) | Clause::Scientific(_), t) => matches!(t, Type::Double | Type::Str),
-            (Clause::Binary, Type::Bool) | (Clause::Hex { .. }, Type::Str | Type::Bytes) => true,
+            (FormatClause::Fixed(_) | FormatClause::Scientific(_), t) => matches!(t, Type::Double | Type::Str),
+            (FormatClause::Binary, Type::Bool) | (FormatClause::Hex { .. }, Type::Str | Type::Bytes) => true,
             (_, t) => matches!(t, Type::Int | Type::Uint),
         };
         if !fits {
             return Some(id);
         }
-        if clause != Clause::Text || !matches!(self.ast.node(id), Node::List(_) | Node::Map(_)) {
+        if clause != FormatClause::Text || !matches!(self.ast.node(id), Node::List(_) | Node::Map(_)) {
             return None;
         }
         self.ast.children(id).into_iter().find_map(|child| self.find_unformattable(child, clause))

@@ -7,7 +7,7 @@ use crate::library::numbers;
 use crate::library::signatures::{CostRule, Overload};
 use crate::runtime::cost;
 use crate::runtime::val::{OwnedMap, Text, Val};
-use crate::syntax::ast::{Ast, Fold, Id, Literal, MacroForm, Node};
+use crate::syntax::ast::{Ast, Fold, Literal, MacroForm, Node, NodeId};
 use knarr_value::Str;
 use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 use regex::Regex;
@@ -130,12 +130,12 @@ struct Planner<'a> {
 type PlanResult = Result<Op, String>;
 
 /// Builds the plan. Fails if a constant subexpression cannot be evaluated.
-pub fn plan(ast: &Ast, root: Id, checked: &TypeInfo, variables: Vec<Str>) -> PlanResult {
+pub fn plan(ast: &Ast, root: NodeId, checked: &TypeInfo, variables: Vec<Str>) -> PlanResult {
     Planner { ast, checked, variables }.plan(root)
 }
 
 impl Planner<'_> {
-    fn plan(&mut self, id: Id) -> PlanResult {
+    fn plan(&mut self, id: NodeId) -> PlanResult {
         Ok(match self.ast.node(id) {
             // Not expected here: the caller only plans trees without errors.
             Node::Invalid | Node::Message(_) => return Err("the expression has errors".to_owned()),
@@ -178,18 +178,18 @@ impl Planner<'_> {
                 Op::Constant(map.into())
             }
             Node::Call { function, target, args } => {
-                let args: Vec<Id> = target.iter().chain(args).copied().collect();
+                let args: Vec<NodeId> = target.iter().chain(args).copied().collect();
                 self.plan_call(id, function, &args)?
             }
             Node::Fold(fold) => self.plan_fold(fold)?,
         })
     }
 
-    fn plan_pair(&mut self, args: &[Id]) -> Result<OperandPair, String> {
+    fn plan_pair(&mut self, args: &[NodeId]) -> Result<OperandPair, String> {
         Ok(Box::new((self.plan(args[0])?, self.plan(args[1])?)))
     }
 
-    fn plan_call(&mut self, id: Id, function: &str, args: &[Id]) -> PlanResult {
+    fn plan_call(&mut self, id: NodeId, function: &str, args: &[NodeId]) -> PlanResult {
         let rule = cost::select_cost_rule(self.checked.overloads(id));
         Ok(match function {
             "_&&_" => Op::And(self.plan_all(args)?),
@@ -252,7 +252,7 @@ impl Planner<'_> {
         })
     }
 
-    fn plan_function(&self, id: Id, function: &str, args: Vec<Op>, ids: &[Id]) -> Op {
+    fn plan_function(&self, id: NodeId, function: &str, args: Vec<Op>, ids: &[NodeId]) -> Op {
         let rule = cost::select_cost_rule(self.checked.overloads(id));
         Op::Call {
             name: function.into(),
@@ -263,16 +263,16 @@ impl Planner<'_> {
         }
     }
 
-    fn overload_guard(&self, id: Id, args: &[Id]) -> OverloadGuard {
+    fn overload_guard(&self, id: NodeId, args: &[NodeId]) -> OverloadGuard {
         let certain = args.iter().all(|arg| self.checked.type_of(*arg).is_static());
         if certain { Vec::new() } else { self.checked.overloads(id).to_vec() }
     }
 
-    fn plan_all(&mut self, ids: &[Id]) -> Result<Vec<Op>, String> {
+    fn plan_all(&mut self, ids: &[NodeId]) -> Result<Vec<Op>, String> {
         ids.iter().map(|id| self.plan(*id)).collect()
     }
 
-    fn plan_regex(&mut self, id: Id, function: &str, args: &[Id], rule: CostRule) -> PlanResult {
+    fn plan_regex(&mut self, id: NodeId, function: &str, args: &[NodeId], rule: CostRule) -> PlanResult {
         let guard = self.overload_guard(id, args);
         let args = self.plan_all(args)?;
         let pattern = match &args[1] {
@@ -283,8 +283,8 @@ impl Planner<'_> {
     }
 
     /// Recognizes the binding that `optMap` or `optFlatMap` expands to.
-    fn optional_binding(ast: &Ast, branch: Id) -> Option<(&Fold, bool, bool)> {
-        let bound = |id: Id, flat: bool| match ast.node(id) {
+    fn optional_binding(ast: &Ast, branch: NodeId) -> Option<(&Fold, bool, bool)> {
+        let bound = |id: NodeId, flat: bool| match ast.node(id) {
             Node::Fold(fold) => match fold.form {
                 MacroForm::Bind { used } => Some((&**fold, used, flat)),
                 _ => None,
@@ -298,7 +298,7 @@ impl Planner<'_> {
     }
 
     /// Plans `optMap` or `optFlatMap`. `has_value` is the call `target.hasValue()`.
-    fn plan_bind(&mut self, has_value: Id, fold: &Fold, used: bool, flat: bool) -> PlanResult {
+    fn plan_bind(&mut self, has_value: NodeId, fold: &Fold, used: bool, flat: bool) -> PlanResult {
         let target = match self.ast.node(has_value) {
             Node::Call { target: Some(target), .. } => *target,
             _ => return Err("the macro has no target".to_owned()),

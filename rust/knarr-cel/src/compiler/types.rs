@@ -1,6 +1,6 @@
 //! The types of expressions, their names, and unification.
 
-use crate::schema::{Decl, Kind};
+use crate::schema::{Decl, DeclKind};
 use knarr_value::Str;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -315,17 +315,17 @@ impl Decl {
     /// The CEL type of this declaration. An object type is called `name`; nested ones are named by their paths.
     pub fn to_cel_type(self: &Arc<Self>, name: &str) -> Type {
         match &self.kind {
-            Kind::Unknown | Kind::Dynamic | Kind::IntOrString => Type::Dyn,
-            Kind::Bool => Type::Bool,
-            Kind::Int => Type::Int,
-            Kind::Double => Type::Double,
-            Kind::Str => Type::Str,
-            Kind::Bytes => Type::Bytes,
-            Kind::Duration => Type::Duration,
-            Kind::Date | Kind::DateTime => Type::Timestamp,
-            Kind::List(items, _) => Type::list(items.to_cel_type(&format!("{name}.@idx"))),
-            Kind::Map(values) => Type::map(Type::Str, values.to_cel_type(&format!("{name}.@elem"))),
-            Kind::Object(_) => Type::Object(name.into(), self.clone()),
+            DeclKind::Unknown | DeclKind::Dynamic | DeclKind::IntOrString => Type::Dyn,
+            DeclKind::Bool => Type::Bool,
+            DeclKind::Int => Type::Int,
+            DeclKind::Double => Type::Double,
+            DeclKind::Str => Type::Str,
+            DeclKind::Bytes => Type::Bytes,
+            DeclKind::Duration => Type::Duration,
+            DeclKind::Date | DeclKind::DateTime => Type::Timestamp,
+            DeclKind::List(items, _) => Type::list(items.to_cel_type(&format!("{name}.@idx"))),
+            DeclKind::Map(values) => Type::map(Type::Str, values.to_cel_type(&format!("{name}.@elem"))),
+            DeclKind::Object(_) => Type::Object(name.into(), self.clone()),
         }
     }
 }

@@ -235,7 +235,7 @@ pub fn constant_set(list: &List<'static>) -> Option<OwnedMap<'static>> {
 }
 
 /// Evaluates `of.field`. Returns None if there is no such field.
-pub fn select<'a>(of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
+pub fn select_field<'a>(of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
     match of {
         Val::Map(map) => Map::find(map, field),
         Val::List(_) => eval_error("unsupported index type 'string' in list"),

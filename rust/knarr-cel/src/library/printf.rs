@@ -7,7 +7,7 @@ use knarr_value::quote;
 
 /// A formatting clause such as `%s` or `%.2f`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Clause {
+pub enum FormatClause {
     Text,
     Decimal,
     Fixed(usize),
@@ -25,7 +25,7 @@ type FormatResult<T> = std::result::Result<T, String>;
 pub fn expand_clauses(
     format: &str,
     count: usize,
-    mut argument: impl FnMut(usize, Clause) -> FormatResult<String>,
+    mut argument: impl FnMut(usize, FormatClause) -> FormatResult<String>,
 ) -> FormatResult<String> {
     let mut out = String::with_capacity(format.len());
     let mut rest = format;
@@ -53,7 +53,7 @@ pub fn expand_clauses(
     Ok(out)
 }
 
-fn parse_clause(text: &str) -> FormatResult<(Clause, &str)> {
+fn parse_clause(text: &str) -> FormatResult<(FormatClause, &str)> {
     let (precision, rest) = match text.strip_prefix('.') {
         None => (DEFAULT_PRECISION, text),
         Some(after) => {
@@ -71,32 +71,32 @@ fn parse_clause(text: &str) -> FormatResult<(Clause, &str)> {
     };
     let mut chars = rest.chars();
     let clause = match chars.next() {
-        Some('s') => Clause::Text,
-        Some('d') => Clause::Decimal,
-        Some('f') => Clause::Fixed(precision),
-        Some('e') => Clause::Scientific(precision),
-        Some('b') => Clause::Binary,
-        Some('x') => Clause::Hex { upper: false },
-        Some('X') => Clause::Hex { upper: true },
-        Some('o') => Clause::Octal,
+        Some('s') => FormatClause::Text,
+        Some('d') => FormatClause::Decimal,
+        Some('f') => FormatClause::Fixed(precision),
+        Some('e') => FormatClause::Scientific(precision),
+        Some('b') => FormatClause::Binary,
+        Some('x') => FormatClause::Hex { upper: false },
+        Some('X') => FormatClause::Hex { upper: true },
+        Some('o') => FormatClause::Octal,
         other => return Err(format!("unrecognized formatting clause \"{}\"", other.unwrap_or_default())),
     };
     Ok((clause, chars.as_str()))
 }
 
 /// The error message for a type that a clause cannot format.
-pub fn type_error(clause: Clause, type_name: &str) -> String {
+pub fn type_error(clause: FormatClause, type_name: &str) -> String {
     let rule = match clause {
-        Clause::Text => {
+        FormatClause::Text => {
             "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, durations, and \
              timestamps"
         }
-        Clause::Decimal => "decimal clause can only be used on integers",
-        Clause::Fixed(_) => "fixed-point clause can only be used on doubles",
-        Clause::Scientific(_) => "scientific clause can only be used on doubles",
-        Clause::Binary => "only integers and bools can be formatted as binary",
-        Clause::Hex { .. } => "only integers, byte buffers, and strings can be formatted as hex",
-        Clause::Octal => "octal clause can only be used on integers",
+        FormatClause::Decimal => "decimal clause can only be used on integers",
+        FormatClause::Fixed(_) => "fixed-point clause can only be used on doubles",
+        FormatClause::Scientific(_) => "scientific clause can only be used on doubles",
+        FormatClause::Binary => "only integers and bools can be formatted as binary",
+        FormatClause::Hex { .. } => "only integers, byte buffers, and strings can be formatted as hex",
+        FormatClause::Octal => "octal clause can only be used on integers",
     };
     format!("{rule}, was given {type_name}")
 }
@@ -104,7 +104,7 @@ pub fn type_error(clause: Clause, type_name: &str) -> String {
 pub fn format<'a>(format: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let mut written = OutputSize(0);
     let filled = expand_clauses(format, args.len(), |i, clause| match (clause, &args[i]) {
-        (Clause::Text, value @ (Val::List(_) | Val::Map(_))) => format_nested(value, &mut written),
+        (FormatClause::Text, value @ (Val::List(_) | Val::Map(_))) => format_nested(value, &mut written),
         (clause, value) => written.charge_text(format_argument(clause, value)?),
     });
     check_string_size(written.0)?;
@@ -121,25 +121,25 @@ impl OutputSize {
     }
 }
 
-fn format_argument(clause: Clause, value: &Val<'_>) -> FormatResult<String> {
+fn format_argument(clause: FormatClause, value: &Val<'_>) -> FormatResult<String> {
     let with_sign = |negative: bool, digits: String| if negative { format!("-{digits}") } else { digits };
     Ok(match (clause, value) {
-        (Clause::Text, value) => format_scalar(value)?,
-        (Clause::Decimal, Val::Int(_) | Val::Uint(_)) => value.to_string(),
-        (Clause::Fixed(precision), Val::Double(_) | Val::Str(_)) => match to_float(clause, value)? {
+        (FormatClause::Text, value) => format_scalar(value)?,
+        (FormatClause::Decimal, Val::Int(_) | Val::Uint(_)) => value.to_string(),
+        (FormatClause::Fixed(precision), Val::Double(_) | Val::Str(_)) => match to_float(clause, value)? {
             d if d.is_finite() => group_thousands(&format!("{d:.precision$}")),
             d => format_non_finite(d),
         },
-        (Clause::Scientific(precision), Val::Double(_) | Val::Str(_)) => match to_float(clause, value)? {
+        (FormatClause::Scientific(precision), Val::Double(_) | Val::Str(_)) => match to_float(clause, value)? {
             d if d.is_finite() => to_scientific(&format!("{d:.precision$e}")),
             d => format_non_finite(d),
         },
-        (Clause::Binary, Val::Bool(b)) => u8::from(*b).to_string(),
-        (Clause::Binary, Val::Int(i)) => with_sign(*i < 0, format!("{:b}", i.unsigned_abs())),
-        (Clause::Binary, Val::Uint(u)) => format!("{u:b}"),
-        (Clause::Octal, Val::Int(i)) => with_sign(*i < 0, format!("{:o}", i.unsigned_abs())),
-        (Clause::Octal, Val::Uint(u)) => format!("{u:o}"),
-        (Clause::Hex { upper }, value) => {
+        (FormatClause::Binary, Val::Bool(b)) => u8::from(*b).to_string(),
+        (FormatClause::Binary, Val::Int(i)) => with_sign(*i < 0, format!("{:b}", i.unsigned_abs())),
+        (FormatClause::Binary, Val::Uint(u)) => format!("{u:b}"),
+        (FormatClause::Octal, Val::Int(i)) => with_sign(*i < 0, format!("{:o}", i.unsigned_abs())),
+        (FormatClause::Octal, Val::Uint(u)) => format!("{u:o}"),
+        (FormatClause::Hex { upper }, value) => {
             let hex = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
             let digits = match value {
                 Val::Int(i) => with_sign(*i < 0, format!("{:x}", i.unsigned_abs())),
@@ -155,7 +155,7 @@ fn format_argument(clause: Clause, value: &Val<'_>) -> FormatResult<String> {
 }
 
 /// Reads a float argument. NaN and the infinities may be given as strings, because JSON lacks them.
-fn to_float(clause: Clause, value: &Val<'_>) -> FormatResult<f64> {
+fn to_float(clause: FormatClause, value: &Val<'_>) -> FormatResult<f64> {
     match value {
         Val::Double(d) => Ok(*d),
         Val::Str(s) if &**s == "NaN" => Ok(f64::NAN),
@@ -209,7 +209,7 @@ fn format_scalar(value: &Val<'_>) -> FormatResult<String> {
     match numbers::to_string(value) {
         Ok(Some(text)) if !matches!(value, Val::Library(_)) => Ok(text.to_string()),
         Err(fault) => Err(format!("could not convert argument \"{fault}\" to string")),
-        _ => Err(type_error(Clause::Text, value.type_name())),
+        _ => Err(type_error(FormatClause::Text, value.type_name())),
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::runtime::val::{
     LibraryValue, List, Map, Result, Val, compare_numbers, eval_error, hash_scalar, no_overload_error, scalars_equal,
 };
-use crate::schema::{Kind, ListType};
+use crate::schema::{DeclKind, ListType};
 use hashbrown::HashTable;
 use knarr_value::Str;
 use std::cmp::Ordering;
@@ -81,7 +81,7 @@ fn equal_maps(a: &Map<'_>, b: &Map<'_>) -> Result<bool> {
     if let (Map::Json(a, decl), Map::Json(b, _)) = (a, b) {
         // As in Kubernetes, an undeclared field is compared only if both sides have it.
         let undeclared = |key: &str| match &decl.kind {
-            Kind::Map(_) | Kind::Dynamic => false,
+            DeclKind::Map(_) | DeclKind::Dynamic => false,
             _ => decl.json_field(key).is_none(),
         };
         for (key, value) in a.iter().filter(|(key, _)| undeclared(key)) {
@@ -153,7 +153,7 @@ impl<'a, 'm> ItemIndex<'a, 'm> {
     }
 
     fn hash(&self, item: &Val<'_>) -> Result<u64> {
-        hash(item, self.merge)
+        hash_list_item(item, self.merge)
     }
 
     fn push(&mut self, item: Val<'a>) -> Result<()> {
@@ -161,7 +161,8 @@ impl<'a, 'm> ItemIndex<'a, 'm> {
         self.items.push(item);
         let (items, merge) = (&self.items, self.merge);
         // Rehashing cannot fail: every item was hashed when it was added.
-        self.index.insert_unique(hash, items.len() - 1, |i| self::hash(&items[*i], merge).unwrap_or_default());
+        self.index
+            .insert_unique(hash, items.len() - 1, |i| self::hash_list_item(&items[*i], merge).unwrap_or_default());
         Ok(())
     }
 
@@ -180,7 +181,7 @@ fn key_field_values<'a>(item: &Val<'a>, keys: &[Str]) -> Result<Vec<Option<Val<'
     keys.iter().map(|key| map.find(crate::escape::escape(key).as_deref().unwrap_or(key))).collect()
 }
 
-fn hash(item: &Val<'_>, merge: &ListType) -> Result<u64> {
+fn hash_list_item(item: &Val<'_>, merge: &ListType) -> Result<u64> {
     match merge {
         ListType::Keys(keys) => {
             let keys = key_field_values(item, keys)?;

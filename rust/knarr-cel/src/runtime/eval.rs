@@ -299,7 +299,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
     fn lookup_field(&self, of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
         match of {
             Val::Variables => self.host.variable(field).transpose(),
-            of => dispatch::select(of, field),
+            of => dispatch::select_field(of, field),
         }
     }
 

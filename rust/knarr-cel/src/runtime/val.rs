@@ -5,7 +5,7 @@ use crate::compiler::types::Type;
 use crate::library::formats;
 pub use crate::library::formats::TimeWithOffset;
 pub use crate::runtime::error::{EvalError, Result, eval_error, no_overload_error};
-use crate::schema::{DYNAMIC, Decl, Kind, ListType};
+use crate::schema::{DYNAMIC, Decl, DeclKind, ListType};
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use knarr_value::{Map as JsonMap, Quantity, Value};
@@ -92,30 +92,30 @@ impl<'a> Val<'a> {
     /// Converts JSON to a CEL value of the declared type.
     pub fn from_typed_json(json: &'a Value, decl: &'a Decl) -> Result<Self> {
         Ok(match (&decl.kind, json) {
-            (Kind::Dynamic, _) => Val::from_untyped_json(json),
+            (DeclKind::Dynamic, _) => Val::from_untyped_json(json),
             (_, Value::Null) if decl.nullable => Val::Null,
             (_, Value::Null) => return eval_error("invalid data, got null for schema with nullable=false"),
-            (Kind::Unknown, _) => Val::Json(json),
-            (Kind::IntOrString | Kind::Str, Value::Str(s)) => Val::Str(Text::Borrowed(s)),
-            (Kind::IntOrString | Kind::Int, Value::Int(i)) => Val::Int(*i),
-            (Kind::Double, Value::Int(i)) => Val::Double(*i as f64),
-            (Kind::Double, Value::Float(f)) => Val::Double(*f),
-            (Kind::Bool, Value::Bool(b)) => Val::Bool(*b),
-            (Kind::List(..), Value::List(items)) => Val::List(List::Json(items, decl)),
-            (Kind::Map(_) | Kind::Object(_), Value::Map(map)) => Val::Map(Map::Json(map, decl)),
-            (Kind::Bytes | Kind::Duration | Kind::Date | Kind::DateTime, Value::Str(s)) => {
+            (DeclKind::Unknown, _) => Val::Json(json),
+            (DeclKind::IntOrString | DeclKind::Str, Value::Str(s)) => Val::Str(Text::Borrowed(s)),
+            (DeclKind::IntOrString | DeclKind::Int, Value::Int(i)) => Val::Int(*i),
+            (DeclKind::Double, Value::Int(i)) => Val::Double(*i as f64),
+            (DeclKind::Double, Value::Float(f)) => Val::Double(*f),
+            (DeclKind::Bool, Value::Bool(b)) => Val::Bool(*b),
+            (DeclKind::List(..), Value::List(items)) => Val::List(List::Json(items, decl)),
+            (DeclKind::Map(_) | DeclKind::Object(_), Value::Map(map)) => Val::Map(Map::Json(map, decl)),
+            (DeclKind::Bytes | DeclKind::Duration | DeclKind::Date | DeclKind::DateTime, Value::Str(s)) => {
                 return parse_string_by_format(s, &decl.kind);
             }
-            (Kind::IntOrString, _) => {
+            (DeclKind::IntOrString, _) => {
                 return eval_error("invalid data, expected XIntOrString value to be either a string or integer");
             }
             (kind, _) => {
                 let expected = match kind {
-                    Kind::Bool => "bool",
-                    Kind::Int => "int",
-                    Kind::Double => "float",
-                    Kind::List(..) => "an array for the provided schema with type=array",
-                    Kind::Map(_) | Kind::Object(_) => "a map for the provided schema with type=object",
+                    DeclKind::Bool => "bool",
+                    DeclKind::Int => "int",
+                    DeclKind::Double => "float",
+                    DeclKind::List(..) => "an array for the provided schema with type=array",
+                    DeclKind::Map(_) | DeclKind::Object(_) => "a map for the provided schema with type=object",
                     _ => "string",
                 };
                 return eval_error(format!("invalid data, expected {expected}, got {}", json.type_name()));
@@ -211,11 +211,11 @@ impl<'a> Val<'a> {
 }
 
 /// Parses a string according to its schema format.
-fn parse_string_by_format<'a>(text: &str, kind: &Kind) -> Result<Val<'a>> {
+fn parse_string_by_format<'a>(text: &str, kind: &DeclKind) -> Result<Val<'a>> {
     let (value, name) = match kind {
-        Kind::Bytes => (formats::decode_base64(text).map(|b| Val::Bytes(b.into())), "byte formatted string"),
-        Kind::Duration => (formats::parse_duration(text).map(Val::Duration), "duration"),
-        Kind::Date => (formats::parse_time(&format!("{text}T00:00:00Z")).map(Val::Time), "date formatted string"),
+        DeclKind::Bytes => (formats::decode_base64(text).map(|b| Val::Bytes(b.into())), "byte formatted string"),
+        DeclKind::Duration => (formats::parse_duration(text).map(Val::Duration), "duration"),
+        DeclKind::Date => (formats::parse_time(&format!("{text}T00:00:00Z")).map(Val::Time), "date formatted string"),
         // The text may be empty or lack a time zone offset.
         _ => {
             let parsed = match text {
@@ -271,7 +271,7 @@ pub enum List<'a> {
 
 impl<'a> List<'a> {
     pub fn is_schema_typed(&self) -> bool {
-        matches!(self, List::Json(_, decl) if !matches!(decl.kind, Kind::Dynamic))
+        matches!(self, List::Json(_, decl) if !matches!(decl.kind, DeclKind::Dynamic))
     }
 
     pub fn len(&self) -> usize {
@@ -289,8 +289,8 @@ impl<'a> List<'a> {
     pub fn get(&self, index: usize) -> Option<Result<Val<'a>>> {
         match self {
             List::Json(items, decl) => match &decl.kind {
-                Kind::List(item, _) => items.get(index).map(|json| Val::from_typed_json(json, item)),
-                Kind::Dynamic => items.get(index).map(|json| Ok(Val::from_untyped_json(json))),
+                DeclKind::List(item, _) => items.get(index).map(|json| Val::from_typed_json(json, item)),
+                DeclKind::Dynamic => items.get(index).map(|json| Ok(Val::from_untyped_json(json))),
                 _ => None,
             },
             List::Owned(items, _) => items.get(index).cloned().map(Ok),
@@ -309,7 +309,7 @@ impl<'a> List<'a> {
     pub fn list_type(&self) -> Option<(&'a ListType, &'a Decl)> {
         match self {
             List::Json(_, decl) | List::Owned(_, Some(decl)) => match &decl.kind {
-                Kind::List(_, merge) => Some((merge, decl)),
+                DeclKind::List(_, merge) => Some((merge, decl)),
                 _ => None,
             },
             _ => None,
@@ -326,7 +326,7 @@ pub enum Map<'a> {
 
 impl<'a> Map<'a> {
     pub fn is_schema_typed(&self) -> bool {
-        matches!(self, Map::Json(_, decl) if !matches!(decl.kind, Kind::Dynamic))
+        matches!(self, Map::Json(_, decl) if !matches!(decl.kind, DeclKind::Dynamic))
     }
 
     pub fn len(&self) -> usize {
@@ -345,8 +345,8 @@ impl<'a> Map<'a> {
         match self {
             Map::Json(map, decl) => {
                 let (name, inner) = match &decl.kind {
-                    Kind::Dynamic => return Ok(map.get(key).map(Val::from_untyped_json)),
-                    Kind::Map(values) => (key, values),
+                    DeclKind::Dynamic => return Ok(map.get(key).map(Val::from_untyped_json)),
+                    DeclKind::Map(values) => (key, values),
                     _ => match decl.field(key) {
                         Some(field) => (field.json_name.as_str(), &field.decl),
                         None => return Ok(None),
@@ -354,7 +354,7 @@ impl<'a> Map<'a> {
                 };
                 match map.get(name) {
                     None => Ok(None),
-                    Some(Value::Null) if matches!(decl.kind, Kind::Object(_)) => Ok(None),
+                    Some(Value::Null) if matches!(decl.kind, DeclKind::Object(_)) => Ok(None),
                     Some(json) => Val::from_typed_json(json, inner).map(Some),
                 }
             }
@@ -365,7 +365,7 @@ impl<'a> Map<'a> {
     pub fn find_key(&self, key: &Val<'_>) -> Result<Option<Val<'a>>> {
         match (self, key) {
             (_, Val::Str(s)) => self.find(s),
-            (Map::Json(_, decl), _) if matches!(decl.kind, Kind::Dynamic) => Ok(None),
+            (Map::Json(_, decl), _) if matches!(decl.kind, DeclKind::Dynamic) => Ok(None),
             (Map::Json(..), _) => no_overload_error(),
             (Map::Owned(map), _) => Ok(map.find(key).cloned()),
         }
@@ -375,8 +375,8 @@ impl<'a> Map<'a> {
         match self {
             Map::Json(map, decl) => Box::new(map.iter().filter_map(move |(key, json)| {
                 let (name, inner): (&'a str, &'a Decl) = match &decl.kind {
-                    Kind::Dynamic => (key, decl),
-                    Kind::Map(values) => (key, values),
+                    DeclKind::Dynamic => (key, decl),
+                    DeclKind::Map(values) => (key, values),
                     _ => {
                         let field = decl.json_field(key)?;
                         (field.name.as_deref().unwrap_or(key), &field.decl)

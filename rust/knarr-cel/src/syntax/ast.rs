@@ -6,9 +6,9 @@ use knarr_value::Str;
 
 /// A node's index in its [`Ast`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Id(u32);
+pub struct NodeId(u32);
 
-impl Id {
+impl NodeId {
     pub fn index(self) -> usize {
         self.0 as usize
     }
@@ -36,34 +36,34 @@ pub enum Node {
     TypeName(Str),
     /// `operand.field`, or `has(operand.field)` if `test`.
     Select {
-        operand: Id,
+        operand: NodeId,
         field: Str,
         test: bool,
     },
     /// `function(args)`, or `target.function(args)`.
     Call {
         function: Str,
-        target: Option<Id>,
-        args: Vec<Id>,
+        target: Option<NodeId>,
+        args: Vec<NodeId>,
     },
     /// A list literal. Elements marked with `?` are left out if they have no value.
-    List(Vec<Element>),
-    Map(Vec<Entry>),
+    List(Vec<ListElement>),
+    Map(Vec<MapEntry>),
     /// A message literal, `name{...}`. Kubernetes allows none, so only the name is kept, for the error.
     Message(Str),
     Fold(Box<Fold>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Element {
-    pub value: Id,
+pub struct ListElement {
+    pub value: NodeId,
     pub optional: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Entry {
-    pub key: Id,
-    pub value: Id,
+pub struct MapEntry {
+    pub key: NodeId,
+    pub value: NodeId,
     pub optional: bool,
 }
 
@@ -79,36 +79,36 @@ pub struct Entry {
 /// accumulator variable.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fold {
-    pub range: Id,
+    pub range: NodeId,
     pub first: Str,
     pub second: Option<Str>,
     pub accumulator: Str,
-    pub init: Id,
-    pub condition: Id,
-    pub step: Id,
-    pub result: Id,
+    pub init: NodeId,
+    pub condition: NodeId,
+    pub step: NodeId,
+    pub result: NodeId,
     pub form: MacroForm,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum MacroForm {
-    All(Id),
-    Exists(Id),
-    ExistsOne(Id),
+    All(NodeId),
+    Exists(NodeId),
+    ExistsOne(NodeId),
     /// Builds a list from the elements that match the filter.
     List {
-        filter: Option<Id>,
-        value: Id,
+        filter: Option<NodeId>,
+        value: NodeId,
     },
     /// Builds a map with the same keys as the range, and new values.
     Map {
-        filter: Option<Id>,
-        value: Id,
+        filter: Option<NodeId>,
+        value: NodeId,
     },
     /// Merges the maps that `value` yields.
     Entries {
-        filter: Option<Id>,
-        value: Id,
+        filter: Option<NodeId>,
+        value: NodeId,
     },
     /// Binds a variable for `result` without looping. `used` says whether `result` reads the variable.
     Bind {
@@ -129,21 +129,21 @@ pub struct Ast {
 }
 
 impl Ast {
-    pub fn add(&mut self, at: u32, node: Node) -> Id {
+    pub fn add(&mut self, at: u32, node: Node) -> NodeId {
         self.nodes.push((node, at));
-        Id(self.nodes.len() as u32 - 1)
+        NodeId(self.nodes.len() as u32 - 1)
     }
 
-    pub fn node(&self, id: Id) -> &Node {
+    pub fn node(&self, id: NodeId) -> &Node {
         &self.nodes[id.index()].0
     }
 
-    pub fn replace(&mut self, id: Id, node: Node) {
+    pub fn replace(&mut self, id: NodeId, node: Node) {
         self.nodes[id.index()].0 = node;
     }
 
     /// The source offset of a node, in code points.
-    pub fn offset(&self, id: Id) -> u32 {
+    pub fn offset(&self, id: NodeId) -> u32 {
         self.nodes[id.index()].1
     }
 
@@ -151,12 +151,12 @@ impl Ast {
         self.nodes.len()
     }
 
-    pub fn add_call(&mut self, at: u32, function: &str, args: &[Id]) -> Id {
+    pub fn add_call(&mut self, at: u32, function: &str, args: &[NodeId]) -> NodeId {
         self.add(at, Node::Call { function: function.into(), target: None, args: args.to_vec() })
     }
 
     /// Returns the dotted name `a.b.c`, if the node is only an identifier with field selections.
-    pub fn qualified_name(&self, id: Id) -> Option<String> {
+    pub fn qualified_name(&self, id: NodeId) -> Option<String> {
         match self.node(id) {
             Node::Ident(name) => Some(name.to_string()),
             Node::Select { operand, field, test: false } => Some(format!("{}.{field}", self.qualified_name(*operand)?)),
@@ -171,7 +171,7 @@ impl Ast {
 
     /// Returns each `field` for which the expression contains `variable.field`.
     pub fn selected_fields_of(&self, variable: &str) -> Vec<Str> {
-        let is_it = |id: Id| matches!(self.node(id), Node::Ident(ident) if ident == variable);
+        let is_it = |id: NodeId| matches!(self.node(id), Node::Ident(ident) if ident == variable);
         let selected = self.nodes.iter().filter_map(|(node, _)| match node {
             Node::Select { operand, field, .. } if is_it(*operand) => Some(field.clone()),
             _ => None,
@@ -180,17 +180,17 @@ impl Ast {
     }
 
     /// Whether the identifier `name` occurs in the nodes after `first`, up to and including `last`.
-    pub fn has_identifier_between(&self, name: &str, first: Id, last: Id) -> bool {
+    pub fn has_identifier_between(&self, name: &str, first: NodeId, last: NodeId) -> bool {
         let part = self.nodes.get(first.index() + 1..=last.index()).unwrap_or_default();
         part.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
     }
 
     /// Whether the tree is within [`HEIGHT_MAX`]; adds an issue if not.
-    pub fn check_height(&self, root: Id, issues: &mut Vec<Issue>) -> bool {
+    pub fn check_height(&self, root: NodeId, issues: &mut Vec<Issue>) -> bool {
         // One pass is enough, because every node comes after its children.
         let mut heights: Vec<usize> = Vec::with_capacity(self.len());
         for id in 0..=root.0 {
-            heights.push(1 + self.children(Id(id)).iter().map(|child| heights[child.index()]).max().unwrap_or(0));
+            heights.push(1 + self.children(NodeId(id)).iter().map(|child| heights[child.index()]).max().unwrap_or(0));
         }
         let fits = heights[root.index()] <= HEIGHT_MAX;
         issues.extend((!fits).then(|| Issue { at: None, message: "max recursion depth exceeded".to_owned() }));
@@ -198,7 +198,7 @@ impl Ast {
     }
 
     /// The nodes directly below a node.
-    pub fn children(&self, id: Id) -> Vec<Id> {
+    pub fn children(&self, id: NodeId) -> Vec<NodeId> {
         match self.node(id) {
             Node::Invalid | Node::Literal(_) | Node::Ident(_) | Node::TypeName(_) | Node::Message(_) => Vec::new(),
             Node::Select { operand, .. } => vec![*operand],

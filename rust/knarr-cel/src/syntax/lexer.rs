@@ -3,7 +3,7 @@
 use crate::syntax::issues::Issue;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum TokenKind {
     /// An operator, bracket or keyword.
     Symbol(&'static str),
     Float,
@@ -20,7 +20,7 @@ pub enum Kind {
 /// A token with its source offsets in code points.
 #[derive(Clone, Copy, Debug)]
 pub struct Token {
-    pub kind: Kind,
+    pub kind: TokenKind,
     pub start: usize,
     pub end: usize,
 }
@@ -57,7 +57,7 @@ pub fn tokenize(text: &[char], issues: &mut Vec<Issue>) -> Vec<Token> {
             }
         }
     }
-    tokens.push(Token { kind: Kind::End, start: text.len(), end: text.len() });
+    tokens.push(Token { kind: TokenKind::End, start: text.len(), end: text.len() });
     tokens
 }
 
@@ -82,7 +82,7 @@ impl Lexer<'_> {
     }
 
     /// Returns the kind and end of the next token, or the offset of the offending character.
-    fn scan_token(&self) -> Result<(Kind, usize), usize> {
+    fn scan_token(&self) -> Result<(TokenKind, usize), usize> {
         let (first, next) = (self.peek(self.at), self.peek(self.at + 1));
         if first.is_ascii_digit() || (first == '.' && next.is_ascii_digit()) {
             return Ok(self.scan_number());
@@ -94,7 +94,7 @@ impl Lexer<'_> {
         let raw = matches!(self.peek(quoted), 'r' | 'R');
         if matches!(self.peek(quoted + usize::from(raw)), '"' | '\'') {
             match self.scan_string(quoted + usize::from(raw), raw) {
-                Ok(end) => return Ok((if bytes { Kind::Bytes } else { Kind::Str }, end)),
+                Ok(end) => return Ok((if bytes { TokenKind::Bytes } else { TokenKind::Str }, end)),
                 Err(stop) if !first.is_ascii_alphabetic() => return Err(stop),
                 Err(_) => {}
             }
@@ -103,28 +103,32 @@ impl Lexer<'_> {
             let end = self.scan_while(self.at, |c| c.is_ascii_alphanumeric() || c == '_');
             let word: String = self.text[self.at..end].iter().collect();
             let keyword = KEYWORDS.iter().find(|k| **k == word);
-            return Ok((keyword.map_or(Kind::Ident, |k| Kind::Symbol(k)), end));
+            return Ok((keyword.map_or(TokenKind::Ident, |k| TokenKind::Symbol(k)), end));
         }
         if first == '`' {
             let end =
                 self.scan_while(self.at + 1, |c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | '/' | ' '));
-            return if end > self.at + 1 && self.peek(end) == '`' { Ok((Kind::Escaped, end + 1)) } else { Err(end) };
+            return if end > self.at + 1 && self.peek(end) == '`' {
+                Ok((TokenKind::Escaped, end + 1))
+            } else {
+                Err(end)
+            };
         }
         let sign = SYMBOLS.iter().find(|sign| {
             sign.chars().enumerate().all(|(i, c)| self.peek(self.at + i) == c && self.at + i < self.text.len())
         });
         match sign {
-            Some(sign) => Ok((Kind::Symbol(sign), self.at + sign.len())),
+            Some(sign) => Ok((TokenKind::Symbol(sign), self.at + sign.len())),
             // After a single `=`, `&` or `|`, the offending character is the next one.
             None => Err(self.at + usize::from(matches!(first, '=' | '&' | '|'))),
         }
     }
 
-    fn scan_number(&self) -> (Kind, usize) {
+    fn scan_number(&self) -> (TokenKind, usize) {
         let digits = |from| self.scan_while(from, |c| c.is_ascii_digit());
         let suffixed = |end| match self.peek(end) {
-            'u' | 'U' => (Kind::Uint, end + 1),
-            _ => (Kind::Int, end),
+            'u' | 'U' => (TokenKind::Uint, end + 1),
+            _ => (TokenKind::Int, end),
         };
         if self.peek(self.at) == '0' && self.peek(self.at + 1) == 'x' {
             let end = self.scan_while(self.at + 2, |c| c.is_ascii_hexdigit());
@@ -141,10 +145,10 @@ impl Lexer<'_> {
         if matches!(self.peek(end), 'e' | 'E') {
             let sign = usize::from(matches!(self.peek(end + 1), '+' | '-'));
             if self.peek(end + 1 + sign).is_ascii_digit() {
-                return (Kind::Float, digits(end + 1 + sign));
+                return (TokenKind::Float, digits(end + 1 + sign));
             }
         }
-        if float { (Kind::Float, end) } else { suffixed(end) }
+        if float { (TokenKind::Float, end) } else { suffixed(end) }
     }
 
     /// Returns the end of the string whose opening quote is at `from`, or the offset of the error.

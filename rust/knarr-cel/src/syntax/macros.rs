@@ -1,12 +1,18 @@
 //! `has`, `all`, `map` and the other macros: calls that are replaced by other expressions while parsing.
 
-use crate::syntax::ast::{ACCUMULATOR, Ast, Element, Fold, Id, Literal, MacroForm, Node};
+use crate::syntax::ast::{ACCUMULATOR, Ast, Fold, ListElement, Literal, MacroForm, Node, NodeId};
 use crate::syntax::issues::Issue;
 use knarr_value::Str;
 
 /// Expands a macro, or returns None for an ordinary call. All new nodes get the offset `at`, which is that of the
 /// macro's opening parenthesis.
-pub fn expand(ast: &mut Ast, at: u32, function: &str, target: Option<Id>, args: &[Id]) -> Option<Result<Id, Issue>> {
+pub fn expand(
+    ast: &mut Ast,
+    at: u32,
+    function: &str,
+    target: Option<NodeId>,
+    args: &[NodeId],
+) -> Option<Result<NodeId, Issue>> {
     let Some(target) = target else {
         return (function == "has" && args.len() == 1).then(|| expand_has(ast, at, args[0]));
     };
@@ -24,7 +30,7 @@ pub fn expand(ast: &mut Ast, at: u32, function: &str, target: Option<Id>, args: 
     Some(expanded)
 }
 
-fn expand_has(ast: &mut Ast, at: u32, arg: Id) -> Result<Id, Issue> {
+fn expand_has(ast: &mut Ast, at: u32, arg: NodeId) -> Result<NodeId, Issue> {
     match ast.node(arg).clone() {
         Node::Select { operand, field, .. } => Ok(ast.add(at, Node::Select { operand, field, test: true })),
         _ => Err(Issue::new(ast.offset(arg), "invalid argument to has() macro")),
@@ -32,7 +38,7 @@ fn expand_has(ast: &mut Ast, at: u32, arg: Id) -> Result<Id, Issue> {
 }
 
 /// The name of a variable that the macro declares.
-fn variable_name(ast: &Ast, arg: Id, otherwise: &str) -> Result<Str, Issue> {
+fn variable_name(ast: &Ast, arg: NodeId, otherwise: &str) -> Result<Str, Issue> {
     match ast.node(arg) {
         Node::Ident(name) if name == "__result__" => {
             Err(Issue::new(ast.offset(arg), "iteration variable overwrites accumulator variable"))
@@ -47,10 +53,10 @@ fn expand_one_variable_macro(
     ast: &mut Ast,
     at: u32,
     function: &str,
-    range: Id,
-    first: Id,
-    args: &[Id],
-) -> Result<Id, Issue> {
+    range: NodeId,
+    first: NodeId,
+    args: &[NodeId],
+) -> Result<NodeId, Issue> {
     let otherwise = if matches!(function, "map" | "filter") {
         "argument is not an identifier"
     } else {
@@ -69,7 +75,13 @@ fn expand_one_variable_macro(
 }
 
 /// Expands a macro with two variables: index and element, or key and value.
-fn expand_two_variable_macro(ast: &mut Ast, at: u32, function: &str, range: Id, args: &[Id]) -> Result<Id, Issue> {
+fn expand_two_variable_macro(
+    ast: &mut Ast,
+    at: u32,
+    function: &str,
+    range: NodeId,
+    args: &[NodeId],
+) -> Result<NodeId, Issue> {
     let first = variable_name(ast, args[0], "argument must be a simple name")?;
     let second = variable_name(ast, args[1], "argument must be a simple name")?;
     if first == second {
@@ -88,7 +100,7 @@ fn expand_two_variable_macro(ast: &mut Ast, at: u32, function: &str, range: Id, 
 }
 
 /// Builds the comprehension ([`Fold`]) of a macro.
-fn build_fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form: MacroForm) -> Id {
+fn build_fold(ast: &mut Ast, at: u32, range: NodeId, first: Str, second: Option<Str>, form: MacroForm) -> NodeId {
     let accumulator = |ast: &mut Ast| ast.add(at, Node::Ident(ACCUMULATOR.into()));
     let literal = |ast: &mut Ast, value: Literal| ast.add(at, Node::Literal(value));
     let (init, condition, step) = match form {
@@ -118,7 +130,7 @@ fn build_fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>
             let init = ast.add(at, Node::List(Vec::new()));
             let condition = literal(ast, Literal::Bool(true));
             let so_far = accumulator(ast);
-            let one = ast.add(at, Node::List(vec![Element { value, optional: false }]));
+            let one = ast.add(at, Node::List(vec![ListElement { value, optional: false }]));
             let step = ast.add_call(at, "_+_", &[so_far, one]);
             (init, condition, apply_filter(ast, at, filter, step))
         }
@@ -144,7 +156,7 @@ fn build_fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>
     ast.add(at, Node::Fold(Box::new(Fold { range, first, second, accumulator, init, condition, step, result, form })))
 }
 
-fn apply_filter(ast: &mut Ast, at: u32, filter: Option<Id>, step: Id) -> Id {
+fn apply_filter(ast: &mut Ast, at: u32, filter: Option<NodeId>, step: NodeId) -> NodeId {
     let Some(filter) = filter else { return step };
     let so_far = ast.add(at, Node::Ident(ACCUMULATOR.into()));
     ast.add_call(at, "_?_:_", &[filter, step, so_far])
@@ -152,7 +164,14 @@ fn apply_filter(ast: &mut Ast, at: u32, filter: Option<Id>, step: Id) -> Id {
 
 /// Expands `t.optMap(x, body)` to `t.hasValue() ? optional.of(body) : optional.none()`, with `x` bound to `t.value()`.
 /// `optFlatMap` omits `optional.of`, because its body is already optional.
-fn expand_optional(ast: &mut Ast, at: u32, function: &str, target: Id, name: Id, body: Id) -> Result<Id, Issue> {
+fn expand_optional(
+    ast: &mut Ast,
+    at: u32,
+    function: &str,
+    target: NodeId,
+    name: NodeId,
+    body: NodeId,
+) -> Result<NodeId, Issue> {
     let Node::Ident(variable) = ast.node(name).clone() else {
         let message = format!("{function}() variable name must be a simple identifier");
         return Err(Issue::new(ast.offset(name), message));

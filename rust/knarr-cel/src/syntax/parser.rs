@@ -2,9 +2,9 @@
 
 mod recovery;
 
-use crate::syntax::ast::{Ast, Element, Entry, Id, Literal, Node};
+use crate::syntax::ast::{Ast, ListElement, Literal, MapEntry, Node, NodeId};
 use crate::syntax::issues::Issue;
-use crate::syntax::lexer::{self, Kind, Token};
+use crate::syntax::lexer::{self, Token, TokenKind};
 use crate::syntax::{macros, unquote};
 
 /// The maximum length of an expression, in code points.
@@ -13,7 +13,7 @@ const SOURCE_CHARS_MAX: usize = 100_000;
 const DEPTH_MAX: usize = 250;
 
 /// Reserved words, which may name fields but not variables.
-pub(crate) const RESERVED: [&str; 17] = [
+pub(crate) const RESERVED_WORDS: [&str; 17] = [
     "as",
     "break",
     "const",
@@ -37,7 +37,7 @@ const START_TOKENS: &str = "'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UIN
 
 /// The recursive grammar rules, whose depths are counted separately.
 #[derive(Clone, Copy)]
-enum Rule {
+enum GrammarRule {
     Expr,
     Relation,
     Calc,
@@ -46,7 +46,7 @@ enum Rule {
 
 /// A fatal parse error, for which an issue has been recorded.
 struct Abort;
-type ParseResult = Result<Id, Abort>;
+type ParseResult = Result<NodeId, Abort>;
 
 struct Parser<'a> {
     text: &'a [char],
@@ -62,7 +62,7 @@ struct Parser<'a> {
 }
 
 /// Parses an expression into a tree and its root. On errors, adds them to `issues` and returns None.
-pub fn parse(source: &str, issues: &mut Vec<Issue>) -> Option<(Ast, Id)> {
+pub fn parse(source: &str, issues: &mut Vec<Issue>) -> Option<(Ast, NodeId)> {
     let text: Vec<char> = source.chars().collect();
     if text.len() > SOURCE_CHARS_MAX {
         let message =
@@ -74,8 +74,8 @@ pub fn parse(source: &str, issues: &mut Vec<Issue>) -> Option<(Ast, Id)> {
     let mut parser =
         Parser { text: &text, tokens, next: 0, ast: Ast::default(), issues, depth: [0; 4], open: 0, recovering: false };
     let root = parser.parse_expr();
-    if root.is_ok() && parser.peek() != Kind::End {
-        let what = if parser.peek_after(1) == Kind::End { "extraneous" } else { "mismatched" };
+    if root.is_ok() && parser.peek() != TokenKind::End {
+        let what = if parser.peek_after(1) == TokenKind::End { "extraneous" } else { "mismatched" };
         parser.syntax_error(&format!("{what} input '{}' expecting <EOF>", parser.token_text()));
     }
     let ast = parser.ast;
@@ -87,16 +87,16 @@ impl Parser<'_> {
         self.tokens[self.next]
     }
 
-    fn peek(&self) -> Kind {
+    fn peek(&self) -> TokenKind {
         self.token().kind
     }
 
-    fn peek_after(&self, n: usize) -> Kind {
-        self.tokens.get(self.next + n).map_or(Kind::End, |t| t.kind)
+    fn peek_after(&self, n: usize) -> TokenKind {
+        self.tokens.get(self.next + n).map_or(TokenKind::End, |t| t.kind)
     }
 
     fn is_at_symbol(&self, sign: &str) -> bool {
-        matches!(self.peek(), Kind::Symbol(s) if s == sign)
+        matches!(self.peek(), TokenKind::Symbol(s) if s == sign)
     }
 
     fn advance(&mut self) -> Token {
@@ -104,8 +104,8 @@ impl Parser<'_> {
         self.next = (self.next + 1).min(self.tokens.len() - 1);
         self.recovering = false;
         match token.kind {
-            Kind::Symbol("(" | "[" | "{") => self.open += 1,
-            Kind::Symbol(")" | "]" | "}") => self.open = self.open.saturating_sub(1),
+            TokenKind::Symbol("(" | "[" | "{") => self.open += 1,
+            TokenKind::Symbol(")" | "]" | "}") => self.open = self.open.saturating_sub(1),
             _ => {}
         }
         token
@@ -125,12 +125,12 @@ impl Parser<'_> {
     }
 
     /// Reports an error and returns a placeholder node.
-    fn error_node(&mut self, at: u32, message: impl Into<String>) -> Id {
+    fn error_node(&mut self, at: u32, message: impl Into<String>) -> NodeId {
         self.report(at, message);
         self.ast.add(at, Node::Invalid)
     }
 
-    fn enter_rule(&mut self, rule: Rule) -> Result<(), Abort> {
+    fn enter_rule(&mut self, rule: GrammarRule) -> Result<(), Abort> {
         self.depth[rule as usize] += 1;
         if self.depth[rule as usize] > DEPTH_MAX {
             let message = format!("expression recursion limit exceeded: {DEPTH_MAX}");
@@ -141,7 +141,7 @@ impl Parser<'_> {
     }
 
     /// Parses a recursive rule and then restores its depth.
-    fn parse_nested(&mut self, rule: Rule, parse: impl FnOnce(&mut Self) -> ParseResult) -> ParseResult {
+    fn parse_nested(&mut self, rule: GrammarRule, parse: impl FnOnce(&mut Self) -> ParseResult) -> ParseResult {
         let before = self.depth[rule as usize];
         self.enter_rule(rule)?;
         let parsed = parse(self)?;
@@ -151,7 +151,7 @@ impl Parser<'_> {
 
     /// Parses a whole expression, which may be a conditional: `a || b ? c : d`.
     fn parse_expr(&mut self) -> ParseResult {
-        self.parse_nested(Rule::Expr, |p| {
+        self.parse_nested(GrammarRule::Expr, |p| {
             let condition = p.parse_or()?;
             let Some(at) = p.consume_symbol("?") else { return Ok(condition) };
             let yes = p.parse_or()?;
@@ -184,12 +184,12 @@ impl Parser<'_> {
 
     fn parse_binary(
         &mut self,
-        rule: Rule,
+        rule: GrammarRule,
         operators: &[&'static str],
         mut term: impl FnMut(&mut Self) -> ParseResult,
     ) -> ParseResult {
         let mut left = term(self)?;
-        while let Kind::Symbol(sign) = self.peek()
+        while let TokenKind::Symbol(sign) = self.peek()
             && operators.contains(&sign)
         {
             self.enter_rule(rule)?;
@@ -203,12 +203,16 @@ impl Parser<'_> {
 
     fn parse_relation(&mut self) -> ParseResult {
         const OPERATORS: [&str; 7] = ["<", "<=", ">=", ">", "==", "!=", "in"];
-        self.parse_nested(Rule::Relation, |p| p.parse_binary(Rule::Relation, &OPERATORS, Self::parse_arithmetic))
+        self.parse_nested(GrammarRule::Relation, |p| {
+            p.parse_binary(GrammarRule::Relation, &OPERATORS, Self::parse_arithmetic)
+        })
     }
 
     fn parse_arithmetic(&mut self) -> ParseResult {
-        self.parse_nested(Rule::Calc, |p| {
-            p.parse_binary(Rule::Calc, &["+", "-"], |p| p.parse_binary(Rule::Calc, &["*", "/", "%"], Self::parse_unary))
+        self.parse_nested(GrammarRule::Calc, |p| {
+            p.parse_binary(GrammarRule::Calc, &["+", "-"], |p| {
+                p.parse_binary(GrammarRule::Calc, &["*", "/", "%"], Self::parse_unary)
+            })
         })
     }
 
@@ -224,7 +228,7 @@ impl Parser<'_> {
                 count += 1;
             }
             if !starts_expression(self.peek()) {
-                let shown = if self.peek() == Kind::End { String::new() } else { self.token_text() };
+                let shown = if self.peek() == TokenKind::End { String::new() } else { self.token_text() };
                 match sign {
                     "!" => return self.recover_negation(),
                     _ => self.syntax_error(&format!("no viable alternative at input '-{shown}'")),
@@ -247,11 +251,11 @@ impl Parser<'_> {
     }
 
     fn at_negative_number(&self) -> bool {
-        self.is_at_symbol("-") && matches!(self.peek_after(1), Kind::Int | Kind::Float)
+        self.is_at_symbol("-") && matches!(self.peek_after(1), TokenKind::Int | TokenKind::Float)
     }
 
     fn parse_member(&mut self) -> ParseResult {
-        self.parse_nested(Rule::Member, |p| {
+        self.parse_nested(GrammarRule::Member, |p| {
             let mut operand = p.parse_primary()?;
             loop {
                 if let Some(at) = p.consume_symbol(".") {
@@ -264,23 +268,23 @@ impl Parser<'_> {
                 } else {
                     return Ok(operand);
                 }
-                p.enter_rule(Rule::Member)?;
+                p.enter_rule(GrammarRule::Member)?;
             }
         })
     }
 
     /// Parses `.name`, `.?name` or `.name(args)`.
-    fn parse_field(&mut self, at: u32, operand: Id) -> ParseResult {
+    fn parse_field(&mut self, at: u32, operand: NodeId) -> ParseResult {
         let optional = self.consume_symbol("?").is_some();
         let token = self.token();
-        if !matches!(token.kind, Kind::Ident | Kind::Escaped) {
-            let shown = if token.kind == Kind::End { String::new() } else { self.token_text() };
+        if !matches!(token.kind, TokenKind::Ident | TokenKind::Escaped) {
+            let shown = if token.kind == TokenKind::End { String::new() } else { self.token_text() };
             self.syntax_error(&format!("no viable alternative at input '.{shown}'"));
             return Ok(self.skip_invalid_expression());
         }
         self.advance();
         let name = self.text(token);
-        if token.kind == Kind::Escaped {
+        if token.kind == TokenKind::Escaped {
             return Ok(self.error_node(token.start as u32, "unsupported syntax: '`'"));
         }
         if optional {
@@ -295,7 +299,7 @@ impl Parser<'_> {
     }
 
     /// Parses the arguments after an opening parenthesis.
-    fn parse_args(&mut self) -> Result<Vec<Id>, Abort> {
+    fn parse_args(&mut self) -> Result<Vec<NodeId>, Abort> {
         let mut args = Vec::new();
         if self.consume_symbol(")").is_some() {
             return Ok(args);
@@ -309,7 +313,13 @@ impl Parser<'_> {
         }
     }
 
-    fn build_call_or_expand_macro(&mut self, at: u32, function: &str, target: Option<Id>, args: Vec<Id>) -> Id {
+    fn build_call_or_expand_macro(
+        &mut self,
+        at: u32,
+        function: &str,
+        target: Option<NodeId>,
+        args: Vec<NodeId>,
+    ) -> NodeId {
         match macros::expand(&mut self.ast, at, function, target, &args) {
             Some(Ok(id)) => id,
             Some(Err(issue)) => {
@@ -324,35 +334,35 @@ impl Parser<'_> {
         let token = self.token();
         let at = token.start as u32;
         match token.kind {
-            Kind::Ident => self.parse_name(at, ""),
-            Kind::Symbol(".") if self.peek_after(1) == Kind::Ident => {
+            TokenKind::Ident => self.parse_name(at, ""),
+            TokenKind::Symbol(".") if self.peek_after(1) == TokenKind::Ident => {
                 self.advance();
                 self.parse_name(at, ".")
             }
-            Kind::Symbol("(") => {
+            TokenKind::Symbol("(") => {
                 self.advance();
                 let inner = self.parse_expr()?;
                 self.expect(")")?;
                 Ok(inner)
             }
-            Kind::Symbol("[") => {
+            TokenKind::Symbol("[") => {
                 self.advance();
                 let mut elements = Vec::new();
                 self.parse_items("]", |p| {
                     let optional = p.consume_symbol("?").is_some();
-                    elements.push(Element { value: p.parse_expr()?, optional });
+                    elements.push(ListElement { value: p.parse_expr()?, optional });
                     Ok(())
                 })?;
                 Ok(self.ast.add(at, Node::List(elements)))
             }
-            Kind::Symbol("{") => {
+            TokenKind::Symbol("{") => {
                 self.advance();
                 let mut entries = Vec::new();
                 self.parse_items("}", |p| {
                     let optional = p.consume_symbol("?").is_some();
                     let key = p.parse_expr()?;
                     p.expect(":")?;
-                    entries.push(Entry { key, value: p.parse_expr()?, optional });
+                    entries.push(MapEntry { key, value: p.parse_expr()?, optional });
                     Ok(())
                 })?;
                 Ok(self.ast.add(at, Node::Map(entries)))
@@ -369,7 +379,7 @@ impl Parser<'_> {
     ) -> Result<(), Abort> {
         if !self.is_at_symbol(close) && !self.is_at_symbol(",") {
             item(self)?;
-            while self.is_at_symbol(",") && self.peek_after(1) != Kind::Symbol(close) {
+            while self.is_at_symbol(",") && self.peek_after(1) != TokenKind::Symbol(close) {
                 self.advance();
                 item(self)?;
             }
@@ -378,7 +388,7 @@ impl Parser<'_> {
         if self.consume_symbol(close).is_some() {
             return Ok(());
         }
-        let what = if self.peek_after(1) == Kind::Symbol(close) { "extraneous" } else { "mismatched" };
+        let what = if self.peek_after(1) == TokenKind::Symbol(close) { "extraneous" } else { "mismatched" };
         self.syntax_error(&format!("{what} input '{}' expecting {{'{close}', ','}}", self.token_text()));
         Err(Abort)
     }
@@ -386,15 +396,15 @@ impl Parser<'_> {
     /// Parses a variable, a call or a message: `a`, `a(b)`, `a.b{c: d}`.
     fn parse_name(&mut self, at: u32, dot: &str) -> ParseResult {
         let mut after = 1;
-        while self.peek_after(after) == Kind::Symbol(".") && self.peek_after(after + 1) == Kind::Ident {
+        while self.peek_after(after) == TokenKind::Symbol(".") && self.peek_after(after + 1) == TokenKind::Ident {
             after += 2;
         }
-        if self.peek_after(after) == Kind::Symbol("{") {
+        if self.peek_after(after) == TokenKind::Symbol("{") {
             return self.parse_message(dot);
         }
         let token = self.advance();
         let name = self.text(token);
-        if RESERVED.contains(&name.as_str()) {
+        if RESERVED_WORDS.contains(&name.as_str()) {
             // Consume the arguments, if any, so that parsing can continue after the call.
             if self.consume_symbol("(").is_some() {
                 self.parse_args()?;
@@ -418,7 +428,7 @@ impl Parser<'_> {
         let at = self.advance().start as u32;
         self.parse_items("}", |p| {
             p.consume_symbol("?");
-            if !matches!(p.peek(), Kind::Ident | Kind::Escaped) {
+            if !matches!(p.peek(), TokenKind::Ident | TokenKind::Escaped) {
                 p.syntax_error(&format!(
                     "mismatched input '{}' expecting {{'}}', ',', '?', IDENTIFIER, ESC_IDENTIFIER}}",
                     p.token_text()
@@ -438,21 +448,23 @@ impl Parser<'_> {
         let sign = if negative { "-" } else { "" };
         let text = self.text(token);
         let literal = match token.kind {
-            Kind::Int => parse_integer(&text, |digits, radix| i64::from_str_radix(&format!("{sign}{digits}"), radix))
-                .map(Literal::Int)
-                .ok_or("invalid int literal"),
-            Kind::Uint => parse_integer(&text[..text.len() - 1], u64::from_str_radix)
+            TokenKind::Int => {
+                parse_integer(&text, |digits, radix| i64::from_str_radix(&format!("{sign}{digits}"), radix))
+                    .map(Literal::Int)
+                    .ok_or("invalid int literal")
+            }
+            TokenKind::Uint => parse_integer(&text[..text.len() - 1], u64::from_str_radix)
                 .map(Literal::Uint)
                 .ok_or("invalid uint literal"),
-            Kind::Float => {
+            TokenKind::Float => {
                 let value: Option<f64> = format!("{sign}{text}").parse().ok();
                 value.filter(|v| v.is_finite()).map(Literal::Double).ok_or("invalid double literal")
             }
-            Kind::Str => unquote::string(&text).map(|s| Literal::Str(s.into())),
-            Kind::Bytes => unquote::bytes(&text[1..]).map(Literal::Bytes),
-            Kind::Symbol("true") => Ok(Literal::Bool(true)),
-            Kind::Symbol("false") => Ok(Literal::Bool(false)),
-            Kind::Symbol("null") => Ok(Literal::Null),
+            TokenKind::Str => unquote::string(&text).map(|s| Literal::Str(s.into())),
+            TokenKind::Bytes => unquote::bytes(&text[1..]).map(Literal::Bytes),
+            TokenKind::Symbol("true") => Ok(Literal::Bool(true)),
+            TokenKind::Symbol("false") => Ok(Literal::Bool(false)),
+            TokenKind::Symbol("null") => Ok(Literal::Null),
             _ => return self.recover_expression(false),
         };
         self.advance();
@@ -464,10 +476,10 @@ impl Parser<'_> {
 }
 
 /// Whether an expression may begin with the token.
-fn starts_expression(kind: Kind) -> bool {
+fn starts_expression(kind: TokenKind) -> bool {
     match kind {
-        Kind::Symbol(s) => ["[", "{", "(", ".", "-", "!", "true", "false", "null"].contains(&s),
-        Kind::Escaped | Kind::End => false,
+        TokenKind::Symbol(s) => ["[", "{", "(", ".", "-", "!", "true", "false", "null"].contains(&s),
+        TokenKind::Escaped | TokenKind::End => false,
         _ => true,
     }
 }
@@ -484,8 +496,8 @@ mod tests {
     use super::*;
 
     /// The tree with every operator written as a call.
-    fn show(ast: &Ast, id: Id) -> String {
-        let list = |ids: &[Id]| ids.iter().map(|id| show(ast, *id)).collect::<Vec<_>>().join(", ");
+    fn show(ast: &Ast, id: NodeId) -> String {
+        let list = |ids: &[NodeId]| ids.iter().map(|id| show(ast, *id)).collect::<Vec<_>>().join(", ");
         match ast.node(id) {
             Node::Literal(Literal::Int(i)) => i.to_string(),
             Node::Literal(literal) => format!("{literal:?}"),

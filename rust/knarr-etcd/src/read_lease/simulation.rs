@@ -32,7 +32,7 @@ enum Call {
 }
 
 #[derive(Clone, Copy)]
-enum Answer {
+enum EtcdResponse {
     Registered(i64),
     Renewed(u64),
     NotFound,
@@ -64,19 +64,19 @@ impl Etcd {
         }
     }
 
-    fn execute(&mut self, master: usize, call: Call, now: u64) -> Answer {
+    fn execute(&mut self, master: usize, call: Call, now: u64) -> EtcdResponse {
         match call {
             Call::Register => {
                 self.revoke_leases(|of, _| of == master);
                 self.granted += 1;
                 self.leases.insert(self.granted, (master, now + TTL_MS));
                 self.write(Change::Registered(master));
-                return Answer::Registered(self.granted);
+                return EtcdResponse::Registered(self.granted);
             }
             Call::Renew(lease, sent) => {
-                let Some((_, end)) = self.leases.get_mut(&lease) else { return Answer::NotFound };
+                let Some((_, end)) = self.leases.get_mut(&lease) else { return EtcdResponse::NotFound };
                 *end = now + TTL_MS;
-                return Answer::Renewed(sent);
+                return EtcdResponse::Renewed(sent);
             }
             Call::WriteReadLease(lease, ReadLeaseStep::Create) => {
                 if self.sole.is_none() && self.leases.contains_key(&lease) {
@@ -90,7 +90,7 @@ impl Etcd {
                 }
             }
         }
-        Answer::Done
+        EtcdResponse::Done
     }
 }
 
@@ -104,7 +104,7 @@ struct Master {
     opens_at: Option<usize>,
     paused_until: u64,
     renew_at: u64,
-    answers: Vec<Answer>,
+    answers: Vec<EtcdResponse>,
 }
 
 fn name(master: usize) -> String {
@@ -182,13 +182,15 @@ impl World {
         let master = &mut self.masters[me];
         for answer in std::mem::take(&mut master.answers) {
             match answer {
-                Answer::Registered(lease) => {
+                EtcdResponse::Registered(lease) => {
                     master.group.lease = lease;
                     master.opens_at.get_or_insert(self.etcd.log.len());
                 }
-                Answer::Renewed(sent) => master.group.read_lease.until = Instant(sent * 1_000_000) + self.validity,
-                Answer::NotFound => (master.group.lease, master.renew_at) = (0, 0),
-                Answer::Done => {}
+                EtcdResponse::Renewed(sent) => {
+                    master.group.read_lease.until = Instant(sent * 1_000_000) + self.validity
+                }
+                EtcdResponse::NotFound => (master.group.lease, master.renew_at) = (0, 0),
+                EtcdResponse::Done => {}
             }
         }
         for _ in 0..self.random.below(8) {

@@ -11,7 +11,7 @@ const KIND_BYTES_MAX: usize = 32;
 
 fn find_type_id(types: &TypeTable, api_version: &str, kind: &str) -> Option<TypeId> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    types.kind(group, version, kind).or_else(|| {
+    types.id_of_kind(group, version, kind).or_else(|| {
         let is_meta = matches!(group, "" | "meta.k8s.io");
         types.id(&format!("io.k8s.apimachinery.pkg.apis.meta.v1.{kind}")).filter(|_| is_meta)
     })

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use knarr_admission::{Access, Verdict};
+use knarr_admission::{AuthorizationAttributes, Verdict};
 use knarr_authz::{Attributes, Authorizer, Decision, EscalationError, RoleRef, Rule, Target};
 use knarr_base::User;
 use knarr_machinery::{Guard, Request, RequestBody, Resource, Status};
@@ -78,7 +78,7 @@ impl Guard for EscalationGuard {
         audit::with_current(|trail| trail.record_request(body));
     }
 
-    fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
+    fn authorize(&self, user: &User, access: &AuthorizationAttributes<'_>) -> Verdict {
         let target = match access.resource {
             "" => Target::Path(access.path),
             resource => Target::Resource {

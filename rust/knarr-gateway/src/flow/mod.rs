@@ -20,7 +20,7 @@ use arc_swap::ArcSwap;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use knarr_authz::Attributes;
 use knarr_base::User;
-use knarr_base::limits::UNREAD_BYTES_MAX;
+use knarr_base::limits::UNREAD_RESPONSE_BYTES_MAX;
 use knarr_machinery::Status;
 use knarr_store::{Store, StoreError};
 
@@ -63,7 +63,7 @@ impl Default for FlowLimits {
             // Allow high concurrency, because concurrent writes share an fsync.
             seats: 1_800,
             wait: Duration::from_millis(750),
-            unread_bytes: UNREAD_BYTES_MAX,
+            unread_bytes: UNREAD_RESPONSE_BYTES_MAX,
             requests: 500,
             body_bytes: 128 << 20,
             connections: 10_000,

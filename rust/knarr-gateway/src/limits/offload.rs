@@ -14,7 +14,7 @@ use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_cel::interrupt;
 use knarr_machinery::{Accept, Machinery, Request, Verb};
 use knarr_store::KeySpace;
-use knarr_watch::Worker;
+use knarr_watch::EncodeWorker;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -77,7 +77,7 @@ impl OffloadPool {
     }
 
     /// Returns a worker that encodes large watch events on the user's share of the threads.
-    pub fn worker(self: &Arc<Self>, user: Arc<User>) -> Worker {
+    pub fn worker(self: &Arc<Self>, user: Arc<User>) -> EncodeWorker {
         let offload = self.clone();
         Arc::new(move |job| {
             let (offload, user) = (offload.clone(), user.clone());

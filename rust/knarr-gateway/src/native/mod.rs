@@ -127,7 +127,7 @@ fn reply(answered: Result<(&'static str, Vec<u8>), Status>, mut warnings: Vec<St
 impl ObjectType {
     fn find_type(&self, gateway: &Gateway) -> Result<knarr_value::TypeId, Status> {
         let (group, version) = self.api_version.split_once('/').unwrap_or(("", self.api_version));
-        gateway.machinery.types().kind(group, version, self.kind).ok_or_else(|| Status::internal("no such type"))
+        gateway.machinery.types().id_of_kind(group, version, self.kind).ok_or_else(|| Status::internal("no such type"))
     }
 
     /// The received object, with its apiVersion and kind. Errors: 415, or 400 for an invalid object.

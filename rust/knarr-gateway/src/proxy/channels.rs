@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use knarr_stream::channel::{Input, Output, Protocol};
+use knarr_stream::channel::{ClientChannelMessage, Protocol, ServerChannelMessage};
 use knarr_stream::spdy::{Event, Session, StreamId};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -21,19 +21,19 @@ const READ_BYTES: usize = 64 << 10;
 /// Maps between SPDY streams and WebSocket channels, for exec or for port-forward.
 pub trait Channels {
     /// Forwards the client's data to the kubelet's streams.
-    fn feed(&self, session: &mut Session, input: Input);
+    fn feed(&self, session: &mut Session, input: ClientChannelMessage);
     /// Encodes a stream's bytes as a message to the client. None if there is nothing to send yet.
-    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output>;
+    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<ServerChannelMessage>;
     /// The final message to the client.
-    fn last(&self) -> Option<Output> {
+    fn last(&self) -> Option<ServerChannelMessage> {
         None
     }
 }
 
-pub fn to_message(output: Output) -> Message {
+pub fn to_message(output: ServerChannelMessage) -> Message {
     match output {
-        Output::Binary(bytes) => Message::Binary(bytes),
-        Output::Text(text) => Message::Text(text.into()),
+        ServerChannelMessage::Binary(bytes) => Message::Binary(bytes),
+        ServerChannelMessage::Text(text) => Message::Text(text.into()),
     }
 }
 
@@ -50,7 +50,7 @@ pub async fn relay(
     (socket, protocol): (Socket, Protocol),
     (backend, session): (Upgraded, Session),
     channels: &(impl Channels + Sync),
-    greeting: Vec<Output>,
+    greeting: Vec<ServerChannelMessage>,
     mut writing: Vec<StreamId>,
 ) {
     let session = Mutex::new(session);
@@ -76,7 +76,7 @@ pub async fn relay(
                 if let Some(input) = input {
                     channels.feed(&mut session, input);
                 }
-                session.output()
+                session.take_output()
             };
             if !output.is_empty() && write_and_flush(&mut to_kubelet, &output).await.is_err() {
                 // After a write error, let the other direction drain the kubelet's output and end the relay.

@@ -11,8 +11,8 @@ use futures_util::SinkExt;
 use http::header::{HeaderName, HeaderValue};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use knarr_machinery::Status;
-use knarr_stream::channel::{self, Input, Output, Protocol};
-use knarr_stream::remotecommand::{Streams, failure_status};
+use knarr_stream::channel::{self, ClientChannelMessage, Protocol, ServerChannelMessage};
+use knarr_stream::remotecommand::{RequestedStreams, failure_status};
 use knarr_stream::spdy::{Headers, Role, Session, StreamId};
 use parking_lot::Mutex;
 
@@ -69,12 +69,12 @@ pub async fn serve_exec(gateway: &Gateway, target: Target<'_>, client: Option<On
 }
 
 /// The options in the client's query.
-fn parse_options(query: &Query<'_>) -> (Streams, Vec<String>) {
+fn parse_options(query: &Query<'_>) -> (RequestedStreams, Vec<String>) {
     let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| query.flag(name));
-    (Streams { stdin, stdout, stderr, tty }, query.all("command").map(str::to_owned).collect())
+    (RequestedStreams { stdin, stdout, stderr, tty }, query.all("command").map(str::to_owned).collect())
 }
 
-fn kubelet_query(streams: Streams, command: &[String]) -> String {
+fn kubelet_query(streams: RequestedStreams, command: &[String]) -> String {
     let flags = [("input", streams.stdin), ("output", streams.stdout), ("error", streams.stderr), ("tty", streams.tty)];
     let flags = flags.into_iter().filter(|(_, on)| *on).map(|(name, _)| (name.to_owned(), "1".to_owned()));
     let arguments = command.iter().map(|word| ("command".to_owned(), word.clone()));
@@ -84,7 +84,7 @@ fn kubelet_query(streams: Streams, command: &[String]) -> String {
 async fn bridge_to_kubelet(
     mut socket: Socket,
     protocol: Protocol,
-    streams: Streams,
+    streams: RequestedStreams,
     kubelets: &KubeletClient,
     node: &Address,
     path: &str,
@@ -118,23 +118,23 @@ impl ExecStreams {
 }
 
 impl Channels for ExecStreams {
-    fn feed(&self, session: &mut Session, input: Input) {
+    fn feed(&self, session: &mut Session, input: ClientChannelMessage) {
         match input {
-            Input::Data(channel, data) if channel == channel::STDIN || channel == channel::RESIZE => {
+            ClientChannelMessage::Data(channel, data) if channel == channel::STDIN || channel == channel::RESIZE => {
                 if let Some(stream) = self.stream(channel) {
                     session.send_data(stream, &data);
                 }
             }
-            Input::Close(channel) => {
+            ClientChannelMessage::Close(channel) => {
                 if let Some(stream) = self.stream(channel) {
                     session.finish(stream);
                 }
             }
-            Input::Data(..) => {}
+            ClientChannelMessage::Data(..) => {}
         }
     }
 
-    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output> {
+    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<ServerChannelMessage> {
         let (channel, _) = *self.streams.iter().find(|(_, known)| *known == stream)?;
         if channel == channel::ERROR && !self.protocol.has_status() {
             let mut status_bytes = self.status_bytes.lock();
@@ -145,13 +145,13 @@ impl Channels for ExecStreams {
         Some(self.protocol.encode(channel, data))
     }
 
-    fn last(&self) -> Option<Output> {
+    fn last(&self) -> Option<ServerChannelMessage> {
         let message = legacy_error_text(&self.status_bytes.lock())?;
         Some(self.protocol.encode(channel::ERROR, message.as_bytes()))
     }
 }
 
-async fn relay(socket: Socket, backend: Upgraded, protocol: Protocol, streams: Streams) {
+async fn relay(socket: Socket, backend: Upgraded, protocol: Protocol, streams: RequestedStreams) {
     let mut session = Session::new(Role::Client);
     let mut opened = ExecStreams { protocol, streams: Vec::new(), status_bytes: Mutex::default() };
     for (kind, channel) in streams.types() {

@@ -9,7 +9,7 @@
 
 use hyper::upgrade::Upgraded;
 use knarr_machinery::Status;
-use knarr_stream::channel::{CHANNELS_MAX, Input, Output, Protocol};
+use knarr_stream::channel::{CHANNELS_MAX, ClientChannelMessage, Protocol, ServerChannelMessage};
 use knarr_stream::spdy::{Headers, Role, Session, StreamId};
 
 use super::channels::{self, Channels};
@@ -74,15 +74,15 @@ impl ForwardedPorts {
     }
 
     /// The first bytes of each channel.
-    fn greeting(&self) -> Vec<Output> {
+    fn greeting(&self) -> Vec<ServerChannelMessage> {
         let streams = self.pairs.iter().flat_map(|pair| [(pair.data, pair.port), (pair.error, pair.port)]);
         streams.filter_map(|(stream, port)| self.encode_output(stream, &port.to_le_bytes())).collect()
     }
 }
 
 impl Channels for ForwardedPorts {
-    fn feed(&self, session: &mut Session, input: Input) {
-        if let Input::Data(channel, data) = input
+    fn feed(&self, session: &mut Session, input: ClientChannelMessage) {
+        if let ClientChannelMessage::Data(channel, data) = input
             && channel % 2 == 0
             && let Some(pair) = self.pairs.get(usize::from(channel / 2))
         {
@@ -90,7 +90,7 @@ impl Channels for ForwardedPorts {
         }
     }
 
-    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output> {
+    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<ServerChannelMessage> {
         let mut pairs = self.pairs.iter().enumerate();
         let (index, pair) = pairs.find(|(_, pair)| pair.data == stream || pair.error == stream)?;
         let channel = u8::try_from(2 * index + usize::from(pair.error == stream)).ok()?;

@@ -13,14 +13,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use http::{HeaderValue, Method};
 use knarr_base::WallTime;
-use knarr_client::{Call, Client};
+use knarr_client::{ApiRequest, Client};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::pods::HollowKubelet;
 use crate::Template;
-use crate::sample::{Failure, Sample, json_call, last_resource_version, send};
+use crate::sample::{RequestFailure, Sample, json_call, last_resource_version, send};
 use crate::watch::{NullListener, Watch, WatchStats, random_below};
 
 /// Maximum number of concurrent requests of all nodes, and of watches being opened.
@@ -178,7 +178,12 @@ impl Nodes {
 
     /// Registers `count` nodes, numbered from `first`, from the JSON template `object`. Their watches are opened in the
     /// background. Returns the first failure, which does not stop the other registrations.
-    pub fn add(&self, object: Template, first: u32, count: u32) -> impl Future<Output = Result<(), Failure>> + use<> {
+    pub fn add(
+        &self,
+        object: Template,
+        first: u32,
+        count: u32,
+    ) -> impl Future<Output = Result<(), RequestFailure>> + use<> {
         let (fleet, object) = (self.fleet.clone(), Arc::new(object));
         async move {
             let mut work = JoinSet::new();
@@ -283,7 +288,7 @@ impl Fleet {
         clients.back().cloned().unwrap_or_else(|| Connection::new(self.client.clone()))
     }
 
-    async fn register(self: Arc<Self>, object: Arc<Template>, number: u32) -> Result<(), Failure> {
+    async fn register(self: Arc<Self>, object: Arc<Template>, number: u32) -> Result<(), RequestFailure> {
         let node = Arc::new(Node {
             number,
             connection: self.assign_connection(),
@@ -397,7 +402,7 @@ impl Fleet {
                 self.revision.fetch_max(*revision, Ordering::Relaxed);
             }
             // The Lease was deleted together with its node, so stop the node.
-            Err(Failure { code: 404, .. }) => node.stop_responding(),
+            Err(RequestFailure { code: 404, .. }) => node.stop_responding(),
             // Reread the Lease next time: another client wrote it, or our write succeeded without a response.
             Err(_) => node.revision.store(0, Ordering::Relaxed),
         }
@@ -413,16 +418,16 @@ impl Fleet {
             r#"{{"status":{{"conditions":[{{"type":"Ready","status":"True","lastHeartbeatTime":"{}"}}]}}}}"#,
             self.now_rfc3339()
         );
-        let patch = Call { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path, body, TIMEOUT) };
+        let patch = ApiRequest { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path, body, TIMEOUT) };
         // Ignore errors: the status is reported again in the next round.
         let _ = send(node.client(), &patch).await;
     }
 }
 
 /// Ignores a conflict, because the objects of a returning node already exist.
-fn ignore_conflict(made: Result<(), Failure>) -> Result<(), Failure> {
+fn ignore_conflict(made: Result<(), RequestFailure>) -> Result<(), RequestFailure> {
     match made {
-        Err(Failure { code: 409, .. }) => Ok(()),
+        Err(RequestFailure { code: 409, .. }) => Ok(()),
         other => other,
     }
 }

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use knarr_client::Call;
+use knarr_client::ApiRequest;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Fleet, Node, STRATEGIC_MERGE_PATCH, TIMEOUT};
-use crate::sample::{Failure, json_call, send};
+use crate::sample::{RequestFailure, json_call, send};
 use crate::watch::Listener;
 
 /// The delay before a failed pod write is retried.
@@ -209,13 +209,13 @@ async fn send_pod_write(fleet: &Fleet, node: &Node, work: PodWrite) {
             send(node.client(), &call).await
         };
         match sent {
-            Err(Failure { code: 0 | 429 | 500.., .. }) => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(RequestFailure { code: 0 | 429 | 500.., .. }) => tokio::time::sleep(RETRY_PAUSE).await,
             Ok(_) | Err(_) => return,
         }
     }
 }
 
-fn build_request(work: &PodWrite, now: &str, node: u32) -> Call {
+fn build_request(work: &PodWrite, now: &str, node: u32) -> ApiRequest {
     match work {
         PodWrite::Delete { path, uid } => {
             let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
@@ -224,7 +224,7 @@ fn build_request(work: &PodWrite, now: &str, node: u32) -> Call {
         PodWrite::Report { path, uid, containers, address, exit } => {
             let status = build_pod_status(uid, containers, *address, *exit, now, node);
             let body = json!({"metadata": {"uid": uid}, "status": status}).to_string();
-            Call { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path.clone(), body, TIMEOUT) }
+            ApiRequest { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path.clone(), body, TIMEOUT) }
         }
     }
 }

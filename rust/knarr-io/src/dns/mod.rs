@@ -11,7 +11,10 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use knarr_base::{BorrowedFuture, BoxFuture};
-use knarr_dns::{Answer, Index, Transport, Upstreams, answer, fit_upstream_response, join_upstream, server_failure};
+use knarr_dns::{
+    Index, QueryAction, Transport, Upstreams, answer, append_upstream_answers, build_servfail_response,
+    fit_upstream_response,
+};
 use parking_lot::RwLock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -25,9 +28,9 @@ const QUEUED_MAX: usize = 4096;
 /// How many queries may wait for an upstream server.
 const FORWARDED_MAX: usize = 1536;
 /// How many TCP connections may be open at the same time.
-const STREAMS_MAX: usize = 768;
+const TCP_CONNECTIONS_MAX: usize = 768;
 /// After an answer that takes longer than this, the task yields to the socket and to other tenants.
-const SLOW_ANSWER: Duration = Duration::from_micros(200);
+const SLOW_ANSWER_THRESHOLD: Duration = Duration::from_micros(200);
 /// The size of the UDP receive buffer. The kernel grants at most `net.core.rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 /// How long to wait for an upstream server before trying the next one.
@@ -70,7 +73,7 @@ impl DnsServer {
             clients: RwLock::default(),
             queued: SlotPool::new(QUEUED_MAX),
             forwarding: SlotPool::new(FORWARDED_MAX),
-            streams: SlotPool::new(STREAMS_MAX),
+            streams: SlotPool::new(TCP_CONNECTIONS_MAX),
         };
         DnsServer { shared: Arc::new(shared), stop: watch::Sender::new(()) }
     }
@@ -167,12 +170,12 @@ async fn serve_tcp_connection(shared: &Shared, client: &Client, mut stream: TcpS
 
 impl Shared {
     /// Answers from the index, one query per tenant at a time, so that slow queries mostly delay their own tenant.
-    async fn answer_from_index(&self, client: &Client, query: &[u8], transport: Transport) -> Answer {
+    async fn answer_from_index(&self, client: &Client, query: &[u8], transport: Transport) -> QueryAction {
         let _turn = client.tenant.turn.lock().await;
         let (rotation, began) = (self.rotation.fetch_add(1, Ordering::Relaxed), Instant::now());
         self.answered.fetch_add(1, Ordering::Relaxed);
         let answer = answer(&self.index.read(), &self.zone, query, transport, rotation);
-        if began.elapsed() > SLOW_ANSWER {
+        if began.elapsed() > SLOW_ANSWER_THRESHOLD {
             tokio::task::yield_now().await;
         }
         answer
@@ -182,13 +185,13 @@ impl Shared {
     async fn build_response(
         &self,
         client: &Client,
-        answer: Answer,
+        answer: QueryAction,
         query: &[u8],
         transport: Transport,
     ) -> Option<Vec<u8>> {
         match answer {
-            Answer::Reply(reply) => Some(reply),
-            Answer::Drop => None,
+            QueryAction::Reply(reply) => Some(reply),
+            QueryAction::Drop => None,
             incomplete => Box::pin(self.forward(client, incomplete, query, transport)).await,
         }
     }
@@ -197,20 +200,20 @@ impl Shared {
     async fn forward(
         &self,
         client: &Client,
-        incomplete: Answer,
+        incomplete: QueryAction,
         query: &[u8],
         transport: Transport,
     ) -> Option<Vec<u8>> {
         self.forwarded.fetch_add(1, Ordering::Relaxed);
         let _slot = self.forwarding.try_acquire(client)?;
         match incomplete {
-            Answer::Chase { reply, question, bytes_max } => match self.ask_upstream(&question, transport).await {
-                Some(more) => Some(join_upstream(&reply, &more, bytes_max)),
+            QueryAction::Chase { reply, question, bytes_max } => match self.ask_upstream(&question, transport).await {
+                Some(more) => Some(append_upstream_answers(&reply, &more, bytes_max)),
                 None => Some(reply),
             },
             _ => match self.ask_upstream(query, transport).await {
                 Some(reply) => Some(fit_upstream_response(query, reply, transport)),
-                None => server_failure(query, transport),
+                None => build_servfail_response(query, transport),
             },
         }
     }

@@ -15,18 +15,18 @@ use tracing::{debug, info, warn};
 
 use super::frame::{self, Stream};
 use super::tls::Connection;
-use super::{Context, TransportEvent};
+use super::{TransportContext, TransportEvent};
 
 /// The timeout for establishing a connection, including the certificates' check.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(20);
+const RECONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The number of consecutive failures after which an outage is logged. They take at least 2 s.
 const OUTAGE_FAILURES: u64 = 8;
 /// Bytes of a snapshot file per message.
 const PIECE_BYTES: usize = 1 << 20;
 
-async fn dial(context: &Context, to: MemberId, address: &str) -> std::io::Result<Connection> {
+async fn dial(context: &TransportContext, to: MemberId, address: &str) -> std::io::Result<Connection> {
     let open = async {
         let Connection { mut stream, trust } = context.credentials.connect(address).await?;
         let cluster = context.membership.read().cluster;
@@ -40,8 +40,13 @@ async fn dial(context: &Context, to: MemberId, address: &str) -> std::io::Result
 }
 
 /// Sends messages to a member until its route is dropped.
-pub async fn run_route(context: Arc<Context>, to: MemberId, address: String, mut messages: mpsc::Receiver<Vec<u8>>) {
-    let mut pause = PAUSE_MIN;
+pub async fn run_route(
+    context: Arc<TransportContext>,
+    to: MemberId,
+    address: String,
+    mut messages: mpsc::Receiver<Vec<u8>>,
+) {
+    let mut pause = RECONNECT_PAUSE_MIN;
     let mut failures = 0;
     loop {
         let error = match dial(&context, to, &address).await {
@@ -50,7 +55,7 @@ pub async fn run_route(context: Arc<Context>, to: MemberId, address: String, mut
                 let (reader, writer) = tokio::io::split(stream);
                 let writing = trust.run_while_trusted(async { Ok(write_messages(writer, &mut messages).await) });
                 let log_recovery = async {
-                    tokio::time::sleep(PAUSE_MAX).await;
+                    tokio::time::sleep(RECONNECT_PAUSE_MAX).await;
                     if std::mem::take(&mut failures) >= OUTAGE_FAILURES {
                         info!(member = context.member.0, peer = to.0, address, "connected to peer again");
                     }
@@ -62,11 +67,15 @@ pub async fn run_route(context: Arc<Context>, to: MemberId, address: String, mut
                     never = log_recovery => never,
                 };
                 // Back off after short-lived connections, because a peer that rejects us closes them at once.
-                pause = if connected.elapsed() > PAUSE_MAX { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
+                pause = if connected.elapsed() > RECONNECT_PAUSE_MAX {
+                    RECONNECT_PAUSE_MIN
+                } else {
+                    (pause * 2).min(RECONNECT_PAUSE_MAX)
+                };
                 std::io::Error::other(close_reason(refusal))
             }
             Err(error) => {
-                pause = (pause * 2).min(PAUSE_MAX);
+                pause = (pause * 2).min(RECONNECT_PAUSE_MAX);
                 error
             }
         };
@@ -105,7 +114,7 @@ async fn write_messages(writer: impl tokio::io::AsyncWrite + Unpin, messages: &m
 }
 
 /// Waits until the peer closes the connection, and returns its reason. The peer sends nothing else.
-async fn read_refusal(context: &Context, mut reader: impl AsyncRead + Unpin) -> Option<Refusal> {
+async fn read_refusal(context: &TransportContext, mut reader: impl AsyncRead + Unpin) -> Option<Refusal> {
     let Ok((frame::REFUSAL, body)) = frame::read(&mut reader).await else { return None };
     let refusal = Refusal::decode(body).ok()?;
     if refusal == Refusal::REMOVED {
@@ -125,7 +134,7 @@ fn close_reason(refusal: Option<Refusal>) -> &'static str {
 
 /// Sends a snapshot file in pieces, over a separate connection, then the message that offers it.
 pub async fn send_snapshot(
-    context: Arc<Context>,
+    context: Arc<TransportContext>,
     to: MemberId,
     address: String,
     message: Vec<u8>,

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::frame::{self, Stream};
 use super::tls::Connection;
-use super::{Context, TransportEvent};
+use super::{TransportContext, TransportEvent};
 
 /// The timeout for a caller to identify itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 type OpenConnections = Arc<Mutex<HashMap<MemberId, (usize, String)>>>;
 
 /// Accepts connections until the runtime ends.
-pub async fn accept(context: Arc<Context>, listener: TcpListener) {
+pub async fn accept(context: Arc<TransportContext>, listener: TcpListener) {
     let open = OpenConnections::default();
     loop {
         match listener.accept().await {
@@ -38,7 +38,7 @@ pub async fn accept(context: Arc<Context>, listener: TcpListener) {
     }
 }
 
-async fn serve(context: Arc<Context>, open: OpenConnections, stream: TcpStream) {
+async fn serve(context: Arc<TransportContext>, open: OpenConnections, stream: TcpStream) {
     // Detect callers whose host was cut off. Otherwise they would count as connected forever, and nobody would notice
     // when they disconnect later.
     let _ = super::configure_socket(&stream);
@@ -73,7 +73,7 @@ fn register_connection(open: &OpenConnections, from: MemberId, address: &str) ->
 
 /// Authenticates the caller and counts the connection.
 async fn handshake(
-    context: &Context,
+    context: &TransportContext,
     open: &OpenConnections,
     stream: TcpStream,
 ) -> std::io::Result<(Connection, MemberId)> {
@@ -105,7 +105,7 @@ async fn handshake(
     Ok((Connection { stream, trust }, from))
 }
 
-async fn receive_frames(context: &Context, mut stream: Box<dyn Stream>) -> std::io::Result<()> {
+async fn receive_frames(context: &TransportContext, mut stream: Box<dyn Stream>) -> std::io::Result<()> {
     let mut incoming: Option<SnapshotReceiver> = None;
     loop {
         match frame::read(&mut stream).await? {

@@ -90,10 +90,10 @@ pub(crate) enum TransportEvent {
 }
 
 /// The callback that passes an event to the Raft thread.
-pub(crate) type Inbox = Arc<dyn Fn(TransportEvent) + Send + Sync>;
+pub(crate) type TransportEventHandler = Arc<dyn Fn(TransportEvent) + Send + Sync>;
 
 /// The state that all connections of this member share.
-pub(crate) struct Context {
+pub(crate) struct TransportContext {
     pub member: MemberId,
     /// The address at which this member listens.
     pub address: String,
@@ -101,7 +101,7 @@ pub(crate) struct Context {
     pub membership: RwLock<Membership>,
     pub credentials: Credentials,
     pub disk: Arc<dyn knarr_base::Disk>,
-    pub inbox: Inbox,
+    pub inbox: TransportEventHandler,
 }
 
 struct Route {
@@ -113,7 +113,7 @@ struct Route {
 
 /// The connections to all other members. Dropping it closes them.
 pub(crate) struct Transport {
-    context: Arc<Context>,
+    context: Arc<TransportContext>,
     routes: BTreeMap<MemberId, Route>,
     addresses: AddressOverrides,
     runtime: Option<Runtime>,
@@ -121,7 +121,7 @@ pub(crate) struct Transport {
 
 impl Transport {
     /// Listens at `address`. Errors: listening at the address is not possible, or no thread can be started.
-    pub fn start(context: Context, address: SocketAddr, addresses: AddressOverrides) -> std::io::Result<Self> {
+    pub fn start(context: TransportContext, address: SocketAddr, addresses: AddressOverrides) -> std::io::Result<Self> {
         // Bind first: an error after the runtime exists would drop it, which is not allowed inside another runtime.
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;

@@ -111,11 +111,11 @@ fn require_member_certificate(chain: Option<&[CertificateDer<'_>]>) -> Result<()
 /// An established connection.
 pub struct Connection {
     pub stream: Box<dyn Stream>,
-    pub trust: Trust,
+    pub trust: PeerTrust,
 }
 
 /// How long the peer of a connection is trusted.
-pub enum Trust {
+pub enum PeerTrust {
     Permanent,
     /// The peer is trusted while this file contains all of these CAs.
     Authorities(PathBuf, Vec<CertificateDer<'static>>),
@@ -129,7 +129,7 @@ fn read_authorities(path: &Path) -> Option<Vec<CertificateDer<'static>>> {
     (!found.is_empty()).then_some(found)
 }
 
-impl Trust {
+impl PeerTrust {
     /// Reads the trusted CAs. Call it before the handshake, so that a CA removed meanwhile ends the connection.
     fn from_files(files: &TlsFiles) -> Self {
         Self::Authorities(files.ca.clone(), read_authorities(&files.ca).unwrap_or_default())
@@ -176,9 +176,9 @@ impl Credentials {
     pub async fn connect(&self, address: &str) -> std::io::Result<Connection> {
         let stream = connect_tcp(address).await?;
         let Some(current) = &self.current else {
-            return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });
+            return Ok(Connection { stream: Box::new(stream), trust: PeerTrust::Permanent });
         };
-        let trust = Trust::from_files(current);
+        let trust = PeerTrust::from_files(current);
         let mut config = current.client_config()?;
         config.alpn_protocols = vec![CURRENT_PROTOCOL.to_vec()];
         let error = match connect_tls(config, address, stream).await {
@@ -187,20 +187,20 @@ impl Credentials {
         };
         let Some(legacy) = self.legacy().filter(|_| is_certificate_error(&error)) else { return Err(error) };
         let stream = connect_tls(legacy.client_config()?, address, connect_tcp(address).await?).await?;
-        Ok(Connection { stream, trust: Trust::Legacy(legacy.certificate.clone()) })
+        Ok(Connection { stream, trust: PeerTrust::Legacy(legacy.certificate.clone()) })
     }
 
     /// Accepts a connection, and performs the TLS handshake if TLS is enabled.
     pub async fn accept(&self, stream: TcpStream) -> std::io::Result<Connection> {
         let Some(current) = &self.current else {
-            return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });
+            return Ok(Connection { stream: Box::new(stream), trust: PeerTrust::Permanent });
         };
         let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let has_current =
             handshake.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == CURRENT_PROTOCOL));
         let (files, trust) = match self.legacy().filter(|_| !has_current) {
-            Some(legacy) => (legacy, Trust::Legacy(legacy.certificate.clone())),
-            None => (current, Trust::from_files(current)),
+            Some(legacy) => (legacy, PeerTrust::Legacy(legacy.certificate.clone())),
+            None => (current, PeerTrust::from_files(current)),
         };
         let stream = handshake.into_stream(Arc::new(files.server_config()?)).await?;
         require_member_certificate(stream.get_ref().1.peer_certificates())?;

@@ -27,16 +27,16 @@ use super::{Action, Cluster, ObjectHandler, SchedulerOptions, SchedulerSetup, Sc
 use crate::system::condvar::Condvar;
 
 /// The page size of the initial load, in objects.
-const PAGE: usize = 1000;
+const LOAD_PAGE_OBJECTS: usize = 1000;
 
 /// Binds many pods as the scheduler's user, after authorization. The term is the one in which the decision was made.
-pub type Bind = Arc<dyn Fn(Term, Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> + Send + Sync>;
+pub type BindPodsFn = Arc<dyn Fn(Term, Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> + Send + Sync>;
 
 /// The parts of the server that the scheduler uses.
 pub struct ServerParts {
     pub machinery: Arc<Machinery>,
     pub api: Arc<dyn Api>,
-    pub bind: Bind,
+    pub bind: BindPodsFn,
     pub clock: Arc<dyn Clock>,
     /// Creates the random generator for each start or restart of the scheduler.
     pub rng: Box<dyn Fn() -> Box<dyn Rng> + Send>,
@@ -86,7 +86,7 @@ impl SchedulerThread {
 struct LocalCluster {
     machinery: Arc<Machinery>,
     api: Arc<dyn Api>,
-    bind: Bind,
+    bind: BindPodsFn,
     user: Arc<User>,
     feed: Arc<ChangeFeed>,
     /// The served kinds that the scheduler writes, by plural name.
@@ -182,7 +182,7 @@ impl Cluster for LocalCluster {
         for (watched, kind) in &self.feed.kinds {
             let (mut from, to) = kind.range("");
             while !self.feed.stop.load(Ordering::Acquire) {
-                let read = store.range(KeySpace::Cluster, &from, &to, None, PAGE);
+                let read = store.range(KeySpace::Cluster, &from, &to, None, LOAD_PAGE_OBJECTS);
                 let Ok((page, _)) = read else { break };
                 for (key, record) in &page.records {
                     if *watched != WatchedKind::Pod || !self.feed.awaits_other_scheduler(record) {

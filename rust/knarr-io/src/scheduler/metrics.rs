@@ -15,7 +15,8 @@ use knarr_value::Str;
 
 const ATTEMPT_BOUNDS: [f64; 15] = exponential_bounds(0.001);
 const POD_BOUNDS: [f64; 20] = exponential_bounds(0.01);
-const ATTEMPTS: [&str; 15] = ["1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15+"];
+const ATTEMPT_COUNT_LABELS: [&str; 15] =
+    ["1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15+"];
 /// The names of the queues, in the order of `Scheduler::pending`.
 const QUEUES: [&str; 3] = ["active", "backoff", "unschedulable"];
 
@@ -73,13 +74,13 @@ struct Attempts {
 }
 
 /// Follows pods from their first attempt until they are bound or deleted.
-pub(super) struct Recorder {
+pub(super) struct AttemptRecorder {
     metrics: Arc<Metrics>,
     /// The attempts of unbound pods, by namespace and name.
     pods: HashMap<(Str, Str), Attempts>,
 }
 
-impl Recorder {
+impl AttemptRecorder {
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self { metrics, pods: HashMap::new() }
     }
@@ -116,7 +117,10 @@ impl Recorder {
         let result = if bound { "scheduled" } else { "error" };
         self.metrics.attempts.with([result, &attempts.profile], since(attempts.last));
         if bound {
-            self.metrics.pods.with([ATTEMPTS[attempts.count.min(ATTEMPTS.len()) - 1]], since(attempts.first));
+            self.metrics.pods.with(
+                [ATTEMPT_COUNT_LABELS[attempts.count.min(ATTEMPT_COUNT_LABELS.len()) - 1]],
+                since(attempts.first),
+            );
         } else {
             self.pods.insert(key, attempts);
         }
@@ -138,7 +142,7 @@ mod tests {
     #[test]
     fn a_pod_is_timed_from_its_first_attempt_and_an_attempt_from_its_own_start() {
         let metrics = Arc::new(Metrics::default());
-        let mut recorder = Recorder::new(metrics.clone());
+        let mut recorder = AttemptRecorder::new(metrics.clone());
         let at = |seconds: u64| Instant(seconds * 1_000_000_000);
         let pod = Assignment { namespace: "n".into(), name: "a".into(), uid: "u".into(), node: "x".into() };
         for (began, bound) in [(10, false), (20, true)] {

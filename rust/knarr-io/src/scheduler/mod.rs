@@ -22,17 +22,17 @@ use std::time::Duration;
 use knarr_base::{BoxFuture, Clock, Rng, Term, restart_on_panic};
 use knarr_scheduler::changes::WatchedKind;
 use knarr_scheduler::pod::{DISRUPTION_TARGET, PREEMPTED};
-use knarr_scheduler::{Assignment, Failure, GangRelease, Outcome, PendingAssignment, Scheduler, Unschedulable};
+use knarr_scheduler::{Assignment, BindingFailure, GangRelease, Outcome, PendingAssignment, Scheduler, Unschedulable};
 pub use knarr_scheduler::{Options as SchedulerOptions, configuration};
 use knarr_value::{Str, Value, value};
 use tokio::runtime::Handle;
 
-pub use local::{Bind, MissingKind, ServerParts};
+pub use local::{BindPodsFn, MissingKind, ServerParts};
+use metrics::AttemptRecorder;
 pub use metrics::Metrics;
-use metrics::Recorder;
 
 /// Maximum pods bound per proposal. Larger batches share an fsync, but delay the first pod.
-const BATCH: usize = 256;
+const BIND_BATCH_PODS_MAX: usize = 256;
 /// Maximum number of concurrent writes of Events and conditions. Further writes are dropped.
 const WRITES_MAX: usize = 2048;
 /// The timeout of an idle wait. A change, a new leader or a stop wakes the thread earlier.
@@ -109,7 +109,7 @@ impl SchedulerThread {
         let stop = Arc::new(AtomicBool::new(false));
         let metrics = Arc::new(Metrics::default());
         let (thread_cluster, stopped, recorded) = (cluster.clone(), stop.clone(), metrics.clone());
-        let work = move || Driver::new(&setup, &thread_cluster, &stopped, &recorded).run();
+        let work = move || SchedulerDriver::new(&setup, &thread_cluster, &stopped, &recorded).run();
         let on_panic = |why: &str| {
             tracing::error!(thread = "knarr-scheduler", error = why, "thread panicked, restarting");
             std::thread::sleep(PANIC_PAUSE);
@@ -130,7 +130,7 @@ impl Drop for SchedulerThread {
     }
 }
 
-struct Driver {
+struct SchedulerDriver {
     scheduler: Scheduler,
     cluster: Arc<dyn Cluster>,
     clock: Arc<dyn Clock>,
@@ -139,12 +139,12 @@ struct Driver {
     /// The uid and last failure message of each unschedulable pod, by namespace and name.
     last_failures: HashMap<(Str, Str), (Str, String)>,
     writing: Arc<AtomicUsize>,
-    recorder: Recorder,
+    recorder: AttemptRecorder,
 }
 
-impl Driver {
+impl SchedulerDriver {
     fn new(setup: &SchedulerSetup, cluster: &Arc<dyn Cluster>, stop: &Arc<AtomicBool>, metrics: &Arc<Metrics>) -> Self {
-        Driver {
+        SchedulerDriver {
             scheduler: Scheduler::new(setup.options.clone(), (setup.rng)()),
             cluster: cluster.clone(),
             clock: setup.clock.clone(),
@@ -152,7 +152,7 @@ impl Driver {
             stop: stop.clone(),
             last_failures: HashMap::new(),
             writing: Arc::new(AtomicUsize::new(0)),
-            recorder: Recorder::new(metrics.clone()),
+            recorder: AttemptRecorder::new(metrics.clone()),
         }
     }
 
@@ -167,7 +167,7 @@ impl Driver {
             });
             let Some(term) = cluster.term() else { continue };
             let mut began = self.clock.now();
-            let outcomes = self.scheduler.schedule_observed(began, BATCH, &mut |profile, outcomes| {
+            let outcomes = self.scheduler.schedule_observed(began, BIND_BATCH_PODS_MAX, &mut |profile, outcomes| {
                 let now = self.clock.now();
                 self.recorder.record_search(profile, outcomes, std::mem::replace(&mut began, now), now);
             });
@@ -240,14 +240,14 @@ impl Driver {
             if !self.runtime.block_on(self.cluster.write(term, write)) {
                 self.scheduler.forget(&assignment, self.clock.now());
                 let why = format!("cannot update {what}: it has changed, or the request was refused");
-                return self.report_failure(term, Failure::from_volume_error(assignment, &why));
+                return self.report_failure(term, BindingFailure::from_volume_error(assignment, &why));
             }
         }
     }
 
-    fn report_failure(&mut self, term: Term, failure: Failure) {
+    fn report_failure(&mut self, term: Term, failure: BindingFailure) {
         self.recorder.record_binding(&failure.assignment, false, self.clock.now());
-        let Failure { assignment: Assignment { namespace, name, uid, .. }, message } = failure;
+        let BindingFailure { assignment: Assignment { namespace, name, uid, .. }, message } = failure;
         let why = Unschedulable { namespace, name, uid, message, nominated: None, victims: Vec::new() };
         self.report_unschedulable(term, why, "SchedulerError");
     }

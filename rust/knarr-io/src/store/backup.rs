@@ -81,7 +81,8 @@ pub fn save_state(machine: &Machine, to: &Path) -> std::io::Result<()> {
     let mut scratch = to.as_os_str().to_owned();
     scratch.push(".writing");
     let scratch = Path::new(&scratch);
-    let saved = write_state(machine, scratch).and_then(|name| copy_to_new_file(File::open(scratch.join(name))?, to));
+    let saved =
+        write_scratch_snapshot(machine, scratch).and_then(|name| copy_to_new_file(File::open(scratch.join(name))?, to));
     let _ = std::fs::remove_dir_all(scratch);
     saved
 }
@@ -93,7 +94,7 @@ fn copy_to_new_file(mut from: File, to: &Path) -> std::io::Result<()> {
 }
 
 /// Writes a snapshot into a new directory, and returns its name.
-fn write_state(machine: &Machine, scratch: &Path) -> std::io::Result<String> {
+fn write_scratch_snapshot(machine: &Machine, scratch: &Path) -> std::io::Result<String> {
     let disk = DirectoryDisk::open(scratch).map_err(std::io::Error::other)?;
     let (index, membership) = (machine.applied(), Default::default());
     let pin = machine.pin();

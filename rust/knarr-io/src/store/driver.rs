@@ -43,7 +43,7 @@ pub(crate) struct Proposal {
 }
 
 #[derive(Default)]
-pub(crate) struct Queue {
+pub(crate) struct RaftWorkQueue {
     pub proposals: Vec<Proposal>,
     /// How many of the proposals are deferrable.
     pub deferrable: usize,
@@ -64,7 +64,7 @@ pub(crate) struct Queue {
     pub finished_snapshot: Option<(Snapshot, SnapshotPin, Option<u64>)>,
 }
 
-impl Queue {
+impl RaftWorkQueue {
     pub fn push(&mut self, proposal: Proposal) {
         self.waiting += 1;
         self.bytes += proposal.command.len();
@@ -103,7 +103,7 @@ pub(crate) struct GroupStatus {
 /// The state that callers, the Raft thread and the maintenance thread share.
 pub(crate) struct Shared {
     pub machine: Arc<Machine>,
-    pub queue: Mutex<Queue>,
+    pub queue: Mutex<RaftWorkQueue>,
     pub wake: Condvar,
     /// Signalled when the queue has space again.
     pub has_space: tokio::sync::Notify,
@@ -121,7 +121,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// Updates the queue and wakes the Raft thread.
-    pub fn enqueue(&self, put: impl FnOnce(&mut Queue)) {
+    pub fn enqueue(&self, put: impl FnOnce(&mut RaftWorkQueue)) {
         put(&mut self.queue.lock());
         self.wake.notify();
     }
@@ -153,7 +153,7 @@ pub(crate) enum MaintenanceTask {
 }
 
 /// The Raft thread.
-pub(crate) struct Driver {
+pub(crate) struct RaftDriver {
     pub shared: Arc<Shared>,
     pub replica: Replica<Reply>,
     /// The connections to other members; None for a standalone store.
@@ -167,7 +167,7 @@ pub(crate) struct Driver {
     pub address_proposed_at: std::time::Instant,
 }
 
-impl Driver {
+impl RaftDriver {
     pub fn run(mut self) {
         let tick = Duration::from_millis(TICK_MS);
         self.publish_status(true);
@@ -181,7 +181,7 @@ impl Driver {
             }
             let mut acknowledgements = Vec::new();
             for input in work.inputs {
-                acknowledgements.extend(self.handle_input(input));
+                acknowledgements.extend(self.handle_transport_event(input));
             }
             for change in work.changes {
                 // Ignore a failure: the caller polls the membership and retries.
@@ -212,7 +212,7 @@ impl Driver {
                     self.replica.roll_log().unwrap_or_else(|error| log_and_abort("cannot begin a segment", &error));
                 let _ = reply.send(number); // the caller may have stopped waiting
             }
-            self.start_tasks(work.snapshot_requested);
+            self.dispatch_maintenance_tasks(work.snapshot_requested);
             self.publish_status(passed > 0);
             if work.closed {
                 self.transfer_leadership(tick);
@@ -236,7 +236,7 @@ impl Driver {
     }
 
     /// Sends due tasks to the maintenance thread, which outlives the Raft thread.
-    fn start_tasks(&mut self, wants_snapshot: bool) {
+    fn dispatch_maintenance_tasks(&mut self, wants_snapshot: bool) {
         let store_limits = *self.shared.store_limits.lock();
         let is_full = |space| self.shared.machine.usage(space).history_bytes > store_limits.history_bytes_max;
         if KeySpace::ALL.into_iter().any(is_full) && !self.shared.history_full.swap(true, Ordering::SeqCst) {
@@ -249,7 +249,7 @@ impl Driver {
     }
 
     /// Waits for work. Deferrable commands stay in the queue until an urgent one arrives or their delay is over.
-    fn wait_for_work(&mut self, tick: Duration) -> Queue {
+    fn wait_for_work(&mut self, tick: Duration) -> RaftWorkQueue {
         let next_tick = self.replica.needs_ticks().then(|| self.ticked_at + tick);
         let alone = self.replica.membership().members.len() == 1;
         let due = self.drained_at + if alone { Duration::from_millis(DEFERRED_SYNC_MS) } else { GROUP_SYNC_DELAY };
@@ -267,7 +267,12 @@ impl Driver {
         if next_tick.is_none() {
             self.ticked_at = now;
         }
-        let mut left = Queue { waiting: queue.waiting, bytes: queue.bytes, closed: queue.closed, ..Queue::default() };
+        let mut left = RaftWorkQueue {
+            waiting: queue.waiting,
+            bytes: queue.bytes,
+            closed: queue.closed,
+            ..RaftWorkQueue::default()
+        };
         if queue.proposals_can_wait() && now < due {
             (left.proposals, left.deferrable) = (std::mem::take(&mut queue.proposals), queue.deferrable);
         } else if !queue.proposals.is_empty() {
@@ -277,7 +282,7 @@ impl Driver {
     }
 
     /// Processes an event from a connection. For a snapshot, returns the channel that acknowledges it.
-    fn handle_input(&mut self, input: TransportEvent) -> Option<oneshot::Sender<()>> {
+    fn handle_transport_event(&mut self, input: TransportEvent) -> Option<oneshot::Sender<()>> {
         match input {
             // Invalid messages are treated like lost ones.
             TransportEvent::Message(message) => {
@@ -378,7 +383,7 @@ impl Driver {
                 std::mem::take(&mut queue.inputs)
             };
             for input in inputs {
-                self.handle_input(input);
+                self.handle_transport_event(input);
             }
         }
         self.process_ready();

@@ -12,7 +12,7 @@ use crate::store::LocalStore;
 /// The timeout for a change of members, including an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval for polling whether a membership change is applied.
-const CHANGE_PAUSE: Duration = Duration::from_millis(20);
+const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a change of members failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -107,7 +107,7 @@ impl LocalStore {
                 Err(done) => return Ok(done),
                 Ok(change) => self.shared.enqueue(|queue| queue.changes.push(change)),
             }
-            tokio::time::sleep(CHANGE_PAUSE).await;
+            tokio::time::sleep(CHANGE_POLL_INTERVAL).await;
         }
         Err(MembershipError::Store(StoreError::OutcomeUnknown))
     }

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::members::{self, Transport};
-use crate::store::driver::{Driver, GroupStatus, Proposal, Queue, Reply, Shared};
+use crate::store::driver::{GroupStatus, Proposal, RaftDriver, RaftWorkQueue, Reply, Shared};
 use crate::store::maintenance::Maintenance;
 use crate::system::clock::SystemClock;
 use crate::system::disk::DirectoryDisk;
@@ -147,7 +147,7 @@ impl LocalStore {
         let store_limits = StoreLimits { history_bytes_max: options.history_bytes_max, ..StoreLimits::default() };
         let shared = Arc::new(Shared {
             machine,
-            queue: Mutex::new(Queue::default()),
+            queue: Mutex::new(RaftWorkQueue::default()),
             wake: Default::default(),
             has_space: Default::default(),
             disk,
@@ -177,7 +177,7 @@ impl LocalStore {
             audit: options.audit,
         };
         let ticked = std::time::Instant::now();
-        let driver = Driver {
+        let driver = RaftDriver {
             shared: shared.clone(),
             replica,
             members,
@@ -367,7 +367,7 @@ fn start_transport(
         tls.check().map_err(|error| failed(error.into()))?;
     }
     let inbox = Arc::downgrade(shared);
-    let context = members::Context {
+    let context = members::TransportContext {
         member: replica.group().identity().id,
         address: member.address.to_string(),
         level,

@@ -8,7 +8,7 @@ use crate::store::LocalStore;
 /// The interval for checking whether the old files are gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum snapshots per purge. An attempt fails if the disk is full, or the old log has uncommitted entries.
-const SNAPSHOTS_MAX: usize = 5;
+const PURGE_ATTEMPTS_MAX: usize = 5;
 
 impl LocalStore {
     /// Replaces the snapshot and all log segments by new ones. Afterwards no file contains a version that was compacted
@@ -29,7 +29,7 @@ impl LocalStore {
                 Err(_) => return Err(std::io::Error::other("another purge is running")),
             }
         };
-        for _ in 0..SNAPSHOTS_MAX {
+        for _ in 0..PURGE_ATTEMPTS_MAX {
             let ended = shared.counters.snapshots_ended.load(Ordering::SeqCst);
             shared.enqueue(|queue| queue.snapshot_requested = true);
             while shared.counters.snapshots_ended.load(Ordering::SeqCst) == ended {

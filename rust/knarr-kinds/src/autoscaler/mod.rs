@@ -30,7 +30,7 @@ pub const NATIVES: Natives = Natives {
 };
 
 /// The types of a metric, each with the field that describes it, in the order in which Kubernetes checks them.
-const SOURCES: [(&str, &str); 5] = [
+const METRIC_SOURCES: [(&str, &str); 5] = [
     ("Object", "object"),
     ("External", "external"),
     ("Pods", "pods"),
@@ -41,8 +41,8 @@ const SOURCES: [(&str, &str); 5] = [
 /// Checks that a metric sets only the source field that matches its type.
 fn validate_metric_spec(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given: Vec<&str> =
-        SOURCES.iter().map(|(_, field)| *field).filter(|field| !scope.get(field).is_null()).collect();
-    let expected = SOURCES.iter().find(|(kind, _)| *kind == scope.text("type")).map(|(_, field)| *field);
+        METRIC_SOURCES.iter().map(|(_, field)| *field).filter(|field| !scope.get(field).is_null()).collect();
+    let expected = METRIC_SOURCES.iter().find(|(kind, _)| *kind == scope.text("type")).map(|(_, field)| *field);
     if let Some(expected) = expected.filter(|expected| !given.contains(expected)) {
         let detail = "must populate information for the given metric source";
         errors.push(FieldError::required(scope.path.child(expected), detail));

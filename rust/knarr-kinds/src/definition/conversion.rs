@@ -43,7 +43,7 @@ pub fn validate_conversion(spec: &Value, old: Option<&Value>, path: &Path<'_>, e
     if config.is_null() {
         errors.push(FieldError::required(config_path.text(), "required when strategy is set to Webhook"));
     } else {
-        webhook::check_client(config, &config_path, errors);
+        webhook::check_client_config(config, &config_path, errors);
         // Reject an invalid CA bundle only if the CRD is established and its previous bundle was valid.
         let must_be_valid = old.is_some_and(is_established) && ca_bundle_error(before("clientConfig")).is_none();
         if let Some(why) = ca_bundle_error(config).filter(|_| must_be_valid) {
@@ -57,7 +57,7 @@ pub fn validate_conversion(spec: &Value, old: Option<&Value>, path: &Path<'_>, e
     }
     let before = before("conversionReviewVersions");
     let known = before.as_list().is_none_or(<[_]>::is_empty) || webhook::has_known_version(before);
-    webhook::check_versions(versions, &versions_path, known, errors);
+    webhook::check_review_versions(versions, &versions_path, known, errors);
 }
 
 /// Returns why a webhook's `caBundle` is unusable. An empty bundle selects the system's CAs.
@@ -67,7 +67,7 @@ fn ca_bundle_error(config: &Value) -> Option<String> {
         return None;
     }
     let mut checked = Vec::new();
-    for der in pem_blocks(&String::from_utf8_lossy(&bundle)) {
+    for der in decode_pem_certificates(&String::from_utf8_lossy(&bundle)) {
         checked.push(check_certificate(&der).err()?);
     }
     Some(match checked.first() {
@@ -77,7 +77,7 @@ fn ca_bundle_error(config: &Value) -> Option<String> {
 }
 
 /// Decodes the certificates of a PEM file to DER.
-fn pem_blocks(text: &str) -> Vec<Vec<u8>> {
+fn decode_pem_certificates(text: &str) -> Vec<Vec<u8>> {
     let (begin, end) = ("-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----");
     let inner = text.split(begin).skip(1).filter_map(|block| Some(block.split_once(end)?.0));
     let decoded = inner.map(|text| STANDARD.decode(text.split_ascii_whitespace().collect::<String>()));

@@ -8,17 +8,17 @@ use knarr_schema::path::Path;
 use knarr_value::Value;
 
 /// Validates the defaults in a top-level schema. Defaults in metadata are rejected elsewhere.
-pub fn validate_root(root: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_schema_defaults(root: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(default) = &root.default {
         validate_default(root, default, &path.field("default"), errors);
     }
     for (name, below) in root.properties.iter().filter(|(name, _)| name.as_str() != "metadata") {
-        validate_subtree(below, &path.field("properties").key(name), errors);
+        validate_subtree_defaults(below, &path.field("properties").key(name), errors);
     }
 }
 
 /// Validates the defaults of a schema and its descendants.
-fn validate_subtree(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_subtree_defaults(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(default) = &node.default {
         validate_default(node, default, &path.field("default"), errors);
     }
@@ -26,10 +26,10 @@ fn validate_subtree(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) 
         return;
     }
     if let Some(items) = &node.items {
-        validate_subtree(items, &path.field("items"), errors);
+        validate_subtree_defaults(items, &path.field("items"), errors);
     }
     for (name, below) in &node.properties {
-        validate_subtree(below, &path.field("properties").key(name), errors);
+        validate_subtree_defaults(below, &path.field("properties").key(name), errors);
     }
 }
 

@@ -137,21 +137,21 @@ fn validate_stored_versions(new: &Value, errors: &mut Vec<FieldError>) {
 }
 
 #[derive(PartialEq, Eq)]
-enum Approval {
+enum ApiApprovalState {
     Missing,
     Invalid,
     Given,
 }
 
-fn approval_state(definition: &Value) -> Approval {
+fn approval_state(definition: &Value) -> ApiApprovalState {
     let approval = definition.str_at(&["metadata", "annotations", APPROVAL_ANNOTATION]);
     let url = approval
         .split_once("://")
         .is_some_and(|(scheme, rest)| !scheme.is_empty() && !rest.starts_with('/') && !rest.is_empty());
     match approval {
-        "" => Approval::Missing,
-        approval if approval.starts_with("unapproved") || url => Approval::Given,
-        _ => Approval::Invalid,
+        "" => ApiApprovalState::Missing,
+        approval if approval.starts_with("unapproved") || url => ApiApprovalState::Given,
+        _ => ApiApprovalState::Invalid,
     }
 }
 
@@ -168,13 +168,13 @@ fn validate_approval(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldErr
     let see = "see https://github.com/kubernetes/enhancements/pull/1111";
     let begin = format!("protected groups must have approval annotation \"{APPROVAL_ANNOTATION}\"");
     match approval_state(new) {
-        Approval::Missing => errors.push(FieldError::required(path, format!("{begin}, {see}"))),
-        Approval::Invalid => {
+        ApiApprovalState::Missing => errors.push(FieldError::required(path, format!("{begin}, {see}"))),
+        ApiApprovalState::Invalid => {
             let approval = new.str_at(&["metadata", "annotations", APPROVAL_ANNOTATION]);
             let detail = format!("{begin} with either a URL or a reason starting with \"unapproved\", {see}");
             errors.push(FieldError::invalid(path, approval, detail));
         }
-        Approval::Given => {}
+        ApiApprovalState::Given => {}
     }
 }
 

@@ -28,14 +28,14 @@ pub fn validate_version_schema(given: &Value, status: bool, path: &Path<'_>, err
     let Some(schema) = subschema(given, "openAPIV3Schema") else { return };
     let here = path.field("openAPIV3Schema");
     if status {
-        validate_root(schema, path, errors);
+        validate_root_keywords(schema, path, errors);
     }
     if is_true(schema, "nullable") {
         errors.push(FieldError::forbidden(here.child("nullable"), "nullable cannot be true at the root"));
     }
     let found = structural::structural_errors(schema, &here);
     if found.is_empty() {
-        defaults::validate_root(&Node::build(schema, true), &here, errors);
+        defaults::validate_schema_defaults(&Node::build(schema, true), &here, errors);
     }
     let structural = found.is_empty();
     errors.extend(found);
@@ -46,7 +46,7 @@ pub fn validate_version_schema(given: &Value, status: bool, path: &Path<'_>, err
 }
 
 /// Rejects cross-field constraints at the root, because a status subresource is validated on its own.
-fn validate_root(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_root_keywords(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const ALLOWED: [(&str, &str); 22] = [
         ("Description", "description"),
         ("Type", "type"),

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use knarr_cel::schema::{Decl, Kind};
+use knarr_cel::schema::{Decl, DeclKind};
 use knarr_schema::FieldError;
-use knarr_schema::custom::cel_types::decl;
-use knarr_schema::custom::rules::{Rule, field_path, has_rules};
+use knarr_schema::custom::cel_types::schema_to_decl;
+use knarr_schema::custom::rules::{Rule, format_rule_field_path, has_rules};
 use knarr_schema::path::Path;
 use knarr_value::{Value, value};
 
@@ -56,7 +56,7 @@ pub fn validate_rule_fields(schema: &Value, path: &Path<'_>, errors: &mut Vec<Fi
         if breaks(field) {
             errors.push(invalid(broken));
         }
-        if !field.is_empty() && field_path(field, schema).is_err() {
+        if !field.is_empty() && format_rule_field_path(field, schema).is_err() {
             errors.push(invalid("must be a valid path"));
         }
     }
@@ -105,7 +105,7 @@ impl RuleCompiler<'_> {
             return;
         }
         let object = object || schema.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true));
-        let decl = context.decl.take().unwrap_or_else(|| decl(schema, object));
+        let decl = context.decl.take().unwrap_or_else(|| schema_to_decl(schema, object));
         let limit = |name: &str| schema.get(name).and_then(Value::as_i64).map(|n| n.max(0) as u64);
         let is_map = schema.get("additionalProperties").is_some_and(|inner| !inner.is_null());
         let each = match text(schema, "type") {
@@ -120,7 +120,7 @@ impl RuleCompiler<'_> {
         };
         if let Some(values) = subschema(schema, "additionalProperties") {
             let inner = match &decl.kind {
-                Kind::Map(inner) => Some(inner),
+                DeclKind::Map(inner) => Some(inner),
                 _ => None,
             };
             let next = below(inner, context.uncorrelated.clone());
@@ -133,7 +133,7 @@ impl RuleCompiler<'_> {
         }
         if let Some(items) = subschema(schema, "items") {
             let inner = match &decl.kind {
-                Kind::List(inner, _) => Some(inner),
+                DeclKind::List(inner, _) => Some(inner),
                 _ => None,
             };
             let keyed = text(schema, "x-kubernetes-list-type") == "map";

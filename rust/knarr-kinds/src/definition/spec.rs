@@ -71,7 +71,7 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
             check_subresources(version, &here.field("subresources"), errors);
         }
         if !columns {
-            check_columns(version, &here.field("additionalPrinterColumns"), errors);
+            check_printer_columns(version, &here.field("additionalPrinterColumns"), errors);
         }
         if !fields {
             validate_selectable_fields(version, &here.field("selectableFields"), errors);
@@ -101,7 +101,7 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
         check_subresources(first, &path.field("subresources"), errors);
     }
     if columns {
-        check_columns(first, &path.field("additionalPrinterColumns"), errors);
+        check_printer_columns(first, &path.field("additionalPrinterColumns"), errors);
     }
     if fields {
         validate_selectable_fields(first, &path.field("selectableFields"), errors);
@@ -220,7 +220,7 @@ fn check_subresources(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldEr
     }
 }
 
-fn check_columns(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn check_printer_columns(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
     const FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
     for (index, column) in list(version, "additionalPrinterColumns").iter().enumerate() {
@@ -246,7 +246,7 @@ fn check_columns(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
 }
 
 /// Returns the type of the field at a path such as `.spec.color`, or Kubernetes' error message.
-fn type_at_path(root: &Node, json_path: &str) -> Result<knarr_schema::custom::node::Kind, String> {
+fn type_at_path(root: &Node, json_path: &str) -> Result<knarr_schema::custom::node::SchemaType, String> {
     use knarr_schema::custom::node::ChildSchema;
     let mut rest = json_path;
     let mut node = root;
@@ -272,7 +272,7 @@ fn type_at_path(root: &Node, json_path: &str) -> Result<knarr_schema::custom::no
 }
 
 fn validate_selectable_fields(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    use knarr_schema::custom::node::Kind;
+    use knarr_schema::custom::node::SchemaType;
     const MAX: usize = 8;
     let fields = list(version, "selectableFields");
     if fields.is_empty() {
@@ -301,7 +301,7 @@ fn validate_selectable_fields(version: &Value, path: &Path<'_>, errors: &mut Vec
         if given == ".metadata" || given.starts_with(".metadata.") {
             errors.push(FieldError::invalid(here.as_str(), given, "must not point to fields in metadata"));
         }
-        if !matches!(kind, Kind::String | Kind::Boolean | Kind::Integer) {
+        if !matches!(kind, SchemaType::String | SchemaType::Boolean | SchemaType::Integer) {
             let detail = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats \
                           are allowed.";
             errors.push(FieldError::invalid(here.as_str(), given, detail));

@@ -12,14 +12,14 @@ const TIME_ZONES: &str = include_str!("time_zones.txt");
 /// A parsed cron schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Schedule {
-    At(Fields),
+    At(CronFields),
     /// The interval in seconds.
     Every(u64),
 }
 
 /// The five fields of a cron schedule, as bit sets. Bit 5 of `hours` is 05:00; bit 0 of `weekdays` is Sunday.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fields {
+pub struct CronFields {
     pub minutes: u64,
     pub hours: u64,
     pub days: u64,
@@ -78,7 +78,7 @@ impl Schedule {
             text = rest.trim();
         }
         if let Some((_, long)) = SHORTHANDS.iter().find(|(short, _)| *short == text) {
-            return Fields::parse(long).map(Schedule::At);
+            return CronFields::parse(long).map(Schedule::At);
         }
         if let Some(period) = text.strip_prefix("@every ") {
             let nanoseconds =
@@ -88,11 +88,11 @@ impl Schedule {
         if text.starts_with('@') {
             return Err(format!("unrecognized descriptor: {text}"));
         }
-        Fields::parse(text).map(Schedule::At)
+        CronFields::parse(text).map(Schedule::At)
     }
 }
 
-impl Fields {
+impl CronFields {
     fn parse(text: &str) -> Result<Self, String> {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let [minute, hour, day, month, weekday] = fields[..] else {
@@ -103,7 +103,7 @@ impl Fields {
         let (days, any_day) = DAYS.parse_bit_set(day)?;
         let (months, _) = MONTHS.parse_bit_set(month)?;
         let (weekdays, any_weekday) = WEEKDAYS.parse_bit_set(weekday)?;
-        Ok(Fields { minutes, hours, days, months, weekdays, both_days: any_day || any_weekday })
+        Ok(CronFields { minutes, hours, days, months, weekdays, both_days: any_day || any_weekday })
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn schedules_name_their_times() {
-        let all = Fields {
+        let all = CronFields {
             minutes: parse_field(0..60),
             hours: parse_field(0..24),
             days: parse_field(1..32),
@@ -206,19 +206,19 @@ mod tests {
         let cases = [
             ("* * * * *", all),
             ("* * ? * ?", all),
-            ("0 3 * * *", Fields { minutes: 1, hours: 1 << 3, ..all }),
+            ("0 3 * * *", CronFields { minutes: 1, hours: 1 << 3, ..all }),
             (
                 "5/20,1 */6 * * *",
-                Fields { minutes: parse_field([1, 5, 25, 45]), hours: parse_field([0, 6, 12, 18]), ..all },
+                CronFields { minutes: parse_field([1, 5, 25, 45]), hours: parse_field([0, 6, 12, 18]), ..all },
             ),
-            ("* * * JAN-mar/2 mon-Fri", Fields { months: parse_field([1, 3]), weekdays: parse_field(1..6), ..all }),
-            ("* * 1 * 0", Fields { days: 1 << 1, weekdays: 1, both_days: false, ..all }),
-            ("* * */1 * 0", Fields { weekdays: 1, ..all }),
-            ("* * */2 * 0", Fields { days: parse_field((1..32).step_by(2)), weekdays: 1, both_days: false, ..all }),
-            ("@hourly", Fields { minutes: 1, ..all }),
-            ("@yearly", Fields { minutes: 1, hours: 1, days: 1 << 1, months: 1 << 1, ..all }),
-            ("@weekly", Fields { minutes: 1, hours: 1, weekdays: 1, ..all }),
-            ("TZ=Europe/Berlin 0 * * * *", Fields { minutes: 1, ..all }),
+            ("* * * JAN-mar/2 mon-Fri", CronFields { months: parse_field([1, 3]), weekdays: parse_field(1..6), ..all }),
+            ("* * 1 * 0", CronFields { days: 1 << 1, weekdays: 1, both_days: false, ..all }),
+            ("* * */1 * 0", CronFields { weekdays: 1, ..all }),
+            ("* * */2 * 0", CronFields { days: parse_field((1..32).step_by(2)), weekdays: 1, both_days: false, ..all }),
+            ("@hourly", CronFields { minutes: 1, ..all }),
+            ("@yearly", CronFields { minutes: 1, hours: 1, days: 1 << 1, months: 1 << 1, ..all }),
+            ("@weekly", CronFields { minutes: 1, hours: 1, weekdays: 1, ..all }),
+            ("TZ=Europe/Berlin 0 * * * *", CronFields { minutes: 1, ..all }),
         ];
         for (text, expected) in cases {
             assert_eq!(Schedule::parse(text), Ok(Schedule::At(expected)), "{text}");

@@ -45,13 +45,13 @@ impl StatusUpdate<'_> {
         self.new.get(field).is_some_and(|value| !value.is_null())
     }
 
-    fn invalid_error(&self, field: &str, detail: impl Into<String>) -> FieldError {
+    fn invalid_field_error(&self, field: &str, detail: impl Into<String>) -> FieldError {
         let value = self.new.get(field).cloned().unwrap_or_default();
         FieldError::invalid(self.path.child(field), to_go_struct(&value, field), detail)
     }
 
     /// Builds an Invalid error for a counter field. A missing counter is shown as 0.
-    fn invalid_counter(&self, field: &str, detail: &str) -> FieldError {
+    fn invalid_counter_error(&self, field: &str, detail: &str) -> FieldError {
         FieldError::invalid(self.path.child(field), Value::Int(self.counter_value(field)), detail)
     }
 
@@ -59,7 +59,7 @@ impl StatusUpdate<'_> {
         FieldError::required(self.path.child(field), detail)
     }
 
-    fn invalid_conditions(&self, detail: &str) -> FieldError {
+    fn invalid_conditions_error(&self, detail: &str) -> FieldError {
         error_without_value(self.path.child("conditions"), detail)
     }
 }
@@ -74,15 +74,15 @@ pub fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     };
     for field in ["active", "succeeded", "failed", "ready", "terminating"] {
         if update.counter_value(field) < 0 {
-            errors.push(update.invalid_error(field, "must be greater than or equal to 0"));
+            errors.push(update.invalid_field_error(field, "must be greater than or equal to 0"));
         }
     }
     validate_uncounted_pods(&update, errors);
     validate_terminal_conditions(&update, errors);
-    validate_finished(&update, errors);
+    validate_finished_job(&update, errors);
     validate_indexes(&update, errors);
     validate_success_criteria(&update, errors);
-    validate_monotonic(&update, errors);
+    validate_progress_not_reverted(&update, errors);
 }
 
 fn validate_uncounted_pods(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
@@ -107,19 +107,19 @@ fn validate_terminal_conditions(update: &StatusUpdate<'_>, errors: &mut Vec<Fiel
     let complete = update.has_condition("Complete");
     let complete_changed = update.condition_changed("Complete");
     if (complete_changed || update.condition_changed("Failed")) && complete && update.has_condition("Failed") {
-        errors.push(update.invalid_conditions("cannot set Complete=True and Failed=true conditions"));
+        errors.push(update.invalid_conditions_error("cannot set Complete=True and Failed=true conditions"));
     }
     if (complete_changed || update.condition_changed("FailureTarget"))
         && complete
         && update.has_condition("FailureTarget")
     {
-        errors.push(update.invalid_conditions("cannot set Complete=True and FailureTarget=true conditions"));
+        errors.push(update.invalid_conditions_error("cannot set Complete=True and FailureTarget=true conditions"));
     }
     let has_completion_time = update.has_field("completionTime");
     if complete_changed || update.field_changed("completionTime") {
         if has_completion_time && !complete {
             let detail = "cannot set completionTime when there is no Complete=True condition";
-            errors.push(update.invalid_error("completionTime", detail));
+            errors.push(update.invalid_field_error("completionTime", detail));
         }
         if !has_completion_time && complete {
             errors.push(update.required_error("completionTime", "completionTime is required for Complete jobs"));
@@ -129,14 +129,15 @@ fn validate_terminal_conditions(update: &StatusUpdate<'_>, errors: &mut Vec<Fiel
     let reversed = text(update.new, "completionTime") < text(update.new, "startTime");
     if (update.field_changed("startTime") || update.field_changed("completionTime")) && has_completion_time && reversed
     {
-        errors.push(update.invalid_error("completionTime", "must be equal to or after `startTime`"));
+        errors.push(update.invalid_field_error("completionTime", "must be equal to or after `startTime`"));
     }
     if (update.condition_changed("Failed") || update.field_changed("failedIndexes"))
         && update.has_condition("Failed")
         && !update.has_condition("FailureTarget")
     {
         errors.push(
-            update.invalid_conditions("cannot set Failed=True condition without the FailureTarget=true condition"),
+            update
+                .invalid_conditions_error("cannot set Failed=True condition without the FailureTarget=true condition"),
         );
     }
     if (complete_changed || update.condition_changed("SuccessCriteriaMet"))
@@ -144,18 +145,18 @@ fn validate_terminal_conditions(update: &StatusUpdate<'_>, errors: &mut Vec<Fiel
         && !update.has_condition("SuccessCriteriaMet")
     {
         let detail = "cannot set Complete=True condition without the SuccessCriteriaMet=true condition";
-        errors.push(update.invalid_conditions(detail));
+        errors.push(update.invalid_conditions_error(detail));
     }
 }
 
 /// Checks that a finished Job has a start time and no active, terminating or uncounted pods.
-fn validate_finished(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
+fn validate_finished_job(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     if !TERMINAL_CONDITIONS.iter().any(|condition| update.has_condition(condition)) {
         return;
     }
     let ended = !TERMINAL_CONDITIONS.iter().any(|condition| update.had_condition(condition));
     if (ended || update.field_changed("active")) && update.counter_value("active") > 0 {
-        errors.push(update.invalid_error("active", "active>0 is invalid for finished job"));
+        errors.push(update.invalid_field_error("active", "active>0 is invalid for finished job"));
     }
     let never_starts = update.spec.get("suspend").and_then(Value::as_bool) == Some(true)
         && update.spec.get("completions").and_then(Value::as_i64) == Some(0);
@@ -165,10 +166,10 @@ fn validate_finished(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let pods = update.new.get("uncountedTerminatedPods").unwrap_or(&NULL);
     let left = ["succeeded", "failed"].iter().any(|field| !list(pods, field).is_empty());
     if (ended || update.field_changed("uncountedTerminatedPods")) && left {
-        errors.push(update.invalid_error("uncountedTerminatedPods", "must be empty for finished job"));
+        errors.push(update.invalid_field_error("uncountedTerminatedPods", "must be empty for finished job"));
     }
     if (ended || update.field_changed("terminating")) && update.counter_value("terminating") > 0 {
-        errors.push(update.invalid_error("terminating", "terminating>0 is invalid for finished job"));
+        errors.push(update.invalid_field_error("terminating", "terminating>0 is invalid for finished job"));
     }
 }
 
@@ -179,20 +180,22 @@ fn validate_indexes(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     let (completed, failed) = (text(update.new, "completedIndexes"), text(update.new, "failedIndexes"));
     if update.field_changed("completedIndexes") {
         if let Some(Err(message)) = completions.map(|n| count_indexes(completed, n)) {
-            errors.push(update.invalid_error("completedIndexes", format!("error parsing completedIndexes: {message}")));
+            errors.push(
+                update.invalid_field_error("completedIndexes", format!("error parsing completedIndexes: {message}")),
+            );
         }
         if !completed.is_empty() && !indexed {
             let detail = "cannot set non-empty completedIndexes when non-indexed completion mode";
-            errors.push(update.invalid_error("completedIndexes", detail));
+            errors.push(update.invalid_field_error("completedIndexes", detail));
         }
     }
     if update.field_changed("failedIndexes") {
         if let (true, Some(Err(message))) = (limited, completions.map(|n| count_indexes(failed, n))) {
-            errors.push(update.invalid_error("failedIndexes", format!("error parsing failedIndexes: {message}")));
+            errors.push(update.invalid_field_error("failedIndexes", format!("error parsing failedIndexes: {message}")));
         }
         if !limited && update.has_field("failedIndexes") {
             let detail = "cannot set non-null failedIndexes when backoffLimitPerIndex is null";
-            errors.push(update.invalid_error("failedIndexes", detail));
+            errors.push(update.invalid_field_error("failedIndexes", detail));
         }
     }
     if let (Some(completions), true) =
@@ -200,7 +203,7 @@ fn validate_indexes(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
         && let Some(index) = first_shared_index(completed, failed, completions)
     {
         let detail = format!("failedIndexes and completedIndexes overlap at index: {index}");
-        errors.push(update.invalid_error("failedIndexes", detail));
+        errors.push(update.invalid_field_error("failedIndexes", detail));
     }
 }
 
@@ -228,42 +231,46 @@ fn validate_success_criteria(update: &StatusUpdate<'_>, errors: &mut Vec<FieldEr
     if (update.field_changed("ready") || update.field_changed("active"))
         && update.counter_value("ready") > update.counter_value("active")
     {
-        errors.push(update.invalid_error("ready", "cannot set more ready pods than active"));
+        errors.push(update.invalid_field_error("ready", "cannot set more ready pods than active"));
     }
     let met = update.has_condition("SuccessCriteriaMet");
     if met && update.has_condition("Failed") {
-        errors.push(update.invalid_conditions("cannot set SuccessCriteriaMet=True and Failed=true conditions"));
+        errors.push(update.invalid_conditions_error("cannot set SuccessCriteriaMet=True and Failed=true conditions"));
     }
     if met && update.has_condition("FailureTarget") {
-        errors.push(update.invalid_conditions("cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"));
+        errors.push(
+            update.invalid_conditions_error("cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"),
+        );
     }
     let policy = update.spec.get("successPolicy").is_some_and(|policy| !policy.is_null());
     if policy && !met && update.has_condition("Complete") {
         let detail = "cannot set Complete=True for Job with SuccessPolicy unless SuccessCriteriaMet=True";
-        errors.push(update.invalid_conditions(detail));
+        errors.push(update.invalid_conditions_error(detail));
     }
 }
 
 /// Checks that terminal conditions, counters and timestamps are not reverted.
-fn validate_monotonic(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
+fn validate_progress_not_reverted(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
     for condition in ["Failed", "Complete", "FailureTarget"] {
         if update.had_condition(condition) && !update.has_condition(condition) {
-            errors.push(update.invalid_conditions(&format!("cannot disable the terminal {condition}=True condition")));
+            errors.push(
+                update.invalid_conditions_error(&format!("cannot disable the terminal {condition}=True condition")),
+            );
         }
     }
     let before = |field: &str| update.old.get(field).and_then(Value::as_i64).unwrap_or(0);
     if update.counter_value("failed") < before("failed") {
-        errors.push(update.invalid_counter("failed", "cannot decrease the failed counter"));
+        errors.push(update.invalid_counter_error("failed", "cannot decrease the failed counter"));
     }
     // An indexed Job whose parallelism equals its completions can be scaled down.
     let elastic = text(update.spec, "completionMode") == "Indexed"
         && update.spec.get("completions").unwrap_or(&NULL) == update.spec.get("parallelism").unwrap_or(&NULL);
     if !elastic && update.counter_value("succeeded") < before("succeeded") {
-        errors.push(update.invalid_counter("succeeded", "cannot decrease the succeeded counter"));
+        errors.push(update.invalid_counter_error("succeeded", "cannot decrease the succeeded counter"));
     }
     let old = |field: &str| !is_unset(update.old.get(field).unwrap_or(&NULL));
     if update.has_field("completionTime") && old("completionTime") && update.field_changed("completionTime") {
-        errors.push(update.invalid_error("completionTime", "field is immutable"));
+        errors.push(update.invalid_field_error("completionTime", "field is immutable"));
     }
     let resumed = update.had_condition("Suspended")
         && list(update.new, "conditions")
@@ -274,13 +281,13 @@ fn validate_monotonic(update: &StatusUpdate<'_>, errors: &mut Vec<FieldError>) {
         errors.push(update.required_error("startTime", "startTime cannot be removed for unsuspended job"));
     }
     if update.had_condition("SuccessCriteriaMet") && !update.has_condition("SuccessCriteriaMet") {
-        errors.push(update.invalid_conditions("cannot disable the SuccessCriteriaMet=True condition"));
+        errors.push(update.invalid_conditions_error("cannot disable the SuccessCriteriaMet=True condition"));
     }
     if update.had_condition("Complete")
         && !update.had_condition("SuccessCriteriaMet")
         && update.has_condition("SuccessCriteriaMet")
     {
         let detail = "cannot set SuccessCriteriaMet=True for Job already has Complete=true conditions";
-        errors.push(update.invalid_conditions(detail));
+        errors.push(update.invalid_conditions_error(detail));
     }
 }

@@ -13,13 +13,13 @@ use knarr_schema::table::cells::{none_if_empty, text_or};
 use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::{Value, value};
 
-use crate::{build_behavior, build_plugin, check_enum, text, without_settings};
+use crate::{build_behavior, build_plugin, check_enum, plugin_without_settings, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("resourceAmounts", Rule::Plain(crate::pod::validate_amounts)),
         ("nodeTaints", Rule::Plain(validate_taints)),
-        ("nodeRanges", Rule::Plain(ranges::validate_one_per_family)),
+        ("nodeRanges", Rule::Plain(ranges::validate_one_cidr_per_family)),
     ],
     steps: &[("nodeRanges", ranges::sync_pod_cidrs)],
     cells: &[
@@ -30,7 +30,7 @@ pub const NATIVES: Natives = Natives {
         ("node.containerRuntime", |row| text_or(row, &["status", "nodeInfo", "containerRuntimeVersion"], "<unknown>")),
     ],
     plugins: &[
-        ("NodeRestriction", |settings| without_settings(settings, restriction::NodeRestriction)),
+        ("NodeRestriction", |settings| plugin_without_settings(settings, restriction::NodeRestriction)),
         ("TaintNodesByCondition", build_plugin::<taint::TaintNodesByCondition>),
     ],
     behaviors: &[("node", build_behavior::<ranges::PodCidrAllocator>)],

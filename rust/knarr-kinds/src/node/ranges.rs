@@ -17,7 +17,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
+use knarr_schema::behavior::{AllocationChanges, Behavior, Cluster, Refusal};
 use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, metadata};
 use knarr_value::{Value, value};
@@ -147,7 +147,7 @@ pub fn sync_pod_cidrs(node: &mut Value, old: Option<&Value>) {
 }
 
 /// Checks that new or changed `podCIDRs` have one range per IP family, so that no node can reserve all ranges.
-pub fn validate_one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_one_cidr_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ranges = scope.value.items();
     let ipv6_count = ranges.iter().filter_map(Value::as_str).filter(|range| range.contains(':')).count();
     if scope.old != Some(scope.value) && (ipv6_count > 1 || ranges.len() - ipv6_count > 1) {
@@ -181,11 +181,11 @@ impl Behavior for PodCidrAllocator {
         node: &mut Value,
         old: Option<&Value>,
         _subresource: &str,
-    ) -> Result<Claims, Refusal> {
+    ) -> Result<AllocationChanges, Refusal> {
         let Some((configured, size)) = self.ranges.filter(|_| old.is_none_or(|old| pod_cidrs(old).is_empty())) else {
-            return Ok(Claims::default());
+            return Ok(AllocationChanges::default());
         };
-        let mut claims = Claims { holder: metadata::name(node).to_owned(), ..Claims::default() };
+        let mut claims = AllocationChanges { holder: metadata::name(node).to_owned(), ..AllocationChanges::default() };
         let networks: Vec<Cidr> = std::iter::once(configured).chain(added_networks(cluster, size)).collect();
         let requested: Vec<String> = pod_cidrs(node).into_iter().map(str::to_owned).collect();
         let Some(first) = requested.first() else {
@@ -225,11 +225,11 @@ impl Behavior for PodCidrAllocator {
         Ok(claims)
     }
 
-    fn release(&self, cluster: &dyn Cluster, node: &Value) -> Claims {
+    fn release(&self, cluster: &dyn Cluster, node: &Value) -> AllocationChanges {
         let keys = pod_cidrs(node).into_iter().filter_map(Cidr::parse).map(Cidr::allocation_key);
         // Release only keys that this Node holds: if it predates reservations, another Node may hold its range.
         let own = keys.filter(|key| cluster.holder(key).as_deref() == Some(metadata::name(node)));
-        Claims { release: own.collect(), ..Claims::default() }
+        AllocationChanges { release: own.collect(), ..AllocationChanges::default() }
     }
 }
 

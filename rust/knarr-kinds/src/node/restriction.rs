@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use knarr_pod::{MIRROR, ReferenceKind, refers_to};
-use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, not_found};
+use knarr_schema::admission::{
+    AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_object, not_found,
+};
 use knarr_schema::error::quote;
 use knarr_schema::rules::NULL;
 use knarr_schema::rules::immutable::{semantic_eq, semantic_eq_except};
@@ -60,15 +62,15 @@ fn requesting_node<'u>(request: &'u AdmissionRequest<'_>) -> Option<&'u str> {
 }
 
 impl Plugin for NodeRestriction {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, value: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, value: &Value, reads: &mut Vec<ObjectQuery>) {
         let Some(node) = requesting_node(request).filter(|_| pass == Pass::Mutate) else { return };
         match (request.resource, request.subresource, request.operation) {
-            ("pods", "", Operation::Create) => reads.push(Read::new("", "nodes", "", node)),
-            ("pods", "eviction", _) => reads.push(Read::new("", "pods", request.namespace, request.name)),
+            ("pods", "", Operation::Create) => reads.push(ObjectQuery::new("", "nodes", "", node)),
+            ("pods", "eviction", _) => reads.push(ObjectQuery::new("", "pods", request.namespace, request.name)),
             ("serviceaccounts", "token", _) => {
                 let pod = value.str_at(&["spec", "boundObjectRef", "name"]);
                 if !pod.is_empty() {
-                    reads.push(Read::new("", "pods", request.namespace, pod));
+                    reads.push(ObjectQuery::new("", "pods", request.namespace, pod));
                 }
             }
             _ => {}

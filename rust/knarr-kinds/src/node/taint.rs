@@ -1,7 +1,7 @@
 //! TaintNodesByCondition: a new node gets a taint, so that no pods are scheduled to it until it is ready. The node
 //! lifecycle controller removes the taint.
 
-use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Plugin, Reads, append_at};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Plugin, Reads, append_to_list_at};
 use knarr_value::{Value, value};
 use serde::Deserialize;
 
@@ -21,7 +21,12 @@ impl Plugin for TaintNodesByCondition {
         let same =
             |taint: &Value| taint.str_at(&["key"]) == self.not_ready && taint.str_at(&["effect"]) == "NoSchedule";
         if !taints.iter().any(same) {
-            append_at(node, &["spec"], "taints", value!({ "key": (self.not_ready.as_str()), "effect": "NoSchedule" }));
+            append_to_list_at(
+                node,
+                &["spec"],
+                "taints",
+                value!({ "key": (self.not_ready.as_str()), "effect": "NoSchedule" }),
+            );
         }
         Ok(())
     }

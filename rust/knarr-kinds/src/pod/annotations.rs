@@ -23,7 +23,7 @@ fn annotations(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Validates a Pod's annotations. Mirror pod and AppArmor annotations are immutable.
-pub fn validate_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_pod_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let path = metadata.field("annotations");
     if let Some(old) = scope.old {
@@ -42,7 +42,7 @@ pub fn validate_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates a pod template's annotations. As in Kubernetes, error paths omit `metadata`.
-pub fn validate_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_template_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_annotation_values(scope, &scope.path.field("annotations"), errors);
 }
 

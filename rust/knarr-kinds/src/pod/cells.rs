@@ -30,7 +30,7 @@ fn exit_reason(prefix: &str, terminated: &Value) -> String {
     }
 }
 
-fn summarize(pod: &Value) -> PodStatusSummary {
+fn summarize_pod_status(pod: &Value) -> PodStatusSummary {
     let phase = pod.str_at(&["status", "phase"]);
     let own_reason = pod.str_at(&["status", "reason"]);
     let mut reason = if own_reason.is_empty() { phase } else { own_reason }.to_owned();
@@ -113,16 +113,16 @@ fn update_latest_time(last: &mut String, at: &str) {
 }
 
 pub fn ready_cell(row: &Row<'_>) -> Value {
-    let s = summarize(row.object);
+    let s = summarize_pod_status(row.object);
     format!("{}/{}", s.ready, s.total).into()
 }
 
 pub fn status_cell(row: &Row<'_>) -> Value {
-    summarize(row.object).reason.into()
+    summarize_pod_status(row.object).reason.into()
 }
 
 pub fn restarts_cell(row: &Row<'_>) -> Value {
-    let s = summarize(row.object);
+    let s = summarize_pod_status(row.object);
     if s.restarts != 0 && !s.last_restart.is_empty() {
         let ago = time_since(Some(&Value::from(s.last_restart)), row.now);
         return format!("{} ({ago} ago)", s.restarts).into();

@@ -6,7 +6,7 @@ use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::Value;
 
-use crate::{check_enum, go_struct};
+use crate::{check_enum, format_as_go_struct};
 
 /// Checks that no two containers in the list use the same host port.
 pub fn validate_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
@@ -30,7 +30,7 @@ pub fn validate_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a PodSpec: an init container must not have the name of another container.
-pub fn validate_init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_init_container_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = |container: &Value| container.get("name").and_then(Value::as_str).unwrap_or("").to_string();
     let mut seen: BTreeSet<String> = scope.get("containers").items().iter().map(name).collect();
     let path = scope.path.field("initContainers");
@@ -131,19 +131,20 @@ fn format_security_context(context: &Value) -> Value {
         ("SeccompProfile", "seccompProfile"),
         ("AppArmorProfile", "appArmorProfile"),
     ];
-    let mut shown = go_struct(context, &fields.map(|(go, json)| (go, json, Value::Null)));
+    let mut shown = format_as_go_struct(context, &fields.map(|(go, json)| (go, json, Value::Null)));
     if let Some(capabilities) = shown.get_mut("Capabilities").filter(|capabilities| !capabilities.is_null()) {
-        *capabilities = go_struct(capabilities, &[("Add", "add", Value::Null), ("Drop", "drop", Value::Null)]);
+        *capabilities =
+            format_as_go_struct(capabilities, &[("Add", "add", Value::Null), ("Drop", "drop", Value::Null)]);
     }
     shown
 }
 
-pub fn validate_escalation_privileged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn reject_privileged_without_escalation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
     errors.push(FieldError::invalid(scope.path.text(), format_security_context(scope.value), detail));
 }
 
-pub fn validate_escalation_capabilities(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn reject_sys_admin_without_escalation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let added = scope.value.list_at(&["capabilities", "add"]);
     for _ in added.iter().filter(|cap| cap.as_str() == Some("CAP_SYS_ADMIN")) {
         let detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";

@@ -7,7 +7,7 @@ use knarr_schema::FieldError;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 
-use super::update::diff;
+use super::update::format_spec_diff;
 use crate::{index_by_field, list, text};
 
 /// Checks a PodSpec on an update through the subresource: names are unique within the pod, targets exist, existing
@@ -33,7 +33,7 @@ pub fn validate_containers_update(scope: &Scope<'_>, errors: &mut Vec<FieldError
         let name = text(old, "name");
         let why = match new.get(name) {
             None => "may not be removed\n".to_owned(),
-            Some(new) if !semantic_eq(new, old) => format!("may not be changed\n{}", diff(old, new)),
+            Some(new) if !semantic_eq(new, old) => format!("may not be changed\n{}", format_spec_diff(old, new)),
             Some(_) => continue,
         };
         errors.push(FieldError::forbidden(path.text(), format!("existing ephemeral containers {name:?} {why}")));
@@ -41,7 +41,7 @@ pub fn validate_containers_update(scope: &Scope<'_>, errors: &mut Vec<FieldError
 }
 
 /// Rejects ephemeral containers in a mirror pod. The node runs that pod from a file and would ignore them.
-pub fn validate_not_static(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_not_mirror_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = ["spec", "ephemeralContainers"];
     let changed = scope.value.path(&path) != scope.old.and_then(|old| old.path(&path));
     if changed && scope.value.path(&["metadata", "annotations", MIRROR]).is_some() {

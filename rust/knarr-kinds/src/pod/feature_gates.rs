@@ -25,14 +25,14 @@ const POD_SPEC_PATHS: [&[&str]; 4] = [
 ];
 
 /// Drops the gated fields of a Pod's status.
-pub fn drop_status_fields(status: &mut Value) {
+pub fn drop_gated_status_fields(status: &mut Value) {
     for field in ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"] {
         remove_nested_field(status, &[field, "allocatedResourcesStatus"]);
     }
 }
 
 /// Drops the gated fields of a Pod or a pod template.
-pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
+pub fn drop_gated_fields(object: &mut Value, old: Option<&Value>) {
     let Some(place) = POD_SPEC_PATHS.into_iter().find(|place| object.path(place).is_some()) else { return };
     // Leave owned templates unchanged, because a controller finds its objects by comparing them with its own template.
     if place.contains(&"template") && object.path(&["metadata", "ownerReferences"]).is_some() {

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_schema::admission::append_at;
+use knarr_schema::admission::append_to_list_at;
 use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::{Map, Value, value};
@@ -28,16 +28,16 @@ pub fn merge_into_selectors(pod: &mut Value, _old: Option<&Value>) {
     let Some(affinity) = spec.get_mut("affinity") else { return };
     for kind in ["podAffinity", "podAntiAffinity"] {
         let Some(terms) = affinity.get_mut(kind) else { continue };
-        list_at_mut(terms, &[REQUIRED]).iter_mut().for_each(|term| merge_term(term, &labels));
+        list_at_mut(terms, &[REQUIRED]).iter_mut().for_each(|term| merge_label_keys_into_term(term, &labels));
         for weighted in list_at_mut(terms, &[PREFERRED]) {
             if let Some(term) = weighted.get_mut("podAffinityTerm") {
-                merge_term(term, &labels);
+                merge_label_keys_into_term(term, &labels);
             }
         }
     }
 }
 
-fn merge_term(term: &mut Value, labels: &Map) {
+fn merge_label_keys_into_term(term: &mut Value, labels: &Map) {
     add_requirements(term, labels, "matchLabelKeys", "In");
     add_requirements(term, labels, "mismatchLabelKeys", "NotIn");
 }
@@ -48,7 +48,7 @@ fn add_requirements(term: &mut Value, labels: &Map, field: &str, operator: &str)
     for key in keys.iter().filter_map(Value::as_str) {
         let Some(label) = labels.get(key).and_then(Value::as_str) else { continue };
         let requirement = value!({ "key": key, "operator": operator, "values": [label] });
-        append_at(term, &["labelSelector"], "matchExpressions", requirement);
+        append_to_list_at(term, &["labelSelector"], "matchExpressions", requirement);
     }
 }
 

@@ -31,7 +31,7 @@ use knarr_value::Value;
 use crate::{build_plugin, list};
 
 pub use resources::{
-    allows_overcommit, check_limits, is_standard_quota_resource, validate_amount, validate_amounts,
+    allows_overcommit, is_standard_quota_resource, validate_amount, validate_amounts, validate_as_container_resources,
     validate_container_resource_name, validate_resource_name,
 };
 pub use warnings::{deprecated_label_warning, warn_about_required_node_term};
@@ -39,7 +39,7 @@ pub use warnings::{deprecated_label_warning, warn_about_required_node_term};
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
 /// Visits each container of a PodSpec with its path, in Kubernetes' order.
-fn each_container<'v>(spec: &'v Value, path: &Path<'_>, visit: &mut dyn FnMut(&'v Value, &Path<'_>)) {
+fn visit_containers<'v>(spec: &'v Value, path: &Path<'_>, visit: &mut dyn FnMut(&'v Value, &Path<'_>)) {
     for field in CONTAINER_LISTS {
         let place = path.field(field);
         for (index, container) in list(spec, field).iter().enumerate() {
@@ -62,11 +62,11 @@ pub const NATIVES: Natives = Natives {
         ("profileAnnotations", Rule::Plain(profiles::validate_annotations_match)),
         ("windowsUserName", Rule::Plain(windows::validate_user_name)),
         ("hostProcess", Rule::Plain(windows::validate_host_process)),
-        ("initNames", Rule::Plain(containers::validate_init_names)),
+        ("initNames", Rule::Plain(containers::validate_init_container_names)),
         ("envFrom", Rule::Plain(containers::validate_env_from)),
         ("resizePolicy", Rule::Plain(containers::validate_resize_policy)),
-        ("escalationPrivileged", Rule::Plain(containers::validate_escalation_privileged)),
-        ("escalationCapabilities", Rule::Plain(containers::validate_escalation_capabilities)),
+        ("escalationPrivileged", Rule::Plain(containers::reject_privileged_without_escalation)),
+        ("escalationCapabilities", Rule::Plain(containers::reject_sys_admin_without_escalation)),
         ("headerNames", Rule::Plain(handlers::validate_header_names)),
         ("sleepSeconds", Rule::Plain(handlers::validate_sleep_seconds)),
         ("downwardFiles", Rule::Plain(volumes::validate_downward_files)),
@@ -75,7 +75,7 @@ pub const NATIVES: Natives = Natives {
         ("devices", Rule::Plain(volumes::validate_devices)),
         ("searches", Rule::Plain(spec::validate_dns_searches)),
         ("gateName", Rule::Plain(spec::validate_gate_name)),
-        ("spreadRepeated", Rule::Plain(spec::validate_spread_unique)),
+        ("spreadRepeated", Rule::Plain(spec::validate_unique_spread_constraints)),
         ("affinityNamespaces", Rule::Plain(spec::validate_affinity_namespaces)),
         ("tolerationOperator", Rule::Plain(spec::validate_toleration_operator)),
         ("tolerationEffect", Rule::Plain(spec::validate_toleration_effect)),
@@ -87,11 +87,11 @@ pub const NATIVES: Natives = Natives {
         ("resourceFieldRef", Rule::With(|given| rule_with_args(given, references::validate_resource_field_ref))),
         ("portNumberOrName", Rule::Plain(references::validate_port)),
         ("ephemeralContainers", Rule::Plain(ephemeral::validate_containers_update)),
-        ("ephemeralNotStatic", Rule::Plain(ephemeral::validate_not_static)),
-        ("podAnnotations", Rule::Plain(annotations::validate_pod)),
-        ("templateAnnotations", Rule::Plain(annotations::validate_template)),
-        ("podUpdate", Rule::Plain(update::validate)),
-        ("podResize", Rule::Plain(resize::validate)),
+        ("ephemeralNotStatic", Rule::Plain(ephemeral::validate_not_mirror_pod)),
+        ("podAnnotations", Rule::Plain(annotations::validate_pod_annotations)),
+        ("templateAnnotations", Rule::Plain(annotations::validate_template_annotations)),
+        ("podUpdate", Rule::Plain(update::validate_spec_update)),
+        ("podResize", Rule::Plain(resize::validate_resize)),
         ("podStatusUpdate", Rule::Plain(status_update::validate_status_update)),
         ("podWarnings", Rule::Plain(warnings::collect_pod_warnings)),
         ("nameWarning", Rule::With(|given| rule_with_args(given, warnings::warn_about_name))),
@@ -103,13 +103,13 @@ pub const NATIVES: Natives = Natives {
         ("hostNetworkPorts", defaults::default_host_ports),
     ],
     steps: &[
-        ("gatedFields", feature_gates::drop_fields),
+        ("gatedFields", feature_gates::drop_gated_fields),
         ("labelKeys", label_keys::merge_into_selectors),
         ("appArmorFields", profiles::apparmor_from_annotations),
         ("podHugePages", defaults::set_pod_level_huge_pages),
-        ("podStatus", status::initialize),
+        ("podStatus", status::initialize_status),
         ("podStatusUpdate", status::prepare_update),
-        ("podResize", resize::prepare),
+        ("podResize", resize::prepare_resize),
     ],
     cells: &[
         ("pod.ready", cells::ready_cell),

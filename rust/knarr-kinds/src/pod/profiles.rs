@@ -5,7 +5,7 @@ use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_value::{Value, value};
 
-use super::{CONTAINER_LISTS, each_container};
+use super::{CONTAINER_LISTS, visit_containers};
 use crate::{list, text};
 
 pub const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
@@ -89,7 +89,7 @@ pub fn validate_annotations_match(scope: &Scope<'_>, errors: &mut Vec<FieldError
         errors.push(FieldError::forbidden(place, format!("{what} {word} in annotation and field must match")));
     };
     compare(SECCOMP_POD, find_profile(spec, SECCOMP_FIELD), &path, SECCOMP_FIELD, "seccomp");
-    each_container(spec, &path, &mut |container, path| {
+    visit_containers(spec, &path, &mut |container, path| {
         let name = text(container, "name");
         let profile = find_profile(container, SECCOMP_FIELD);
         compare(&format!("{SECCOMP_CONTAINER}{name}"), profile, path, SECCOMP_FIELD, "seccomp");

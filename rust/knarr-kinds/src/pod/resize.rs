@@ -18,7 +18,7 @@ const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
 /// Reverts all changes of a resize request except to container resources and resize policies. Added, removed or renamed
 /// containers are kept, so that validation rejects them.
-pub fn prepare(pod: &mut Value, old: Option<&Value>) {
+pub fn prepare_resize(pod: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
     let was = old.get("spec").unwrap_or(&NULL);
     let now = pod.get("spec").unwrap_or(&NULL);
@@ -56,7 +56,7 @@ fn merge_container_resources(new: &[Value], old: &[Value]) -> Vec<Value> {
 }
 
 /// Validates an update through the `resize` subresource.
-pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_resize(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let before = scope.old.unwrap_or(&NULL);
     let (new, old) = (scope.get("spec"), before.get("spec").unwrap_or(&NULL));
     if let Some(why) = unsupported_reason(before, old, new) {
@@ -85,7 +85,7 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let place = path.field(field);
         for (index, (now, was)) in list(new, field).iter().zip(list(old, field)).enumerate() {
             if field == "containers" || is_sidecar(was) {
-                validate_none_removed(&place.index(index), now, was, errors);
+                validate_no_resources_removed(&place.index(index), now, was, errors);
             }
         }
     }
@@ -142,7 +142,7 @@ fn validate_containers_unchanged(path: &Path<'_>, new: &Value, old: &Value, erro
 }
 
 /// Rejects a resize that removes a request or limit.
-fn validate_none_removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
+fn validate_no_resources_removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     for amounts in RESOURCE_LISTS {
         let now = new.path(&["resources", amounts]).unwrap_or(&NULL);
         let mut was = old.path(&["resources", amounts]).and_then(Value::as_map).into_iter().flat_map(|map| map.iter());

@@ -189,7 +189,7 @@ pub fn validate_requirements(of: &RequirementsOptions, scope: &Scope<'_>, errors
 }
 
 /// Validates resources, such as a pod's overhead, by the rules for containers.
-pub fn check_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_as_container_resources(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_requirements(&RequirementsOptions { pod: false }, scope, errors);
 }
 
@@ -247,7 +247,7 @@ fn validate_claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec
 /// Checks a pod's `overhead`, which is validated like the limits of a container.
 pub fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let limits = knarr_value::value!({"limits": (scope.value.clone())});
-    check_limits(&Scope { value: &limits, old: None, ..*scope }, errors);
+    validate_as_container_resources(&Scope { value: &limits, old: None, ..*scope }, errors);
 }
 
 /// Checks that the containers fit within the pod-level resources. The group's root must be the PodSpec.
@@ -266,7 +266,7 @@ pub fn validate_containers_fit_pod(scope: &Scope<'_>, errors: &mut Vec<FieldErro
     }
     let containers = scope.path.field("containers");
     for (index, container) in crate::list(spec, "containers").iter().enumerate() {
-        for (name, limit) in knarr_pod::resources::amounts(container, "limits") {
+        for (name, limit) in knarr_pod::resources::resource_quantities(container, "limits") {
             let Some(total) = of_pod("limits", name).filter(|total| limit > *total) else { continue };
             let detail = format!("must be less than or equal to pod limits of {}", total.canonical());
             let path = containers.index(index).key(name).child("limits");

@@ -36,7 +36,7 @@ pub fn validate_gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Rejects spread constraints with the same `topologyKey` and `whenUnsatisfiable`.
-pub fn validate_spread_unique(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_unique_spread_constraints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.items();
     let key = |c: &Value| (text(c, "topologyKey").to_string(), text(c, "whenUnsatisfiable").to_string());
     let last: BTreeMap<_, usize> = list.iter().map(key).zip(0..).collect();

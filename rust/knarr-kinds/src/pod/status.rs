@@ -9,7 +9,7 @@ use knarr_value::{Map, Value, value};
 use crate::{list, text};
 
 /// Sets a new pod's status: phase Pending, its QoS class, and PodScheduled=False if it has scheduling gates.
-pub fn initialize(pod: &mut Value, _old: Option<&Value>) {
+pub fn initialize_status(pod: &mut Value, _old: Option<&Value>) {
     let mut status = Map::new();
     status.insert("phase", "Pending");
     let gated = pod.path(&["spec", "schedulingGates"]).and_then(Value::as_list).is_some_and(|gates| !gates.is_empty());
@@ -39,13 +39,13 @@ pub fn prepare_update(pod: &mut Value, old: Option<&Value>) {
     }
     sync_pod_ips(pod);
     if let Some(status) = pod.get_mut("status") {
-        super::feature_gates::drop_status_fields(status);
-        keep_generations(status, old.and_then(|old| old.get("status")).unwrap_or(&NULL));
+        super::feature_gates::drop_gated_status_fields(status);
+        keep_observed_generations(status, old.and_then(|old| old.get("status")).unwrap_or(&NULL));
     }
 }
 
 /// Restores `observedGeneration` in the status and its conditions if an older client omitted it.
-fn keep_generations(status: &mut Value, old: &Value) {
+fn keep_observed_generations(status: &mut Value, old: &Value) {
     const FIELD: &str = "observedGeneration";
     let keep = |new: &mut Value, old: &Value| {
         if let (None, Some(generation)) = (new.get(FIELD), old.get(FIELD)) {

@@ -1,7 +1,7 @@
 //! DefaultTolerationSeconds: a pod stays 300 s on a node that is not ready or unreachable, unless it has its own
 //! tolerations.
 
-use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Plugin, Reads, append_at};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Plugin, Reads, append_to_list_at};
 use knarr_value::{Value, value};
 use serde::Deserialize;
 
@@ -39,7 +39,7 @@ impl Plugin for DefaultTolerationSeconds {
         for (taint, seconds) in missing.into_iter().flatten() {
             let toleration =
                 value!({"key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds});
-            append_at(pod, &["spec"], "tolerations", toleration);
+            append_to_list_at(pod, &["spec"], "tolerations", toleration);
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::list;
 const UPDATABLE_FIELDS_MESSAGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
 /// Validates an update of `spec`.
-pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_spec_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (new, old) = (scope.value, scope.old.unwrap_or(&NULL));
     for field in ["containers", "initContainers"] {
         if !validate_images(scope, field, list(new, field), list(old, field), errors) {
@@ -24,13 +24,13 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         return;
     }
     validate_tolerations(scope, new, old, errors);
-    validate_gates(scope, new, old, errors);
+    validate_no_new_scheduling_gates(scope, new, old, errors);
     if semantic_eq(new, old) {
         return;
     }
     let reverted = revert_allowed_changes(new, old, scope, errors);
     if !semantic_eq(&reverted, old) {
-        let detail = format!("{UPDATABLE_FIELDS_MESSAGE}\n{}", diff(old, &reverted));
+        let detail = format!("{UPDATABLE_FIELDS_MESSAGE}\n{}", format_spec_diff(old, &reverted));
         errors.push(FieldError::forbidden(scope.path.text(), detail));
     }
 }
@@ -87,7 +87,7 @@ fn validate_tolerations(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mu
     }
 }
 
-fn validate_gates(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
+fn validate_no_new_scheduling_gates(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     let known = crate::index_by_field(list(old, "schedulingGates"), "name");
     for (index, gate) in list(new, "schedulingGates").iter().enumerate() {
         if !known.contains_key(gate.str_at(&["name"])) {
@@ -184,7 +184,7 @@ pub fn set_or_remove(value: &mut Value, field: &str, new: Option<&Value>) {
 }
 
 /// Formats the differing fields as a diff. Kubernetes prints Go structs here, which cannot be reproduced exactly.
-pub fn diff(old: &Value, new: &Value) -> String {
+pub fn format_spec_diff(old: &Value, new: &Value) -> String {
     let mut lines = vec!["  core.PodSpec{".to_string()];
     let added = new.entries().filter(|(name, _)| old.get(name).is_none());
     for (field, _) in old.entries().chain(added) {

@@ -10,8 +10,8 @@ use knarr_schema::{FieldError, formats};
 use knarr_value::{Quantity, Value};
 use serde::Deserialize;
 
-use super::each_container;
 use super::profiles::{self, SECCOMP_CONTAINER, SECCOMP_POD};
+use super::visit_containers;
 use crate::{addresses, claim, list, text};
 
 /// Node labels that have been replaced by others.
@@ -54,7 +54,7 @@ const DEPRECATED_VOLUMES: &[(&str, &str, &str)] = &[
 ];
 
 /// Resources that are counted in whole bytes.
-const WHOLE_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
+const BYTE_RESOURCES: [&str; 2] = ["memory", "ephemeral-storage"];
 
 type Warnings = Vec<FieldError>;
 
@@ -111,7 +111,7 @@ pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
     {
         warn(secrets.index(index).child("name"), "invalid empty name \"\"", warnings);
     }
-    for name in WHOLE_BYTES {
+    for name in BYTE_RESOURCES {
         warn_about_fractional_bytes(
             spec.get("overhead").unwrap_or(&NULL),
             name,
@@ -122,7 +122,7 @@ pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
     if annotations.get(SECCOMP_POD).is_some() && !has_seccomp_profile(spec) {
         warn(annotations_path.key(SECCOMP_POD).text(), SECCOMP, warnings);
     }
-    each_container(spec, &spec_path, &mut |container, path| {
+    visit_containers(spec, &spec_path, &mut |container, path| {
         let key = format!("{SECCOMP_CONTAINER}{}", text(container, "name"));
         if annotations.get(&key).is_some() && !has_seccomp_profile(container) {
             warn(annotations_path.key(&key).text(), SECCOMP, warnings);
@@ -135,7 +135,7 @@ pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
             warn(annotations_path.key(&key).text(), message, warnings);
         }
         let (resources, place) = (container.get("resources").unwrap_or(&NULL), path.field("resources"));
-        for (name, which) in WHOLE_BYTES.into_iter().flat_map(|name| [(name, "limits"), (name, "requests")]) {
+        for (name, which) in BYTE_RESOURCES.into_iter().flat_map(|name| [(name, "limits"), (name, "requests")]) {
             warn_about_fractional_bytes(resources.get(which).unwrap_or(&NULL), name, &place.field(which), warnings);
         }
         warn_about_shadowed_env_vars(container, path, warnings);
@@ -280,7 +280,7 @@ fn warn_about_shadowed_env_vars(container: &Value, path: &Path<'_>, warnings: &m
 fn warn_about_ports(spec: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     let mut all: Vec<(&Value, String)> = Vec::new();
     let mut names = BTreeMap::new();
-    each_container(spec, path, &mut |container, path| {
+    visit_containers(spec, path, &mut |container, path| {
         for (index, port) in list(container, "ports").iter().enumerate() {
             all.push((port, path.field("ports").index(index).text()));
         }
@@ -341,7 +341,7 @@ fn warn_about_volumes(spec: &Value, path: &Path<'_>, warnings: &mut Warnings) {
         }
     }
     for volume in list(spec, "volumes") {
-        warn_about_overlaps(volume, warnings);
+        warn_about_overlapping_paths(volume, warnings);
     }
 }
 
@@ -368,7 +368,7 @@ fn volume_files<'a>(of: &'a Value, source: &str) -> Vec<VolumeFile<'a>> {
 }
 
 /// Warns about files in a volume whose paths are equal or nested.
-fn warn_about_overlaps(volume: &Value, warnings: &mut Warnings) {
+fn warn_about_overlapping_paths(volume: &Value, warnings: &mut Warnings) {
     let name = text(volume, "name");
     let (what, all) = if let Some(map) = volume.get("configMap") {
         (format!("ConfigMap \"{}\"", text(map, "name")), volume_files(map, ""))
@@ -390,7 +390,7 @@ fn warn_about_overlaps(volume: &Value, warnings: &mut Warnings) {
     };
     let mut earlier: BTreeSet<(&str, usize)> = BTreeSet::new();
     for (index, file) in all.iter().enumerate().filter(|(_, file)| !file.path.is_empty()) {
-        for other in find_overlapping(&earlier, file.path) {
+        for other in find_overlapping_paths(&earlier, file.path) {
             if warnings.len() >= WARNINGS_MAX {
                 return;
             }
@@ -402,7 +402,7 @@ fn warn_about_overlaps(volume: &Value, warnings: &mut Warnings) {
 }
 
 /// The indexes of the paths that equal `path`, or are its ancestors or descendants.
-fn find_overlapping(paths: &BTreeSet<(&str, usize)>, path: &str) -> BTreeSet<usize> {
+fn find_overlapping_paths(paths: &BTreeSet<(&str, usize)>, path: &str) -> BTreeSet<usize> {
     let directory = format!("{path}/");
     let below = paths.range((directory.as_str(), 0)..).take_while(|(other, _)| other.starts_with(&directory));
     let above =

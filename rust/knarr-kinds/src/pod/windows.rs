@@ -4,7 +4,7 @@ use knarr_schema::FieldError;
 use knarr_schema::rules::Scope;
 use knarr_value::Value;
 
-use super::each_container;
+use super::visit_containers;
 
 const DOMAIN_BYTES_MAX: usize = 255;
 const USER_BYTES_MAX: usize = 104;
@@ -54,7 +54,7 @@ pub fn validate_host_process(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const FIELD: [&str; 3] = ["securityContext", "windowsOptions", "hostProcess"];
     let of_pod = scope.value.path(&FIELD).and_then(Value::as_bool);
     let (mut some, mut all) = (false, true);
-    each_container(scope.value, scope.path, &mut |container, path| {
+    visit_containers(scope.value, scope.path, &mut |container, path| {
         let own = container.path(&FIELD).and_then(Value::as_bool);
         if let Some((own, of_pod)) = own.zip(of_pod).filter(|(own, of_pod)| own != of_pod) {
             let detail = format!("pod hostProcess value must be identical if both are specified, was {of_pod}");

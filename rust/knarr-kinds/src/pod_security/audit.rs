@@ -21,11 +21,11 @@ impl PodSecurity {
         let is_checked = if is_pod { request.subresource != "status" } else { request.subresource.is_empty() };
         let namespace = find_object(reads, "namespaces", request.namespace).filter(|_| is_checked);
         let (Some(namespace), Some(pod)) = (namespace, pod_or_template(request, object)) else { return Vec::new() };
-        let exemption = self.exemption(request, pod);
+        let exemption = self.exemption_reason(request, pod);
         if let Some(reason @ ("namespace" | "user")) = exemption {
             return vec![("exempt", reason.to_owned())];
         }
-        let (policy, errors) = self.policy(namespace);
+        let (policy, errors) = self.namespace_policy(namespace);
         let checks_nothing = errors.is_empty()
             && (policy.audit.level, policy.warn.level) == (Level::Privileged, Level::Privileged)
             && (!is_pod || policy.enforce.level == Level::Privileged);

@@ -28,7 +28,7 @@ pub struct PodUnderCheck<'v> {
 
 type CheckFn = fn(PodUnderCheck<'_>, u32) -> Option<Violation>;
 
-struct Check {
+struct SecurityCheck {
     name: &'static str,
     level: Level,
     since: u32,
@@ -37,33 +37,33 @@ struct Check {
     run: CheckFn,
 }
 
-const fn baseline(name: &'static str, run: CheckFn) -> Check {
-    Check { name, level: Level::Baseline, since: 0, replaces: "", run }
+const fn baseline_check(name: &'static str, run: CheckFn) -> SecurityCheck {
+    SecurityCheck { name, level: Level::Baseline, since: 0, replaces: "", run }
 }
 
-const fn restricted(name: &'static str, since: u32, replaces: &'static str, run: CheckFn) -> Check {
-    Check { name, level: Level::Restricted, since, replaces, run }
+const fn restricted_check(name: &'static str, since: u32, replaces: &'static str, run: CheckFn) -> SecurityCheck {
+    SecurityCheck { name, level: Level::Restricted, since, replaces, run }
 }
 
-const CHECKS: &[Check] = &[
-    baseline("appArmorProfile", check_app_armor),
-    baseline("capabilities", check_capabilities),
-    baseline("hostNamespaces", check_host_namespaces),
-    baseline("hostPathVolumes", check_host_paths),
-    baseline("hostPorts", check_host_ports),
-    Check { since: 34, ..baseline("probeHosts", check_probe_hosts) },
-    baseline("privileged", check_privileged),
-    baseline("procMount", check_proc_mount),
-    baseline("seLinuxOptions", check_se_linux),
-    baseline("seccompProfile", check_seccomp),
-    baseline("sysctls", check_sysctls),
-    baseline("windowsHostProcess", check_windows_host_process),
-    restricted("allowPrivilegeEscalation", 8, "", check_privilege_escalation),
-    restricted("noCapabilities", 22, "capabilities", check_capabilities_dropped),
-    restricted("volumes", 0, "hostPathVolumes", check_volumes),
-    restricted("runAsNonRoot", 0, "", check_run_as_non_root),
-    restricted("runAsUser", 23, "", check_run_as_user),
-    restricted("seccompProfileSet", 19, "seccompProfile", check_seccomp_set),
+const CHECKS: &[SecurityCheck] = &[
+    baseline_check("appArmorProfile", check_app_armor),
+    baseline_check("capabilities", check_capabilities),
+    baseline_check("hostNamespaces", check_host_namespaces),
+    baseline_check("hostPathVolumes", check_host_paths),
+    baseline_check("hostPorts", check_host_ports),
+    SecurityCheck { since: 34, ..baseline_check("probeHosts", check_probe_hosts) },
+    baseline_check("privileged", check_privileged),
+    baseline_check("procMount", check_proc_mount),
+    baseline_check("seLinuxOptions", check_se_linux),
+    baseline_check("seccompProfile", check_seccomp),
+    baseline_check("sysctls", check_sysctls),
+    baseline_check("windowsHostProcess", check_windows_host_process),
+    restricted_check("allowPrivilegeEscalation", 8, "", check_privilege_escalation),
+    restricted_check("noCapabilities", 22, "capabilities", check_capabilities_dropped),
+    restricted_check("volumes", 0, "hostPathVolumes", check_volumes),
+    restricted_check("runAsNonRoot", 0, "", check_run_as_non_root),
+    restricted_check("runAsUser", 23, "", check_run_as_user),
+    restricted_check("seccompProfileSet", 19, "seccompProfile", check_seccomp_set),
 ];
 
 /// Returns a pod's violations of a level. `version` is the Kubernetes minor version; None means the latest.
@@ -71,7 +71,7 @@ pub fn violations(pod: &Value, level: Level, version: Option<u32>) -> Vec<Violat
     let version = version.unwrap_or(NEWEST_MINOR).min(NEWEST_MINOR);
     let annotations = pod.path(&["metadata", "annotations"]).unwrap_or(&NULL);
     let subject = PodUnderCheck { annotations, spec: pod.get("spec").unwrap_or(&NULL) };
-    let applies = |check: &&Check| check.level <= level && check.since <= version;
+    let applies = |check: &&SecurityCheck| check.level <= level && check.since <= version;
     let replaced: Vec<&str> = CHECKS.iter().filter(applies).map(|check| check.replaces).collect();
     let checks = CHECKS.iter().filter(applies).filter(|check| !replaced.contains(&check.name));
     checks.filter_map(|check| (check.run)(subject, version)).collect()
@@ -95,7 +95,7 @@ impl<'v> PodUnderCheck<'v> {
     }
 }
 
-fn security_field<'v>(holder: &'v Value, field: &str) -> &'v Value {
+fn security_context_field<'v>(holder: &'v Value, field: &str) -> &'v Value {
     holder.path(&["securityContext", field]).unwrap_or(&NULL)
 }
 
@@ -125,7 +125,7 @@ fn new_violation(reason: &str, detail: String) -> Option<Violation> {
 fn check_app_armor(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const CONTAINER: &str = "container.apparmor.security.beta.kubernetes.io/";
     let profile = |holder: &Value| {
-        security_field(holder, "appArmorProfile").get("type").and_then(Value::as_str).map(str::to_owned)
+        security_context_field(holder, "appArmorProfile").get("type").and_then(Value::as_str).map(str::to_owned)
     };
     let bad = |holder: &Value| profile(holder).filter(|kind| !matches!(&kind[..], "RuntimeDefault" | "Localhost"));
     let names = pod.containers_where(&|container| bad(container).is_some());
@@ -158,7 +158,7 @@ fn check_app_armor(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 }
 
 fn added_capabilities(container: &Value) -> impl Iterator<Item = &str> {
-    list(security_field(container, "capabilities"), "add").iter().filter_map(Value::as_str)
+    list(security_context_field(container, "capabilities"), "add").iter().filter_map(Value::as_str)
 }
 
 fn describe_forbidden_capabilities(pod: PodUnderCheck<'_>, allowed: &[&str]) -> Option<String> {
@@ -253,7 +253,8 @@ fn check_probe_hosts(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 }
 
 fn check_privileged(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
-    let names = pod.containers_where(&|container| security_field(container, "privileged").as_bool() == Some(true));
+    let names =
+        pod.containers_where(&|container| security_context_field(container, "privileged").as_bool() == Some(true));
     if names.is_empty() {
         return None;
     }
@@ -262,7 +263,7 @@ fn check_privileged(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 
 fn check_proc_mount(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     fn forbidden_value(container: &Value) -> Option<&str> {
-        security_field(container, "procMount").as_str().filter(|kind| *kind != "Default")
+        security_context_field(container, "procMount").as_str().filter(|kind| *kind != "Default")
     }
     let names = pod.containers_where(&|container| forbidden_value(container).is_some());
     if names.is_empty() {
@@ -280,7 +281,7 @@ fn check_se_linux(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
             || (kind == "container_engine_t" && version >= 31)
     };
     fn options(holder: &Value) -> &Value {
-        security_field(holder, "seLinuxOptions")
+        security_context_field(holder, "seLinuxOptions")
     }
     let set = |holder: &Value, field: &str| !text(options(holder), field).is_empty();
     let bad = |holder: &Value| !allowed(text(options(holder), "type")) || set(holder, "user") || set(holder, "role");
@@ -302,7 +303,7 @@ fn check_se_linux(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
 }
 
 fn seccomp_profile_type(holder: &Value) -> Option<&str> {
-    let profile = Some(security_field(holder, "seccompProfile")).filter(|profile| !profile.is_null())?;
+    let profile = Some(security_context_field(holder, "seccompProfile")).filter(|profile| !profile.is_null())?;
     Some(text(profile, "type"))
 }
 
@@ -311,7 +312,7 @@ fn is_confined(profile: &str) -> bool {
 }
 
 /// Reports the pod or containers that set an unconfined seccomp profile.
-fn check_unconfined(pod: PodUnderCheck<'_>) -> Option<Violation> {
+fn check_unconfined_seccomp(pod: PodUnderCheck<'_>) -> Option<Violation> {
     fn forbidden_value(holder: &Value) -> Option<&str> {
         seccomp_profile_type(holder).filter(|kind| !is_confined(kind))
     }
@@ -329,7 +330,7 @@ fn check_unconfined(pod: PodUnderCheck<'_>) -> Option<Violation> {
 
 fn check_seccomp(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     if version >= 19 {
-        return check_unconfined(pod);
+        return check_unconfined_seccomp(pod);
     }
     let keys = pod
         .containers()
@@ -367,14 +368,14 @@ fn check_sysctls(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
         ("net.ipv4.tcp_wmem", 32),
     ];
     let is_allowed = |name: &str| ALLOWED.iter().any(|(known, since)| *known == name && *since <= version);
-    let set = security_field(pod.spec, "sysctls").items();
+    let set = security_context_field(pod.spec, "sysctls").items();
     let bad: Vec<&str> = set.iter().map(|one| text(one, "name")).filter(|name| !is_allowed(name)).collect();
     if bad.is_empty() { None } else { new_violation("forbidden sysctls", bad.join(", ")) }
 }
 
 fn check_windows_host_process(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     let is_set = |holder: &Value| {
-        security_field(holder, "windowsOptions").get("hostProcess").and_then(Value::as_bool) == Some(true)
+        security_context_field(holder, "windowsOptions").get("hostProcess").and_then(Value::as_bool) == Some(true)
     };
     let setters = describe_pod_and_containers(is_set(pod.spec), &pod.containers_where(&is_set));
     if setters.is_empty() {
@@ -384,8 +385,9 @@ fn check_windows_host_process(pod: PodUnderCheck<'_>, _: u32) -> Option<Violatio
 }
 
 fn check_privilege_escalation(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
-    let names = pod
-        .containers_where(&|container| security_field(container, "allowPrivilegeEscalation").as_bool() != Some(false));
+    let names = pod.containers_where(&|container| {
+        security_context_field(container, "allowPrivilegeEscalation").as_bool() != Some(false)
+    });
     if names.is_empty() || (version >= 25 && pod.is_windows_pod()) {
         return None;
     }
@@ -398,7 +400,7 @@ fn check_capabilities_dropped(pod: PodUnderCheck<'_>, version: u32) -> Option<Vi
         return None;
     }
     let drops_all = |container: &Value| {
-        list(security_field(container, "capabilities"), "drop").iter().any(|name| name.as_str() == Some("ALL"))
+        list(security_context_field(container, "capabilities"), "drop").iter().any(|name| name.as_str() == Some("ALL"))
     };
     let keeping = pod.containers_where(&|container| !drops_all(container));
     let keeping = (!keeping.is_empty())
@@ -440,7 +442,7 @@ fn check_volumes(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 
 fn check_run_as_non_root(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     const REASON: &str = "runAsNonRoot != true";
-    let runs_as_non_root = |holder: &Value| security_field(holder, "runAsNonRoot").as_bool();
+    let runs_as_non_root = |holder: &Value| security_context_field(holder, "runAsNonRoot").as_bool();
     let setters = describe_pod_and_containers(
         runs_as_non_root(pod.spec) == Some(false),
         &pod.containers_where(&|container| runs_as_non_root(container) == Some(false)),
@@ -456,7 +458,7 @@ fn check_run_as_non_root(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
 }
 
 fn check_run_as_user(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
-    let is_root = |holder: &Value| security_field(holder, "runAsUser").as_i64() == Some(0);
+    let is_root = |holder: &Value| security_context_field(holder, "runAsUser").as_i64() == Some(0);
     let setters = describe_pod_and_containers(is_root(pod.spec), &pod.containers_where(&is_root));
     if setters.is_empty() { None } else { new_violation("runAsUser=0", format!("{setters} must not set runAsUser=0")) }
 }
@@ -465,7 +467,7 @@ fn check_seccomp_set(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> 
     if version >= 25 && pod.is_windows_pod() {
         return None;
     }
-    if let Some(violation) = check_unconfined(pod) {
+    if let Some(violation) = check_unconfined_seccomp(pod) {
         return Some(violation);
     }
     let unset = pod.containers_where(&|container| seccomp_profile_type(container).is_none());

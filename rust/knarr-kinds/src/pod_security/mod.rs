@@ -15,7 +15,7 @@ mod policy;
 use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_schema::admission::{
-    AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, find_objects,
+    AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_object, find_objects,
 };
 use knarr_schema::rules::NULL;
 use knarr_schema::{FieldError, Natives, metadata};
@@ -58,12 +58,12 @@ struct Exemptions {
 
 impl PodSecurity {
     /// The policy of a namespace, and the errors in its labels.
-    fn policy(&self, namespace: &Value) -> (Policy, Vec<FieldError>) {
+    fn namespace_policy(&self, namespace: &Value) -> (Policy, Vec<FieldError>) {
         self.defaults.0.with_labels(policy::labels(namespace))
     }
 
     /// Returns why a pod or template is exempt, if it is.
-    fn exemption(&self, request: &AdmissionRequest<'_>, pod: &Value) -> Option<&'static str> {
+    fn exemption_reason(&self, request: &AdmissionRequest<'_>, pod: &Value) -> Option<&'static str> {
         if self.exemptions.namespaces.contains(request.namespace) {
             Some("namespace")
         } else if self.exemptions.usernames.contains(request.user.name.as_str()) {
@@ -78,8 +78,8 @@ impl PodSecurity {
     }
 
     fn namespace_warnings(&self, old: Option<&Value>, namespace: &Value, reads: Reads<'_>) -> Vec<String> {
-        let (name, policy) = (metadata::name(namespace), self.policy(namespace).0);
-        if old.is_some_and(|old| !is_stricter(policy.enforce, self.policy(old).0.enforce)) {
+        let (name, policy) = (metadata::name(namespace), self.namespace_policy(namespace).0);
+        if old.is_some_and(|old| !is_stricter(policy.enforce, self.namespace_policy(old).0.enforce)) {
             return Vec::new();
         }
         if !self.exemptions.namespaces.contains(name) {
@@ -129,7 +129,7 @@ fn is_stricter(new: LevelVersion, old: LevelVersion) -> bool {
 }
 
 impl Plugin for PodSecurity {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<ObjectQuery>) {
         // Read the namespace even for unchecked pod updates: their audit event says whether it is privileged.
         let is_annotated = pass == Pass::Warn && request.resource == "pods" && request.subresource != "status";
         if !matches!(pass, Pass::Validate | Pass::Warn) || !(is_annotated || needs_check(request, object)) {
@@ -137,12 +137,12 @@ impl Plugin for PodSecurity {
         }
         if request.resource != "namespaces" {
             if pass == Pass::Warn || request.resource == "pods" {
-                reads.push(Read::new("", "namespaces", "", request.namespace));
+                reads.push(ObjectQuery::new("", "namespaces", "", request.namespace));
             }
         } else if let (Pass::Warn, Some(old)) = (pass, request.old)
-            && is_stricter(self.policy(object).0.enforce, self.policy(old).0.enforce)
+            && is_stricter(self.namespace_policy(object).0.enforce, self.namespace_policy(old).0.enforce)
         {
-            reads.push(Read::new("", "pods", metadata::name(object), ""));
+            reads.push(ObjectQuery::new("", "pods", metadata::name(object), ""));
         }
     }
 
@@ -151,19 +151,19 @@ impl Plugin for PodSecurity {
             return Ok(());
         }
         if request.resource == "namespaces" {
-            let errors = self.policy(object).1;
-            let known = request.old.is_some_and(|old| self.policy(old).1 == errors);
-            return if errors.is_empty() || known { Ok(()) } else { Err(invalid_namespace(object, &errors)) };
+            let errors = self.namespace_policy(object).1;
+            let known = request.old.is_some_and(|old| self.namespace_policy(old).1 == errors);
+            return if errors.is_empty() || known { Ok(()) } else { Err(invalid_namespace_denial(object, &errors)) };
         }
         let Some(namespace) =
             find_object(reads, "namespaces", request.namespace).filter(|_| request.resource == "pods")
         else {
             return Ok(());
         };
-        if self.exemption(request, object).is_some() {
+        if self.exemption_reason(request, object).is_some() {
             return Ok(());
         }
-        let standard = self.policy(namespace).0.enforce;
+        let standard = self.namespace_policy(namespace).0.enforce;
         let violations = violations(object, standard.level, standard.version);
         if violations.is_empty() {
             return Ok(());
@@ -186,10 +186,10 @@ impl Plugin for PodSecurity {
         }
         let namespace = find_object(reads, "namespaces", request.namespace);
         let (Some(namespace), Some(pod)) = (namespace, pod_or_template(request, object)) else { return Vec::new() };
-        if self.exemption(request, pod).is_some() {
+        if self.exemption_reason(request, pod).is_some() {
             return Vec::new();
         }
-        let standard = self.policy(namespace).0.warn;
+        let standard = self.namespace_policy(namespace).0.warn;
         let violations = violations(pod, standard.level, standard.version);
         match violations.is_empty() {
             true => Vec::new(),
@@ -203,7 +203,7 @@ fn join_errors(errors: &[FieldError]) -> String {
     if let [one] = &lines[..] { one.clone() } else { format!("[{}]", lines.join(", ")) }
 }
 
-fn invalid_namespace(namespace: &Value, errors: &[FieldError]) -> Denial {
+fn invalid_namespace_denial(namespace: &Value, errors: &[FieldError]) -> Denial {
     let name = metadata::name(namespace);
     let lines = join_errors(errors);
     let cause = |error: &FieldError| (error.reason.cause().to_owned(), error.message(), error.path.clone());

@@ -64,7 +64,7 @@ pub fn labels(namespace: &Value) -> &Value {
     namespace.path(&["metadata", "labels"]).unwrap_or(&NULL)
 }
 
-fn label<'v>(labels: &'v Value, mode: &str, suffix: &str) -> Option<&'v str> {
+fn mode_label<'v>(labels: &'v Value, mode: &str, suffix: &str) -> Option<&'v str> {
     labels.as_map()?.iter().find_map(|(key, value)| {
         (key.strip_prefix(LABEL)?.strip_prefix(mode)? == suffix).then(|| value.as_str()).flatten()
     })
@@ -74,7 +74,7 @@ fn parse_level(name: &str) -> Option<Level> {
     LEVELS.iter().find(|(known, _)| *known == name).map(|(_, level)| *level)
 }
 
-fn parse_minor(version: &str) -> Option<u32> {
+fn parse_minor_version(version: &str) -> Option<u32> {
     let minor = version.strip_prefix("v1.")?;
     let canonical = minor.bytes().all(|b| b.is_ascii_digit()) && (minor == "0" || !minor.starts_with('0'));
     minor.parse().ok().filter(|_| canonical)
@@ -85,10 +85,10 @@ impl Policy {
     pub fn with_labels(self, labels: &Value) -> (Self, Vec<FieldError>) {
         let (mut policy, errors) = self.override_with(labels);
         // Without a warn label, raise the warn level to that of the enforce label.
-        let enforced = label(labels, "enforce", "").and_then(parse_level);
-        if label(labels, "warn", "").is_none() && enforced.is_some_and(|level| level > policy.warn.level) {
+        let enforced = mode_label(labels, "enforce", "").and_then(parse_level);
+        if mode_label(labels, "warn", "").is_none() && enforced.is_some_and(|level| level > policy.warn.level) {
             policy.warn.level = policy.enforce.level;
-            if label(labels, "warn", "-version").is_none() {
+            if mode_label(labels, "warn", "-version").is_none() {
                 policy.warn.version = policy.enforce.version;
             }
         }
@@ -102,14 +102,14 @@ impl Policy {
             let mut wrong = |suffix: &str, value: &str, detail: &str| {
                 errors.push(FieldError::invalid(format!("metadata.labels[{LABEL}{mode}{suffix}]"), value, detail));
             };
-            if let Some(given) = label(labels, mode, "") {
+            if let Some(given) = mode_label(labels, mode, "") {
                 standard.level = parse_level(given).unwrap_or_else(|| {
                     wrong("", given, "must be one of privileged, baseline, restricted");
                     fallback
                 });
             }
-            if let Some(given) = label(labels, mode, "-version") {
-                standard.version = parse_minor(given);
+            if let Some(given) = mode_label(labels, mode, "-version") {
+                standard.version = parse_minor_version(given);
                 if standard.version.is_none() && given != "latest" {
                     wrong("-version", given, "must be \"latest\" or \"v1.x\"");
                 }
@@ -122,18 +122,19 @@ impl Policy {
         (Self { enforce, audit, warn }, errors)
     }
 
-    fn modes(&self) -> [(&'static str, LevelVersion); 3] {
+    fn levels_by_mode(&self) -> [(&'static str, LevelVersion); 3] {
         [("enforce", self.enforce), ("audit", self.audit), ("warn", self.warn)]
     }
 
     /// Describes the levels that the labels set. Returns None if the policy checks nothing or equals the default.
     pub fn describe_labels(&self, default: &Policy, labels: &Value) -> Option<String> {
         let checked = |policy: &Policy| {
-            policy.modes().into_iter().filter(|(_, one)| one.level != Level::Privileged).collect::<Vec<_>>()
+            policy.levels_by_mode().into_iter().filter(|(_, one)| one.level != Level::Privileged).collect::<Vec<_>>()
         };
         let modes = checked(self);
-        let given =
-            modes.iter().filter(|(mode, _)| label(labels, mode, "").or(label(labels, mode, "-version")).is_some());
+        let given = modes
+            .iter()
+            .filter(|(mode, _)| mode_label(labels, mode, "").or(mode_label(labels, mode, "-version")).is_some());
         let given: Vec<String> = given.map(|(mode, standard)| format!("{mode}={standard}")).collect();
         (!modes.is_empty() && modes != checked(default)).then(|| given.join(", "))
     }

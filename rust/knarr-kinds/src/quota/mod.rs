@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_base::WallTime;
 use knarr_schema::admission::{
-    AdmissionRequest, Count, Denial, ExceededLimit, Operation, Pass, Plugin, Read, Reads, find_objects,
+    AdmissionRequest, CounterContribution, Denial, ExceededLimit, ObjectQuery, Operation, Pass, Plugin, Reads,
+    find_objects,
 };
-use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
+use knarr_schema::behavior::{AllocationChanges, Behavior, Cluster, Refusal};
 use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
@@ -24,7 +25,7 @@ use knarr_value::quantity::Format;
 use knarr_value::{Map, Quantity, Str, Value, value};
 
 use crate::pod::{is_standard_quota_resource, validate_amount, validate_resource_name};
-use crate::{go_struct, list, text, without_settings};
+use crate::{format_as_go_struct, list, plugin_without_settings, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -33,7 +34,7 @@ pub const NATIVES: Natives = Natives {
         ("sameScopes", Rule::Plain(validate_scopes_unchanged)),
     ],
     cells: &[("quota.requests", |row| usage_cell(row, false)), ("quota.limits", |row| usage_cell(row, true))],
-    plugins: &[("ResourceQuota", |settings| without_settings(settings, ResourceQuota))],
+    plugins: &[("ResourceQuota", |settings| plugin_without_settings(settings, ResourceQuota))],
     behaviors: &[("quota", |_| Ok(Box::new(QuotaBehavior)))],
     ..Natives::NONE
 };
@@ -144,7 +145,7 @@ fn validate_scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 fn format_selector(expressions: &[Value]) -> Value {
     let fields =
         [("ScopeName", "scopeName", "".into()), ("Operator", "operator", "".into()), ("Values", "values", Value::Null)];
-    value!({"MatchExpressions": expressions.iter().map(|one| go_struct(one, &fields)).collect::<Value>()})
+    value!({"MatchExpressions": expressions.iter().map(|one| format_as_go_struct(one, &fields)).collect::<Value>()})
 }
 
 /// Checks the scopes on update: they must not change, except for their order.
@@ -208,20 +209,23 @@ impl Behavior for QuotaBehavior {
         new: &mut Value,
         old: Option<&Value>,
         subresource: &str,
-    ) -> Result<Claims, Refusal> {
-        let Some(old) = old.filter(|_| subresource.is_empty()) else { return Ok(Claims::default()) };
+    ) -> Result<AllocationChanges, Refusal> {
+        let Some(old) = old.filter(|_| subresource.is_empty()) else { return Ok(AllocationChanges::default()) };
         let selector = |quota: &Value| quota.path(&["spec", "scopeSelector"]).cloned().unwrap_or_default();
         let all = !semantic_eq(&selector(new), &selector(old));
         let bounded: BTreeSet<&str> = hard_limits(new).map(|(name, _)| name.as_str()).collect();
         let prefix = counter_prefix(old);
         let stale = cluster.reserved_keys(&prefix).into_iter().filter(|name| all || !bounded.contains(&name[..]));
-        Ok(Claims { release: stale.map(|name| prefix.clone() + &name).collect(), ..Claims::default() })
+        Ok(AllocationChanges {
+            release: stale.map(|name| prefix.clone() + &name).collect(),
+            ..AllocationChanges::default()
+        })
     }
 
-    fn release(&self, cluster: &dyn Cluster, quota: &Value) -> Claims {
+    fn release(&self, cluster: &dyn Cluster, quota: &Value) -> AllocationChanges {
         let prefix = counter_prefix(quota);
         let held = cluster.reserved_keys(&prefix).into_iter().map(|name| prefix.clone() + &name);
-        Claims { release: held.collect(), ..Claims::default() }
+        AllocationChanges { release: held.collect(), ..AllocationChanges::default() }
     }
 
     fn reports_counters(&self) -> bool {
@@ -251,7 +255,7 @@ impl Behavior for QuotaBehavior {
 struct ResourceQuota;
 
 impl Plugin for ResourceQuota {
-    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<Read>) {
+    fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<ObjectQuery>) {
         let is_event = matches!((request.group, request.resource), ("" | "events.k8s.io", "events"));
         let wanted = match pass {
             Pass::Mutate | Pass::Warn => false,
@@ -259,7 +263,7 @@ impl Plugin for ResourceQuota {
             Pass::Count => !is_event && usage::may_change_usage(request, object),
         };
         if wanted {
-            reads.push(Read::new("", QUOTAS, request.namespace, ""));
+            reads.push(ObjectQuery::new("", QUOTAS, request.namespace, ""));
         }
     }
 
@@ -278,7 +282,7 @@ impl Plugin for ResourceQuota {
         Ok(())
     }
 
-    fn counts(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<Count> {
+    fn counts(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<CounterContribution> {
         usage_to_quota_counts(request, object, reads, || usage::compute_usage(request, object))
     }
 
@@ -288,7 +292,7 @@ impl Plugin for ResourceQuota {
         pod: &Value,
         reads: Reads<'_>,
         now: WallTime,
-    ) -> Vec<Count> {
+    ) -> Vec<CounterContribution> {
         usage_to_quota_counts(request, pod, reads, || usage::expired_usage(pod, now))
     }
 
@@ -322,7 +326,7 @@ fn usage_to_quota_counts(
     object: &Value,
     reads: Reads<'_>,
     amounts: impl FnOnce() -> usage::Usage,
-) -> Vec<Count> {
+) -> Vec<CounterContribution> {
     // Skip a quota that this request deletes, because its counters are deleted too.
     let is_being_deleted = |quota: &Value| {
         request.operation == Operation::Delete
@@ -342,7 +346,11 @@ fn usage_to_quota_counts(
         hard_limits(quota).filter_map(move |(name, bound)| {
             let amount = *amounts.get(name.as_str())?;
             let counter = format!("{}{name}", counter_prefix(quota));
-            Some(Count { counter, amount, max: if enforced { to_counter_units(name, &bound) } else { i64::MAX } })
+            Some(CounterContribution {
+                counter,
+                amount,
+                max: if enforced { to_counter_units(name, &bound) } else { i64::MAX },
+            })
         })
     });
     counts.collect()

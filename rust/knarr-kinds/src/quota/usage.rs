@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use knarr_base::WallTime;
 use knarr_pod::Resources;
 use knarr_pod::qos::class;
-use knarr_pod::resources::{amounts, pod_limits, pod_requests, quantity_to_i64};
+use knarr_pod::resources::{pod_limits, pod_requests, quantity_to_i64, resource_quantities};
 use knarr_schema::admission::{AdmissionRequest, Operation};
 use knarr_schema::rules::{NULL, is_unset};
 use knarr_value::Value;
@@ -186,14 +186,14 @@ fn pod_matches_scope(scope: &str, expression: &Value, spec: &Value) -> bool {
         "NotTerminating" => !deadline,
         "BestEffort" => class(spec) == "BestEffort",
         "NotBestEffort" => class(spec) != "BestEffort",
-        "PriorityClass" => matches(expression, text(spec, "priorityClassName")),
+        "PriorityClass" => expression_matches_class(expression, text(spec, "priorityClassName")),
         "CrossNamespacePodAffinity" => has_cross_namespace_affinity(spec),
         _ => false,
     }
 }
 
 /// Whether a scope expression matches a class name ("" if unset). A missing operator means Exists.
-fn matches(expression: &Value, name: &str) -> bool {
+fn expression_matches_class(expression: &Value, name: &str) -> bool {
     let listed = list(expression, "values").iter().any(|value| value.as_str() == Some(name));
     match text(expression, "operator") {
         "In" => !name.is_empty() && listed,
@@ -215,7 +215,11 @@ fn attributes_classes(claim: &Value) -> BTreeSet<&str> {
 
 fn claim_matches_scope(expression: &Value, claim: &Value) -> bool {
     let names = attributes_classes(claim);
-    if names.is_empty() { matches(expression, "") } else { names.into_iter().any(|name| matches(expression, name)) }
+    if names.is_empty() {
+        expression_matches_class(expression, "")
+    } else {
+        names.into_iter().any(|name| expression_matches_class(expression, name))
+    }
 }
 
 /// Whether a pod has affinity terms that refer to other namespaces.
@@ -235,7 +239,7 @@ fn has_cross_namespace_affinity(spec: &Value) -> bool {
 /// pod with pod-level resources may omit them.
 pub fn describe_missing_resources<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>) -> String {
     let spec = pod.get("spec").unwrap_or(&NULL);
-    if ["requests", "limits"].iter().any(|which| amounts(spec, which).next().is_some()) {
+    if ["requests", "limits"].iter().any(|which| resource_quantities(spec, which).next().is_some()) {
         return String::new();
     }
     let containers = || list(spec, "containers").iter().chain(list(spec, "initContainers"));

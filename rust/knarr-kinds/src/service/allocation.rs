@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use knarr_schema::admission::Count;
-use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
+use knarr_schema::admission::CounterContribution;
+use knarr_schema::behavior::{AllocationChanges, Behavior, Cluster, Refusal};
 use knarr_schema::{FieldError, metadata};
 use knarr_value::{Value, value};
 use serde::Deserialize;
@@ -127,14 +127,18 @@ impl Behavior for ServiceAllocator {
         new: &mut Value,
         old: Option<&Value>,
         subresource: &str,
-    ) -> Result<Claims, Refusal> {
+    ) -> Result<AllocationChanges, Refusal> {
         if !subresource.is_empty() {
-            return Ok(Claims::default());
+            return Ok(AllocationChanges::default());
         }
         let held = old.map(allocated_keys).unwrap_or_default();
         let holder = format!("{}/{}", metadata::text(new, "namespace"), metadata::name(new));
-        let mut allocation =
-            Allocation { allocator: self, cluster, held: &held, claims: Claims { holder, ..Claims::default() } };
+        let mut allocation = Allocation {
+            allocator: self,
+            cluster,
+            held: &held,
+            claims: AllocationChanges { holder, ..AllocationChanges::default() },
+        };
         if service_type(new) != "ExternalName" {
             allocation.allocate_cluster_ip(new)?;
         }
@@ -149,8 +153,8 @@ impl Behavior for ServiceAllocator {
         Ok(allocation.claims)
     }
 
-    fn release(&self, _: &dyn Cluster, service: &Value) -> Claims {
-        Claims { release: allocated_keys(service), ..Claims::default() }
+    fn release(&self, _: &dyn Cluster, service: &Value) -> AllocationChanges {
+        AllocationChanges { release: allocated_keys(service), ..AllocationChanges::default() }
     }
 }
 
@@ -160,7 +164,7 @@ struct Allocation<'a> {
     cluster: &'a dyn Cluster,
     /// The keys that the Service already holds.
     held: &'a BTreeSet<String>,
-    claims: Claims,
+    claims: AllocationChanges,
 }
 
 impl Allocation<'_> {
@@ -184,7 +188,11 @@ impl Allocation<'_> {
                     "failed to allocate a {what}: range is full for the namespace {namespace}; the rest is left for others"
                 )));
             }
-            self.claims.counts.push(Count { counter, amount: added as i64, max: issued + remaining as i64 });
+            self.claims.counts.push(CounterContribution {
+                counter,
+                amount: added as i64,
+                max: issued + remaining as i64,
+            });
         }
         Ok(())
     }
@@ -201,7 +209,7 @@ impl Allocation<'_> {
         let size = if prefix == PORT_PREFIX {
             (self.allocator.node_ports.0..=self.allocator.node_ports.1).count()
         } else {
-            let ranges = outermost_ranges(self.ranges());
+            let ranges = outermost_ranges(self.address_ranges());
             let largest = range_layout(ranges[0]).2 as usize;
             if largest >= SAMPLED_RANGE_SIZE_MIN && self.looks_half_free(ranges[0]) {
                 return share_headroom(largest / 8 * 7, largest / 8);
@@ -247,7 +255,7 @@ impl Allocation<'_> {
             let Ok(address) = requested.parse::<Ipv4Addr>() else { return Ok(()) };
             let key = ip_key(address);
             if !self.held.contains(&key) {
-                let why = if !self.ranges().into_iter().any(|range| in_range(range, address)) {
+                let why = if !self.address_ranges().into_iter().any(|range| is_usable_address_in(range, address)) {
                     Some("the provided network does not match the current range")
                 } else {
                     self.is_taken(&key).then_some("provided IP is already allocated")
@@ -281,14 +289,14 @@ impl Allocation<'_> {
     }
 
     /// Returns the configured Service address range and the ranges of all ServiceCIDRs.
-    fn ranges(&self) -> Vec<Network> {
+    fn address_ranges(&self) -> Vec<Network> {
         let held = self.cluster.reserved_keys(service_cidr::KEY_PREFIX).into_iter();
         let others = held.filter_map(|key| Network::parse(key.rsplit_once('/')?.0));
         [self.allocator.service_cidr].into_iter().chain(others).collect()
     }
 
     fn find_free_address(&self) -> Result<Ipv4Addr, Refusal> {
-        let found = self.ranges().into_iter().find_map(|range| self.find_free_address_in(range));
+        let found = self.address_ranges().into_iter().find_map(|range| self.find_free_address_in(range));
         found.ok_or_else(|| Refusal::Failed("failed to allocate a serviceIP: range is full".to_owned()))
     }
 
@@ -437,7 +445,7 @@ fn outermost_ranges(mut ranges: Vec<Network>) -> Vec<Network> {
     ranges
 }
 
-fn in_range(network: Network, address: Ipv4Addr) -> bool {
+fn is_usable_address_in(network: Network, address: Ipv4Addr) -> bool {
     let (base, _, size) = range_layout(network);
     // A Service gets neither the network's own address nor its broadcast address.
     u32::from(address).checked_sub(base).is_some_and(|offset| offset > 0 && offset < size - 1)

@@ -22,7 +22,7 @@ use super::otlp::{KeyValue, LogRecord, Resource};
 use crate::filter::{Filter, Scan};
 use crate::line::{Line, NANOS_PER_SECOND, Source, Stream};
 use crate::reader::{READ_TIME_MAX, Sink};
-use crate::search::Output;
+use crate::search::SearchOutput;
 
 /// The value of `knarr.format`, which also distinguishes knarr's rows from those of other senders.
 const FORMAT: &str = "1";
@@ -153,7 +153,7 @@ impl VictoriaLogsQuery {
 
     /// Returns the LogsQL filters, without pipes. All user input is quoted.
     pub fn logsql(&self) -> String {
-        let mut out = format!("{{knarr.format={}", quoted(FORMAT));
+        let mut out = format!("{{knarr.format={}", quote_logsql(FORMAT));
         let Some((query, selector)) = &self.filter.sources else { return out + "}" };
         out += if query.system { ",knarr.component!=\"\"" } else { ",knarr.component=\"\"" };
         let stream_fields = [
@@ -164,17 +164,17 @@ impl VictoriaLogsQuery {
             ("kubernetes.container_name", &query.container),
         ];
         for (field, value) in stream_fields.iter().filter(|(_, value)| !value.is_empty()) {
-            out += &format!(",{field}={}", quoted(value));
+            out += &format!(",{field}={}", quote_logsql(value));
         }
         let mut filters = vec![out + "}"];
         if !query.workload.is_empty() {
-            filters.push(format!("knarr.owners:~{}", quoted(&json_pattern(&query.workload))));
+            filters.push(format!("knarr.owners:~{}", quote_logsql(&json_pattern(&query.workload))));
         }
         filters.extend(selector.requirements().iter().map(label_filter));
         let grep = (!query.grep.is_empty()).then(|| disable_prefix_matching(&query.grep));
         let values = self.filter.required_substrings().map(|value| format!(r"{}|\\", regex::escape(value)));
         let texts: Vec<_> =
-            grep.into_iter().chain(values).map(|pattern| format!("_msg:~{}", quoted(&pattern))).collect();
+            grep.into_iter().chain(values).map(|pattern| format!("_msg:~{}", quote_logsql(&pattern))).collect();
         if !texts.is_empty() {
             filters.push(format!("(({}) OR knarr.base64:* OR knarr.empty:*)", texts.join(" ")));
         }
@@ -210,7 +210,7 @@ impl Iterator for Rows {
 
 impl Rows {
     pub(crate) fn read_until(&mut self, deadline: Instant) -> Option<Vec<Row>> {
-        let (mut rows, mut sources, mut output) = (Vec::new(), HashMap::new(), Output::unlimited());
+        let (mut rows, mut sources, mut output) = (Vec::new(), HashMap::new(), SearchOutput::unlimited());
         let VictoriaLogsQuery { filter, node } = &self.query;
         while self.offset < self.response.len() && (rows.is_empty() || Instant::now() < deadline) {
             let rest = &self.response[self.offset..];
@@ -261,7 +261,7 @@ fn label_filter(requirement: &Requirement) -> String {
         Exists | DoesNotExist | GreaterThan | LessThan => {}
     }
     let not = if matches!(requirement.operator, NotIn | NotEquals | DoesNotExist) { "NOT " } else { "" };
-    format!("{not}knarr.labels:~{}", quoted(&pattern))
+    format!("{not}knarr.labels:~{}", quote_logsql(&pattern))
 }
 
 /// A regular expression that matches the text encoded as a JSON string.
@@ -279,7 +279,7 @@ fn disable_prefix_matching(pattern: &str) -> String {
 }
 
 /// Quotes a string for LogsQL, which uses Go's syntax.
-fn quoted(text: &str) -> String {
+fn quote_logsql(text: &str) -> String {
     let mut out = String::from('"');
     for char in text.chars() {
         // Writing to a String cannot fail.

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
-use knarr_base::limits::RENEWALS_MAX;
+use knarr_base::limits::CACHED_UPDATES_MAX;
 use knarr_base::{Revision, User};
 use knarr_value::Str;
 use parking_lot::Mutex;
@@ -86,7 +86,7 @@ impl RenewalCache {
 
 impl Generations {
     fn put(&mut self, key: Bytes, known: Arc<RenewalTemplate>) {
-        if self.young.len() >= RENEWALS_MAX / 2 {
+        if self.young.len() >= CACHED_UPDATES_MAX / 2 {
             self.old = std::mem::take(&mut self.young);
         }
         self.young.insert(key, known);

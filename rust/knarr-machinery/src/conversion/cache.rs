@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use knarr_admission::{Access, Cluster, Kind, Resource, Verdict, resource_and_kind};
+use knarr_admission::{AuthorizationAttributes, Cluster, Kind, Resource, Verdict, resource_and_kind};
 use knarr_base::User;
 use knarr_store::Record;
 use knarr_value::Value;
@@ -87,7 +87,7 @@ impl ConvertingCluster<'_> {
 }
 
 impl Cluster for ConvertingCluster<'_> {
-    fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
+    fn authorize(&self, user: &User, access: &AuthorizationAttributes<'_>) -> Verdict {
         self.inner.authorize(user, access)
     }
 

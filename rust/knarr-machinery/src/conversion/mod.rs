@@ -22,7 +22,7 @@ use futures_util::FutureExt;
 use futures_util::future::Shared;
 use hashbrown::HashMap;
 use knarr_admission::{Kind, Target};
-use knarr_base::limits::CONVERTED_BYTES_MAX;
+use knarr_base::limits::CONVERSION_CACHE_BYTES_MAX;
 use knarr_base::{BoxFuture, Revision, Rng};
 use knarr_schema::{CompiledKind, CustomKind, metadata};
 use knarr_store::Record;
@@ -85,7 +85,7 @@ type IndexedRecord = (Vec<usize>, Bytes);
 
 impl Conversions {
     pub fn new(webhooks: Arc<OnceLock<Arc<dyn Webhooks>>>, rng: Arc<Mutex<Box<dyn Rng>>>) -> Arc<Self> {
-        let known = EncodingCache::new(CONVERTED_BYTES_MAX);
+        let known = EncodingCache::new(CONVERSION_CACHE_BYTES_MAX);
         Arc::new(Self { webhooks, rng, known, running: Mutex::default() })
     }
 

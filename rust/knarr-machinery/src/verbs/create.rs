@@ -4,7 +4,7 @@ use bytes::Bytes;
 use knarr_base::{Revision, WallTime};
 use knarr_schema::HookSteps;
 use knarr_schema::admission::Operation;
-use knarr_schema::behavior::Claims;
+use knarr_schema::behavior::AllocationChanges;
 use knarr_schema::ownership::Manager;
 use knarr_value::Value;
 
@@ -172,7 +172,7 @@ async fn admit_and_validate(
     state: &mut CreateRetryState,
     reads: &mut ReadSet,
     warnings: &mut Vec<String>,
-) -> Result<Claims, Status> {
+) -> Result<AllocationChanges, Status> {
     let compiled = &request.kind.compiled;
     machinery.admit(request, Operation::Create, value, None, &state.suffix, reads)?;
     let step = HookSteps::MUTATE;

@@ -57,7 +57,7 @@ pub(crate) async fn create(
     let options = body::validate_write_options(Verb::Create, &request.options, false)?;
     let info = entry.compiled.subresource(subresource).ok_or_else(Status::no_such_path)?;
     let types = &machinery.types;
-    let id = types.kind(&info.group, &info.version, &info.kind);
+    let id = types.id_of_kind(&info.group, &info.version, &info.kind);
     let type_name = id.map_or("", |id| types.get(id).name.as_str());
     let mut body = body::decode_typed(machinery, type_name, &info.kind, &request.body, &request.content_type)?;
     let api_version =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use knarr_admission::param_access;
 use knarr_base::{Revision, User};
 use knarr_schema::admission::Operation;
-use knarr_schema::{AdmissionRequest, CompiledKind, Denial, FieldError, HookSteps, Pass, Read};
+use knarr_schema::{AdmissionRequest, CompiledKind, Denial, FieldError, HookSteps, ObjectQuery, Pass};
 use knarr_store::LEVEL_UNCHANGED;
 use knarr_value::{Str, Value};
 
@@ -139,7 +139,7 @@ impl Machinery {
     fn read_plugin_input(
         &self,
         registry: &Registry,
-        read: &Read,
+        read: &ObjectQuery,
         found: &mut PluginInputs,
         reads: &mut ReadSet,
     ) -> Result<(), Status> {
@@ -162,7 +162,7 @@ impl Machinery {
     fn read_plugin_input_list(
         &self,
         entry: &KindEntry,
-        wanted: &Read,
+        wanted: &ObjectQuery,
         found: &mut PluginInputs,
         reads: &mut ReadSet,
     ) -> Result<(), Status> {
@@ -171,7 +171,7 @@ impl Machinery {
         for (key, record) in &records {
             let (namespace, name) = entry.split_key(key);
             let object = self.parsed.get(entry, key, record)?;
-            found.push((Read::new(&wanted.group, &wanted.resource, namespace, name), Some(object)));
+            found.push((ObjectQuery::new(&wanted.group, &wanted.resource, namespace, name), Some(object)));
         }
         if self.store.standing().level >= LEVEL_UNCHANGED {
             reads.ranges.push((from, to, revision));

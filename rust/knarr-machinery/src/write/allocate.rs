@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::Revision;
-use knarr_schema::behavior::{Claims, Cluster};
+use knarr_schema::behavior::{AllocationChanges, Cluster};
 use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op};
 use knarr_value::Value;
 
@@ -63,12 +63,12 @@ pub(crate) fn allocate(
     request: &Request,
     new: &mut Value,
     old: Option<&Value>,
-) -> Result<Claims, Status> {
+) -> Result<AllocationChanges, Status> {
     match request.kind.compiled.behavior() {
         Some(behavior) => behavior
             .allocate(machinery, new, old, &request.subresource)
             .map_err(|refusal| refusal_status(&request.kind, &request.subresource, meta::name(new), refusal)),
-        None => Ok(Claims::default()),
+        None => Ok(AllocationChanges::default()),
     }
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn release_ops(machinery: &Machinery, request: &Request, stored: &Val
 }
 
 /// Converts claims to parts of a transaction.
-pub(crate) fn claim_ops(machinery: &Machinery, claims: Claims) -> ExtraOps {
+pub(crate) fn claim_ops(machinery: &Machinery, claims: AllocationChanges) -> ExtraOps {
     let holder = Bytes::from(claims.holder);
     let mut extra = ExtraOps::default();
     for key in claims.take.iter().map(|claim| allocation_key(claim)) {

@@ -8,7 +8,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use knarr_base::{Revision, Term};
 use knarr_schema::behavior::Refusal;
-use knarr_schema::{FieldError, Read};
+use knarr_schema::{FieldError, ObjectQuery};
 use knarr_store::{Cmp, Compare, KeySpace, LEVEL_VERSIONS, Op, OpResult, Record, StoreError, Txn};
 use knarr_value::{Str, Value, stored};
 
@@ -36,11 +36,11 @@ pub(crate) struct ReadSet {
     /// Decides how much of the store's quota the write may use.
     pub writer: WriterClass,
     /// Caches admission's reads, so that every pass sees the same data and each key is compared once.
-    pub found: Vec<(Read, PluginInputs)>,
+    pub found: Vec<(ObjectQuery, PluginInputs)>,
 }
 
 /// The objects that an admission plugin requested, and what was found.
-pub(crate) type PluginInputs = Vec<(Read, Option<Arc<Value>>)>;
+pub(crate) type PluginInputs = Vec<(ObjectQuery, Option<Arc<Value>>)>;
 
 impl ReadSet {
     /// Returns an empty read set for a request.

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use http::Method;
-use knarr_client::{Answer, Error};
-use knarr_hollow::{Failure, NodeOptions, Nodes, RequestPlan, Sample, TargetState, Template, Watches};
+use knarr_client::{ApiResponse, Error};
+use knarr_hollow::{NodeOptions, Nodes, RequestFailure, RequestPlan, Sample, TargetState, Template, Watches};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -27,7 +27,7 @@ fn to_rows(py: Python<'_>, samples: Vec<Sample>) -> Vec<SampleRow<'_>> {
         let age = now.saturating_duration_since(sample.began).as_secs_f64();
         let (revision, failure) = match sample.outcome {
             Ok(revision) => (revision, None),
-            Err(Failure { code, body }) => (0, Some((code, PyBytes::new(py, &body)))),
+            Err(RequestFailure { code, body }) => (0, Some((code, PyBytes::new(py, &body)))),
         };
         (sample.number, sample.is_deletion, age, sample.took.as_secs_f64(), revision, failure)
     };
@@ -88,10 +88,10 @@ impl HollowNodes {
         run_call(py, on, &self.transport.get().factories, async move {
             match work.await {
                 Ok(()) => Outcome::Nothing,
-                Err(Failure { code: 0, body }) => {
+                Err(RequestFailure { code: 0, body }) => {
                     Outcome::Failed(Error::Unreachable(String::from_utf8_lossy(&body).into_owned()))
                 }
-                Err(Failure { code, body }) => Outcome::Refused(Answer { code, retry_after: None, body }),
+                Err(RequestFailure { code, body }) => Outcome::Refused(ApiResponse { code, retry_after: None, body }),
             }
         })
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
-use knarr_client::{Call, Step};
+use knarr_client::{ApiRequest, Step};
 use knarr_value::json;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
@@ -29,7 +29,7 @@ pub fn parse_steps(given: &Bound<'_, PyList>) -> PyResult<Vec<Step>> {
         let (group, method, path, body, content_type, tolerated, absent): StepFields<'_> = step.extract()?;
         ranges.push(if body.is_none() { 0..0 } else { bodies.add(&body)? });
         steps.push(Step {
-            call: Call {
+            call: ApiRequest {
                 method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
                 path,
                 body: Bytes::new(),

@@ -11,7 +11,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use knarr_base::BoxFuture;
-use knarr_client::{Answer, Call, Client, Config, Error, Exec, Follow, Login, Observer, Socket, StepResult, Stream};
+use knarr_client::{
+    ApiRequest, ApiResponse, Client, Config, Error, ExecPlugin, FollowOptions, Login, Observer, Socket, StepResult,
+    Stream,
+};
 use knarr_value::{Value, json};
 use parking_lot::Mutex;
 use pyo3::exceptions::{PyTypeError, PyValueError};
@@ -51,7 +54,7 @@ pub enum Outcome {
     Stream(Box<Stream>, bool),
     Socket(Box<Socket>),
     Channel(u8, Bytes),
-    Refused(Answer),
+    Refused(ApiResponse),
     Failed(Error),
 }
 
@@ -213,7 +216,7 @@ impl ResponseForm {
         }
     }
 
-    fn decode_response(self, answer: Answer) -> Outcome {
+    fn decode_response(self, answer: ApiResponse) -> Outcome {
         if answer.code >= if matches!(self, Self::Success) { 300 } else { 400 } {
             return Outcome::Refused(answer);
         }
@@ -257,7 +260,7 @@ fn parse_login(given: Option<&Bound<'_, PyDict>>) -> PyResult<Login> {
         return Ok(Login::None);
     }
     let list = |name: &str| given.get_item(name)?.ok_or_else(|| PyTypeError::new_err(format!("exec needs {name}")));
-    Ok(Login::Exec(Exec {
+    Ok(Login::Exec(ExecPlugin {
         command,
         arguments: list("arguments")?.extract()?,
         environment: list("environment")?.extract()?,
@@ -324,7 +327,7 @@ impl Transport {
         form: &str,
     ) -> PyResult<Py<PyAny>> {
         let form = ResponseForm::parse(form)?;
-        let call = Call {
+        let call = ApiRequest {
             method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
             path,
             body: encode_body(body)?,
@@ -354,7 +357,7 @@ impl Transport {
         timeout: f64,
         lines: bool,
     ) -> PyResult<Py<PyAny>> {
-        let call = Call {
+        let call = ApiRequest {
             method: Method::GET,
             path,
             body: Bytes::new(),
@@ -397,8 +400,13 @@ impl Transport {
         list_accept: &str,
         page: usize,
     ) -> PyResult<Pending> {
-        let follow =
-            Follow { path, select, accept: parse_header(accept)?, list_accept: parse_header(list_accept)?, page };
+        let follow = FollowOptions {
+            path,
+            select,
+            accept: parse_header(accept)?,
+            list_accept: parse_header(list_accept)?,
+            page,
+        };
         let (queue, last) = (completions.queue.clone(), Mutex::new(None));
         let notifier = Notifier { queue, callback: Arc::new(told), pending: Arc::default(), last };
         let (client, feed) = (self.client.clone(), view.feed());

@@ -6,14 +6,14 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use knarr_view::{Atom, Error, Feed, Mapping, Pool, Receiver, Record, Selector, SubscriptionId, Uid};
+use knarr_view::{Atom, Error, Feed, Mapping, Receiver, Record, Selector, SubscriptionId, TextPool, Uid};
 use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyList, PyString, PyTuple, PyType};
 
 use knarr_value::json;
-use knarr_view::scan::{Cursor, text_of, unescape};
+use knarr_view::scan::{Cursor, unescape, unquote_json};
 
 use crate::values::codec::from_python;
 
@@ -327,7 +327,7 @@ impl Lens {
     fn field_values<'py>(&self, py: Python<'py>, field: &str) -> PyResult<Bound<'py, PyDict>> {
         let (view, values) = (lock(&self.view), PyDict::new(py));
         for (text, count) in view.field_values(field).map_err(view_error)?.filter(|(text, _)| text.starts_with(b"\"")) {
-            values.set_item(&*text_of(text), count)?;
+            values.set_item(&*unquote_json(text), count)?;
         }
         Ok(values)
     }
@@ -363,7 +363,7 @@ fn parse_selector(given: Option<&Bound<'_, PyDict>>, parse: fn(&[u8]) -> Selecto
     Ok(parse(&json::to_vec(&from_python(given)?)))
 }
 
-fn atom_to_python<'py>(py: Python<'py>, pool: &Pool, atom: Atom) -> PyResult<Bound<'py, PyAny>> {
+fn atom_to_python<'py>(py: Python<'py>, pool: &TextPool, atom: Atom) -> PyResult<Bound<'py, PyAny>> {
     if atom.is_absent() {
         return Ok(py.None().into_bound(py));
     }
@@ -401,10 +401,10 @@ fn to_python<'py>(py: Python<'py>, text: &[u8], at: &mut Cursor<'_>, depth: usiz
         _ => {
             let raw = &text[at.skip().map_err(view_error)?];
             return match raw {
-                [b'"', ..] => Ok(PyString::new(py, &text_of(raw)).into_any()),
+                [b'"', ..] => Ok(PyString::new(py, &unquote_json(raw)).into_any()),
                 b"true" | b"false" => Ok(PyBool::new(py, raw == b"true").to_owned().into_any()),
                 b"null" => Ok(py.None().into_bound(py)),
-                _ => parse_number(py, &text_of(raw)),
+                _ => parse_number(py, &unquote_json(raw)),
             };
         }
     };

@@ -27,7 +27,7 @@ impl SpdySession {
     }
 
     fn output(&self) -> Vec<u8> {
-        self.0.lock().output().to_vec()
+        self.0.lock().take_output().to_vec()
     }
 
     fn accept(&self, stream: u32) {

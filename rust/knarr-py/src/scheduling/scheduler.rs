@@ -5,7 +5,7 @@ use std::sync::Arc;
 use knarr_authz::{Attributes, Target};
 use knarr_base::{BoxFuture, Rng, User};
 use knarr_io::scheduler::{
-    Bind, SchedulerOptions, SchedulerSetup, SchedulerThread, ServerParts, configuration as configurations,
+    BindPodsFn, SchedulerOptions, SchedulerSetup, SchedulerThread, ServerParts, configuration as configurations,
 };
 use knarr_io::{SystemClock, SystemRng};
 use knarr_machinery::{Api, Status};
@@ -37,7 +37,7 @@ impl Scheduler {
             ..User::default()
         });
         let (binder, scheduler_user) = (core.clone(), user.clone());
-        let bind: Bind = Arc::new(move |term, bindings: Vec<Value>| -> BoxFuture<Vec<Result<(), Status>>> {
+        let bind: BindPodsFn = Arc::new(move |term, bindings: Vec<Value>| -> BoxFuture<Vec<Result<(), Status>>> {
             // One check is enough, because the role allows pods/binding in every namespace.
             let attributes = Attributes {
                 verb: "create",

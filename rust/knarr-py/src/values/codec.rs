@@ -285,7 +285,7 @@ pub(crate) fn yaml_dump(value: &Bound<'_, PyAny>) -> PyResult<String> {
 
 pub fn find_kind_type(api_version: &str, kind: &str) -> PyResult<knarr_value::TypeId> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let found = types().map_err(codec_error)?.kind(group, version, kind);
+    let found = types().map_err(codec_error)?.id_of_kind(group, version, kind);
     found.ok_or_else(|| ProtobufError::new_err(format!("no kind {kind:?} is known in version {api_version:?}")))
 }
 

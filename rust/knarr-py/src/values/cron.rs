@@ -1,6 +1,6 @@
 //! `_core.CronSchedule`: the schedule of a CronJob. The controller handles clocks and time zones.
 
-use knarr_kinds::cron::{Fields, Schedule};
+use knarr_kinds::cron::{CronFields, Schedule};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
@@ -21,7 +21,7 @@ impl CronSchedule {
     #[new]
     fn new(text: &str) -> PyResult<Self> {
         Ok(match Schedule::parse(text).map_err(PyValueError::new_err)? {
-            Schedule::At(Fields { minutes, hours, days, months, weekdays, both_days }) => {
+            Schedule::At(CronFields { minutes, hours, days, months, weekdays, both_days }) => {
                 Self { every: 0, minutes, hours, days, months, weekdays, both_days }
             }
             Schedule::Every(every) => Self { every, both_days: true, ..Self::default() },

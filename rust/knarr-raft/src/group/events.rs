@@ -69,7 +69,7 @@ impl Group {
     }
 
     /// Logs the change of members that was just applied, unless it is replayed after a restart.
-    pub(super) fn log_change(&self, change: &Change) {
+    pub(super) fn log_membership_change(&self, change: &Change) {
         let (peer, message) = match change {
             Change::Add(peer) => (peer.id, "member added"),
             Change::Promote(id) => (*id, "member promoted to voter"),

@@ -4,7 +4,7 @@ use knarr_base::DiskError;
 
 use super::Group;
 use crate::error::LogError;
-use crate::log::prepare_spare;
+use crate::log::ensure_spare_segment;
 use crate::metadata::Snapshot;
 use crate::storage::to_raft_metadata;
 
@@ -50,6 +50,6 @@ impl Group {
     /// Returns a job for a background thread that creates the next segment's file.
     pub fn spare_segment_job(&self) -> impl Fn() -> Result<(), DiskError> + Send + use<> {
         let (disk, size) = (self.disk.clone(), self.options.log.segment_bytes);
-        move || prepare_spare(&*disk, size)
+        move || ensure_spare_segment(&*disk, size)
     }
 }

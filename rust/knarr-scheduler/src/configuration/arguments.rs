@@ -13,14 +13,14 @@ const POSITIVE_MESSAGE: &str = "not in valid range (0, inf)";
 
 /// Applies one item of `pluginConfig` to the profile.
 pub fn read_plugin_config(item: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
-    let fields = item.fields(&["name", "args"], problems);
+    let fields = item.read_known_fields(&["name", "args"], problems);
     let name = fields.iter().find(|field| field.has_name("name")).map_or("", |name| name.read_string(problems));
     let Some(args) = fields.iter().find(|field| field.has_name("args")) else { return };
     let with_type = |known: &[&'static str]| [known, &["apiVersion", "kind"]].concat();
     match name {
         "InterPodAffinity" => {
             let known = with_type(&["hardPodAffinityWeight", "ignorePreferredTermsOfExistingPods"]);
-            for field in args.fields(&known, problems) {
+            for field in args.read_known_fields(&known, problems) {
                 if field.has_name("hardPodAffinityWeight") {
                     profile.settings.hard_affinity_weight = field.read_integer(0, 100, PERCENT_RANGE_MESSAGE, problems);
                 } else if field.has_name("ignorePreferredTermsOfExistingPods") {
@@ -30,14 +30,14 @@ pub fn read_plugin_config(item: &Field<'_>, profile: &mut Profile, problems: &mu
         }
         "PodTopologySpread" => read_spread_args(args, profile, problems),
         "NodeResourcesFit" => {
-            for field in args.fields(&with_type(&["scoringStrategy"]), problems) {
+            for field in args.read_known_fields(&with_type(&["scoringStrategy"]), problems) {
                 if field.has_name("scoringStrategy") {
                     profile.fit = read_scoring_strategy(&field, problems);
                 }
             }
         }
         "VolumeBinding" => {
-            for field in args.fields(&with_type(&["bindTimeoutSeconds"]), problems) {
+            for field in args.read_known_fields(&with_type(&["bindTimeoutSeconds"]), problems) {
                 if field.has_name("bindTimeoutSeconds") {
                     profile.bind_timeout_seconds =
                         field.read_integer(0, i64::from(i32::MAX), BIND_TIMEOUT_MESSAGE, problems) as u64;
@@ -46,7 +46,7 @@ pub fn read_plugin_config(item: &Field<'_>, profile: &mut Profile, problems: &mu
         }
         "DefaultPreemption" => {
             let known = with_type(&["minCandidateNodesPercentage", "minCandidateNodesAbsolute"]);
-            for field in args.fields(&known, problems) {
+            for field in args.read_known_fields(&known, problems) {
                 if field.has_name("minCandidateNodesPercentage") {
                     profile.candidates_percent = field.read_integer(0, 100, PERCENT_RANGE_MESSAGE, problems) as usize;
                 } else if field.has_name("minCandidateNodesAbsolute") {
@@ -67,7 +67,7 @@ pub fn read_plugin_config(item: &Field<'_>, profile: &mut Profile, problems: &mu
 }
 
 fn read_spread_args(args: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
-    let fields = args.fields(&["defaultConstraints", "defaultingType", "apiVersion", "kind"], problems);
+    let fields = args.read_known_fields(&["defaultConstraints", "defaultingType", "apiVersion", "kind"], problems);
     let find = |name: &str| fields.iter().find(|field| field.has_name(name));
     let listed = match find("defaultingType") {
         Some(field) => match field.read_choice(&["System", "List"], problems) {
@@ -77,7 +77,8 @@ fn read_spread_args(args: &Field<'_>, profile: &mut Profile, problems: &mut Prob
         // kube-scheduler's default is System, which excludes a list.
         None => false,
     };
-    let constraints = find("defaultConstraints").map(|field| field.items(problems)).filter(|list| !list.is_empty());
+    let constraints =
+        find("defaultConstraints").map(|field| field.read_items(problems)).filter(|list| !list.is_empty());
     match (constraints, listed) {
         (Some(_), false) => {
             let message = r#"Invalid value: "System": when .defaultConstraints are not empty"#.into();
@@ -96,7 +97,7 @@ fn read_spread_args(args: &Field<'_>, profile: &mut Profile, problems: &mut Prob
 }
 
 fn check_constraint(item: &Field<'_>, problems: &mut Problems) {
-    let fields = item.fields(&["maxSkew", "topologyKey", "whenUnsatisfiable"], problems);
+    let fields = item.read_known_fields(&["maxSkew", "topologyKey", "whenUnsatisfiable"], problems);
     let mut field = |name: &str, missing: &str| {
         let found = fields.iter().find(|field| field.has_name(name) && field.value.as_str() != Some(""));
         if found.is_none() {
@@ -117,7 +118,7 @@ fn check_constraint(item: &Field<'_>, problems: &mut Problems) {
 
 fn read_scoring_strategy(strategy: &Field<'_>, problems: &mut Problems) -> ScoringStrategy {
     let mut fit = ScoringStrategy::default();
-    for field in strategy.fields(&["type", "resources"], problems) {
+    for field in strategy.read_known_fields(&["type", "resources"], problems) {
         if field.has_name("type") {
             match field.read_choice(&["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"], problems) {
                 Some(2) => field.report(problems, "knarr supports LeastAllocated and MostAllocated"),
@@ -126,8 +127,8 @@ fn read_scoring_strategy(strategy: &Field<'_>, problems: &mut Problems) -> Scori
             continue;
         }
         (fit.cpu, fit.memory) = (0, 0);
-        for resource in field.items(problems) {
-            let fields = resource.fields(&["name", "weight"], problems);
+        for resource in field.read_items(problems) {
+            let fields = resource.read_known_fields(&["name", "weight"], problems);
             let name = resource.value.str_at(&["name"]);
             let why = format!("resource weight of {name} not in valid range (0, 100]");
             let weight = fields.iter().find(|field| field.has_name("weight"));

@@ -8,10 +8,10 @@ use std::cmp::Reverse;
 
 use crate::budgets::Budgets;
 use crate::nodes::Ordinal;
-use crate::plugins::{Reason, passes_load_filters, rejection_reasons};
+use crate::plugins::{RejectionReason, passes_load_filters, rejection_reasons};
 use crate::pod::Pod;
 use crate::profile::Profile;
-use crate::state::{Request, State};
+use crate::state::{ClusterState, SchedulingRequest};
 
 /// The pods to evict on a node, the most important first.
 pub struct Victims<'p> {
@@ -27,12 +27,12 @@ pub fn candidate_nodes_to_find(profile: &Profile, nodes: usize) -> usize {
 
 /// Picks the fewest pods of `lower` to evict. Fails with the filters' reasons if evicting all would not help.
 pub fn select_victims<'p>(
-    state: &mut State,
+    state: &mut ClusterState,
     at: Ordinal,
-    request: &Request,
+    request: &SchedulingRequest,
     mut lower: Vec<&'p Pod>,
     budgets: &Budgets,
-) -> Result<Victims<'p>, Vec<Reason>> {
+) -> Result<Victims<'p>, Vec<RejectionReason>> {
     // Save the generation: all pods are put back afterwards, so the node's cached scores stay valid.
     let generation = state.nodes.generation[at.index()];
     state.relations.is_simulating = true;
@@ -64,7 +64,7 @@ pub fn select_victims<'p>(
     Ok(Victims { pods, violations })
 }
 
-fn fits(state: &State, at: Ordinal, request: &Request) -> bool {
+fn fits(state: &ClusterState, at: Ordinal, request: &SchedulingRequest) -> bool {
     passes_load_filters(state, at, request) && state.relations.allows_node(&request.rules, at.index())
 }
 

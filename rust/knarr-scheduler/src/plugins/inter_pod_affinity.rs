@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use fixedbitset::FixedBitSet;
 
-use super::{Reason, SCORE_MAX};
+use super::{RejectionReason, SCORE_MAX};
 use crate::nodes::Ordinal;
 use crate::pod::affinity::{PodSelector, TermKind};
 use crate::profile::InterPodSettings;
-use crate::relations::{CountedPods, FamilyKey, Preferences, Relations, Rules, TallyDefinition};
+use crate::relations::{CountedPods, FamilyKey, InterPodRules, Preferences, Relations, TallyDefinition};
 
 /// Adds the tallies for the pod's required terms, and for other pods' anti-affinity to it.
-pub fn add_rules(relations: &mut Relations, pod: &FamilyKey, rules: &mut Rules) {
+pub fn add_rules(relations: &mut Relations, pod: &FamilyKey, rules: &mut InterPodRules) {
     let of = |role: TermKind| pod.inter_pod.terms.iter().filter(move |term| term.role == role);
     let near: Arc<[PodSelector]> = of(TermKind::RequiredAffinity).map(|term| term.pod_selector.clone()).collect();
-    let namespace = relations.labels_of(&pod.namespace);
+    let namespace = relations.namespace_labels(&pod.namespace);
     rules.matches_own_terms =
         near.iter().all(|pod_selector| pod_selector.selects(&pod.namespace, namespace, &pod.labels));
     for term in of(TermKind::RequiredAffinity) {
@@ -59,12 +59,12 @@ pub fn add_preferences(
 }
 
 /// Whether no pod matches the affinity terms yet, and this pod matches them itself.
-fn is_first_matching_pod(relations: &Relations, rules: &Rules) -> bool {
+fn is_first_matching_pod(relations: &Relations, rules: &InterPodRules) -> bool {
     rules.matches_own_terms && rules.affinity.iter().all(|id| relations.tally(*id).0.total == 0)
 }
 
 /// Removes the nodes that do not fit.
-pub fn filter_nodes(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
+pub fn filter_nodes(relations: &Relations, rules: &InterPodRules, nodes: &mut FixedBitSet) {
     let first = is_first_matching_pod(relations, rules);
     for id in &rules.affinity {
         let (tally, column) = relations.tally(*id);
@@ -76,17 +76,17 @@ pub fn filter_nodes(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSe
 }
 
 /// Returns the affinity rule that rejects the node, if any.
-pub fn rejection_reason(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
+pub fn rejection_reason(relations: &Relations, rules: &InterPodRules, at: usize) -> Option<RejectionReason> {
     let over = |id: &usize| relations.tally(*id).0.over.contains(at);
     let labelled = |id: &usize| relations.tally(*id).1.labelled.contains(at);
     let first = || is_first_matching_pod(relations, rules) && rules.affinity.iter().all(labelled);
     if !(rules.affinity.iter().all(over) || first()) {
-        return Some(Reason::PodAffinity);
+        return Some(RejectionReason::PodAffinity);
     }
     if rules.anti_affinity.iter().any(over) {
-        return Some(Reason::PodAntiAffinity);
+        return Some(RejectionReason::PodAntiAffinity);
     }
-    rules.existing_anti_affinity.iter().any(over).then_some(Reason::ExistingAntiAffinity)
+    rules.existing_anti_affinity.iter().any(over).then_some(RejectionReason::ExistingAntiAffinity)
 }
 
 /// Scores each node by the summed weights of the matching pods in its domains, normalized to 0..100.

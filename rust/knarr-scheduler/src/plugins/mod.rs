@@ -25,8 +25,8 @@ pub mod volume_zone;
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::SchedulingConstraints;
 use crate::profile::{PLUGINS, Plugin, Profile};
-pub use crate::reason::Reason;
-use crate::state::{Request, State};
+pub use crate::reason::RejectionReason;
+use crate::state::{ClusterState, SchedulingRequest};
 
 /// The best score a plugin gives (`MaxNodeScore`).
 pub const SCORE_MAX: i64 = 100;
@@ -37,16 +37,18 @@ fn static_rejection_reason(
     nodes: &Nodes,
     at: Ordinal,
     constraints: &SchedulingConstraints,
-) -> Option<Reason> {
-    let unless = |passes: bool, reason: Reason| (!passes).then_some(reason);
+) -> Option<RejectionReason> {
+    let unless = |passes: bool, reason: RejectionReason| (!passes).then_some(reason);
     match plugin {
-        Plugin::NodeUnschedulable => unless(node_unschedulable::passes(nodes, at, constraints), Reason::Unschedulable),
-        Plugin::NodeName => unless(node_name::passes(nodes, at, constraints), Reason::NodeName),
-        Plugin::TaintToleration => unless(taint_toleration::passes(nodes, at, constraints), Reason::Taint),
-        Plugin::NodeAffinity => unless(node_affinity::passes(nodes, at, constraints), Reason::Affinity),
+        Plugin::NodeUnschedulable => {
+            unless(node_unschedulable::passes(nodes, at, constraints), RejectionReason::Unschedulable)
+        }
+        Plugin::NodeName => unless(node_name::passes(nodes, at, constraints), RejectionReason::NodeName),
+        Plugin::TaintToleration => unless(taint_toleration::passes(nodes, at, constraints), RejectionReason::Taint),
+        Plugin::NodeAffinity => unless(node_affinity::passes(nodes, at, constraints), RejectionReason::Affinity),
         Plugin::VolumeBinding => volume_binding::bound_claims_rejection(nodes, at, constraints),
-        Plugin::VolumeZone => unless(volume_zone::passes(nodes, at, constraints), Reason::VolumeZone),
-        Plugin::DynamicResources => unless(dynamic_resources::passes(constraints), Reason::Devices),
+        Plugin::VolumeZone => unless(volume_zone::passes(nodes, at, constraints), RejectionReason::VolumeZone),
+        Plugin::DynamicResources => unless(dynamic_resources::passes(constraints), RejectionReason::Devices),
         _ => None,
     }
 }
@@ -63,8 +65,8 @@ pub fn passes_static_filters(
 }
 
 /// Whether a node has room now. Relations between pods are not checked here.
-pub fn passes_load_filters(state: &State, at: Ordinal, request: &Request) -> bool {
-    let State { profile, nodes, .. } = state;
+pub fn passes_load_filters(state: &ClusterState, at: Ordinal, request: &SchedulingRequest) -> bool {
+    let ClusterState { profile, nodes, .. } = state;
     let constraints = &*request.constraints;
     (constraints.ports.is_empty()
         || !profile.is_enabled(Plugin::NodePorts)
@@ -79,16 +81,16 @@ pub fn passes_load_filters(state: &State, at: Ordinal, request: &Request) -> boo
 }
 
 /// Returns the reasons of the first plugin that rejects the node, or none if it fits.
-pub fn rejection_reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
-    let State { profile, nodes, relations, .. } = state;
-    let Request { constraints, rules, .. } = request;
-    let of = |plugin: Plugin| -> Vec<Reason> {
+pub fn rejection_reasons(state: &ClusterState, at: Ordinal, request: &SchedulingRequest) -> Vec<RejectionReason> {
+    let ClusterState { profile, nodes, relations, .. } = state;
+    let SchedulingRequest { constraints, rules, .. } = request;
+    let of = |plugin: Plugin| -> Vec<RejectionReason> {
         let one = match plugin {
-            Plugin::NodePorts => (!node_ports::passes(nodes, at, constraints)).then_some(Reason::Ports),
+            Plugin::NodePorts => (!node_ports::passes(nodes, at, constraints)).then_some(RejectionReason::Ports),
             Plugin::NodeResourcesFit => return node_resources_fit::insufficient_resources(nodes, at, constraints),
             Plugin::VolumeRestrictions => volume_restrictions::rejection_reason(state, at, request),
             Plugin::NodeVolumeLimits => {
-                (!node_volume_limits::passes(state, at, request)).then_some(Reason::TooManyVolumes)
+                (!node_volume_limits::passes(state, at, request)).then_some(RejectionReason::TooManyVolumes)
             }
             Plugin::VolumeBinding => {
                 let bound = volume_binding::bound_claims_rejection(nodes, at, constraints);
@@ -101,12 +103,13 @@ pub fn rejection_reasons(state: &State, at: Ordinal, request: &Request) -> Vec<R
         one.into_iter().collect()
     };
     let enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.is_enabled(*plugin));
-    let others = || request.rejecting_plugin(at).map(|result| Reason::Other(result.why.clone())).into_iter().collect();
+    let others =
+        || request.rejecting_plugin(at).map(|result| RejectionReason::Other(result.why.clone())).into_iter().collect();
     enabled.map(|(plugin, ..)| of(*plugin)).find(|reasons| !reasons.is_empty()).unwrap_or_else(others)
 }
 
 /// Scales scores to 0..100, and inverts them if `reverse` is set. Source: `DefaultNormalizeScore`.
-pub fn normalize(scores: &mut [i64], reverse: bool) {
+pub fn normalize_scores(scores: &mut [i64], reverse: bool) {
     let highest = scores.iter().copied().max().unwrap_or(0).max(0);
     if highest == 0 {
         if reverse {

@@ -4,7 +4,7 @@
 use knarr_value::Str;
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::plugins::Reason;
+use crate::plugins::RejectionReason;
 use crate::pod::SchedulingConstraints;
 
 pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
@@ -33,11 +33,11 @@ pub fn fits_empty_node(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConst
 const REASONS_MAX: usize = 64;
 
 /// The first insufficient resources, in kube-scheduler's order.
-pub fn insufficient_resources(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Vec<Reason> {
+pub fn insufficient_resources(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Vec<RejectionReason> {
     let (i, requests) = (at.index(), &constraints.requests);
     let mut found = Vec::new();
     if nodes.pods[i] >= nodes.pods_max[i] {
-        found.push(Reason::TooManyPods);
+        found.push(RejectionReason::TooManyPods);
     }
     for (name, request, total, used) in [
         ("cpu", requests.milli_cpu, nodes.milli_cpu[i], nodes.used_milli_cpu[i]),
@@ -45,7 +45,7 @@ pub fn insufficient_resources(nodes: &Nodes, at: Ordinal, constraints: &Scheduli
         ("ephemeral-storage", requests.storage, nodes.storage[i], nodes.used_storage[i]),
     ] {
         if request > 0 && request > total.saturating_sub(used) {
-            found.push(Reason::Insufficient(Str::from(name)));
+            found.push(RejectionReason::Insufficient(Str::from(name)));
         }
     }
     for (name, request) in &requests.scalar {
@@ -54,7 +54,7 @@ pub fn insufficient_resources(nodes: &Nodes, at: Ordinal, constraints: &Scheduli
         }
         let (total, used) = nodes.scalar_resource(at, name);
         if *request > total.saturating_sub(used) {
-            found.push(Reason::Insufficient(name.clone()));
+            found.push(RejectionReason::Insufficient(name.clone()));
         }
     }
     found

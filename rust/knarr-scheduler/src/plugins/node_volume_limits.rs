@@ -2,8 +2,8 @@
 //! volumes.
 
 use crate::nodes::Ordinal;
-use crate::state::{Request, State};
+use crate::state::{ClusterState, SchedulingRequest};
 
-pub fn passes(state: &State, at: Ordinal, request: &Request) -> bool {
+pub fn passes(state: &ClusterState, at: Ordinal, request: &SchedulingRequest) -> bool {
     request.to_attach.is_empty() || state.volumes.may_attach(&state.nodes.name[at.index()], &request.to_attach)
 }

@@ -5,16 +5,18 @@
 use fixedbitset::FixedBitSet;
 use knarr_value::LabelSelector;
 
-use super::{Reason, SCORE_MAX};
+use super::{RejectionReason, SCORE_MAX};
 use crate::nodes::Ordinal;
-use crate::pod::spread::{Constraint, HOSTNAME, NodeFilter};
+use crate::pod::spread::{HOSTNAME, NodeFilter, SpreadConstraint};
 use crate::profile::InterPodSettings;
-use crate::relations::{CountedPods, FamilyKey, Preferences, Relations, Rules, SoftConstraint, TallyDefinition};
+use crate::relations::{
+    CountedPods, FamilyKey, InterPodRules, Preferences, Relations, SoftConstraint, TallyDefinition,
+};
 use crate::tally::Skew;
 use crate::topology::NO_DOMAIN;
 
 /// The constraints of a pod, or the default ones with the selector of its Services and its controller.
-fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &FamilyKey) -> Vec<Constraint> {
+fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &FamilyKey) -> Vec<SpreadConstraint> {
     let own = &pod.inter_pod.spread;
     let defaults = &settings.default_constraints;
     if !own.is_empty() || defaults.is_empty() {
@@ -30,17 +32,17 @@ fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &Fami
     if selector.is_everything() {
         return Vec::new();
     }
-    let with = |constraint: &Constraint| {
+    let with = |constraint: &SpreadConstraint| {
         let same = defaults.iter().filter(|each| each.soft == constraint.soft);
         let keys = if settings.system_defaults { Vec::new() } else { same.map(|c| c.topology.clone()).collect() };
         let node_filter = NodeFilter { keys, ..pod.inter_pod.node_filter.clone() };
-        Constraint { selector: selector.clone(), node_filter, ..constraint.clone() }
+        SpreadConstraint { selector: selector.clone(), node_filter, ..constraint.clone() }
     };
     defaults.iter().map(with).collect()
 }
 
 /// Adds the tallies for hard constraints (DoNotSchedule).
-pub fn add_rules(relations: &mut Relations, settings: &InterPodSettings, pod: &FamilyKey, rules: &mut Rules) {
+pub fn add_rules(relations: &mut Relations, settings: &InterPodSettings, pod: &FamilyKey, rules: &mut InterPodRules) {
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| !constraint.soft) {
         let own = constraint.selector.matches(&*pod.labels);
         rules.spread.push(relations.ensure_tally(TallyDefinition {
@@ -76,7 +78,7 @@ pub fn add_preferences(
 }
 
 /// Removes the nodes that do not fit.
-pub fn filter_nodes(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
+pub fn filter_nodes(relations: &Relations, rules: &InterPodRules, nodes: &mut FixedBitSet) {
     for id in &rules.spread {
         let (tally, column) = relations.tally(*id);
         nodes.intersect_with(&column.labelled);
@@ -85,13 +87,13 @@ pub fn filter_nodes(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSe
 }
 
 /// Returns why a spread constraint rejects the node, if any does.
-pub fn rejection_reason(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
+pub fn rejection_reason(relations: &Relations, rules: &InterPodRules, at: usize) -> Option<RejectionReason> {
     rules.spread.iter().find_map(|id| {
         let (tally, column) = relations.tally(*id);
         if !column.labelled.contains(at) {
-            return Some(Reason::NoTopology);
+            return Some(RejectionReason::NoTopology);
         }
-        tally.over.contains(at).then_some(Reason::Skewed)
+        tally.over.contains(at).then_some(RejectionReason::Skewed)
     })
 }
 

@@ -6,7 +6,7 @@ use knarr_value::{Str, Value};
 
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::spread::ZONE;
-use crate::pod::{SchedulingConstraints, label};
+use crate::pod::{SchedulingConstraints, find_label};
 
 const REGION: &str = "topology.kubernetes.io/region";
 /// The zone and region labels, each with its current name.
@@ -18,7 +18,7 @@ const LABELS: [(&str, &str); 4] = [
 ];
 
 /// The zones and regions of a PersistentVolume: (label, values).
-pub fn zones(labels: &Value) -> Vec<(Str, Vec<Str>)> {
+pub fn parse_zone_labels(labels: &Value) -> Vec<(Str, Vec<Str>)> {
     let zone = |(key, _): &(&str, &str)| {
         let value = labels.get(key)?.as_str()?;
         // Volumes that are replicated over several zones list them.
@@ -31,12 +31,12 @@ pub fn zones(labels: &Value) -> Vec<(Str, Vec<Str>)> {
 
 pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
     let labels = &nodes.labels[at.index()];
-    if constraints.zones.is_empty() || LABELS.iter().all(|(key, _)| label(labels, key).is_none()) {
+    if constraints.zones.is_empty() || LABELS.iter().all(|(key, _)| find_label(labels, key).is_none()) {
         return true;
     }
     constraints.zones.iter().all(|(key, zones)| {
         let today = LABELS.iter().find(|(each, _)| each == key).map_or(key.as_str(), |(_, today)| today);
-        let zone = label(labels, key).or_else(|| label(labels, today));
+        let zone = find_label(labels, key).or_else(|| find_label(labels, today));
         zone.is_some_and(|zone| zones.iter().any(|each| each == zone))
     })
 }

@@ -18,7 +18,7 @@ pub struct Disk {
 }
 
 /// Returns the GCE, EBS, iSCSI and RBD disks of a PodSpec.
-pub fn disks(spec: &Value) -> Vec<Disk> {
+pub fn parse_inline_disks(spec: &Value) -> Vec<Disk> {
     let disk = |volume: &Value| {
         let one = |kind: &'static str, name: &str| {
             let source = volume.get(kind).filter(|source| !source.is_null())?;

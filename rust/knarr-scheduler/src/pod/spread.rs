@@ -5,14 +5,14 @@ use std::sync::Arc;
 use knarr_pod::Placement;
 use knarr_value::{LabelSelector, Str, Value};
 
-use super::{LIST_MAX, label, list_field};
+use super::{LIST_MAX, find_label, list_field};
 
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// A topology spread constraint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Constraint {
+pub struct SpreadConstraint {
     pub max_skew: i64,
     pub topology: Str,
     pub selector: LabelSelector,
@@ -34,8 +34,8 @@ pub struct NodeFilter {
 }
 
 /// The constraints that pods have by default (`systemDefaultConstraints`).
-pub fn system_defaults() -> Vec<Constraint> {
-    let soft = |topology: &str, max_skew: i64| Constraint {
+pub fn system_defaults() -> Vec<SpreadConstraint> {
+    let soft = |topology: &str, max_skew: i64| SpreadConstraint {
         max_skew,
         topology: Str::from(topology),
         selector: LabelSelector::nothing(),
@@ -47,7 +47,7 @@ pub fn system_defaults() -> Vec<Constraint> {
 }
 
 /// Parses the spread constraints of a PodSpec. `labels` are the pod's labels.
-pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
+pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<SpreadConstraint> {
     let all = list_field(spec, "topologySpreadConstraints");
     if all.is_empty() {
         return Vec::new();
@@ -61,7 +61,7 @@ pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint>
         let number = |field: &str| constraint.get(field).and_then(Value::as_i64).unwrap_or(1);
         let mut selector = constraint.get("labelSelector").map(LabelSelector::from_value);
         for key in list_field(constraint, "matchLabelKeys").iter().filter_map(Value::as_str) {
-            let same = label(labels, key).map(|value| LabelSelector::from_equality_pairs([(key, value)]));
+            let same = find_label(labels, key).map(|value| LabelSelector::from_equality_pairs([(key, value)]));
             if let (Some(Ok(selector)), Some(same)) = (&mut selector, same) {
                 *selector = std::mem::take(selector).and(&same);
             }
@@ -76,7 +76,7 @@ pub fn parse_constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint>
             "" => default == "Honor",
             given => given == "Honor",
         };
-        Constraint {
+        SpreadConstraint {
             max_skew: number("maxSkew"),
             topology: Str::from(constraint.str_at(&["topologyKey"])),
             selector: selector.and_then(Result::ok).unwrap_or_else(LabelSelector::nothing),

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use fixedbitset::FixedBitSet;
 
-use super::{CacheKey, FamilyId, Preferences, Relations, Rules};
+use super::{CacheKey, FamilyId, InterPodRules, Preferences, Relations};
 use crate::nodes::Nodes;
 use crate::plugins::{inter_pod_affinity, pod_topology_spread};
 use crate::profile::{Plugin, Profile};
 
 impl Relations {
     /// Returns the filter rules of a family, and refreshes their tallies.
-    pub fn rules(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Rules> {
+    pub fn rules(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<InterPodRules> {
         let current_version = self.rules_version(id);
         let is_current = |(made, of): &CacheKey| *made == current_version && Arc::ptr_eq(of, profile);
         let known = self.families[id].rules.as_ref().filter(|(made, _)| is_current(made));
@@ -20,7 +20,7 @@ impl Relations {
             None => {
                 self.drop_tallies_if_many();
                 let pod = self.families[id].pod.clone();
-                let mut rules = Rules::default();
+                let mut rules = InterPodRules::default();
                 if profile.is_enabled(Plugin::InterPodAffinity) {
                     inter_pod_affinity::add_rules(self, &pod, &mut rules);
                 }
@@ -63,20 +63,20 @@ impl Relations {
     }
 
     /// Whether the rules allow a node.
-    pub fn allows_node(&self, rules: &Rules, at: usize) -> bool {
+    pub fn allows_node(&self, rules: &InterPodRules, at: usize) -> bool {
         inter_pod_affinity::rejection_reason(self, rules, at).is_none()
             && pod_topology_spread::rejection_reason(self, rules, at).is_none()
     }
 
     /// Whether the rules allow a node, or would without some of its pods.
-    pub fn may_allow_after_preemption(&self, rules: &Rules, at: usize) -> bool {
+    pub fn may_allow_after_preemption(&self, rules: &InterPodRules, at: usize) -> bool {
         let lacks = pod_topology_spread::rejection_reason(self, rules, at)
             .or_else(|| inter_pod_affinity::rejection_reason(self, rules, at));
         lacks.is_none_or(|reason| reason.is_resolvable())
     }
 
     /// Removes the nodes that the rules exclude.
-    pub fn filter_nodes(&self, rules: &Rules, nodes: &mut FixedBitSet) {
+    pub fn filter_nodes(&self, rules: &InterPodRules, nodes: &mut FixedBitSet) {
         pod_topology_spread::filter_nodes(self, rules, nodes);
         inter_pod_affinity::filter_nodes(self, rules, nodes);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use knarr_base::Instant;
 
 use super::gang::GangBinding;
-use super::{Assignment, Failure, Outcome, PendingAssignment, Scheduler, key_of};
+use super::{Assignment, BindingFailure, Outcome, PendingAssignment, Scheduler, pod_key};
 use crate::HashMap;
 use crate::attachments::ClaimName;
 use crate::gang::GangKey;
@@ -15,7 +15,7 @@ use crate::queue::Key;
 use crate::volumes::{Reservation, Volumes};
 
 #[derive(Clone)]
-pub(super) struct Binding {
+pub(super) struct PendingBinding {
     choice: PendingAssignment,
     /// When the pod stops waiting for its volumes.
     deadline: Instant,
@@ -30,10 +30,10 @@ struct GangReadiness {
     ready: bool,
 }
 
-impl Failure {
+impl BindingFailure {
     /// Creates the failure for a pod whose volumes could not be bound.
     pub fn from_volume_error(assignment: Assignment, why: &str) -> Self {
-        Failure { assignment, message: format!("running PreBind plugin \"VolumeBinding\": {why}") }
+        BindingFailure { assignment, message: format!("running PreBind plugin \"VolumeBinding\": {why}") }
     }
 }
 
@@ -67,22 +67,22 @@ impl Scheduler {
             self.binding_due = Some(self.binding_due.map_or(deadline, |due| due.min(deadline)));
         }
         let choice = PendingAssignment { assignment, reservations };
-        self.binding.insert(key, Binding { choice: choice.clone(), deadline, gang_binding });
+        self.binding.insert(key, PendingBinding { choice: choice.clone(), deadline, gang_binding });
         Outcome::Chosen(choice)
     }
 
     /// Whether the pod still waits for its volumes. One failed gang member ends the wait of all members.
     pub fn is_binding(&self, assignment: &Assignment) -> bool {
-        self.binding.contains_key(&key_of(&assignment.namespace, &assignment.name))
+        self.binding.contains_key(&pod_key(&assignment.namespace, &assignment.name))
     }
 
     /// Ends a pod's wait but keeps its reserved volumes. Used in snapshots, which have no volume binder.
     pub(crate) fn keep_volumes(&mut self, assignment: &Assignment) {
-        self.binding.remove(&key_of(&assignment.namespace, &assignment.name));
+        self.binding.remove(&pod_key(&assignment.namespace, &assignment.name));
     }
 
     /// Ends the wait of a pod, and frees the volumes that are only reserved for it.
-    pub(super) fn cancel_binding(&mut self, key: &Key) -> Option<Binding> {
+    pub(super) fn cancel_binding(&mut self, key: &Key) -> Option<PendingBinding> {
         let binding = self.binding.remove(key)?;
         self.state.volumes.cancel(&binding.choice.reservations);
         // Recheck the other bindings: the pod's gang may be too small now, or pods may share its claims.
@@ -118,14 +118,15 @@ impl Scheduler {
             gang.ready &= *verdict == Ok(true);
         }
         let (mut outcomes, mut bound, mut refused, mut due) = (Vec::new(), Vec::new(), Vec::new(), None);
-        for (key, Binding { choice: PendingAssignment { assignment, .. }, deadline, gang_binding }, verdict) in checked
+        for (key, PendingBinding { choice: PendingAssignment { assignment, .. }, deadline, gang_binding }, verdict) in
+            checked
         {
             let with = gang_binding.as_ref().and_then(|each| Some((each, gathered.get(&each.name)?)));
             let enough = with.is_none_or(|(each, gang)| gang.members + self.gangs.bound_count(&each.name) >= each.min);
             match verdict {
                 Err(why) => {
                     let why = format!("binding volumes: {why}");
-                    outcomes.push(Outcome::Failed(Failure::from_volume_error(assignment.clone(), &why)));
+                    outcomes.push(Outcome::Failed(BindingFailure::from_volume_error(assignment.clone(), &why)));
                     refused.push(assignment.clone());
                 }
                 Ok(_) if !enough => refused.push(assignment.clone()),
@@ -151,7 +152,7 @@ impl Scheduler {
     }
 
     /// Whether the pod's own volumes are ready. Errors: why it cannot be bound to its node.
-    fn check_binding(&self, binding: &Binding, now: Instant) -> Result<bool, String> {
+    fn check_binding(&self, binding: &PendingBinding, now: Instant) -> Result<bool, String> {
         let PendingAssignment { assignment: Assignment { node, .. }, reservations } = &binding.choice;
         let at = self.state.nodes.ordinal(node);
         let at = at.ok_or_else(|| format!("failed to get node {node:?}: node {node:?} not found"))?;

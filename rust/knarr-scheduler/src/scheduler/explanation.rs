@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use knarr_value::Str;
 
-use super::{Scheduler, key_of};
-use crate::class::Classes;
+use super::{Scheduler, pod_key};
+use crate::class::ClassCache;
 use crate::nodes::Ordinal;
 use crate::plugins;
 use crate::profile::PLUGINS;
-use crate::state::Request;
+use crate::state::SchedulingRequest;
 
 /// The plugins' results for one node. Reasons and scores are both empty if the search ended before this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct Explanation {
 impl Scheduler {
     /// Requests an explanation of the next decision about this pod.
     pub fn explain_next(&mut self, namespace: &str, name: &str) {
-        (self.pod_to_explain, self.explanation) = (Some(key_of(namespace, name)), None);
+        (self.pod_to_explain, self.explanation) = (Some(pod_key(namespace, name)), None);
     }
 
     /// Takes the explanation that `explain_next` requested.
@@ -41,7 +41,7 @@ impl Scheduler {
     }
 
     /// Records each node's filter results and scores. Call it right after `select_node`, before the state changes.
-    pub(super) fn record_explanation(&mut self, request: &Request, found: &Result<Ordinal, String>) {
+    pub(super) fn record_explanation(&mut self, request: &SchedulingRequest, found: &Result<Ordinal, String>) {
         let mut feasible = self.scratch.feasible.clone();
         if let (Ok(at), true) = (found, feasible.is_empty()) {
             feasible.push(*at); // the nominated node was taken without looking at others
@@ -66,15 +66,16 @@ impl Scheduler {
     }
 
     /// Scores the nodes once for each plugin, with all others switched off.
-    fn scores_by_plugin(&mut self, request: &Request, feasible: &[Ordinal]) -> Vec<(Str, Vec<i64>)> {
+    fn scores_by_plugin(&mut self, request: &SchedulingRequest, feasible: &[Ordinal]) -> Vec<(Str, Vec<i64>)> {
         let mut columns = Vec::new();
         self.scratch.feasible = feasible.to_vec();
-        let (profile, plain) = (self.state.profile.clone(), Request { plugin_results: None, ..request.clone() });
+        let (profile, plain) =
+            (self.state.profile.clone(), SchedulingRequest { plugin_results: None, ..request.clone() });
         for (plugin, name, _) in PLUGINS.iter().filter(|(plugin, ..)| profile.weight(*plugin) > 0) {
             let mut only = (*profile).clone();
             PLUGINS.iter().filter(|(each, ..)| each != plugin).for_each(|(each, ..)| only.set_weight(*each, 0));
             self.state.profile = Arc::new(only);
-            let alone = (self.state.profile.clone(), Classes::default());
+            let alone = (self.state.profile.clone(), ClassCache::default());
             let kept = std::mem::replace(&mut self.profiles[request.profile], alone);
             self.score(&plain);
             self.profiles[request.profile] = kept;

@@ -4,15 +4,15 @@ use knarr_base::Rng;
 use knarr_value::Str;
 
 use super::Scheduler;
-use super::place::Scratch;
-use crate::class::Classes;
+use super::place::ScratchBuffers;
+use crate::class::ClassCache;
 use crate::pod::Pod;
 use crate::queue::Key;
 
 impl Scheduler {
     /// A copy that is independent of this one.
     pub fn fork(&self, rng: Box<dyn Rng>) -> Self {
-        let profiles = self.profiles.iter().map(|(profile, _)| (profile.clone(), Classes::default()));
+        let profiles = self.profiles.iter().map(|(profile, _)| (profile.clone(), ClassCache::default()));
         Scheduler {
             profiles: profiles.collect(),
             state: self.state.clone(),
@@ -34,7 +34,7 @@ impl Scheduler {
             start: self.start,
             openings: self.openings,
             on_unknown_nodes: self.on_unknown_nodes.clone(),
-            scratch: Scratch::default(),
+            scratch: ScratchBuffers::default(),
             pod_to_explain: None,
             explanation: None,
         }
@@ -61,6 +61,6 @@ impl Scheduler {
     }
 
     pub fn has_pod(&self, namespace: &str, name: &str) -> bool {
-        self.pods.contains_key(&super::key_of(namespace, name))
+        self.pods.contains_key(&super::pod_key(namespace, name))
     }
 }

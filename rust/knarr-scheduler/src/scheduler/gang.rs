@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use knarr_base::Instant;
 
-use super::{Assignment, Binding, Entry, GangRelease, Outcome, Scheduler, Unschedulable, key_of};
+use super::{Assignment, GangRelease, Outcome, PendingBinding, PodEntry, Scheduler, Unschedulable, pod_key};
 use crate::gang::GangKey;
 use crate::nodes::Ordinal;
 use crate::pod::Pod;
@@ -113,8 +113,8 @@ impl Scheduler {
 
     /// The members that have a node, and those that wait for one.
     fn members_of(&self, name: &GangKey) -> (Vec<Key>, Vec<Key>) {
-        let is = |key: &Key, test: fn(&Entry) -> bool| self.pods.get(key).is_some_and(test);
-        let has_node = |entry: &Entry| entry.placed_on.is_some() || !entry.pod.node.is_empty();
+        let is = |key: &Key, test: fn(&PodEntry) -> bool| self.pods.get(key).is_some_and(test);
+        let has_node = |entry: &PodEntry| entry.placed_on.is_some() || !entry.pod.node.is_empty();
         let (with, without): (Vec<Key>, Vec<Key>) =
             self.gangs.members(name).into_iter().partition(|key| is(key, has_node));
         (with, without.into_iter().filter(|key| is(key, |entry| !entry.pod.gated)).collect())
@@ -138,7 +138,7 @@ impl Scheduler {
                 gang.group, placed, gang.timeout_seconds
             );
             for pod in chosen {
-                self.requeue(&key_of(&pod.namespace, &pod.name), now);
+                self.requeue(&pod_key(&pod.namespace, &pod.name), now);
                 outcomes.push(Outcome::Unschedulable(Unschedulable::new(&pod, message.clone())));
             }
             if !bound.is_empty() {
@@ -153,7 +153,7 @@ impl Scheduler {
     /// Requeues the other members after the binding of one has failed.
     pub(super) fn requeue_gang(&mut self, gang_binding: &GangBinding, now: Instant) {
         let of_gang =
-            |binding: &Binding| binding.gang_binding.as_ref().is_some_and(|each| each.name == gang_binding.name);
+            |binding: &PendingBinding| binding.gang_binding.as_ref().is_some_and(|each| each.name == gang_binding.name);
         let mut others: Vec<Key> =
             self.binding.iter().filter(|(_, binding)| of_gang(binding)).map(|(key, _)| key.clone()).collect();
         others.sort_unstable();

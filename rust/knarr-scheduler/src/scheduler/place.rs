@@ -15,7 +15,7 @@ use crate::plugins::{
 };
 use crate::pod::{Pod, SchedulingConstraints};
 use crate::profile::{Plugin, Profile};
-use crate::state::{Request, State};
+use crate::state::{ClusterState, SchedulingRequest};
 
 /// With fewer nodes than this, all feasible ones are scored (`minFeasibleNodesToFind`).
 const FEASIBLE_MIN: usize = 100;
@@ -24,7 +24,7 @@ const FEASIBLE_PERCENT_MIN: usize = 5;
 
 /// Buffers that are reused between decisions.
 #[derive(Debug, Default)]
-pub(super) struct Scratch {
+pub(super) struct ScratchBuffers {
     open: FixedBitSet,
     /// The nodes that were found to fit.
     pub feasible: Vec<Ordinal>,
@@ -39,13 +39,13 @@ impl Scheduler {
     /// class: the pod has no nomination or volumes of its own, and must respect all other nominations.
     pub(super) fn select_node(
         &mut self,
-        request: &Request,
+        request: &SchedulingRequest,
         priority: i64,
         first: Option<Ordinal>,
         is_cacheable: bool,
     ) -> Result<Ordinal, String> {
         let current_version = self.state_version(request);
-        let State { profile, nodes, .. } = &self.state;
+        let ClusterState { profile, nodes, .. } = &self.state;
         let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
         if let Some(message) = class.filter_failures.get(current_version, i64::MAX).filter(|_| is_cacheable) {
             self.scratch.feasible.clear();
@@ -55,7 +55,7 @@ impl Scheduler {
         if !request.rules.is_empty() {
             self.filter_by_relations(request, &self.nominations_at_least(priority));
         }
-        let Scheduler { state, profiles, scratch: Scratch { open, feasible, scores, .. }, start, .. } = self;
+        let Scheduler { state, profiles, scratch: ScratchBuffers { open, feasible, scores, .. }, start, .. } = self;
         let takes = |at: &Ordinal| open.contains(at.index()) && plugins::passes_load_filters(state, *at, request);
         if let Some(at) = first.filter(takes) {
             feasible.clear();
@@ -100,18 +100,18 @@ impl Scheduler {
             return Ok(only);
         }
         self.add_scores(request);
-        Ok(self.pick_best())
+        Ok(self.pick_best_node())
     }
 
-    pub(super) fn state_version(&self, request: &Request) -> StateVersion {
+    pub(super) fn state_version(&self, request: &SchedulingRequest) -> StateVersion {
         let rules = request.rules.serial;
         let changes = self.state.relations.change_count(&request.rules);
         StateVersion { openings: self.openings, rules, changes }
     }
 
     /// Applies the inter-pod filters. A node must pass both with and without the pods nominated for it.
-    fn filter_by_relations(&mut self, request: &Request, nominations: &[(Ordinal, Arc<Pod>)]) {
-        let State { nodes, relations, .. } = &mut self.state;
+    fn filter_by_relations(&mut self, request: &SchedulingRequest, nominations: &[(Ordinal, Arc<Pod>)]) {
+        let ClusterState { nodes, relations, .. } = &mut self.state;
         let open = &mut self.scratch.open;
         relations.filter_nodes(&request.rules, open);
         relations.is_simulating = true;
@@ -127,9 +127,9 @@ impl Scheduler {
     }
 
     /// Writes the weighted scores of the feasible nodes.
-    pub(super) fn score(&mut self, request: &Request) {
-        let State { profile, nodes, .. } = &self.state;
-        let Scratch { feasible, scores, .. } = &mut self.scratch;
+    pub(super) fn score(&mut self, request: &SchedulingRequest) {
+        let ClusterState { profile, nodes, .. } = &self.state;
+        let ScratchBuffers { feasible, scores, .. } = &mut self.scratch;
         let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
         scores.clear();
         scores.extend(feasible.iter().map(|at| i64::from(load_score(class, profile, nodes, *at))));
@@ -137,9 +137,9 @@ impl Scheduler {
     }
 
     /// Adds the scores that do not depend on the load of the nodes.
-    fn add_scores(&mut self, request: &Request) {
-        let State { profile, nodes, relations, .. } = &mut self.state;
-        let Scratch { feasible, scores, column, .. } = &mut self.scratch;
+    fn add_scores(&mut self, request: &SchedulingRequest) {
+        let ClusterState { profile, nodes, relations, .. } = &mut self.state;
+        let ScratchBuffers { feasible, scores, column, .. } = &mut self.scratch;
         let constraints = &*request.constraints;
         for result in request.plugin_results.iter().flat_map(|all| all.iter()) {
             scores.iter_mut().zip(&*feasible).for_each(|(score, at)| *score += result.score(*at));
@@ -153,7 +153,7 @@ impl Scheduler {
                 if weight > 0 {
                     column.clear();
                     column.extend(feasible.iter().map(|at| score(nodes, *at, constraints)));
-                    plugins::normalize(column, reverse);
+                    plugins::normalize_scores(column, reverse);
                     add(weight, column);
                 }
             };
@@ -193,8 +193,8 @@ impl Scheduler {
     }
 
     /// Picks the node with the highest score, and breaks ties randomly.
-    fn pick_best(&mut self) -> Ordinal {
-        let Scratch { feasible, scores, .. } = &self.scratch;
+    fn pick_best_node(&mut self) -> Ordinal {
+        let ScratchBuffers { feasible, scores, .. } = &self.scratch;
         let highest = scores.iter().copied().max().unwrap_or(0);
         let ties = scores.iter().filter(|score| **score == highest).count() as u64;
         let chosen = if ties > 1 { self.rng.below(ties) } else { 0 };
@@ -213,12 +213,12 @@ impl Scheduler {
         let profile = self.profile_of(&pod).unwrap_or(0);
         self.state.profile = self.profiles[profile].0.clone();
         let found = self.build_request(&pod).map(|request| {
-            let State { profile, nodes, .. } = &self.state;
+            let ClusterState { profile, nodes, .. } = &self.state;
             let class = self.profiles[request.profile].1.get(profile, nodes, &request.constraints);
             self.scratch.open.clone_from(&class.admitted);
             self.filter_by_relations(&request, &[]);
             let state = &self.state;
-            let Scratch { open, feasible, .. } = &mut self.scratch;
+            let ScratchBuffers { open, feasible, .. } = &mut self.scratch;
             feasible.clear();
             let open = open.ones().map(|index| Ordinal(index as u32));
             feasible.extend(open.filter(|at| plugins::passes_load_filters(state, *at, &request)));
@@ -299,11 +299,11 @@ impl Iterator for WrappingOnes<'_> {
 }
 
 /// kube-scheduler's message: the number of nodes, and how many were excluded for each reason.
-fn unschedulable_message(state: &State, request: &Request) -> String {
+fn unschedulable_message(state: &ClusterState, request: &SchedulingRequest) -> String {
     if state.nodes.is_empty() {
         return "no nodes available to schedule pods".into();
     }
-    let mut counts: HashMap<plugins::Reason, usize> = HashMap::default();
+    let mut counts: HashMap<plugins::RejectionReason, usize> = HashMap::default();
     for index in state.nodes.live.ones() {
         for reason in plugins::rejection_reasons(state, Ordinal(index as u32), request) {
             *counts.entry(reason).or_default() += 1;

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use knarr_value::Str;
 
 use super::place::{format_reasons, iter_set_bits_from};
-use super::{Assignment, Entry, Scheduler, Unschedulable};
+use super::{Assignment, PodEntry, Scheduler, Unschedulable};
 use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::default_preemption::{self as preemption, PreemptionCost};
-use crate::plugins::{self, Reason, node_ports, node_resources_fit, passes_load_filters, volume_binding};
+use crate::plugins::{self, RejectionReason, node_ports, node_resources_fit, passes_load_filters, volume_binding};
 use crate::pod::Pod;
 use crate::profile::Plugin;
 use crate::queue::Key;
-use crate::state::Request;
+use crate::state::SchedulingRequest;
 
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
@@ -105,7 +105,7 @@ impl Scheduler {
         &mut self,
         own: Option<&Nomination>,
         pod: &Pod,
-        request: Option<&Request>,
+        request: Option<&SchedulingRequest>,
         why: String,
         is_cacheable: bool,
     ) -> Unschedulable {
@@ -140,7 +140,7 @@ impl Scheduler {
     /// on no node.
     fn best_victims(
         &mut self,
-        request: Option<&Request>,
+        request: Option<&SchedulingRequest>,
         priority: i64,
         is_cacheable: bool,
     ) -> Result<(Ordinal, Vec<Assignment>), String> {
@@ -177,7 +177,7 @@ impl Scheduler {
                             || state.relations.may_allow_after_preemption(&request.rules, at.index()));
                 // Skip nodes that lack a volume: evicting pods does not free volumes.
                 let no_volume = volume_binding::unbound_claims_rejection(state, at, request).is_some()
-                    && !plugins::rejection_reasons(state, at, request).iter().all(Reason::is_resolvable);
+                    && !plugins::rejection_reasons(state, at, request).iter().all(RejectionReason::is_resolvable);
                 if !helps || no_volume {
                     continue;
                 }
@@ -230,7 +230,12 @@ fn has_enough_candidates(found: &[(Ordinal, PreemptionCost)], wanted: usize) -> 
 }
 
 /// The pods on a node with a lower priority.
-fn lower_priority_pods<'p>(nodes: &Nodes, pods: &'p HashMap<Key, Entry>, at: Ordinal, priority: i64) -> Vec<&'p Pod> {
+fn lower_priority_pods<'p>(
+    nodes: &Nodes,
+    pods: &'p HashMap<Key, PodEntry>,
+    at: Ordinal,
+    priority: i64,
+) -> Vec<&'p Pod> {
     let lower = nodes.pods_on_node[at.index()].iter().filter(|(theirs, _)| *theirs < priority);
     lower.filter_map(|(_, key)| Some(&*pods.get(key)?.pod)).collect()
 }

@@ -8,19 +8,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_pod::{Requirement, Term};
+use knarr_pod::{NodeSelectorTerm, Requirement};
 use knarr_value::{Quantity, Str};
 
 use super::Host;
 use crate::HashMap;
-use crate::pod::label;
+use crate::pod::find_label;
 use crate::pod::spread::HOSTNAME;
 
 /// The size and name of a volume or capacity.
 pub type Entry = (Quantity, Str);
 
 #[derive(Clone, Debug, Default)]
-pub struct Index(HashMap<Str, Buckets>);
+pub struct StorageIndex(HashMap<Str, Buckets>);
 
 #[derive(Clone, Debug, Default)]
 struct Buckets {
@@ -29,7 +29,7 @@ struct Buckets {
 }
 
 /// Returns the labels to index under: every matching node has at least one. None if the affinity requires none.
-fn required_labels(terms: Option<&[Term]>) -> Option<Vec<(&Str, &Str)>> {
+fn required_labels(terms: Option<&[NodeSelectorTerm]>) -> Option<Vec<(&Str, &Str)>> {
     let narrowness = |each: &&Requirement| (each.key != HOSTNAME, each.values.len());
     let mut labels = Vec::new();
     for term in terms? {
@@ -39,9 +39,9 @@ fn required_labels(terms: Option<&[Term]>) -> Option<Vec<(&Str, &Str)>> {
     Some(labels)
 }
 
-impl Index {
+impl StorageIndex {
     /// Adds an entry. `terms` is its node affinity; None means that all nodes can access it.
-    pub fn insert(&mut self, class: &Str, terms: Option<&[Term]>, entry: &Entry) {
+    pub fn insert(&mut self, class: &Str, terms: Option<&[NodeSelectorTerm]>, entry: &Entry) {
         let buckets = self.0.entry(class.clone()).or_default();
         let Some(labels) = required_labels(terms) else {
             buckets.unlabeled.insert(entry.clone());
@@ -53,7 +53,7 @@ impl Index {
     }
 
     /// Removes an entry. The arguments must equal those passed to `insert`.
-    pub fn remove(&mut self, class: &Str, terms: Option<&[Term]>, entry: &Entry) {
+    pub fn remove(&mut self, class: &Str, terms: Option<&[NodeSelectorTerm]>, entry: &Entry) {
         let Some(buckets) = self.0.get_mut(class) else { return };
         buckets.unlabeled.remove(entry);
         for (key, value) in required_labels(terms).unwrap_or_default() {
@@ -80,7 +80,7 @@ impl Index {
         fits: impl Fn(&Str) -> bool,
     ) -> Option<&Str> {
         let buckets = self.0.get(class)?;
-        let near = buckets.by_label.iter().filter_map(|(key, values)| values.get(label(host.labels, key)?));
+        let near = buckets.by_label.iter().filter_map(|(key, values)| values.get(find_label(host.labels, key)?));
         let firsts = near
             .chain([&buckets.unlabeled])
             .filter_map(|entries| entries.range((size, Str::default())..).find(|(_, name)| fits(name)));

@@ -8,16 +8,16 @@ use knarr_value::Str;
 use super::objects::{Claim, Class, Volume};
 use super::{Host, Volumes};
 use crate::attachments::ClaimName;
-use crate::reason::Reason;
+use crate::reason::RejectionReason;
 
 impl Volumes {
     /// Chooses a distinct volume for each claim, or None to provision a volume. Fails if the node does not fit.
-    pub fn choose_volumes(&self, unbound: &[ClaimName], host: Host<'_>) -> Result<Vec<Option<&Str>>, Reason> {
+    pub fn choose_volumes(&self, unbound: &[ClaimName], host: Host<'_>) -> Result<Vec<Option<&Str>>, RejectionReason> {
         let mut chosen = Vec::with_capacity(unbound.len());
         for key in unbound {
-            let claim = self.claims.get(key).ok_or(Reason::NoVolume)?;
+            let claim = self.claims.get(key).ok_or(RejectionReason::NoVolume)?;
             let volume = match self.selected_node(claim) {
-                Some(node) if node != host.name => return Err(Reason::NoVolume),
+                Some(node) if node != host.name => return Err(RejectionReason::NoVolume),
                 Some(_) => None,
                 None => self.find_existing_volume(key, claim, host, &chosen)?,
             };
@@ -43,7 +43,7 @@ impl Volumes {
         claim: &Claim,
         host: Host<'_>,
         taken: &[Option<&Str>],
-    ) -> Result<Option<&Str>, Reason> {
+    ) -> Result<Option<&Str>, RejectionReason> {
         let is_prebound = |volume: &&Volume| {
             volume.satisfies(claim)
                 && volume.effective_claim_ref().is_some_and(|to| to.uid.is_empty() || to.uid == claim.id.uid)
@@ -53,7 +53,7 @@ impl Volumes {
         if own.peek().is_some() {
             // Consider only pre-bound volumes, because the binder will choose one of them anyway.
             let here = own.find(|volume| host.matches(volume.terms.as_deref()));
-            return here.map(|volume| Some(&volume.id.name)).ok_or(Reason::NoVolume);
+            return here.map(|volume| Some(&volume.id.name)).ok_or(RejectionReason::NoVolume);
         }
         let fits = |volume: &Volume| {
             volume.satisfies(claim)
@@ -66,11 +66,14 @@ impl Volumes {
 
     /// Whether the claim's class can create its volume for this node. Each claim is compared with the capacity by itself,
     /// because only the driver knows how volumes add up.
-    fn check_provisioning(&self, claim: &Claim, host: Host<'_>) -> Result<(), Reason> {
+    fn check_provisioning(&self, claim: &Claim, host: Host<'_>) -> Result<(), RejectionReason> {
         let can = |class: &&Class| class.has_provisioner() && host.matches(class.topologies.as_deref());
-        let class = self.classes.get(&claim.class).filter(can).ok_or(Reason::NoVolume)?;
+        let class = self.classes.get(&claim.class).filter(can).ok_or(RejectionReason::NoVolume)?;
         let Some(size) = claim.storage.filter(|_| self.publishing.contains(&class.provisioner)) else { return Ok(()) };
         let is_here = |name: &Str| self.capacities.get(name).is_some_and(|each| host.matches(each.terms.as_deref()));
-        self.capacity_index.find_smallest_fit(&claim.class, host, size, is_here).map(|_| ()).ok_or(Reason::NoStorage)
+        self.capacity_index
+            .find_smallest_fit(&claim.class, host, size, is_here)
+            .map(|_| ())
+            .ok_or(RejectionReason::NoStorage)
     }
 }

@@ -1,6 +1,6 @@
 //! What the scheduler keeps of claims, volumes, classes and capacities.
 
-use knarr_pod::{Requirement, Term, labels_of};
+use knarr_pod::{NodeSelectorTerm, Requirement, labels_of};
 use knarr_value::{LabelSelector, Quantity, Str, Value};
 
 use crate::attachments::{Attachment, ClaimName};
@@ -16,27 +16,27 @@ const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// One version of an object. In a snapshot, uid and version may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct ObjectVersion {
     pub name: Str,
     pub uid: Str,
     pub version: Str,
 }
 
-impl Identity {
+impl ObjectVersion {
     fn from_object(name: &str, object: &Value) -> Self {
         let text = |field: &str| Str::from(object.str_at(&["metadata", field]));
-        Identity { name: name.into(), uid: text("uid"), version: text("resourceVersion") }
+        ObjectVersion { name: name.into(), uid: text("uid"), version: text("resourceVersion") }
     }
 
     /// Whether `now` is the same version of the same object, as after a relist.
-    pub(super) fn is_unchanged(&self, now: &Identity) -> bool {
+    pub(super) fn is_unchanged(&self, now: &ObjectVersion) -> bool {
         !self.version.is_empty() && self == now
     }
 }
 
 #[derive(Clone, Debug)]
 pub struct Claim {
-    pub id: Identity,
+    pub id: ObjectVersion,
     /// The uid of its controller.
     pub controller: Str,
     pub volume: Str,
@@ -62,7 +62,7 @@ impl Claim {
         let completed = non_null(object, &["metadata", "annotations", BIND_COMPLETED]).is_some();
         let selector = |selector| LabelSelector::from_value(selector).unwrap_or_else(|_| LabelSelector::nothing());
         Claim {
-            id: Identity::from_object(name, object),
+            id: ObjectVersion::from_object(name, object),
             controller: controller_reference(object).map(|owner| Str::from(owner.str_at(&["uid"]))).unwrap_or_default(),
             bound: !volume.is_empty() && (completed || phase == "Bound"),
             volume,
@@ -70,11 +70,11 @@ impl Claim {
             deleting: non_null(object, &["metadata", "deletionTimestamp"]).is_some(),
             selected_node: Some(text(&["metadata", "annotations", SELECTED_NODE])).filter(|node| !node.is_empty()),
             assumed: None,
-            class: class_of(object),
+            class: storage_class_of(object),
             modes: strings_at(object, &["spec", "accessModes"]),
             block: object.str_at(&["spec", "volumeMode"]) == "Block",
             attributes_class: text(&["spec", "volumeAttributesClassName"]),
-            storage: quantity(object, &["spec", "resources", "requests", "storage"]),
+            storage: quantity_at(object, &["spec", "resources", "requests", "storage"]),
             selector: non_null(object, &["spec", "selector"]).map(selector),
         }
     }
@@ -103,9 +103,9 @@ pub struct ClaimRef {
 
 #[derive(Clone, Debug)]
 pub struct Volume {
-    pub id: Identity,
+    pub id: ObjectVersion,
     /// The volume's node affinity; None means all nodes.
-    pub terms: Option<Vec<Term>>,
+    pub terms: Option<Vec<NodeSelectorTerm>>,
     pub available: bool,
     pub deleting: bool,
     pub claim_ref: Option<ClaimRef>,
@@ -127,20 +127,21 @@ impl Volume {
         let required = non_null(object, &["spec", "nodeAffinity", "required"]);
         let labels = object.path(&["metadata", "labels"]);
         Volume {
-            id: Identity::from_object(name, object),
-            terms: required
-                .map(|required| list_field(required, "nodeSelectorTerms").iter().map(Term::from_value).collect()),
+            id: ObjectVersion::from_object(name, object),
+            terms: required.map(|required| {
+                list_field(required, "nodeSelectorTerms").iter().map(NodeSelectorTerm::from_value).collect()
+            }),
             available: object.str_at(&["status", "phase"]) == "Available",
             deleting: non_null(object, &["metadata", "deletionTimestamp"]).is_some(),
             claim_ref: non_null(object, &["spec", "claimRef"])
                 .map(|to| ClaimRef { claim: (text(to, "namespace"), text(to, "name")), uid: text(to, "uid") }),
             assumed: None,
-            class: class_of(object),
+            class: storage_class_of(object),
             modes: strings_at(object, &["spec", "accessModes"]),
             block: object.str_at(&["spec", "volumeMode"]) == "Block",
             attributes_class: Str::from(object.str_at(&["spec", "volumeAttributesClassName"])),
-            storage: quantity(object, &["spec", "capacity", "storage"]).unwrap_or_else(|| Quantity::new(0)),
-            zones: labels.map(volume_zone::zones).unwrap_or_default(),
+            storage: quantity_at(object, &["spec", "capacity", "storage"]).unwrap_or_else(|| Quantity::new(0)),
+            zones: labels.map(volume_zone::parse_zone_labels).unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),
             attachment: non_null(object, &["spec", "csi"]).map(|csi| (text(csi, "driver"), text(csi, "volumeHandle"))),
         }
@@ -165,13 +166,13 @@ pub struct Class {
     pub waits: bool,
     pub provisioner: Str,
     /// The class's `allowedTopologies`; None means all nodes.
-    pub topologies: Option<Vec<Term>>,
+    pub topologies: Option<Vec<NodeSelectorTerm>>,
 }
 
 impl Class {
     pub fn from_object(object: &Value) -> Self {
         let requirement = |each: &Value| in_requirement(each.str_at(&["key"]).into(), strings_at(each, &["values"]));
-        let term = |term: &Value| Term {
+        let term = |term: &Value| NodeSelectorTerm {
             labels: list_field(term, "matchLabelExpressions").iter().map(requirement).collect(),
             fields: Vec::new(),
         };
@@ -193,7 +194,7 @@ impl Class {
 pub struct Capacity {
     pub class: Str,
     /// The nodes that can access this storage; None means all nodes.
-    pub terms: Option<Vec<Term>>,
+    pub terms: Option<Vec<NodeSelectorTerm>>,
     /// The largest volume that can be created.
     pub limit: Quantity,
 }
@@ -202,13 +203,13 @@ impl Capacity {
     /// Parses a CSIStorageCapacity. Returns None if it has no size or no `nodeTopology`.
     pub fn from_object(object: &Value) -> Option<Self> {
         let topology = non_null(object, &["nodeTopology"])?;
-        let mut term = Term::from_value(topology);
+        let mut term = NodeSelectorTerm::from_value(topology);
         let equal = labels_of(topology.get("matchLabels")).into_iter();
         term.labels.extend(equal.map(|(key, value)| in_requirement(key, vec![value])));
         Some(Capacity {
             class: Str::from(object.str_at(&["storageClassName"])),
             terms: (!term.labels.is_empty()).then(|| vec![term]),
-            limit: quantity(object, &["maximumVolumeSize"]).or_else(|| quantity(object, &["capacity"]))?,
+            limit: quantity_at(object, &["maximumVolumeSize"]).or_else(|| quantity_at(object, &["capacity"]))?,
         })
     }
 }
@@ -217,7 +218,7 @@ fn in_requirement(key: Str, values: Vec<Str>) -> Requirement {
     Requirement { key, operator: "In".into(), values }
 }
 
-fn class_of(object: &Value) -> Str {
+fn storage_class_of(object: &Value) -> Str {
     let annotated = non_null(object, &["metadata", "annotations", BETA_CLASS]).and_then(Value::as_str);
     Str::from(annotated.unwrap_or_else(|| object.str_at(&["spec", "storageClassName"])))
 }
@@ -227,7 +228,7 @@ fn strings_at(object: &Value, path: &[&str]) -> Vec<Str> {
     list.iter().filter_map(Value::as_str).map(Str::from).collect()
 }
 
-fn quantity(object: &Value, path: &[&str]) -> Option<Quantity> {
+fn quantity_at(object: &Value, path: &[&str]) -> Option<Quantity> {
     let value = object.path(path)?;
     value.as_i64().map(Quantity::new).or_else(|| Quantity::parse(value.as_str()?).ok())
 }

@@ -12,7 +12,7 @@
 
 use knarr_value::{Str, Value, value};
 
-use super::objects::{ClaimRef, Identity, SELECTED_NODE, Volume};
+use super::objects::{ClaimRef, ObjectVersion, SELECTED_NODE, Volume};
 use super::{Host, Volumes};
 use crate::attachments::ClaimName;
 
@@ -22,9 +22,9 @@ const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
     pub namespace: Str,
-    pub claim: Identity,
+    pub claim: ObjectVersion,
     /// The chosen volume; None if a volume must be provisioned.
-    pub volume: Option<Identity>,
+    pub volume: Option<ObjectVersion>,
     /// Whether a patch is needed. False if the choice is stored, or is being written for another pod.
     writes: bool,
     /// Whether the scheduler chose the volume, which was not pre-bound to the claim.
@@ -136,7 +136,7 @@ impl Volumes {
             // Wait for the phase Bound, because a node does not mount the claim earlier.
             return Ok(claim.phase == "Bound");
         }
-        let Some(Identity { name: chosen, .. }) = &reservation.volume else {
+        let Some(ObjectVersion { name: chosen, .. }) = &reservation.volume else {
             let selected = claim.assumed.as_ref().or(claim.selected_node.as_ref());
             return if selected == Some(host.name) {
                 Ok(false)

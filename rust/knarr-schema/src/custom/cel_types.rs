@@ -7,7 +7,7 @@ use knarr_cel::schema::{Decl, ListType, Property};
 use knarr_value::{Map, Value, value};
 
 /// Translates a schema. `object` is set if it describes a whole resource, with a kind and metadata.
-pub fn decl(schema: &Value, object: bool) -> Arc<Decl> {
+pub fn schema_to_decl(schema: &Value, object: bool) -> Arc<Decl> {
     let flag = |name: &str| schema.get(name) == Some(&Value::Bool(true));
     let limit = |name: &str| schema.get(name).and_then(Value::as_i64).map(|n| n.max(0) as u64);
     let declared = match schema.str_at(&["type"]) {
@@ -33,7 +33,7 @@ pub fn decl(schema: &Value, object: bool) -> Arc<Decl> {
 }
 
 fn child_decl(schema: &Value) -> Arc<Decl> {
-    decl(schema, schema.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true)))
+    schema_to_decl(schema, schema.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true)))
 }
 
 fn list_type(schema: &Value) -> ListType {

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use knarr_value::{Str, Value};
 
-use super::node::{AdditionalProperties, ChildSchema, Constraints, Kind, List, Node};
+use super::node::{AdditionalProperties, ChildSchema, Constraints, List, Node, SchemaType};
 use super::old_items::OldItems;
 use crate::error::{FieldError, Reason, quote};
 
@@ -54,17 +54,17 @@ impl ValidationResult {
 
 /// A value paired with its counterpart in the old object. `node` defines how list items are matched.
 #[derive(Clone, Copy)]
-struct OldValue<'a> {
+struct CorrelatedValue<'a> {
     value: &'a Value,
     old: &'a Value,
     node: &'a Node,
 }
 
-impl<'a> OldValue<'a> {
-    fn descend_to_field(self, name: &str) -> Option<OldValue<'a>> {
+impl<'a> CorrelatedValue<'a> {
+    fn descend_to_field(self, name: &str) -> Option<CorrelatedValue<'a>> {
         let (value, old) = (self.value.get(name)?, self.old.get(name)?);
         match self.node.child(name) {
-            ChildSchema::Known(node) => Some(OldValue { value, old, node }),
+            ChildSchema::Known(node) => Some(CorrelatedValue { value, old, node }),
             _ => None,
         }
     }
@@ -75,16 +75,16 @@ impl<'a> OldValue<'a> {
         Some(OldItems::new(self.old.as_list()?, keys))
     }
 
-    fn descend_to_item(self, index: usize, items: &OldItems<'a>) -> Option<OldValue<'a>> {
+    fn descend_to_item(self, index: usize, items: &OldItems<'a>) -> Option<CorrelatedValue<'a>> {
         let value = self.value.as_list()?.get(index)?;
         let old = items.find(value)?;
-        Some(OldValue { value, old, node: self.node.items.as_deref()? })
+        Some(CorrelatedValue { value, old, node: self.node.items.as_deref()? })
     }
 }
 
 /// Validates a value that replaces `old`. `prefix` is added to the field paths of errors, but not to their messages.
 pub fn check(node: &Node, value: &Value, prefix: &str, old: Option<&Value>) -> Vec<FieldError> {
-    let old = old.map(|old| OldValue { value, old, node });
+    let old = old.map(|old| CorrelatedValue { value, old, node });
     let outcome = Validator { prefix }.check_ratcheted(node, value, &mut String::new(), old);
     outcome.errors.into_iter().map(|found| found.error).collect()
 }
@@ -130,7 +130,7 @@ impl Validator<'_> {
         node: &Node,
         value: &Value,
         path: &mut String,
-        old: Option<OldValue<'_>>,
+        old: Option<CorrelatedValue<'_>>,
     ) -> ValidationResult {
         let mut outcome = self.check_value(node, value, path, old);
         if !outcome.errors.is_empty() && old.is_some_and(|old| old.old == old.value) {
@@ -144,13 +144,13 @@ impl Validator<'_> {
         node: &Node,
         value: &Value,
         path: &mut String,
-        old: Option<OldValue<'_>>,
+        old: Option<CorrelatedValue<'_>>,
     ) -> ValidationResult {
         static NONE: LazyLock<Constraints> = LazyLock::new(Constraints::default);
         knarr_cel::interrupt::check();
         let checks = node.checks.as_deref().unwrap_or(&NONE);
         let mut out = ValidationResult::default();
-        let typed = node.int_or_string || node.kind != Kind::Any;
+        let typed = node.int_or_string || node.kind != SchemaType::Any;
         if typed || checks.format.is_some() {
             match self.type_error(node, checks, value, path) {
                 Some(error) => out.add(error),
@@ -168,7 +168,7 @@ impl Validator<'_> {
             Value::Str(text) => self.check_string(checks, text, path, &mut out),
             Value::Int(_) | Value::Float(_) => self.check_number(checks, value, path, &mut out),
             Value::List(items) => {
-                let old_items = old.and_then(OldValue::index_old_items);
+                let old_items = old.and_then(CorrelatedValue::index_old_items);
                 for (index, item) in items.iter().enumerate() {
                     if let Some(inner) = node.items.as_ref().filter(|_| !out.is_full()) {
                         let end = path.len();
@@ -193,13 +193,13 @@ impl Validator<'_> {
     fn type_error(&self, node: &Node, checks: &Constraints, value: &Value, path: &str) -> Option<SchemaError> {
         let wanted = match node.kind {
             _ if node.int_or_string => "integer,string",
-            Kind::Any => "",
-            Kind::Object => "object",
-            Kind::Array => "array",
-            Kind::String => "string",
-            Kind::Integer => "integer",
-            Kind::Number => "number",
-            Kind::Boolean => "boolean",
+            SchemaType::Any => "",
+            SchemaType::Object => "object",
+            SchemaType::Array => "array",
+            SchemaType::String => "string",
+            SchemaType::Integer => "integer",
+            SchemaType::Number => "number",
+            SchemaType::Boolean => "boolean",
         };
         let (found, format) = match value {
             Value::Null => ("null", ""),
@@ -330,7 +330,7 @@ impl Validator<'_> {
         checks: &Constraints,
         value: &Value,
         path: &mut String,
-        old: Option<OldValue<'_>>,
+        old: Option<CorrelatedValue<'_>>,
         out: &mut ValidationResult,
     ) {
         let Some(map) = value.as_map() else { return };
@@ -379,7 +379,7 @@ impl Validator<'_> {
         checks: &Constraints,
         value: &Value,
         path: &mut String,
-        old: Option<OldValue<'_>>,
+        old: Option<CorrelatedValue<'_>>,
         out: &mut ValidationResult,
     ) {
         out.matches += 1;

@@ -16,9 +16,9 @@ pub struct Format {
     check: fn(&str) -> bool,
 }
 
-type Check = (&'static str, fn(&str) -> bool);
+type NamedFormatCheck = (&'static str, fn(&str) -> bool);
 
-const CHECKS: &[Check] = &[
+const CHECKS: &[NamedFormatCheck] = &[
     ("bsonobjectid", |text| text.len() == 24 && text.bytes().all(|b| b.is_ascii_hexdigit())),
     ("uri", is_uri),
     ("email", is_email),

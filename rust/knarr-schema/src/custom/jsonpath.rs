@@ -18,13 +18,13 @@ type Values<'v> = Vec<&'v Value>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct JsonPath {
-    blocks: Vec<Block>,
+    blocks: Vec<TemplateBlock>,
     has_stray_end: bool,
 }
 
 /// Literal text or a path in a template. Only `{range PATH}BODY{end}` has a body.
 #[derive(Clone, Debug, PartialEq)]
-struct Block(Path, Option<Vec<Block>>);
+struct TemplateBlock(Path, Option<Vec<TemplateBlock>>);
 
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
@@ -76,15 +76,15 @@ impl JsonPath {
 
     /// Returns the first match, or None if there is none, the search fails, or it exceeds [`VISITS_MAX`].
     pub fn first_match<'v>(&'v self, value: &'v Value) -> Option<&'v Value> {
-        self.run(value, Search { allow_missing: true, visits_left: VISITS_MAX }).ok()?.first()?.first().copied()
+        self.run(value, Evaluator { allow_missing: true, visits_left: VISITS_MAX }).ok()?.first()?.first().copied()
     }
 
     /// Returns the matches of each part of the template. With `allow_missing`, a missing field is not an error.
     pub fn find<'v>(&'v self, value: &'v Value, allow_missing: bool) -> Result<Vec<Values<'v>>, Error<'v>> {
-        self.run(value, Search { allow_missing, visits_left: usize::MAX })
+        self.run(value, Evaluator { allow_missing, visits_left: usize::MAX })
     }
 
-    fn run<'v>(&'v self, value: &'v Value, mut search: Search) -> Result<Vec<Values<'v>>, Error<'v>> {
+    fn run<'v>(&'v self, value: &'v Value, mut search: Evaluator) -> Result<Vec<Values<'v>>, Error<'v>> {
         let mut found = Vec::new();
         search.eval_blocks(&self.blocks, value, &mut found)?;
         if self.has_stray_end { fail("not in range, nothing to end") } else { Ok(found) }
@@ -92,7 +92,10 @@ impl JsonPath {
 }
 
 /// Groups paths into blocks up to the next `{end}`. Also returns whether an `{end}` was found.
-fn group_into_blocks(paths: &mut impl Iterator<Item = Path>, depth: usize) -> Result<(Vec<Block>, bool), String> {
+fn group_into_blocks(
+    paths: &mut impl Iterator<Item = Path>,
+    depth: usize,
+) -> Result<(Vec<TemplateBlock>, bool), String> {
     let mut blocks = Vec::new();
     while let Some(mut path) = paths.next() {
         let [end, range] = ["end", "range"].map(|word| Step::Word(word.into()));
@@ -101,7 +104,7 @@ fn group_into_blocks(paths: &mut impl Iterator<Item = Path>, depth: usize) -> Re
         }
         let body = if path.contains(&range) { Some(group_into_blocks(paths, increase_depth(depth)?)?.0) } else { None };
         path.retain(|step| *step != range);
-        blocks.push(Block(path, body));
+        blocks.push(TemplateBlock(path, body));
     }
     Ok((blocks, false))
 }
@@ -114,12 +117,12 @@ fn fail<'v, T>(message: impl Into<String>) -> Result<T, Error<'v>> {
     Err(Error::Other(message.into()))
 }
 
-struct Search {
+struct Evaluator {
     allow_missing: bool,
     visits_left: usize,
 }
 
-impl Search {
+impl Evaluator {
     fn count_visits<'v>(&mut self, count: usize) -> Result<(), Error<'v>> {
         let Some(left) = self.visits_left.checked_sub(count) else { return fail("too many values") };
         self.visits_left = left;
@@ -128,11 +131,11 @@ impl Search {
 
     fn eval_blocks<'v>(
         &mut self,
-        all: &'v [Block],
+        all: &'v [TemplateBlock],
         value: &'v Value,
         found: &mut Vec<Values<'v>>,
     ) -> Result<(), Error<'v>> {
-        for Block(path, body) in all {
+        for TemplateBlock(path, body) in all {
             let values = self.eval_path(path, vec![value])?;
             match body {
                 Some(body) => values.into_iter().try_for_each(|value| self.eval_blocks(body, value, found))?,
@@ -186,9 +189,9 @@ impl Search {
             }
             (Step::Filter(..), _) => return Err(Error::CannotFilter(value)),
             (Step::Index(at), Value::List(items)) => {
-                found.extend(slice(items, [Some(*at), at.checked_add(1).filter(|end| *end != 0), None])?);
+                found.extend(slice_items(items, [Some(*at), at.checked_add(1).filter(|end| *end != 0), None])?);
             }
-            (Step::Slice(bounds), Value::List(items)) => found.extend(slice(items, *bounds)?),
+            (Step::Slice(bounds), Value::List(items)) => found.extend(slice_items(items, *bounds)?),
             (_, Value::Null) => {}
             _ => return Err(Error::CannotSlice(value)),
         }
@@ -244,7 +247,7 @@ fn children(value: &Value) -> Values<'_> {
     map.sorted_entries().into_iter().map(|(_, child)| child).collect()
 }
 
-fn slice(items: &[Value], [start, end, step]: [Option<i64>; 3]) -> Result<Values<'_>, Error<'_>> {
+fn slice_items(items: &[Value], [start, end, step]: [Option<i64>; 3]) -> Result<Values<'_>, Error<'_>> {
     let size = items.len() as i64;
     let [start, end] = [start.unwrap_or(0), end.unwrap_or(size)].map(|at| if at < 0 { at + size } else { at });
     if start == end {

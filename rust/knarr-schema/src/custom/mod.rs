@@ -42,7 +42,7 @@ const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
 /// The schema of one version.
 #[derive(Debug)]
-pub struct Version {
+pub struct VersionSchema {
     name: Str,
     /// The tag of records written with this schema: the version, `@`, and a hash of the schema.
     tag: Str,
@@ -56,9 +56,9 @@ pub struct Version {
 /// The schemas and version settings of a compiled custom kind.
 #[derive(Debug)]
 pub struct CustomKind {
-    own: Arc<Version>,
+    own: Arc<VersionSchema>,
     /// All versions of the kind, served or not.
-    versions: Vec<Arc<Version>>,
+    versions: Vec<Arc<VersionSchema>>,
     /// The index of the storage version in `versions`.
     stored: usize,
     /// Whether the declaration marks this version as the storage version.
@@ -88,7 +88,7 @@ impl CustomKind {
         let defaults_status = status && root.property("status").is_some_and(|status| status.default.is_some());
         // The suffix changes the tag, so that older records, which may lack the default status, get it on read.
         let suffix = if defaults_status { "s" } else { "" };
-        let own = Arc::new(Version {
+        let own = Arc::new(VersionSchema {
             defaults_status,
             name: Str::from(version),
             tag: Str::from(format!("{version}@{:x}{suffix}", hash_schema(&schema, 0xcbf2_9ce4_8422_2325))),
@@ -112,7 +112,7 @@ impl CustomKind {
 
     /// Links the versions of one kind and returns which are served. Fails if there is no storage version.
     pub fn link_versions(versions: &mut [&mut CustomKind]) -> Result<Vec<bool>, CompileError> {
-        let all: Vec<Arc<Version>> = versions.iter().map(|one| Arc::clone(&one.own)).collect();
+        let all: Vec<Arc<VersionSchema>> = versions.iter().map(|one| Arc::clone(&one.own)).collect();
         let stored = versions.iter().position(|one| one.is_storage);
         let stored = stored.ok_or_else(|| CompileError::new("custom", "no version is stored"))?;
         for one in versions.iter_mut() {
@@ -123,7 +123,7 @@ impl CustomKind {
         Ok(versions.iter().map(|one| one.is_served).collect())
     }
 
-    pub fn root(&self) -> &Node {
+    pub fn root_schema(&self) -> &Node {
         &self.own.root
     }
 
@@ -136,7 +136,7 @@ impl CustomKind {
         self.meta
     }
 
-    fn storage_version(&self) -> &Arc<Version> {
+    fn storage_version(&self) -> &Arc<VersionSchema> {
         &self.versions[self.stored]
     }
 
@@ -186,14 +186,14 @@ impl CustomKind {
         Ok(DecodedObject { value, unknown: unknown.iter().map(|path| prune::unknown_field_message(path)).collect() })
     }
 
-    pub fn default(&self, value: &mut Value) {
+    pub fn apply_schema_defaults(&self, value: &mut Value) {
         prune::apply_defaults(value, &self.own.root);
     }
 
     /// Sets the default of a new object's status. Kubernetes does so on each read, hence after validation.
     pub fn apply_status_default(&self, value: &mut Value) {
         if self.own.defaults_status && self.is_storage_version() {
-            self.default(value);
+            self.apply_schema_defaults(value);
             prune::sort_fields(value);
         }
     }
@@ -212,7 +212,7 @@ impl CustomKind {
     }
 
     /// The version that a record was written in.
-    fn version_of_tag(&self, form: &str) -> &Arc<Version> {
+    fn version_of_tag(&self, form: &str) -> &Arc<VersionSchema> {
         let name = form.split('@').next().unwrap_or("");
         self.versions.iter().find(|one| one.name == name).unwrap_or_else(|| self.storage_version())
     }

@@ -13,7 +13,7 @@ use super::formats::Format;
 
 /// The `type` of a schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Kind {
+pub enum SchemaType {
     /// No type is given.
     #[default]
     Any,
@@ -47,7 +47,7 @@ pub enum List {
 /// The compiled schema of one value.
 #[derive(Debug, Default)]
 pub struct Node {
-    pub kind: Kind,
+    pub kind: SchemaType,
     pub nullable: bool,
     /// Unknown fields are kept.
     pub preserves_unknown_fields: bool,
@@ -113,7 +113,7 @@ pub enum ChildSchema<'a> {
 impl Node {
     /// Compiles a schema of a CustomResourceDefinition. `root` is set for the top-level schema.
     pub fn build(schema: &Value, root: bool) -> Node {
-        let mut node = Builder::default().build_node(schema, false);
+        let mut node = NodeBuilder::default().build_node(schema, false);
         node.embedded |= root;
         node
     }
@@ -188,11 +188,11 @@ pub fn default_growth_bytes(value: &Value, node: &Node) -> usize {
 
 /// Builds nodes and shares their patterns, because large schemas repeat a few patterns thousands of times.
 #[derive(Default)]
-struct Builder {
+struct NodeBuilder {
     patterns: BTreeMap<Str, Arc<Pattern>>,
 }
 
-impl Builder {
+impl NodeBuilder {
     fn build_node(&mut self, schema: &Value, open: bool) -> Node {
         let flag = |name: &str| schema.get(name).and_then(Value::as_bool).unwrap_or(false);
         let text = |name: &str| schema.get(name).and_then(Value::as_str).unwrap_or("");
@@ -209,13 +209,13 @@ impl Builder {
         let items = schema.get("items").filter(|items| items.as_map().is_some());
         let mut node = Node {
             kind: match text("type") {
-                "object" => Kind::Object,
-                "array" => Kind::Array,
-                "string" => Kind::String,
-                "integer" => Kind::Integer,
-                "number" => Kind::Number,
-                "boolean" => Kind::Boolean,
-                _ => Kind::Any,
+                "object" => SchemaType::Object,
+                "array" => SchemaType::Array,
+                "string" => SchemaType::String,
+                "integer" => SchemaType::Integer,
+                "number" => SchemaType::Number,
+                "boolean" => SchemaType::Boolean,
+                _ => SchemaType::Any,
             },
             nullable: flag("nullable"),
             preserves_unknown_fields: preserve,
@@ -233,7 +233,7 @@ impl Builder {
             properties,
             additional,
             items: items.map(|items| Box::new(self.build_node(items, open))),
-            checks: self.build_checks(schema),
+            checks: self.build_constraints(schema),
             ..Node::default()
         };
         let has_defaults = node.children().any(|part| part.default.is_some() || part.has_defaults);
@@ -245,7 +245,7 @@ impl Builder {
         node
     }
 
-    fn build_checks(&mut self, schema: &Value) -> Option<Box<Constraints>> {
+    fn build_constraints(&mut self, schema: &Value) -> Option<Box<Constraints>> {
         const VALIDATION_KEYWORDS: [&str; 18] = [
             "format",
             "maximum",

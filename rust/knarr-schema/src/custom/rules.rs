@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use knarr_cel::schema::{Decl, Kind, ListType};
+use knarr_cel::schema::{Decl, DeclKind, ListType};
 use knarr_cel::{EvalError, Expression, Type, Val, Variable};
 use knarr_value::{Str, Value};
 
-use super::cel_types::decl;
+use super::cel_types::schema_to_decl;
 use super::check::ERROR_BYTES_MAX;
 use super::old_items::OldItems;
 use crate::error::{FieldError, Reason};
@@ -60,7 +60,7 @@ impl Rule {
             message: text("message"),
             message_expression: text("messageExpression"),
             reason: rule.str_at(&["reason"]).into(),
-            path: field_path(&text("fieldPath"), schema).ok().filter(|path| !path.is_empty()),
+            path: format_rule_field_path(&text("fieldPath"), schema).ok().filter(|path| !path.is_empty()),
             optional_old,
         };
         let expression = match Expression::compile(&said.rule, &variables) {
@@ -87,7 +87,7 @@ impl Rule {
     }
 
     /// The rule's name in errors: its message, or else its expression.
-    fn name(&self) -> &str {
+    fn display_name(&self) -> &str {
         let message = self.texts.message.trim();
         if self.texts.message.is_empty() { self.texts.rule.trim() } else { message }
     }
@@ -108,7 +108,7 @@ pub struct Rules {
 impl Rules {
     /// Compiles the rules of a top-level schema. Returns None if it has none.
     pub fn build(schema: &Value) -> Option<Self> {
-        has_rules(schema).then(|| Self::build_node(schema, &decl(schema, true))).flatten()
+        has_rules(schema).then(|| Self::build_node(schema, &schema_to_decl(schema, true))).flatten()
     }
 
     fn build_node(schema: &Value, decl: &Arc<Decl>) -> Option<Self> {
@@ -121,8 +121,8 @@ impl Rules {
         };
         let (mut values, mut items) = (None, None);
         match &decl.kind {
-            Kind::Map(below) => values = inner("additionalProperties", below),
-            Kind::List(below, _) => items = inner("items", below),
+            DeclKind::Map(below) => values = inner("additionalProperties", below),
+            DeclKind::List(below, _) => items = inner("items", below),
             _ => {}
         }
         let properties = schema.get("properties").and_then(Value::as_map).into_iter().flatten();
@@ -161,7 +161,7 @@ impl Rules {
 
     /// Returns errors and warnings. A violation is only a warning if that part of `old` is unchanged.
     pub fn check(&self, value: &Value, old: Option<&Value>) -> (Vec<FieldError>, Vec<FieldError>) {
-        let mut run = Evaluation { budget: OBJECT_COST_MAX, ..Evaluation::default() };
+        let mut run = RuleEvaluation { budget: OBJECT_COST_MAX, ..RuleEvaluation::default() };
         let correlation = Correlation { current: old.map(|old| (value, old, &*self.decl)), parent: None };
         // Ignore `BudgetExhausted`, because its error has already been recorded.
         let _ = run.check_tree(self, value, old, correlation, &Path::ROOT);
@@ -213,7 +213,7 @@ fn equals_old(value: &Value, old: &Value, decl: &Decl) -> bool {
                 })
         }
         (Value::List(a), Value::List(b)) => match &decl.kind {
-            Kind::List(item, ListType::Keys(keys)) => {
+            DeclKind::List(item, ListType::Keys(keys)) => {
                 let olds = OldItems::new(b, keys);
                 a.len() == b.len()
                     && a.iter().all(|value| olds.find(value).is_some_and(|old| equals_old(value, old, item)))
@@ -226,7 +226,7 @@ fn equals_old(value: &Value, old: &Value, decl: &Decl) -> bool {
 
 fn child_decl<'a>(decl: &'a Decl, name: &str) -> Option<&'a Decl> {
     match &decl.kind {
-        Kind::Map(values) => Some(values),
+        DeclKind::Map(values) => Some(values),
         _ => decl.json_field(name).map(|field| &*field.decl),
     }
 }
@@ -235,7 +235,7 @@ fn child_decl<'a>(decl: &'a Decl, name: &str) -> Option<&'a Decl> {
 struct BudgetExhausted;
 
 #[derive(Default)]
-struct Evaluation {
+struct RuleEvaluation {
     budget: u64,
     unchanged: BTreeMap<*const Value, bool>,
     /// The size of the violation messages so far. Errors and warnings are counted separately.
@@ -253,7 +253,7 @@ fn error_path(path: &Path<'_>, below: Option<&str>) -> String {
     }
 }
 
-impl Evaluation {
+impl RuleEvaluation {
     fn check_tree<'a>(
         &mut self,
         rules: &'a Rules,
@@ -273,7 +273,7 @@ impl Evaluation {
             Value::List(items) => {
                 let Some(inner) = &rules.items else { return Ok(()) };
                 let (decl, keys) = match &rules.decl.kind {
-                    Kind::List(item, ListType::Keys(keys)) => (&**item, Some(keys)),
+                    DeclKind::List(item, ListType::Keys(keys)) => (&**item, Some(keys)),
                     _ => (&*inner.decl, None),
                 };
                 let olds = old.and_then(Value::as_list).zip(keys).map(|(olds, keys)| OldItems::new(olds, keys));
@@ -343,7 +343,7 @@ impl Evaluation {
             let given = match variables() {
                 Ok(given) => given,
                 Err(fault) => {
-                    self.errors.push(invalid(format!("{fault} evaluating rule: {}", rule.name())));
+                    self.errors.push(invalid(format!("{fault} evaluating rule: {}", rule.display_name())));
                     continue;
                 }
             };
@@ -357,14 +357,14 @@ impl Evaluation {
                 Ok(Val::Bool(true)) => {}
                 Ok(_) => self.report_violation(rule, given, &rules.kind, correlation, path)?,
                 Err(fault @ EvalError::Limit) => {
-                    let name = rule.name();
+                    let name = rule.display_name();
                     self.errors.push(invalid(format!(
                         "'{fault}': no further validation rules will be run due to call cost exceeds limit for rule: {name}"
                     )));
                     return Err(BudgetExhausted);
                 }
                 Err(fault) => {
-                    let (said, name) = (fault.to_string(), rule.name());
+                    let (said, name) = (fault.to_string(), rule.display_name());
                     self.errors.push(invalid(if said.starts_with("no such overload") {
                         format!(
                             "'{said}': call arguments did not match a supported operator, function or macro signature for \
@@ -389,7 +389,7 @@ impl Evaluation {
     ) -> Result<(), BudgetExhausted> {
         let here = error_path(path, rule.texts.path.as_deref());
         let default = || match rule.texts.message.trim() {
-            _ if rule.texts.message.is_empty() => format!("failed rule: {}", rule.name()),
+            _ if rule.texts.message.is_empty() => format!("failed rule: {}", rule.display_name()),
             message => message.to_owned(),
         };
         let mut outcome = Ok(());
@@ -453,7 +453,7 @@ fn error_for_reason(reason: &str, path: &str, kind: &str, message: String) -> Fi
 }
 
 /// Formats a rule's `fieldPath` (`.spec.x`, `.labels['a/b']`) for errors. Fails if the schema has no such field.
-pub fn field_path(path: &str, schema: &Value) -> Result<String, String> {
+pub fn format_rule_field_path(path: &str, schema: &Value) -> Result<String, String> {
     const NOT_A_FIELD: &str = "does not refer to a valid field";
     let (mut shown, mut rest, mut at) = (String::new(), path, schema);
     while !rest.is_empty() {

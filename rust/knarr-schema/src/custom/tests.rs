@@ -47,7 +47,7 @@ fn unknown_fields_are_removed_and_named() {
             .map(|path| format!("unknown field \"{path}\""))
     );
     let mut value = decoded.value;
-    custom(schema(), "v1", true).default(&mut value);
+    custom(schema(), "v1", true).apply_schema_defaults(&mut value);
     let expected = value!({
         "size": 3, "name": null, "free": {"any": {"b": 1}, "known": {"a": "1"}}, "items": [{"n": 2}], "tags": {"k": "v"},
         "pod": {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {"z": 1}}
@@ -145,11 +145,11 @@ proptest! {
         let object = value!({"apiVersion": "a/v1", "kind": "A", "metadata": {"name": "x"}, "spec": (spec), "status": (status)});
         let once = kind.decode(&types, "A", object).expect("metadata is sound");
         let mut value = once.value;
-        kind.default(&mut value);
+        kind.apply_schema_defaults(&mut value);
         let twice = kind.decode(&types, "A", value.clone()).expect("still sound");
         prop_assert!(twice.unknown.is_empty(), "{:?}", twice.unknown);
         let mut again = twice.value;
-        kind.default(&mut again);
+        kind.apply_schema_defaults(&mut again);
         prop_assert_eq!(&again, &value);
         let errors = kind.validate(&value, None, &Subresource::None);
         prop_assert!(kind.validate(&value, Some(&value), &Subresource::None).is_empty(), "unchanged, so forgiven: {errors:?}");

@@ -8,7 +8,7 @@ use knarr_value::{Str, TypeTable, Value, json};
 use super::entries::{self, ManagerIdentity};
 use super::set::{Set, format_path};
 use super::shape::TypeRef;
-use super::versions::{Change, Changes};
+use super::versions::{ChangesByVersion, FieldChanges};
 use super::{
     ApplyError, Conflict, LISTED_BYTES_MAX, MANAGED_FIELDS, Manager, Schema, reset, set_managed_fields, take_ownership,
     walk,
@@ -58,7 +58,7 @@ pub fn apply(
     let applier = Applier { schema, old: &old, config, who: manager.identity(true), now };
     let (mut merged, list) = match applier.run(list.clone(), force) {
         Err(ApplyFailure::Conflicts(conflicts)) if manager.name == "kubectl" => {
-            match allowed_by_last_applied(schema, &old, &manager.api_version) {
+            match fields_from_last_applied(schema, &old, &manager.api_version) {
                 Some(allowed) => {
                     let rest: ConflictsByManager =
                         conflicts.into_iter().map(|(who, set)| (who, set.difference(&allowed))).collect();
@@ -138,7 +138,7 @@ impl Applier<'_> {
             if self.who.matches(entry) {
                 last = Some((Str::from(entry.str_at(&["apiVersion"])), parsed));
             } else {
-                sets.push((ManagerIdentity::of(entry), parsed));
+                sets.push((ManagerIdentity::from_entry(entry), parsed));
             }
         }
         let merged = match last {
@@ -152,11 +152,11 @@ impl Applier<'_> {
                     let together = owned.remove(version).unwrap_or_default().union(theirs);
                     owned.insert(version, together);
                 }
-                self.prune(merged, &version, &last, &owned)
+                self.remove_abandoned_fields(merged, &version, &last, &owned)
             }
             _ => merged,
         };
-        let mut changes = Changes::new(self.schema, own, &self.who.subresource, self.old, &merged);
+        let mut changes = ChangesByVersion::new(self.schema, own, &self.who.subresource, self.old, &merged);
         let mut conflicts: ConflictsByManager = Vec::new();
         sets.sort_by_cached_key(|(who, _)| who.sort_key());
         for (who, have) in &sets {
@@ -167,9 +167,10 @@ impl Applier<'_> {
             return Err(ApplyFailure::Conflicts(conflicts));
         }
         list.retain_mut(|entry| {
-            let Change { removed, taken } = changes.in_version(entry.str_at(&["apiVersion"]));
+            let FieldChanges { removed, taken } = changes.in_version(entry.str_at(&["apiVersion"]));
             if self.who.matches(entry)
-                || (!taken.intersects(entries::fields(entry)) && !removed.intersects(entries::fields(entry)))
+                || (!taken.intersects(entries::raw_field_set(entry))
+                    && !removed.intersects(entries::raw_field_set(entry)))
             {
                 return true;
             }
@@ -205,23 +206,23 @@ impl Applier<'_> {
 
     /// Removes fields that the last apply set, that this one omits, and that nobody else owns. `owned` has one set per
     /// API version.
-    fn prune(&self, merged: Value, version: &str, last: &Set, owned: &BTreeMap<&str, Set>) -> Value {
+    fn remove_abandoned_fields(&self, merged: Value, version: &str, last: &Set, owned: &BTreeMap<&str, Set>) -> Value {
         let own = self.who.api_version.as_str();
         let version = self.schema.other_version(own, version).map_or(own, |_| version);
         let before = self.convert(own, version, merged.clone());
         let last = before.with_named_fields(last);
-        let mut pruned = (version, before.without(&last));
+        let mut pruned = (version, before.without_paths(&last));
         // Add back the fields that this configuration or another manager owns.
         for (at, owned) in owned {
             let all = self.convert(own, at, merged.clone());
             let left = self.convert(pruned.0, at, pruned.1);
             let gone = all.paths().difference(&left.paths().union(&all.with_named_fields(owned)));
-            pruned = (*at, all.without(&gone));
+            pruned = (*at, all.without_paths(&gone));
         }
         // Also add back fields that were removed with their parent but were never applied.
         let left = self.convert(pruned.0, version, pruned.1);
         let gone = before.paths().difference(&left.paths()).intersection(&last);
-        self.schema.convert(before.without(&gone), version, own)
+        self.schema.convert(before.without_paths(&gone), version, own)
     }
 
     /// Convert an object from version `from` to version `to`.
@@ -247,7 +248,7 @@ impl TypedObject<'_> {
         self.with_named_fields(&walk::paths_of(self.types, self.type_ref, &self.object))
     }
 
-    fn without(&self, gone: &Set) -> Value {
+    fn without_paths(&self, gone: &Set) -> Value {
         walk::remove(self.types, self.type_ref, &self.object, gone).unwrap_or_default()
     }
 }
@@ -276,7 +277,7 @@ fn conflict_error(conflicts: ConflictsByManager) -> ApplyError {
 
 /// The fields that kubectl's client-side apply wrote and that the object still has. This apply may take those paths
 /// from the old manager without force.
-fn allowed_by_last_applied(schema: Schema<'_>, live: &Value, api_version: &str) -> Option<Set> {
+fn fields_from_last_applied(schema: Schema<'_>, live: &Value, api_version: &str) -> Option<Set> {
     let (types, type_ref) = (schema.types, schema.root_type());
     let text = live.path(&["metadata", "annotations", LAST_APPLIED])?.as_str()?;
     let last = json::parse(text.as_bytes()).ok()?.value;

@@ -25,7 +25,7 @@ pub(super) struct ManagerIdentity {
 }
 
 impl ManagerIdentity {
-    pub fn of(entry: &Value) -> ManagerIdentity {
+    pub fn from_entry(entry: &Value) -> ManagerIdentity {
         let text = |name: &str| Str::from(entry.get(name).and_then(Value::as_str).unwrap_or_default());
         let apply = entry.get("operation").and_then(Value::as_str) == Some("Apply");
         ManagerIdentity {
@@ -97,12 +97,12 @@ impl ManagerIdentity {
     }
 }
 
-pub(super) fn fields(entry: &Value) -> &Value {
+pub(super) fn raw_field_set(entry: &Value) -> &Value {
     entry.get("fieldsV1").unwrap_or(&Value::Null)
 }
 
 pub(super) fn parse_field_set(entry: &Value) -> Result<Set, String> {
-    Set::from_value(fields(entry))
+    Set::from_value(raw_field_set(entry))
 }
 
 pub(super) fn set_fields(entry: &mut Value, set: &Set) {
@@ -116,12 +116,12 @@ pub(super) fn set_time(entry: &mut Value, now: WallTime) {
         return entry.set_path(&["time"], now.rfc3339());
     }
     let fields = entry.get("fieldsV1").cloned().unwrap_or_default();
-    *entry = ManagerIdentity::of(entry).new_entry(Some(now), fields);
+    *entry = ManagerIdentity::from_entry(entry).new_entry(Some(now), fields);
 }
 
 /// Validates entries from a client and brings them into canonical form. Errors are those of DecodeManagedFields.
 pub(super) fn decode(list: &[Value]) -> Result<Vec<Value>, String> {
-    let identities: Vec<ManagerIdentity> = list.iter().map(ManagerIdentity::of).collect();
+    let identities: Vec<ManagerIdentity> = list.iter().map(ManagerIdentity::from_entry).collect();
     let mut positions = BTreeMap::new();
     let mut out: Vec<Value> = Vec::with_capacity(list.len());
     for (i, entry) in list.iter().enumerate() {
@@ -153,7 +153,7 @@ pub(super) fn decode(list: &[Value]) -> Result<Vec<Value>, String> {
 }
 
 /// Whether a client wants to reset all owners: with an empty list, or a list with one empty entry.
-pub(super) fn is_reset(list: &[Value]) -> bool {
+pub(super) fn is_reset_request(list: &[Value]) -> bool {
     match list {
         [] => true,
         [one] => one.as_map().is_some_and(|m| m.values().all(Value::is_empty)),
@@ -174,7 +174,7 @@ pub(super) fn sort(list: &mut [Value]) {
 
 /// Merges the oldest update entries into one per version, until at most [`UPDATE_MANAGERS_MAX`] are left.
 pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
-    let updates = |list: &[Value]| list.iter().filter(|e| !ManagerIdentity::of(e).apply).count();
+    let updates = |list: &[Value]| list.iter().filter(|e| !ManagerIdentity::from_entry(e).apply).count();
     let mut length = updates(list);
     if length <= UPDATE_MANAGERS_MAX {
         return;
@@ -182,11 +182,11 @@ pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
     let time = |e: &Value| Str::from(e.get("time").and_then(Value::as_str).unwrap_or_default());
     let mut oldest: Vec<(Str, String, ManagerIdentity)> = list
         .iter()
-        .filter_map(|e| Some(ManagerIdentity::of(e)).filter(|i| !i.apply).map(|i| (time(e), i.sort_key(), i)))
+        .filter_map(|e| Some(ManagerIdentity::from_entry(e)).filter(|i| !i.apply).map(|i| (time(e), i.sort_key(), i)))
         .collect();
     oldest.sort_by(|a, b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
     let mut slots: Vec<Option<Value>> = std::mem::take(list).into_iter().map(Some).collect();
-    let identities: Vec<ManagerIdentity> = slots.iter().flatten().map(ManagerIdentity::of).collect();
+    let identities: Vec<ManagerIdentity> = slots.iter().flatten().map(ManagerIdentity::from_entry).collect();
     let mut positions = BTreeMap::new();
     for (position, identity) in identities.iter().enumerate() {
         positions.entry(identity.key()).or_insert(position);

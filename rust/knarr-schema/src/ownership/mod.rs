@@ -29,7 +29,7 @@ pub use apply::apply;
 use entries::ManagerIdentity;
 pub use entries::UPDATE_MANAGERS_MAX;
 use set::Set;
-use versions::{Change, Changes};
+use versions::{ChangesByVersion, FieldChanges};
 pub use versions::{Schema, Versions};
 
 /// The field manager of a request, with the subresource and API version that it writes through.
@@ -115,13 +115,13 @@ fn take_ownership(
     list: &mut Vec<Value>,
     now: WallTime,
 ) {
-    let mut changes = Changes::new(schema, &writer.api_version, &writer.subresource, old, new);
+    let mut changes = ChangesByVersion::new(schema, &writer.api_version, &writer.subresource, old, new);
     let alone = list.is_empty();
     let mut taken_set = if alone { std::mem::take(&mut changes.own.taken) } else { changes.own.taken.clone() };
     taken_set.subtract(&reset::SERVER_MANAGED_FIELDS);
     list.retain_mut(|entry| {
-        let Change { removed, taken } = changes.in_version(entry.str_at(&["apiVersion"]));
-        let raw = entries::fields(entry);
+        let FieldChanges { removed, taken } = changes.in_version(entry.str_at(&["apiVersion"]));
+        let raw = entries::raw_field_set(entry);
         let own = writer.matches(entry);
         if own && taken_set.is_subset_of(raw) && !removed.intersects(raw) {
             return true;
@@ -152,7 +152,7 @@ fn compare_objects(schema: Schema<'_>, old: &Value, new: &Value) -> walk::Differ
     let mut diff = walk::compare(schema.types, schema.root_type(), old, new);
     if old.path(MANAGED_FIELDS) != new.path(MANAGED_FIELDS) {
         let mut managed = Set::default();
-        managed.insert(&MANAGED_FIELDS.iter().map(|p| set::Element::field(p)).collect::<Vec<_>>());
+        managed.insert(&MANAGED_FIELDS.iter().map(|p| set::PathElement::field(p)).collect::<Vec<_>>());
         diff.removed = diff.removed.without_subtrees(&managed);
         diff.changed_or_added = diff.changed_or_added.without_subtrees(&managed);
     }
@@ -168,7 +168,7 @@ fn starting_entries(given: Option<Value>, stored: Option<&[Value]>, is_subresour
     if Some(given.as_slice()) == stored {
         return given;
     }
-    if entries::is_reset(&given) {
+    if entries::is_reset_request(&given) {
         return Vec::new();
     }
     entries::decode(&given).unwrap_or_else(|_| from_live())

@@ -8,12 +8,12 @@ use std::sync::LazyLock;
 
 use knarr_value::Type;
 
-use super::set::{Element, Set};
+use super::set::{PathElement, Set};
 
 fn set_from_paths(paths: &[&[&str]]) -> Set {
     let mut out = Set::default();
     for path in paths {
-        let path: Vec<Element> = path.iter().map(|p| Element::field(p)).collect();
+        let path: Vec<PathElement> = path.iter().map(|p| PathElement::field(p)).collect();
         out.insert(&path);
     }
     out

@@ -17,7 +17,7 @@ use knarr_value::{Map, Str, Value, json};
 
 /// One element of a field path. Elements sort in FieldsV1's canonical order.
 #[derive(Clone, Debug)]
-pub enum Element {
+pub enum PathElement {
     /// `f:`: a field of a struct or a key of a map.
     Field(Str),
     /// `k:`: the element of a list with these key fields, sorted by name.
@@ -28,43 +28,43 @@ pub enum Element {
     Index(i64),
 }
 
-impl Ord for Element {
-    fn cmp(&self, other: &Element) -> Ordering {
+impl Ord for PathElement {
+    fn cmp(&self, other: &PathElement) -> Ordering {
         match (self, other) {
-            (Element::Field(a), Element::Field(b)) => a.cmp(b),
-            (Element::Key(a), Element::Key(b)) => compare_keys(a, b),
-            (Element::Value(a), Element::Value(b)) => compare_values(a, b),
-            (Element::Index(a), Element::Index(b)) => a.cmp(b),
-            (a, b) => a.rank().cmp(&b.rank()),
+            (PathElement::Field(a), PathElement::Field(b)) => a.cmp(b),
+            (PathElement::Key(a), PathElement::Key(b)) => compare_keys(a, b),
+            (PathElement::Value(a), PathElement::Value(b)) => compare_values(a, b),
+            (PathElement::Index(a), PathElement::Index(b)) => a.cmp(b),
+            (a, b) => a.variant_rank().cmp(&b.variant_rank()),
         }
     }
 }
 
-impl PartialOrd for Element {
-    fn partial_cmp(&self, other: &Element) -> Option<Ordering> {
+impl PartialOrd for PathElement {
+    fn partial_cmp(&self, other: &PathElement) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Element {
-    fn eq(&self, other: &Element) -> bool {
+impl PartialEq for PathElement {
+    fn eq(&self, other: &PathElement) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Element {}
+impl Eq for PathElement {}
 
-impl Element {
-    pub fn field(name: &str) -> Element {
-        Element::Field(name.into())
+impl PathElement {
+    pub fn field(name: &str) -> PathElement {
+        PathElement::Field(name.into())
     }
 
-    fn rank(&self) -> u8 {
+    fn variant_rank(&self) -> u8 {
         match self {
-            Element::Field(_) => 0,
-            Element::Key(_) => 1,
-            Element::Value(_) => 2,
-            Element::Index(_) => 3,
+            PathElement::Field(_) => 0,
+            PathElement::Key(_) => 1,
+            PathElement::Value(_) => 2,
+            PathElement::Index(_) => 3,
         }
     }
 
@@ -72,20 +72,20 @@ impl Element {
     pub fn encode(&self) -> Str {
         let mut out = Str::default();
         match self {
-            Element::Field(name) => {
+            PathElement::Field(name) => {
                 out.push_str("f:");
                 out.push_str(name);
             }
-            Element::Key(fields) => {
+            PathElement::Key(fields) => {
                 let map: Map = fields.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
                 out.push_str("k:");
                 out.push_str(&Value::Map(map).to_string());
             }
-            Element::Value(value) => {
+            PathElement::Value(value) => {
                 out.push_str("v:");
                 out.push_str(&value.to_string());
             }
-            Element::Index(i) => {
+            PathElement::Index(i) => {
                 out.push_str("i:");
                 out.push_str(&i.to_string());
             }
@@ -93,23 +93,23 @@ impl Element {
         out
     }
 
-    /// The inverse of [`Element::encode`]. Returns `Ok(None)` for an unknown prefix, which Kubernetes skips too.
-    pub fn parse(wire: &str) -> Result<Option<Element>, String> {
+    /// The inverse of [`PathElement::encode`]. Returns `Ok(None)` for an unknown prefix, which Kubernetes skips too.
+    pub fn parse(wire: &str) -> Result<Option<PathElement>, String> {
         let Some((prefix, rest)) = wire.split_at_checked(2) else {
             return Err("key must be 2 characters long".into());
         };
         let value = |text: &str| json::parse(text.as_bytes()).map(|p| p.value).map_err(|e| e.to_string());
         Ok(Some(match prefix {
-            "f:" => Element::field(rest),
-            "v:" => Element::Value(value(rest)?),
+            "f:" => PathElement::field(rest),
+            "v:" => PathElement::Value(value(rest)?),
             "k:" => match value(rest)? {
                 Value::Map(mut map) => {
                     map.sort_keys();
-                    Element::Key(map.into_iter().collect())
+                    PathElement::Key(map.into_iter().collect())
                 }
                 _ => return Err(format!("key is not an object: {rest}")),
             },
-            "i:" => Element::Index(rest.parse().map_err(|_| format!("invalid index: {rest}"))?),
+            "i:" => PathElement::Index(rest.parse().map_err(|_| format!("invalid index: {rest}"))?),
             _ => return Ok(None),
         }))
     }
@@ -117,13 +117,13 @@ impl Element {
     /// Formats the element for messages: `.replicas`, `[port=80]`, `[="x"]`, `[0]`.
     pub fn describe(&self) -> String {
         match self {
-            Element::Field(name) => format!(".{name}"),
-            Element::Key(fields) => {
+            PathElement::Field(name) => format!(".{name}"),
+            PathElement::Key(fields) => {
                 let fields: Vec<String> = fields.iter().map(|(k, v)| format!("{k}={}", format_value(v))).collect();
                 format!("[{}]", fields.join(","))
             }
-            Element::Value(value) => format!("[={}]", format_value(value)),
-            Element::Index(i) => format!("[{i}]"),
+            PathElement::Value(value) => format!("[={}]", format_value(value)),
+            PathElement::Index(i) => format!("[{i}]"),
         }
     }
 }
@@ -178,29 +178,29 @@ pub struct Node {
 
 /// A set of paths, as a tree in canonical order.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Set(pub(super) BTreeMap<Element, Node>);
+pub struct Set(pub(super) BTreeMap<PathElement, Node>);
 
 impl Set {
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|(_, n)| !n.member && n.below.is_empty())
     }
 
-    pub fn get(&self, element: &Element) -> Option<&Node> {
+    pub fn get(&self, element: &PathElement) -> Option<&Node> {
         self.0.get(element)
     }
 
-    pub(super) fn get_or_insert(&mut self, element: &Element) -> &mut Node {
+    pub(super) fn get_or_insert(&mut self, element: &PathElement) -> &mut Node {
         self.0.entry(element.clone()).or_default()
     }
 
     /// Inserts one path. The empty path is the object itself and never a member.
-    pub fn insert(&mut self, path: &[Element]) {
+    pub fn insert(&mut self, path: &[PathElement]) {
         let Some((first, rest)) = path.split_first() else { return };
         let node = self.get_or_insert(first);
         if rest.is_empty() { node.member = true } else { node.below.insert(rest) }
     }
 
-    pub fn has(&self, path: &[Element]) -> bool {
+    pub fn has(&self, path: &[PathElement]) -> bool {
         let Some((first, rest)) = path.split_first() else { return false };
         self.get(first).is_some_and(|n| if rest.is_empty() { n.member } else { n.below.has(rest) })
     }
@@ -218,7 +218,7 @@ impl Set {
         }
     }
 
-    fn map_nodes(&self, keep: &dyn Fn(&Element, &Node) -> Node) -> Set {
+    fn map_nodes(&self, keep: &dyn Fn(&PathElement, &Node) -> Node) -> Set {
         let nodes = self.0.iter().map(|(e, n)| (e.clone(), keep(e, n)));
         Set(nodes.filter(|(_, n)| n.member || !n.below.0.is_empty()).collect())
     }
@@ -279,8 +279,8 @@ impl Set {
     }
 
     /// Calls `each` with every path. Each level's members come before their descendants, as in Go's Set.Iterate.
-    pub fn for_each_path(&self, each: &mut impl FnMut(&[&Element])) {
-        fn walk<'s>(set: &'s Set, path: &mut Vec<&'s Element>, each: &mut impl FnMut(&[&Element])) {
+    pub fn for_each_path(&self, each: &mut impl FnMut(&[&PathElement])) {
+        fn walk<'s>(set: &'s Set, path: &mut Vec<&'s PathElement>, each: &mut impl FnMut(&[&PathElement])) {
             for (element, _) in set.0.iter().filter(|(_, node)| node.member) {
                 path.push(element);
                 each(path);
@@ -329,7 +329,7 @@ impl Set {
             if key == "." {
                 continue;
             }
-            let Some(element) = Element::parse(key)? else { continue };
+            let Some(element) = PathElement::parse(key)? else { continue };
             let below_map = below.as_map();
             let node = Node {
                 member: below_map.is_none_or(|m| m.is_empty() || m.contains_key(".")),
@@ -347,7 +347,7 @@ impl Set {
             // Iterate over the shorter side: with a thousand owners of one field each, this avoids a thousand look-ups
             // per owner.
             Some(map) if map.len() < self.0.len() => map.iter().any(|(wire, r)| {
-                let element = Element::parse(wire).ok().flatten();
+                let element = PathElement::parse(wire).ok().flatten();
                 element.and_then(|element| self.get(&element)).is_some_and(|node| hit(node, r))
             }),
             _ => self.0.iter().any(|(element, node)| raw.get(&element.encode()).is_some_and(|r| hit(node, r))),
@@ -367,6 +367,6 @@ fn is_member(raw: &Value) -> bool {
 }
 
 /// Formats a field path for error messages.
-pub fn format_path(path: &[&Element]) -> String {
+pub fn format_path(path: &[&PathElement]) -> String {
     path.iter().map(|element| element.describe()).collect()
 }

@@ -6,8 +6,8 @@
 use knarr_value::types::ListType;
 use knarr_value::{Field, Shape, Str, Type, TypeId, TypeTable, Value};
 
-use super::set::Element;
-use crate::custom::node::{AdditionalProperties, Kind, List, Node};
+use super::set::PathElement;
+use crate::custom::node::{AdditionalProperties, List, Node, SchemaType};
 
 /// A reference to a part of the schema.
 #[derive(Clone, Copy)]
@@ -26,25 +26,25 @@ pub(super) enum TypeRef<'a> {
 pub(super) enum ResolvedType<'a> {
     Scalar(Scalar),
     List { relation: ListMergeStrategy<'a>, element: TypeRef<'a> },
-    Map { atomic: bool, fields: Fields<'a>, values: TypeRef<'a> },
+    Map { atomic: bool, fields: DeclaredFields<'a>, values: TypeRef<'a> },
 }
 
 /// The declared entries of a map.
 #[derive(Clone, Copy)]
-pub(super) enum Fields<'a> {
+pub(super) enum DeclaredFields<'a> {
     /// A map without declared fields.
     None,
     Type(&'a Type),
     Node(&'a Node, TypeId),
 }
 
-impl<'a> Fields<'a> {
+impl<'a> DeclaredFields<'a> {
     /// Whether an entry is a declared field.
     pub fn contains(self, key: &str) -> bool {
         match self {
-            Fields::None => false,
-            Fields::Type(ty) => ty.field(key).is_some(),
-            Fields::Node(node, _) => node.property(key).is_some() || is_resource_field(node, key),
+            DeclaredFields::None => false,
+            DeclaredFields::Type(ty) => ty.field(key).is_some(),
+            DeclaredFields::Node(node, _) => node.property(key).is_some() || is_resource_field(node, key),
         }
     }
 
@@ -52,12 +52,12 @@ impl<'a> Fields<'a> {
     /// port), or else the zero value if Go always writes the field, because OpenAPI declares that as its default.
     fn key_default(self, types: &TypeTable, key: &str) -> Option<Value> {
         match self {
-            Fields::None => None,
-            Fields::Type(ty) => {
+            DeclaredFields::None => None,
+            DeclaredFields::Type(ty) => {
                 let field = ty.field(key)?;
                 field.default.clone().or_else(|| (field.always && !field.pointer).then(|| types.zero_value(field)))
             }
-            Fields::Node(node, _) => node.property(key)?.default.clone(),
+            DeclaredFields::Node(node, _) => node.property(key)?.default.clone(),
         }
     }
 }
@@ -95,9 +95,11 @@ impl<'a> TypeRef<'a> {
                     };
                     ResolvedType::List { relation, element: TypeRef::Shape(inner) }
                 }
-                Shape::Map(inner) => {
-                    ResolvedType::Map { atomic: field.map_atomic, fields: Fields::None, values: TypeRef::Shape(inner) }
-                }
+                Shape::Map(inner) => ResolvedType::Map {
+                    atomic: field.map_atomic,
+                    fields: DeclaredFields::None,
+                    values: TypeRef::Shape(inner),
+                },
                 Shape::Struct(id) => resolve_type(types, *id, field.map_atomic),
                 other => TypeRef::Shape(other).resolve(types, value),
             },
@@ -114,7 +116,7 @@ impl<'a> TypeRef<'a> {
                     ResolvedType::List { relation: ListMergeStrategy::Atomic, element: TypeRef::Shape(inner) }
                 }
                 Shape::Map(inner) => {
-                    ResolvedType::Map { atomic: false, fields: Fields::None, values: TypeRef::Shape(inner) }
+                    ResolvedType::Map { atomic: false, fields: DeclaredFields::None, values: TypeRef::Shape(inner) }
                 }
                 _ => TypeRef::Deduced.resolve(types, value),
             },
@@ -124,7 +126,7 @@ impl<'a> TypeRef<'a> {
                     ResolvedType::List { relation: ListMergeStrategy::Atomic, element: TypeRef::Deduced }
                 }
                 Some(Value::Map(_)) | None | Some(Value::Null) => {
-                    ResolvedType::Map { atomic: false, fields: Fields::None, values: TypeRef::Deduced }
+                    ResolvedType::Map { atomic: false, fields: DeclaredFields::None, values: TypeRef::Deduced }
                 }
                 Some(_) => ResolvedType::Scalar(Scalar::Untyped),
             },
@@ -135,7 +137,7 @@ impl<'a> TypeRef<'a> {
         let shape = match self {
             TypeRef::Deduced => return true,
             TypeRef::Type(_) => return false,
-            TypeRef::Node(node, _) => return node.kind == Kind::Any,
+            TypeRef::Node(node, _) => return node.kind == SchemaType::Any,
             TypeRef::Field(f) => &f.shape,
             TypeRef::Shape(s) => s,
         };
@@ -148,7 +150,7 @@ impl<'a> TypeRef<'a> {
 
 fn resolve_type(types: &TypeTable, id: TypeId, atomic: bool) -> ResolvedType<'_> {
     let ty = types.get(id);
-    ResolvedType::Map { atomic: atomic || ty.atomic, fields: Fields::Type(ty), values: TypeRef::Deduced }
+    ResolvedType::Map { atomic: atomic || ty.atomic, fields: DeclaredFields::Type(ty), values: TypeRef::Deduced }
 }
 
 /// Resolves the type of a custom schema node. Source: kube-openapi `schemaconv`.
@@ -163,33 +165,33 @@ fn resolve_node<'a>(node: &'a Node, meta: TypeId, value: Option<&Value>) -> Reso
         ResolvedType::List { relation, element }
     };
     match node.kind {
-        Kind::Any => match value {
+        SchemaType::Any => match value {
             Some(Value::List(_)) => list(),
             Some(Value::Map(_) | Value::Null) | None => resolve_object(node, meta),
             Some(_) => ResolvedType::Scalar(Scalar::Untyped),
         },
-        Kind::Object => resolve_object(node, meta),
-        Kind::Array => list(),
-        Kind::String if node.plain_text => ResolvedType::Scalar(Scalar::Text),
-        Kind::String => ResolvedType::Scalar(Scalar::Untyped),
-        Kind::Integer | Kind::Number => ResolvedType::Scalar(Scalar::Number),
-        Kind::Boolean => ResolvedType::Scalar(Scalar::Boolean),
+        SchemaType::Object => resolve_object(node, meta),
+        SchemaType::Array => list(),
+        SchemaType::String if node.plain_text => ResolvedType::Scalar(Scalar::Text),
+        SchemaType::String => ResolvedType::Scalar(Scalar::Untyped),
+        SchemaType::Integer | SchemaType::Number => ResolvedType::Scalar(Scalar::Number),
+        SchemaType::Boolean => ResolvedType::Scalar(Scalar::Boolean),
     }
 }
 
 fn resolve_object(node: &Node, meta: TypeId) -> ResolvedType<'_> {
-    ResolvedType::Map { atomic: node.atomic, fields: Fields::Node(node, meta), values: TypeRef::Deduced }
+    ResolvedType::Map { atomic: node.atomic, fields: DeclaredFields::Node(node, meta), values: TypeRef::Deduced }
 }
 
 /// The schema of a map's entry; `None` if there is no such field.
-pub(super) fn entry_type<'a>(fields: Fields<'a>, values: TypeRef<'a>, key: &str) -> Option<TypeRef<'a>> {
+pub(super) fn entry_type<'a>(fields: DeclaredFields<'a>, values: TypeRef<'a>, key: &str) -> Option<TypeRef<'a>> {
     match fields {
-        Fields::None => Some(values),
-        Fields::Type(ty) => ty.field(key).map(TypeRef::Field),
-        Fields::Node(node, meta) if is_resource_field(node, key) => {
+        DeclaredFields::None => Some(values),
+        DeclaredFields::Type(ty) => ty.field(key).map(TypeRef::Field),
+        DeclaredFields::Node(node, meta) if is_resource_field(node, key) => {
             Some(if key == "metadata" { TypeRef::Type(meta) } else { TypeRef::Shape(&Shape::Str) })
         }
-        Fields::Node(node, meta) => match (node.property(key), &node.additional) {
+        DeclaredFields::Node(node, meta) => match (node.property(key), &node.additional) {
             (Some(below), _) => Some(TypeRef::Node(below, meta)),
             (None, AdditionalProperties::Schema(below)) => Some(TypeRef::Node(below, meta)),
             (None, AdditionalProperties::Allowed(true)) => Some(TypeRef::Deduced),
@@ -207,14 +209,14 @@ pub(super) fn path_element_for_item(
     relation: ListMergeStrategy<'_>,
     element: TypeRef<'_>,
     value: &Value,
-) -> Result<Element, String> {
+) -> Result<PathElement, String> {
     match relation {
         ListMergeStrategy::Atomic => Err("invalid indexing of non-associative list".into()),
         ListMergeStrategy::Set => match value {
             Value::Map(_) => Err("associative list without keys has an element that's a map type".into()),
             Value::List(_) => Err("not supported: associative list with lists as elements".into()),
             Value::Null => Err("associative list without keys has an element that's an explicit null".into()),
-            scalar => Ok(Element::Value(scalar.clone())),
+            scalar => Ok(PathElement::Value(scalar.clone())),
         },
         ListMergeStrategy::Keys(keys) => {
             let Value::Map(map) = value else {
@@ -240,7 +242,7 @@ pub(super) fn path_element_for_item(
                 ));
             }
             fields.sort_by(|a, b| a.0.cmp(&b.0));
-            Ok(Element::Key(fields))
+            Ok(PathElement::Key(fields))
         }
     }
 }

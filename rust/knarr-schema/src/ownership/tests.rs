@@ -43,7 +43,7 @@ fn entries_with_marked_times(object: &Value, live: Option<&Value>) -> Vec<(Value
         .unwrap_or_default()
         .iter()
         .map(|entry| {
-            let who = ManagerIdentity::of(entry);
+            let who = ManagerIdentity::from_entry(entry);
             let before = old.iter().find(|e| who.matches(e)).and_then(|e| e.get("time"));
             let mark = match entry.get("time") {
                 None => "none",
@@ -56,7 +56,7 @@ fn entries_with_marked_times(object: &Value, live: Option<&Value>) -> Vec<(Value
         })
         .collect();
     // Within a second, Kubernetes sorts by name. The replay's clock differs, so a separate test compares the order.
-    out.sort_by_key(|(e, _)| ManagerIdentity::of(e).sort_key());
+    out.sort_by_key(|(e, _)| ManagerIdentity::from_entry(e).sort_key());
     out
 }
 

@@ -24,12 +24,12 @@ pub trait Versions {
 #[derive(Clone, Copy)]
 pub struct Schema<'a> {
     pub types: &'a TypeTable,
-    root: Root<'a>,
+    root: RootSchema<'a>,
     versions: Option<&'a dyn Versions>,
 }
 
 #[derive(Clone, Copy)]
-enum Root<'a> {
+enum RootSchema<'a> {
     Type(TypeId),
     /// A custom kind and its name.
     Custom(&'a CustomKind, &'a str),
@@ -38,43 +38,43 @@ enum Root<'a> {
 impl<'a> Schema<'a> {
     /// Creates the schema of a built-in type, without other versions.
     pub fn new(types: &'a TypeTable, id: TypeId) -> Self {
-        Self { types, root: Root::Type(id), versions: None }
+        Self { types, root: RootSchema::Type(id), versions: None }
     }
 
     /// Creates the schema of the custom kind named `kind`.
     pub fn custom(types: &'a TypeTable, custom: &'a CustomKind, kind: &'a str) -> Self {
-        Self { types, root: Root::Custom(custom, kind), versions: None }
+        Self { types, root: RootSchema::Custom(custom, kind), versions: None }
     }
 
     /// The type of the whole object.
     pub(super) fn root_type(&self) -> TypeRef<'a> {
         match self.root {
-            Root::Type(id) => TypeRef::Type(id),
-            Root::Custom(custom, _) => TypeRef::Node(custom.root(), custom.metadata_type()),
+            RootSchema::Type(id) => TypeRef::Type(id),
+            RootSchema::Custom(custom, _) => TypeRef::Node(custom.root_schema(), custom.metadata_type()),
         }
     }
 
     /// The name of the kind.
     pub(super) fn kind(&self) -> &'a str {
         match self.root {
-            Root::Type(id) => self.types.get(id).name.rsplit('.').next().unwrap_or_default(),
-            Root::Custom(_, kind) => kind,
+            RootSchema::Type(id) => self.types.get(id).name.rsplit('.').next().unwrap_or_default(),
+            RootSchema::Custom(_, kind) => kind,
         }
     }
 
     /// The empty object that a new object is compared with.
     pub(super) fn zero_object(&self) -> Value {
         Value::Map(match self.root {
-            Root::Type(id) => self.types.zero_struct(id),
-            Root::Custom(..) => Map::new(),
+            RootSchema::Type(id) => self.types.zero_struct(id),
+            RootSchema::Custom(..) => Map::new(),
         })
     }
 
     /// The fields that a write through a subresource can change.
     pub(super) fn writable_fields(&self, subresource: &str) -> WritableFields {
         match self.root {
-            Root::Type(id) => reset::writable_fields(self.types.get(id), subresource),
-            Root::Custom(custom, _) => reset::writable_custom_fields(custom.status, subresource),
+            RootSchema::Type(id) => reset::writable_fields(self.types.get(id), subresource),
+            RootSchema::Custom(custom, _) => reset::writable_custom_fields(custom.status, subresource),
         }
     }
 
@@ -101,23 +101,23 @@ impl<'a> Schema<'a> {
 
 /// The fields that a write removes and sets, restricted to those that it may change.
 #[derive(Debug, Default)]
-pub(super) struct Change {
+pub(super) struct FieldChanges {
     pub removed: Set,
     pub taken: Set,
 }
 
 /// The changes between an old and a new object, computed on demand for each API version.
-pub(super) struct Changes<'a> {
+pub(super) struct ChangesByVersion<'a> {
     schema: Schema<'a>,
     version: &'a str,
     subresource: &'a str,
     old: &'a Value,
     new: &'a Value,
-    pub own: Change,
-    others: BTreeMap<Str, Change>,
+    pub own: FieldChanges,
+    others: BTreeMap<Str, FieldChanges>,
 }
 
-impl<'a> Changes<'a> {
+impl<'a> ChangesByVersion<'a> {
     /// Compares two objects, both in the API version `version`.
     pub fn new(schema: Schema<'a>, version: &'a str, subresource: &'a str, old: &'a Value, new: &'a Value) -> Self {
         let own = compute_change(schema, subresource, old, new);
@@ -125,7 +125,7 @@ impl<'a> Changes<'a> {
     }
 
     /// Returns the change as a manager of this API version sees it.
-    pub fn in_version(&mut self, version: &str) -> &Change {
+    pub fn in_version(&mut self, version: &str) -> &FieldChanges {
         let Some((schema, versions)) = self.schema.other_version(self.version, version) else { return &self.own };
         self.others.entry(version.into()).or_insert_with(|| {
             let convert_to_version = |object: &Value| versions.convert(object, self.version, version);
@@ -134,8 +134,8 @@ impl<'a> Changes<'a> {
     }
 }
 
-fn compute_change(schema: Schema<'_>, subresource: &str, old: &Value, new: &Value) -> Change {
+fn compute_change(schema: Schema<'_>, subresource: &str, old: &Value, new: &Value) -> FieldChanges {
     let writable = schema.writable_fields(subresource);
     let diff = compare_objects(schema, old, new);
-    Change { removed: writable.filter(diff.removed), taken: writable.filter(diff.changed_or_added) }
+    FieldChanges { removed: writable.filter(diff.removed), taken: writable.filter(diff.changed_or_added) }
 }

@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use knarr_value::{Map, Str, TypeTable, Value};
 
 use super::LISTED_BYTES_MAX;
-use super::set::{Element, Set};
-use super::shape::{Fields, ListMergeStrategy, ResolvedType, Scalar, TypeRef, entry_type, path_element_for_item};
+use super::set::{PathElement, Set};
+use super::shape::{
+    DeclaredFields, ListMergeStrategy, ResolvedType, Scalar, TypeRef, entry_type, path_element_for_item,
+};
 
 /// All paths in `value`: leaves, list items, map entries and empty structs.
 pub(super) fn paths_of(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value) -> Set {
@@ -17,7 +19,7 @@ pub(super) fn paths_of(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value) 
     set
 }
 
-fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut Vec<Element>, set: &mut Set) {
+fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut Vec<PathElement>, set: &mut Set) {
     match type_ref.resolve(types, Some(value)) {
         ResolvedType::Scalar(_)
         | ResolvedType::List { relation: ListMergeStrategy::Atomic, .. }
@@ -38,7 +40,7 @@ fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: 
             let Some(map) = value.as_map() else { return };
             for (key, value) in map {
                 let Some(type_ref) = entry_type(fields, values, key) else { continue };
-                path.push(Element::Field(key.clone()));
+                path.push(PathElement::Field(key.clone()));
                 collect_paths(types, type_ref, value, path, set);
                 if !fields.contains(key) || value.is_null() || value.as_map().is_some_and(Map::is_empty) {
                     set.insert(path);
@@ -55,8 +57,8 @@ fn item_positions(
     relation: ListMergeStrategy<'_>,
     element: TypeRef<'_>,
     items: &[Value],
-) -> BTreeMap<Element, Vec<usize>> {
-    let mut positions: BTreeMap<Element, Vec<usize>> = BTreeMap::new();
+) -> BTreeMap<PathElement, Vec<usize>> {
+    let mut positions: BTreeMap<PathElement, Vec<usize>> = BTreeMap::new();
     for (i, value) in items.iter().enumerate() {
         if let Ok(pe) = path_element_for_item(types, relation, element, value) {
             positions.entry(pe).or_default().push(i);
@@ -83,7 +85,7 @@ pub(super) fn compare(types: &TypeTable, type_ref: TypeRef<'_>, old: &Value, new
 
 struct Comparison<'a> {
     types: &'a TypeTable,
-    path: Vec<Element>,
+    path: Vec<PathElement>,
     out: Difference,
 }
 
@@ -161,7 +163,7 @@ impl<'a> Comparison<'a> {
 
     fn compare_entry(
         &mut self,
-        fields: Fields<'a>,
+        fields: DeclaredFields<'a>,
         values: TypeRef<'a>,
         key: &Str,
         old: Option<&Value>,
@@ -171,7 +173,7 @@ impl<'a> Comparison<'a> {
             return;
         }
         let Some(type_ref) = entry_type(fields, values, key) else { return };
-        self.path.push(Element::Field(key.clone()));
+        self.path.push(PathElement::Field(key.clone()));
         self.visit(type_ref, old, new);
         self.path.pop();
     }
@@ -263,21 +265,21 @@ fn merge_lists(
     old: &[Value],
     new: &[Value],
 ) -> Option<Value> {
-    let index = |items: &[Value]| -> Vec<Element> {
+    let index = |items: &[Value]| -> Vec<PathElement> {
         items.iter().filter_map(|v| path_element_for_item(types, relation, element, v).ok()).collect()
     };
     let (lefts, rights) = (index(old), index(new));
     let left_places = item_positions(types, relation, element, old);
     let right_places = item_positions(types, relation, element, new);
     // Items that occur twice are replaced, not merged.
-    let in_old = |pe: &Element| match left_places.get(pe).map(Vec::as_slice) {
+    let in_old = |pe: &PathElement| match left_places.get(pe).map(Vec::as_slice) {
         Some([only]) => Some(&old[*only]),
         _ => None,
     };
-    let in_new = |pe: &Element| right_places.get(pe).and_then(|positions| positions.first()).map(|i| &new[*i]);
+    let in_new = |pe: &PathElement| right_places.get(pe).and_then(|positions| positions.first()).map(|i| &new[*i]);
     let mut shared = rights.iter().filter(|pe| left_places.contains_key(pe));
     let mut next_shared = shared.next();
-    let mut done: BTreeSet<&Element> = BTreeSet::new();
+    let mut done: BTreeSet<&PathElement> = BTreeSet::new();
     let mut out = Vec::with_capacity(old.len().max(new.len()));
     let (mut l, mut r) = (0, 0);
     while l < lefts.len() || r < rights.len() {
@@ -342,7 +344,7 @@ pub(super) fn remove(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, go
         ResolvedType::Map { fields, values, .. } => {
             let mut out = Map::default();
             for (key, child) in value.as_map()? {
-                match gone.get(&Element::Field(key.clone())) {
+                match gone.get(&PathElement::Field(key.clone())) {
                     Some(node) if node.member => {}
                     Some(node) if !node.below.is_empty() => {
                         let type_ref = entry_type(fields, values, key).unwrap_or(TypeRef::Deduced);
@@ -376,10 +378,10 @@ pub(super) fn with_named_fields(types: &TypeTable, type_ref: TypeRef<'_>, set: &
         let mut node = node.clone();
         if !node.below.0.is_empty() {
             let (below, named) = match (pe, atom) {
-                (Element::Field(name), ResolvedType::Map { fields, values, .. }) => {
+                (PathElement::Field(name), ResolvedType::Map { fields, values, .. }) => {
                     (entry_type(fields, values, name).unwrap_or(TypeRef::Deduced), fields.contains(name))
                 }
-                (Element::Key(_), ResolvedType::List { element, .. }) => (element, false),
+                (PathElement::Key(_), ResolvedType::List { element, .. }) => (element, false),
                 _ => (TypeRef::Deduced, false),
             };
             node.member |= named;
@@ -392,19 +394,19 @@ pub(super) fn with_named_fields(types: &TypeTable, type_ref: TypeRef<'_>, set: &
 
 /// Checks whether `value` fits the schema; returns the errors of an applied configuration.
 pub(super) fn schema_errors(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value) -> Vec<String> {
-    let mut errors = Errors::default();
+    let mut errors = BoundedErrors::default();
     validate(types, type_ref, value, &mut Vec::new(), &mut errors);
     errors.found
 }
 
 /// Validation errors of the form `path: message`, up to [`LISTED_BYTES_MAX`].
 #[derive(Default)]
-struct Errors {
+struct BoundedErrors {
     found: Vec<String>,
     bytes: usize,
 }
 
-impl Errors {
+impl BoundedErrors {
     fn add(&mut self, path: &[String], message: String) {
         if self.bytes < LISTED_BYTES_MAX {
             let path = path.concat();
@@ -414,7 +416,13 @@ impl Errors {
     }
 }
 
-fn validate(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut Vec<String>, errors: &mut Errors) {
+fn validate(
+    types: &TypeTable,
+    type_ref: TypeRef<'_>,
+    value: &Value,
+    path: &mut Vec<String>,
+    errors: &mut BoundedErrors,
+) {
     if value.is_null() {
         return;
     }
@@ -444,10 +452,10 @@ fn validate(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: &mut 
         }
         ResolvedType::List { relation, element } => {
             let Some(items) = value.as_list() else { return report(format!("expected list, got &{{{}}}", go(value))) };
-            let mut seen: BTreeSet<Element> = BTreeSet::new();
+            let mut seen: BTreeSet<PathElement> = BTreeSet::new();
             for (i, child) in items.iter().enumerate() {
                 let pe = match relation {
-                    ListMergeStrategy::Atomic => Element::Index(i as i64),
+                    ListMergeStrategy::Atomic => PathElement::Index(i as i64),
                     _ => match path_element_for_item(types, relation, element, child) {
                         Ok(pe) => pe,
                         Err(why) => return errors.add(path, format!("element {i}: {why}")),

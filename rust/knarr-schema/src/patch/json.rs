@@ -110,7 +110,7 @@ fn apply_operation(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<()
             let (parent, key) = find_parent(doc, path).ok_or_else(|| missing("path"))?;
             check_depth(path, &value).map_err(|e| format!("error in replace for path: '{path}': {e}"))?;
             if let Value::List(items) = parent {
-                let at = existing_index(items.len(), &key).map_err(|_| missing("key"))?;
+                let at = parse_existing_index(items.len(), &key).map_err(|_| missing("key"))?;
                 items[at] = value;
             } else if let Value::Map(map) = parent {
                 map.insert(key, value);
@@ -126,7 +126,7 @@ fn apply_operation(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<()
             let missing =
                 || format!("move operation does not apply: doc is missing destination path: {path}: {MISSING}");
             let (parent, key) = find_parent(doc, path).ok_or_else(missing)?;
-            let moved = check_move(from, path, &taken, copied).and_then(|()| insert(parent, &key, taken));
+            let moved = check_move_depth(from, path, &taken, copied).and_then(|()| insert(parent, &key, taken));
             moved.map_err(|e| format!("error in move for path: '{path}': {e}"))
         }
         "copy" => {
@@ -177,7 +177,7 @@ fn find_parent<'a>(doc: &'a mut Value, path: &str) -> Option<(&'a mut Value, Str
         at = match at {
             Value::Map(map) => map.get_mut(&key)?,
             Value::List(items) => {
-                let index = existing_index(items.len(), &key).ok()?;
+                let index = parse_existing_index(items.len(), &key).ok()?;
                 &mut items[index]
             }
             _ => return None,
@@ -199,23 +199,23 @@ fn parse_index(key: &str) -> Result<i64, OperationError> {
     key.parse().map_err(|_| format!("strconv.Atoi: parsing {}: value out of range", crate::error::quote(key)))
 }
 
-fn invalid_index(index: i64) -> OperationError {
+fn invalid_index_error(index: i64) -> OperationError {
     format!("Unable to access invalid index: {index}: {INVALID_INDEX}")
 }
 
 /// Parses `key` as an index into a list of `len` items. Negative indexes count from the end.
-fn existing_index(len: usize, key: &str) -> Result<usize, OperationError> {
+fn parse_existing_index(len: usize, key: &str) -> Result<usize, OperationError> {
     let index = parse_index(key)?;
     let len = len as i64;
     if index >= len || index < -len {
-        return Err(invalid_index(index));
+        return Err(invalid_index_error(index));
     }
     Ok(if index < 0 { index + len } else { index } as usize)
 }
 
 fn get_child<'a>(parent: &'a Value, key: &str) -> Result<Option<&'a Value>, OperationError> {
     match parent {
-        Value::List(items) => existing_index(items.len(), key).map(|i| items.get(i)),
+        Value::List(items) => parse_existing_index(items.len(), key).map(|i| items.get(i)),
         other => Ok(other.get(key)),
     }
 }
@@ -233,7 +233,7 @@ fn add(parent: &mut Value, key: &str, value: Value, path: &str) -> Result<(), Op
 }
 
 /// Checks the depth of a value that moves deeper. The check reads the whole value, so it counts against the copy limit.
-fn check_move(from: &str, path: &str, value: &Value, copied: &mut usize) -> Result<(), OperationError> {
+fn check_move_depth(from: &str, path: &str, value: &Value, copied: &mut usize) -> Result<(), OperationError> {
     if path.matches('/').count() <= from.matches('/').count() {
         return Ok(());
     }
@@ -251,7 +251,7 @@ fn insert(parent: &mut Value, key: &str, value: Value) -> Result<(), OperationEr
             let index = parse_index(key).map_err(|e| format!("value was not a proper array index: '{key}': {e}"))?;
             let size = items.len() as i64 + 1;
             if index >= size || index < -size {
-                return Err(invalid_index(index));
+                return Err(invalid_index_error(index));
             }
             items.insert(if index < 0 { index + size } else { index } as usize, value);
         }
@@ -266,7 +266,7 @@ fn insert(parent: &mut Value, key: &str, value: Value) -> Result<(), OperationEr
 fn remove(parent: &mut Value, key: &str) -> Result<Value, OperationError> {
     match parent {
         Value::List(items) => {
-            let index = existing_index(items.len(), key)?;
+            let index = parse_existing_index(items.len(), key)?;
             Ok(items.remove(index))
         }
         Value::Map(map) => {

@@ -50,18 +50,18 @@ pub fn strategic(types: &TypeTable, id: TypeId, doc: Value, patch: Value) -> Pat
         Value::Map(map) => map,
         _ => Map::default(),
     };
-    merge_map(SchemaCursor { types, at: Position::Struct(types.get(id)) }, doc, patch).map(Value::Map)
+    merge_map(SchemaCursor { types, at: SchemaPosition::Struct(types.get(id)) }, doc, patch).map(Value::Map)
 }
 
 /// The position in the type table that corresponds to the value being patched.
 #[derive(Clone, Copy)]
 struct SchemaCursor<'a> {
     types: &'a TypeTable,
-    at: Position<'a>,
+    at: SchemaPosition<'a>,
 }
 
 #[derive(Clone, Copy)]
-enum Position<'a> {
+enum SchemaPosition<'a> {
     Struct(&'a Type),
     Values(&'a Shape),
     Other(&'a Shape),
@@ -70,16 +70,16 @@ enum Position<'a> {
 impl<'a> SchemaCursor<'a> {
     fn at_shape(self, shape: &'a Shape) -> SchemaCursor<'a> {
         let at = match shape {
-            Shape::Struct(id) => Position::Struct(self.types.get(*id)),
-            Shape::Map(values) => Position::Values(values),
-            other => Position::Other(other),
+            Shape::Struct(id) => SchemaPosition::Struct(self.types.get(*id)),
+            Shape::Map(values) => SchemaPosition::Values(values),
+            other => SchemaPosition::Other(other),
         };
         SchemaCursor { types: self.types, at }
     }
 
     fn child(self, key: &str) -> PatchResult<(&'a Shape, Option<&'a Field>)> {
         match self.at {
-            Position::Struct(ty) => match ty.field(key) {
+            SchemaPosition::Struct(ty) => match ty.field(key) {
                 Some(field) => Ok((&field.shape, Some(field))),
                 None => {
                     let name = ty.name.rsplit('.').next().unwrap_or_default();
@@ -89,8 +89,8 @@ impl<'a> SchemaCursor<'a> {
                     ))
                 }
             },
-            Position::Values(shape) => Ok((shape, None)),
-            Position::Other(_) => internal_error(format!(
+            SchemaPosition::Values(shape) => Ok((shape, None)),
+            SchemaPosition::Other(_) => internal_error(format!(
                 "merging an object in json but data type is not struct, instead is: {}",
                 self.kind_name()
             )),
@@ -110,15 +110,15 @@ impl<'a> SchemaCursor<'a> {
     /// Go's `reflect.Kind` of the current type.
     fn kind_name(self) -> &'static str {
         match self.at {
-            Position::Struct(_) => "struct",
-            Position::Values(_) => "map",
-            Position::Other(Shape::Str) => "string",
-            Position::Other(Shape::Bool) => "bool",
-            Position::Other(Shape::Int32) => "int32",
-            Position::Other(Shape::Int64) => "int64",
-            Position::Other(Shape::Double) => "float64",
-            Position::Other(Shape::List(_) | Shape::Bytes) => "slice",
-            Position::Other(_) => "struct",
+            SchemaPosition::Struct(_) => "struct",
+            SchemaPosition::Values(_) => "map",
+            SchemaPosition::Other(Shape::Str) => "string",
+            SchemaPosition::Other(Shape::Bool) => "bool",
+            SchemaPosition::Other(Shape::Int32) => "int32",
+            SchemaPosition::Other(Shape::Int64) => "int64",
+            SchemaPosition::Other(Shape::Double) => "float64",
+            SchemaPosition::Other(Shape::List(_) | Shape::Bytes) => "slice",
+            SchemaPosition::Other(_) => "struct",
         }
     }
 }
@@ -139,7 +139,7 @@ fn merge_map(schema: SchemaCursor<'_>, mut original: Map, mut patch: Map) -> Pat
             return Ok(patch);
         }
         Some(Value::Str(s)) if s == "delete" => return Ok(Map::default()),
-        Some(other) => return bad_patch_type(other, &patch),
+        Some(other) => return unknown_directive_error(other, &patch),
     }
     retain_keys(&mut original, &mut patch)?;
     set_element_order(schema, &mut original, &mut patch)?;
@@ -192,7 +192,7 @@ fn merge_map(schema: SchemaCursor<'_>, mut original: Map, mut patch: Map) -> Pat
     Ok(original)
 }
 
-fn bad_patch_type<T>(directive: &Value, map: &Map) -> PatchResult<T> {
+fn unknown_directive_error<T>(directive: &Value, map: &Map) -> PatchResult<T> {
     let shown = match directive {
         Value::Str(s) => s.to_string(),
         other => format!("%!s({}={})", go_type_name(other), format_go_value(other)),
@@ -340,7 +340,7 @@ fn merge_list(
     }
     if element_kind(&[&original, &patch])? != "map[string]interface {}" {
         if deletes {
-            let gone = ItemIndex::of(&patch, None);
+            let gone = ItemIndex::from_items(&patch, None);
             return Ok(original.into_iter().filter(|v| gone.first_index_of(v, None).is_none()).collect());
         }
         // Remove duplicates here. The items are put in order afterwards.
@@ -354,7 +354,7 @@ fn merge_list(
     };
     let (original, patch) = apply_list_directives(original, patch, by)?;
     let mut merged = original.clone();
-    let mut positions = ItemIndex::of(&merged, Some(by));
+    let mut positions = ItemIndex::from_items(&merged, Some(by));
     let mut merges: BTreeMap<usize, usize> = BTreeMap::new();
     for item in patch.iter() {
         let found = positions.find(merge_key_value(item, by)?)?;
@@ -394,7 +394,7 @@ fn apply_list_directives(original: Vec<Value>, patch: Vec<Value>, by: &str) -> P
             Some(Value::Str(s)) if s == "merge" => {
                 return internal_error("merging lists cannot yet be specified in the patch");
             }
-            Some(other) => return bad_patch_type(other, map),
+            Some(other) => return unknown_directive_error(other, map),
         }
     }
     let kept = original.into_iter().filter(|item| gone.is_empty() || !gone.contains(&lookup_key(item.get(by))));
@@ -425,7 +425,7 @@ struct ItemIndex {
 }
 
 impl ItemIndex {
-    fn of(items: &[Value], by: Option<&str>) -> ItemIndex {
+    fn from_items(items: &[Value], by: Option<&str>) -> ItemIndex {
         let mut positions = ItemIndex::default();
         for (at, item) in items.iter().enumerate() {
             positions.add(at, item, by);
@@ -462,7 +462,7 @@ fn partition_by_presence(
     listed: &[Value],
     by: Option<&str>,
 ) -> PatchResult<(Vec<Value>, Vec<Value>)> {
-    let positions = ItemIndex::of(listed, by);
+    let positions = ItemIndex::from_items(listed, by);
     let (mut inside, mut outside) = (Vec::new(), Vec::new());
     for item in items {
         let found = match by {
@@ -483,7 +483,7 @@ fn restore_order(
     server_order: &[Value],
     by: Option<&str>,
 ) -> PatchResult<Vec<Value>> {
-    let (patch_order, server_order) = (ItemIndex::of(patch_order, by), ItemIndex::of(server_order, by));
+    let (patch_order, server_order) = (ItemIndex::from_items(patch_order, by), ItemIndex::from_items(server_order, by));
     let sorted = |items: Vec<Value>, order: &ItemIndex| {
         let (mut kept, deleted): (Vec<_>, Vec<_>) =
             items.into_iter().partition(|v| v.get(DIRECTIVE).and_then(Value::as_str) != Some("delete"));

@@ -15,7 +15,7 @@ impl Apply {
             group: String,
         }
         let doc: Doc = super::parse_node_args(at, doc)?;
-        builder.group(&doc.group).map(Self)
+        builder.group_id(&doc.group).map(Self)
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {

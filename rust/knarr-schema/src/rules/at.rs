@@ -90,43 +90,43 @@ impl AtPathRule {
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-        descend(&self.steps, &self.then, scope, errors);
+        run_at_path(&self.steps, &self.then, scope, errors);
     }
 }
 
-fn descend(steps: &[Step], then: &[Node], scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn run_at_path(steps: &[Step], then: &[Node], scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some((step, rest)) = steps.split_first() else { return scope.run(then, errors) };
     match step {
         Step::Field(name) | Step::Named(name, _) => {
             let shown = if let Step::Named(_, shown) = step { shown } else { name };
             let path = scope.path.field(shown);
             let old = scope.old.map(|old| old.get(name).unwrap_or(&super::NULL));
-            descend(rest, then, &Scope { value: scope.get(name), old, path: &path, ..*scope }, errors);
+            run_at_path(rest, then, &Scope { value: scope.get(name), old, path: &path, ..*scope }, errors);
         }
         Step::Key(key) => {
             let path = scope.path.key(key);
             let old = scope.old.map(|old| old.get(key).unwrap_or(&super::NULL));
-            descend(rest, then, &Scope { value: scope.get(key), old, path: &path, ..*scope }, errors);
+            run_at_path(rest, then, &Scope { value: scope.get(key), old, path: &path, ..*scope }, errors);
         }
         Step::Each => {
             for (index, value) in scope.value.items().iter().enumerate() {
                 let path = scope.path.index(index);
                 let old = scope.old.and_then(|old| old.as_list()?.get(index));
-                descend(rest, then, &Scope { value, old, path: &path, ..*scope }, errors);
+                run_at_path(rest, then, &Scope { value, old, path: &path, ..*scope }, errors);
             }
         }
         Step::Values => {
             for (key, value) in scope.value.entries() {
                 let path = scope.path.key(key);
                 let old = scope.old.and_then(|old| old.get(key));
-                descend(rest, then, &Scope { value, old, path: &path, ..*scope }, errors);
+                run_at_path(rest, then, &Scope { value, old, path: &path, ..*scope }, errors);
             }
         }
         Step::Keys => {
             for (key, _) in scope.value.entries() {
                 let value = Value::Str(Str::from(&key[..]));
                 let path = scope.path.key(key);
-                descend(rest, then, &Scope { value: &value, old: None, path: &path, ..*scope }, errors);
+                run_at_path(rest, then, &Scope { value: &value, old: None, path: &path, ..*scope }, errors);
             }
         }
     }

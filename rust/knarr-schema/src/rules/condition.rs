@@ -39,7 +39,7 @@ impl ValueRef {
     }
 
     /// Resolves the reference. Returns null if the value is absent.
-    pub fn find<'a>(&self, scope: &Scope<'a>) -> &'a Value {
+    pub fn resolve<'a>(&self, scope: &Scope<'a>) -> &'a Value {
         let root = match self.up {
             None => (Some(scope.value), scope.old),
             Some(up) => {
@@ -142,29 +142,29 @@ impl Condition {
             Condition::All(all) => all.iter().all(|c| c.holds(scope)),
             Condition::Any(any) => any.iter().any(|c| c.holds(scope)),
             Condition::Not(not) => !not.holds(scope),
-            Condition::Set(target, false) => !is_unset(target.find(scope)),
-            Condition::Set(target, true) => !target.find(scope).is_null(),
-            Condition::In(target, values) => values.contains(target.find(scope)),
+            Condition::Set(target, false) => !is_unset(target.resolve(scope)),
+            Condition::Set(target, true) => !target.resolve(scope).is_null(),
+            Condition::In(target, values) => values.contains(target.resolve(scope)),
             Condition::Count(fields, min, max) => {
                 let n = fields.iter().filter(|f| !scope.get(f).is_null()).count();
                 (*min..=*max).contains(&n)
             }
-            Condition::Entries(target, n) => match target.find(scope) {
+            Condition::Entries(target, n) => match target.resolve(scope) {
                 Value::List(l) => l.len() >= *n,
                 Value::Map(m) => m.len() >= *n,
                 _ => *n == 0,
             },
-            Condition::Less(target, n) => target.find(scope).as_i64().unwrap_or(0) < *n,
-            Condition::Same(a, b) => semantic_eq(a.find(scope), b.find(scope)),
-            Condition::Greater(a, b) => a.find(scope).as_i64().unwrap_or(0) > b.find(scope).as_i64().unwrap_or(0),
-            Condition::Prefix(target, text) => target.find(scope).as_str().unwrap_or("").starts_with(text.as_str()),
-            Condition::Suffix(target, text) => target.find(scope).as_str().unwrap_or("").ends_with(text.as_str()),
-            Condition::Contains(target, text) => target.find(scope).as_str().unwrap_or("").contains(text.as_str()),
+            Condition::Less(target, n) => target.resolve(scope).as_i64().unwrap_or(0) < *n,
+            Condition::Same(a, b) => semantic_eq(a.resolve(scope), b.resolve(scope)),
+            Condition::Greater(a, b) => a.resolve(scope).as_i64().unwrap_or(0) > b.resolve(scope).as_i64().unwrap_or(0),
+            Condition::Prefix(target, text) => target.resolve(scope).as_str().unwrap_or("").starts_with(text.as_str()),
+            Condition::Suffix(target, text) => target.resolve(scope).as_str().unwrap_or("").ends_with(text.as_str()),
+            Condition::Contains(target, text) => target.resolve(scope).as_str().unwrap_or("").contains(text.as_str()),
             Condition::Some(target, field, values) => {
-                target.find(scope).items().iter().any(|item| values.contains(item.get(field).unwrap_or(&NULL)))
+                target.resolve(scope).items().iter().any(|item| values.contains(item.get(field).unwrap_or(&NULL)))
             }
             Condition::Update => scope.old.is_some(),
-            Condition::Object(target) => target.find(scope).as_map().is_some(),
+            Condition::Object(target) => target.resolve(scope).as_map().is_some(),
         }
     }
 }

@@ -65,7 +65,7 @@ impl FailRule {
         let path = scope.path.child_or_self(self.report.as_deref());
         let value = match &self.shown {
             ValueDisplay::Here => scope.value.clone(),
-            ValueDisplay::At(place) => place.find(scope).clone(),
+            ValueDisplay::At(place) => place.resolve(scope).clone(),
             ValueDisplay::Constant(value) => value.clone(),
         };
         let detail = self.detail.render(scope.path, &value);

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 #[derive(Debug)]
-pub struct FormatNode {
+pub struct FormatRule {
     format: Format,
     empty: bool,
     /// The child field that errors are reported on.
@@ -20,7 +20,7 @@ pub struct FormatNode {
     before: String,
 }
 
-impl FormatNode {
+impl FormatRule {
     pub fn build(at: &str, doc: &Json) -> Result<Self, CompileError> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]

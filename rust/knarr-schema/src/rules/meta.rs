@@ -118,13 +118,13 @@ fn validate_create(format: Format, namespaced: bool, scope: &Scope<'_>, errors: 
         let path = scope.path.child("generation");
         errors.push(FieldError::invalid(path, generation, "must be greater than or equal to 0"));
     }
-    validate_common(scope, errors);
+    validate_common_metadata(scope, errors);
 }
 
-fn validate_common(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_common_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     selector::validate_labels(scope.get("labels"), &scope.path.field("labels"), errors);
     validate_annotations(scope.get("annotations"), &scope.path.field("annotations"), errors);
-    validate_owners(scope.get("ownerReferences"), &scope.path.field("ownerReferences"), errors);
+    validate_owner_references(scope.get("ownerReferences"), &scope.path.field("ownerReferences"), errors);
 }
 
 /// Validates the lowercased keys and the total size of annotations.
@@ -141,7 +141,7 @@ pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<Fie
     }
 }
 
-fn validate_owners(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_owner_references(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut controller: Option<String> = None;
     for owner in value.items() {
         // Kubernetes' error names the list here, not its item.
@@ -240,5 +240,5 @@ fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         };
         errors.push(FieldError::invalid(scope.path.child(field), shown, "field is immutable"));
     }
-    validate_common(scope, errors);
+    validate_common_metadata(scope, errors);
 }

@@ -5,7 +5,7 @@
 //! anything. Groups are named lists of nodes (`PodSpec`, `Container`, `Probe` ...). They belong to types, and kinds
 //! share them through `apply`.
 //!
-//! To add a node type, add a file here, a variant of [`Node`], a line in [`Builder::build_node`], and a paragraph in
+//! To add a node type, add a file here, a variant of [`Node`], a line in [`NodeBuilder::build_node`], and a paragraph in
 //! docs/kinds.md.
 
 mod altered;
@@ -45,9 +45,9 @@ use std::collections::BTreeMap;
 
 /// The compiled rule groups of a kind, indexed by `GroupId`.
 #[derive(Debug, Default)]
-pub struct Groups(Vec<Vec<Node>>);
+pub struct RuleGroups(Vec<Vec<Node>>);
 
-impl Apply for Groups {
+impl Apply for RuleGroups {
     fn apply(&self, group: GroupId, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         scope.run(&self.0[group.0], errors);
     }
@@ -72,19 +72,19 @@ pub enum Node {
     Enum(enumeration::Enumeration),
     Range(range::Range),
     Length(length::Length),
-    Format(format::FormatNode),
+    Format(format::FormatRule),
     Unique(unique::Unique),
-    Union(union::Union),
+    Union(union::UnionRule),
     Fail(fail::FailRule),
-    Reference(reference::Reference),
+    Reference(reference::ReferenceRule),
     Quantity(quantity::QuantityNode),
     Selector(selector::Selector),
     Meta(meta::MetadataRule),
     Immutable(immutable::Immutable),
     EachNew(each_new::NewItemsRule),
     Altered(altered::TransformedValueRule),
-    Ratchet(ratchet::Ratchet),
-    Native(native::Native),
+    Ratchet(ratchet::RatchetRule),
+    Native(native::NativeRule),
 }
 
 impl Node {
@@ -128,7 +128,7 @@ impl<'d> Builder<'d> {
     }
 
     /// Returns the id of a named group. Fails if there is no such group.
-    pub fn group(&mut self, name: &str) -> Result<GroupId, CompileError> {
+    pub fn group_id(&mut self, name: &str) -> Result<GroupId, CompileError> {
         if let Some(known) = self.names.iter().position(|n| *n == name) {
             return Ok(GroupId(known));
         }
@@ -166,33 +166,33 @@ impl<'d> Builder<'d> {
             "enum" => Node::Enum(parse_node_args(at, doc)?),
             "range" => Node::Range(parse_node_args(at, doc)?),
             "length" => Node::Length(parse_node_args(at, doc)?),
-            "format" => Node::Format(format::FormatNode::build(at, doc)?),
+            "format" => Node::Format(format::FormatRule::build(at, doc)?),
             "unique" => Node::Unique(parse_node_args(at, doc)?),
-            "union" => Node::Union(union::Union::build(at, doc, self)?),
+            "union" => Node::Union(union::UnionRule::build(at, doc, self)?),
             "fail" => Node::Fail(fail::FailRule::build(at, doc)?),
-            "reference" => Node::Reference(reference::Reference::build(at, doc)?),
+            "reference" => Node::Reference(reference::ReferenceRule::build(at, doc)?),
             "quantity" => Node::Quantity(parse_node_args(at, doc)?),
             "selector" => Node::Selector(parse_node_args(at, doc)?),
             "meta" => Node::Meta(meta::MetadataRule::build(at, doc)?),
             "immutable" => Node::Immutable(parse_node_args(at, doc)?),
             "eachNew" => Node::EachNew(each_new::NewItemsRule(self.build_inner_rules(at, doc)?)),
             "altered" => Node::Altered(altered::TransformedValueRule::build(at, doc, self)?),
-            "ratchet" => Node::Ratchet(ratchet::Ratchet(self.build_inner_rules(at, doc)?)),
-            "native" => Node::Native(native::Native::build(at, doc, self.library)?),
+            "ratchet" => Node::Ratchet(ratchet::RatchetRule(self.build_inner_rules(at, doc)?)),
+            "native" => Node::Native(native::NativeRule::build(at, doc, self.library)?),
             "" => return Err(CompileError::new(at, "a node needs a `rule`")),
             other => return Err(CompileError::new(at, format!("no rule is called {other}"))),
         })
     }
 
     /// Builds every group that is used, and those that they use.
-    pub fn finish(mut self) -> Result<Groups, CompileError> {
+    pub fn finish(mut self) -> Result<RuleGroups, CompileError> {
         let mut built = Vec::new();
         while built.len() < self.names.len() {
             let name = self.names[built.len()];
             let docs = &self.docs[name];
             built.push(self.build_nodes(&format!("rules/{name}"), docs)?);
         }
-        Ok(Groups(built))
+        Ok(RuleGroups(built))
     }
 }
 
@@ -202,17 +202,17 @@ pub struct Rules {
     pub create: Vec<Node>,
     pub update: Vec<Node>,
     pub subresources: Vec<(Str, Vec<Node>)>,
-    pub groups: Groups,
+    pub groups: RuleGroups,
 }
 
 impl Rules {
-    pub fn create(&self, value: &Value) -> Vec<FieldError> {
+    pub fn validate_create(&self, value: &Value) -> Vec<FieldError> {
         run(&self.create, &self.groups, value, None)
     }
 
     /// Validates an update. A subresource without rules needs no check, because the fields that it may not change have
     /// already been reverted.
-    pub fn update(&self, new: &Value, old: &Value, subresource: &Subresource) -> Vec<FieldError> {
+    pub fn validate_update(&self, new: &Value, old: &Value, subresource: &Subresource) -> Vec<FieldError> {
         let nodes = match subresource {
             Subresource::None => &self.update,
             named => match self.subresources.iter().find(|(name, _)| name == named.as_str()) {
@@ -225,7 +225,7 @@ impl Rules {
 }
 
 /// Applies nodes to the root of an object. Duplicate errors are dropped, as in Kubernetes.
-pub fn run(nodes: &[Node], groups: &Groups, value: &Value, old: Option<&Value>) -> Vec<FieldError> {
+pub fn run(nodes: &[Node], groups: &RuleGroups, value: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let mut errors = Vec::new();
     let frame = Frame::new(value, old, None);
     let scope = Scope { value, old, path: &Path::ROOT, frame: &frame, groups };

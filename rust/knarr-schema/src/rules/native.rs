@@ -5,18 +5,18 @@ use crate::error::{CompileError, FieldError};
 use crate::library::{Check, Library};
 use serde_json::Value as Json;
 
-pub struct Native {
+pub struct NativeRule {
     name: String,
     check: Box<Check>,
 }
 
-impl std::fmt::Debug for Native {
+impl std::fmt::Debug for NativeRule {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Native({})", self.name)
     }
 }
 
-impl Native {
+impl NativeRule {
     pub fn build(at: &str, doc: &Json, library: &Library) -> Result<Self, CompileError> {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -25,7 +25,7 @@ impl Native {
             with: Option<Json>,
         }
         let doc: Doc = parse_node_args(at, doc)?;
-        Ok(Self { check: library.rule(at, &doc.name, doc.with)?, name: doc.name })
+        Ok(Self { check: library.build_rule(at, &doc.name, doc.with)?, name: doc.name })
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {

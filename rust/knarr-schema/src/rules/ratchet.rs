@@ -7,9 +7,9 @@ use super::{Frame, Node, Scope};
 use crate::error::FieldError;
 
 #[derive(Debug)]
-pub struct Ratchet(pub Vec<Node>);
+pub struct RatchetRule(pub Vec<Node>);
 
-impl Ratchet {
+impl RatchetRule {
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let before = errors.len();
         scope.run(&self.0, errors);

@@ -10,14 +10,14 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 #[derive(Debug)]
-pub struct Reference {
+pub struct ReferenceRule {
     list: ValueRef,
     key: Str,
     /// If set, report an Invalid error with this detail instead of NotFound.
     invalid: Option<MessageTemplate>,
 }
 
-impl Reference {
+impl ReferenceRule {
     pub fn build(at: &str, doc: &Json) -> Result<Self, CompileError> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -32,7 +32,7 @@ impl Reference {
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let text = scope.value.as_str().unwrap_or("");
-        let items = self.list.find(scope).items();
+        let items = self.list.resolve(scope).items();
         if items.iter().any(|item| item.get(&self.key).and_then(Value::as_str).unwrap_or("") == text) {
             return;
         }

@@ -9,14 +9,14 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 #[derive(Debug)]
-pub struct Union {
+pub struct UnionRule {
     members: Vec<(Str, Vec<Node>)>,
     /// The detail of the Required error if no member is set. None allows an empty union.
     none: Option<MessageTemplate>,
     many: MessageTemplate,
 }
 
-impl Union {
+impl UnionRule {
     pub fn build(at: &str, doc: &Json, builder: &mut Builder<'_>) -> Result<Self, CompileError> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]

@@ -4,10 +4,10 @@ use knarr_base::{MemberId, Revision, Rng};
 use knarr_replica::LEVEL;
 use knarr_store::{Change, KeySpace};
 
-use super::{HEALING_MS, World, clients};
+use super::{GroupSimulation, HEALING_MS, clients};
 use crate::invariants::{Verdict, history, reads, recovery, watches};
 
-impl World {
+impl GroupSimulation {
     /// Checks the invariants on a member's visible state after each of its steps.
     pub(super) fn check_member(&mut self, id: MemberId) -> Verdict {
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };

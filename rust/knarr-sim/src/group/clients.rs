@@ -4,7 +4,7 @@ use bytes::Bytes;
 use knarr_base::{MemberId, Revision, Rng, Term};
 use knarr_store::{Cmp, Command, CommandOutcome, Compare, KeySpace, Op, StoreError, Txn, encode_command};
 
-use super::{CALL_TIMEOUT_MS, Event, GroupBug, Input, World, value_for_write};
+use super::{CALL_TIMEOUT_MS, Event, GroupBug, GroupSimulation, ProcessInput, value_for_write};
 use crate::invariants::order::OperationStart;
 use crate::invariants::{Verdict, reads, watches};
 
@@ -12,7 +12,7 @@ const SPACE: KeySpace = KeySpace::Cluster;
 
 /// A write that its client may repeat: it is guarded, so that it happens only once.
 #[derive(Clone, Debug)]
-pub(super) struct Retry {
+pub(super) struct RetryableWrite {
     write: u64,
     guard: Revision,
 }
@@ -22,7 +22,7 @@ pub(super) struct Client {
     member: Option<MemberId>,
     /// The revision of the client's own key, if known.
     known: Option<Revision>,
-    again: Option<Retry>,
+    again: Option<RetryableWrite>,
 }
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ fn client_key(client: usize) -> Bytes {
     format!("by/{client}").into()
 }
 
-impl World {
+impl GroupSimulation {
     /// Sends a client's next call.
     pub(super) fn step_client(&mut self, index: usize) {
         if self.clients_stopped {
@@ -82,17 +82,19 @@ impl World {
         let number = self.next_id();
         let (what, command) = self.choose_operation(index, member, number);
         let input = match &command {
-            None => Input::Read(number),
-            Some(command) => Input::Submit(number, encode_command(command).expect("simulated commands are valid")),
+            None => ProcessInput::Read(number),
+            Some(command) => {
+                ProcessInput::Submit(number, encode_command(command).expect("simulated commands are valid"))
+            }
         };
         if let (GroupBug::EarlyAnswer, Operation::Write { write, guard: None, .. }) = (self.bug, &what) {
             self.outcomes.record_acknowledged(*write, None);
         }
-        if let (GroupBug::SecondProposal, Input::Submit(_, command)) = (self.bug, &input)
+        if let (GroupBug::SecondProposal, ProcessInput::Submit(_, command)) = (self.bug, &input)
             && self.leader_term_of(member).is_none()
             && self.rng.chance(0.01)
         {
-            self.deliver(member, Input::Submit(0, command.clone())); // nobody is waiting for this one
+            self.deliver(member, ProcessInput::Submit(0, command.clone())); // nobody is waiting for this one
         }
         if self.verbose {
             println!("{} ms: member {member} takes call {number}: {what:?}", self.now);
@@ -105,7 +107,7 @@ impl World {
     fn choose_operation(&mut self, index: usize, member: MemberId, number: u64) -> (Operation, Option<Command>) {
         let own = client_key(index);
         let shared = Bytes::from(format!("pods/{:02}", self.rng.below(self.keys)));
-        if let Some(Retry { write, guard }) = self.clients[index].again.take() {
+        if let Some(RetryableWrite { write, guard }) = self.clients[index].again.take() {
             let what = Operation::Write { write, guard: Some(guard), again: true };
             return (what, Some(self.build_write(write, own, shared, Some(guard), None)));
         }
@@ -202,7 +204,7 @@ impl World {
             }
             (Operation::Write { write, guard, .. }, Err(StoreError::OutcomeUnknown)) => {
                 client.known = None;
-                client.again = guard.map(|guard| Retry { write, guard });
+                client.again = guard.map(|guard| RetryableWrite { write, guard });
                 client.member = None;
                 Ok(())
             }
@@ -221,7 +223,7 @@ impl World {
             let client = &mut self.clients[call.client];
             client.known = None;
             if let Operation::Write { write, guard: Some(guard), .. } = call.what {
-                client.again = Some(Retry { write, guard });
+                client.again = Some(RetryableWrite { write, guard });
             }
             self.schedule_within(100, Event::Client(call.client));
         }

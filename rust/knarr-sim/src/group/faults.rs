@@ -3,12 +3,12 @@
 use knarr_base::{MemberId, Rng};
 use knarr_raft::{Change, Member};
 
-use super::{Event, HEALING_MS, Input, World};
+use super::{Event, GroupSimulation, HEALING_MS, ProcessInput};
 
 /// The allowed number of voters.
-const VOTERS: std::ops::RangeInclusive<usize> = 1..=6;
+const VOTER_COUNT_RANGE: std::ops::RangeInclusive<usize> = 1..=6;
 
-impl World {
+impl GroupSimulation {
     /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.healed_at = Some(self.now);
@@ -64,11 +64,11 @@ impl World {
             10 => {
                 // A connection is closed, while both of its hosts are running.
                 if let Some(other) = self.random_running_host().filter(|other| *other != id) {
-                    self.schedule_within(20, Event::Arrive(id, Input::Disconnected(other)));
-                    self.schedule_within(20, Event::Arrive(other, Input::Unreachable(id)));
+                    self.schedule_within(20, Event::Arrive(id, ProcessInput::Disconnected(other)));
+                    self.schedule_within(20, Event::Arrive(other, ProcessInput::Unreachable(id)));
                 }
             }
-            11 if self.rng.chance(0.5) => self.deliver(id, Input::TransferLeadership),
+            11 if self.rng.chance(0.5) => self.deliver(id, ProcessInput::TransferLeadership),
             11 => {
                 // Pause the process for up to five seconds.
                 let until = self.now + self.rng.below(5_000);
@@ -95,8 +95,8 @@ impl World {
                     self.network.cut(*from, *to, until);
                     // A sender that gets no confirmation closes the connection after three seconds.
                     if until > self.now + 3_000 {
-                        self.schedule_at(self.now + 3_000, Event::Arrive(*to, Input::Disconnected(*from)));
-                        self.schedule_at(self.now + 3_000, Event::Arrive(*from, Input::Unreachable(*to)));
+                        self.schedule_at(self.now + 3_000, Event::Arrive(*to, ProcessInput::Disconnected(*from)));
+                        self.schedule_at(self.now + 3_000, Event::Arrive(*from, ProcessInput::Unreachable(*to)));
                     }
                 }
             }
@@ -114,10 +114,10 @@ impl World {
 
     /// Asks a member to add another one; `sync_hosts_with_membership` creates its host.
     fn add_member(&mut self, asked: MemberId) {
-        if self.members.members.len() < *VOTERS.end() {
+        if self.members.members.len() < *VOTER_COUNT_RANGE.end() {
             let id = MemberId(self.members.last.0 + 1);
             let member = Member { id, name: format!("m{id}"), address: format!("m{id}"), voter: false };
-            self.deliver(asked, Input::Change(Change::Add(member)));
+            self.deliver(asked, ProcessInput::Change(Change::Add(member)));
         }
     }
 
@@ -125,8 +125,8 @@ impl World {
     fn remove_member(&mut self, asked: MemberId) {
         let members = &self.members.members;
         let removed = members[self.rng.below(members.len() as u64) as usize].id;
-        if self.members.voter_ids().len() > *VOTERS.start() {
-            self.deliver(asked, Input::Change(Change::Remove(removed)));
+        if self.members.voter_ids().len() > *VOTER_COUNT_RANGE.start() {
+            self.deliver(asked, ProcessInput::Change(Change::Remove(removed)));
         }
     }
 }

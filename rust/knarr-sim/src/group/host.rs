@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::disk::SimDisk;
 
 /// The inputs of a process, from others and from its own threads.
-pub(super) enum Input {
+pub(super) enum ProcessInput {
     /// This number of ticks has passed.
     Tick(u64),
     Message(Bytes),
@@ -33,7 +33,7 @@ pub(super) enum Input {
 
 /// Why a process ended.
 #[derive(Debug)]
-pub(super) enum Exit {
+pub(super) enum ProcessExit {
     /// Expected: a power loss, a kill, a full disk, or a necessary restart.
     Planned,
     /// The process ended because of a bug.
@@ -85,7 +85,7 @@ impl Sink for ChangeLog {
 /// A running process.
 pub(super) struct Process {
     pub replica: Replica<u64>,
-    pub inbox: Vec<Input>,
+    pub inbox: Vec<ProcessInput>,
     /// Whether a wake-up is already scheduled.
     pub woken: bool,
     pub busy_until: u64,
@@ -160,7 +160,7 @@ impl Host {
     }
 
     /// Starts a new process, which opens the member's directory.
-    pub fn start(&mut self) -> Result<(), Exit> {
+    pub fn start(&mut self) -> Result<(), ProcessExit> {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.process_handle());
         let rng = Box::new(self.rng.child(&format!("life {}", self.incarnation)));
         let replica = Replica::open(disk, self.options.clone(), rng).map_err(exit_for_open_error)?;
@@ -179,38 +179,38 @@ impl Host {
     }
 
     /// Handles the inputs in the inbox, in the same order as the driver in `knarr-io`.
-    pub fn process_inbox(&mut self) -> Result<StepOutput, Exit> {
+    pub fn process_inbox(&mut self) -> Result<StepOutput, ProcessExit> {
         let Some(process) = &mut self.process else { return Ok(StepOutput::default()) };
         process.woken = false;
         let (mut step_output, mut reads, mut written, mut commands) =
             (StepOutput::default(), Vec::new(), None, Vec::new());
         for input in std::mem::take(&mut process.inbox) {
             match input {
-                Input::Tick(passed) => process.replica.tick(passed),
-                Input::Message(message) => {
+                ProcessInput::Tick(passed) => process.replica.tick(passed),
+                ProcessInput::Message(message) => {
                     process
                         .replica
                         .step(message)
-                        .map_err(|error| Exit::Broken(format!("a message came as {error}")))?;
+                        .map_err(|error| ProcessExit::Broken(format!("a message came as {error}")))?;
                 }
-                Input::Snapshot(message, received, transfer) => {
+                ProcessInput::Snapshot(message, received, transfer) => {
                     let taken = process.replica.receive_snapshot(message, received);
-                    taken.map_err(|error| Exit::Broken(format!("a snapshot's message came as {error}")))?;
+                    taken.map_err(|error| ProcessExit::Broken(format!("a snapshot's message came as {error}")))?;
                     step_output.processed_transfers.push(transfer);
                 }
-                Input::Level(member) => process.replica.record_level(member, LEVEL),
-                Input::Disconnected(member) => process.replica.report_disconnect(member),
-                Input::Unreachable(member) => process.replica.report_unreachable(member),
-                Input::Sent(member, whole) => process.replica.report_snapshot(member, whole),
-                Input::Change(change) => {
+                ProcessInput::Level(member) => process.replica.record_level(member, LEVEL),
+                ProcessInput::Disconnected(member) => process.replica.report_disconnect(member),
+                ProcessInput::Unreachable(member) => process.replica.report_unreachable(member),
+                ProcessInput::Sent(member, whole) => process.replica.report_snapshot(member, whole),
+                ProcessInput::Change(change) => {
                     let _ = process.replica.propose_change(&change); // the caller retries
                 }
-                Input::TransferLeadership => {
+                ProcessInput::TransferLeadership => {
                     process.replica.transfer_leadership();
                 }
-                Input::Read(call) => reads.push(call),
-                Input::Submit(call, command) => commands.push((call, command)),
-                Input::Written(snapshot, pin, bytes) => written = Some((snapshot, pin, bytes)),
+                ProcessInput::Read(call) => reads.push(call),
+                ProcessInput::Submit(call, command) => commands.push((call, command)),
+                ProcessInput::Written(snapshot, pin, bytes) => written = Some((snapshot, pin, bytes)),
             }
         }
         reads.into_iter().for_each(|call| process.replica.read(call));
@@ -218,7 +218,7 @@ impl Host {
         let mut work = |replica: &mut Replica<u64>| {
             let output = replica.process_ready(&mut net).map_err(exit_for_fatal_error)?;
             step_output.answers.extend(output.answers);
-            if output.gap { Err(Exit::Planned) } else { Ok(()) }
+            if output.gap { Err(ProcessExit::Planned) } else { Ok(()) }
         };
         for (call, command) in commands {
             if process.replica.submit(command, Some(call)) {
@@ -238,7 +238,7 @@ impl Host {
     }
 
     /// Writes the snapshot, as the maintenance thread would.
-    pub fn write_snapshot(&mut self) -> Result<(), Exit> {
+    pub fn write_snapshot(&mut self) -> Result<(), ProcessExit> {
         let Some(process) = &mut self.process else { return Ok(()) };
         let Some((snapshot, pin)) = process.pending_snapshot.take() else { return Ok(()) };
         let bytes = match knarr_replica::write_snapshot(&self.disk, process.replica.machine(), &snapshot, &pin) {
@@ -248,12 +248,12 @@ impl Host {
             }
             written => Some(written.map_err(|error| exit_for_disk_error(&error))?),
         };
-        process.inbox.push(Input::Written(snapshot, pin, bytes));
+        process.inbox.push(ProcessInput::Written(snapshot, pin, bytes));
         Ok(())
     }
 
     /// Maintains the history and the next segment, as the maintenance thread would.
-    pub fn maintain(&mut self) -> Result<(), Exit> {
+    pub fn maintain(&mut self) -> Result<(), ProcessExit> {
         let Some(process) = &self.process else { return Ok(()) };
         let machine = process.replica.machine();
         let settled = machine.revision(KeySpace::Cluster);
@@ -265,23 +265,23 @@ impl Host {
     }
 }
 
-fn exit_for_disk_error(error: &knarr_base::DiskError) -> Exit {
+fn exit_for_disk_error(error: &knarr_base::DiskError) -> ProcessExit {
     match error.kind {
-        DiskErrorKind::PowerLost | DiskErrorKind::Full => Exit::Planned,
-        _ => Exit::Broken(error.to_string()),
+        DiskErrorKind::PowerLost | DiskErrorKind::Full => ProcessExit::Planned,
+        _ => ProcessExit::Broken(error.to_string()),
     }
 }
 
-fn exit_for_fatal_error(fatal: FatalError) -> Exit {
+fn exit_for_fatal_error(fatal: FatalError) -> ProcessExit {
     match fatal {
         FatalError::Disk(error) => exit_for_disk_error(&error.0),
-        other => Exit::Broken(other.to_string()),
+        other => ProcessExit::Broken(other.to_string()),
     }
 }
 
-fn exit_for_open_error(error: OpenError) -> Exit {
+fn exit_for_open_error(error: OpenError) -> ProcessExit {
     match error {
         OpenError::Log(knarr_raft::OpenError::Disk(error)) => exit_for_disk_error(&error),
-        other => Exit::Broken(format!("does not come up: {other}")),
+        other => ProcessExit::Broken(format!("does not come up: {other}")),
     }
 }

@@ -27,7 +27,7 @@ use crate::invariants::order::LinearizabilityChecker;
 use crate::invariants::outcomes::WriteOutcomes;
 use crate::model::Model;
 use clients::{Call, Client, Watcher};
-use host::{Exit, Host, Input, StepOutput};
+use host::{Host, ProcessExit, ProcessInput, StepOutput};
 use network::{Network, SnapshotTransfer};
 
 /// The time after the last fault until all members must serve again.
@@ -91,9 +91,9 @@ enum Event {
     /// A process reads its inbox.
     Wake(MemberId, u64),
     /// Delivers an input to whichever process runs on the host at that time.
-    Arrive(MemberId, Input),
+    Arrive(MemberId, ProcessInput),
     /// Delivers an input only if the given incarnation is still running.
-    ArriveAtIncarnation(MemberId, u64, Input),
+    ArriveAtIncarnation(MemberId, u64, ProcessInput),
     /// The next piece of a snapshot's file arrives.
     Piece(u64),
     /// A received snapshot was not processed in time, so its transfer fails.
@@ -112,7 +112,7 @@ enum Event {
 }
 
 #[derive(Default)]
-struct World {
+struct GroupSimulation {
     now: u64,
     queue: BTreeMap<(u64, u64), Event>,
     scheduled: u64,
@@ -155,15 +155,15 @@ struct World {
 /// Simulates `seed` with a group that starts with this number of members (0: chosen by the seed). Errors: an invariant
 /// is violated, or something panicked; the message says what.
 pub fn run_group(seed: u64, members: u64, bug: GroupBug) -> Result<GroupReport, String> {
-    simulate(World::new(seed, members, bug), seed, members)
+    simulate(GroupSimulation::new(seed, members, bug), seed, members)
 }
 
 /// Like [`run_group`], and prints each step.
 pub fn run_group_verbose(seed: u64, members: u64) -> Result<GroupReport, String> {
-    simulate(World { verbose: true, ..World::new(seed, members, GroupBug::None) }, seed, members)
+    simulate(GroupSimulation { verbose: true, ..GroupSimulation::new(seed, members, GroupBug::None) }, seed, members)
 }
 
-fn simulate(mut world: World, seed: u64, members: u64) -> Result<GroupReport, String> {
+fn simulate(mut world: GroupSimulation, seed: u64, members: u64) -> Result<GroupReport, String> {
     let run = std::panic::AssertUnwindSafe(|| {
         let ended = world.run();
         ended.map(|()| world.report.clone()).map_err(|description| format!("at {} ms: {description}", world.now))
@@ -175,10 +175,10 @@ fn simulate(mut world: World, seed: u64, members: u64) -> Result<GroupReport, St
 /// How many milliseconds writes are interrupted when the group loses its leader: its process is killed, or its host is
 /// cut off `silently`. Errors: an invariant is violated.
 pub fn run_fail_over(seed: u64, members: u64, silently: bool) -> Result<u64, String> {
-    World::new(seed, members, GroupBug::None).measure_failover_ms(silently)
+    GroupSimulation::new(seed, members, GroupBug::None).measure_failover_ms(silently)
 }
 
-impl World {
+impl GroupSimulation {
     fn new(seed: u64, members: u64, bug: GroupBug) -> Self {
         let root = SeededRng::new(mix(seed ^ 0x6772_6f75_7000_0000));
         let mut rng = root.child("world");
@@ -300,7 +300,7 @@ impl World {
         match event {
             Event::Tick(id, incarnation) => {
                 if let Some(tick_ms) = self.running_host(id, incarnation).map(|host| host.tick_ms) {
-                    self.deliver(id, Input::Tick(1));
+                    self.deliver(id, ProcessInput::Tick(1));
                     self.schedule_at(self.now + tick_ms, Event::Tick(id, incarnation));
                 }
             }
@@ -371,11 +371,11 @@ impl World {
     }
 
     /// Adds an input for the process that a host runs, if there is one.
-    fn deliver(&mut self, id: MemberId, input: Input) {
+    fn deliver(&mut self, id: MemberId, input: ProcessInput) {
         if let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) {
             // A busy process gets one input for all of its ticks.
-            match (process.inbox.iter_mut().find(|known| matches!(known, Input::Tick(_))), &input) {
-                (Some(Input::Tick(passed)), Input::Tick(more)) => *passed += more,
+            match (process.inbox.iter_mut().find(|known| matches!(known, ProcessInput::Tick(_))), &input) {
+                (Some(ProcessInput::Tick(passed)), ProcessInput::Tick(more)) => *passed += more,
                 _ => process.inbox.push(input),
             }
             self.schedule_wake(id);
@@ -422,18 +422,18 @@ impl World {
         // Simulate the handshakes, in which both sides report their feature level.
         let others: Vec<MemberId> = self.hosts.keys().copied().filter(|other| *other != id).collect();
         for other in others {
-            self.schedule_within(100, Event::Arrive(other, Input::Level(id)));
-            self.schedule_within(100, Event::ArriveAtIncarnation(id, incarnation, Input::Level(other)));
+            self.schedule_within(100, Event::Arrive(other, ProcessInput::Level(id)));
+            self.schedule_within(100, Event::ArriveAtIncarnation(id, incarnation, ProcessInput::Level(other)));
         }
         self.check_member(id)
     }
 
     /// Stops the host after an expected exit, and fails the run after an unexpected exit.
-    fn handle_exit(&mut self, id: MemberId, end: Option<Exit>) -> Verdict {
+    fn handle_exit(&mut self, id: MemberId, end: Option<ProcessExit>) -> Verdict {
         match end {
             None => Ok(()),
-            Some(Exit::Broken(description)) => Err(format!("member {id}: {description}")),
-            Some(Exit::Planned) => {
+            Some(ProcessExit::Broken(description)) => Err(format!("member {id}: {description}")),
+            Some(ProcessExit::Planned) => {
                 self.stop_process(id);
                 Ok(())
             }
@@ -455,8 +455,8 @@ impl World {
         let within = if self.hosts[&id].loses_power { 4_000 } else { 20 };
         for other in others {
             if !self.network.is_cut(id, other, self.now) {
-                self.schedule_within(within, Event::Arrive(other, Input::Disconnected(id)));
-                self.schedule_within(within, Event::Arrive(other, Input::Unreachable(id)));
+                self.schedule_within(within, Event::Arrive(other, ProcessInput::Disconnected(id)));
+                self.schedule_within(within, Event::Arrive(other, ProcessInput::Unreachable(id)));
             }
         }
         let broken =
@@ -472,7 +472,7 @@ impl World {
         }
     }
 
-    fn handle_output(&mut self, id: MemberId, step_output: Result<StepOutput, Exit>) -> Verdict {
+    fn handle_output(&mut self, id: MemberId, step_output: Result<StepOutput, ProcessExit>) -> Verdict {
         let step_output = match step_output {
             Ok(step_output) => step_output,
             // The output of the last step is lost. Its applied entries are checked after the restart.
@@ -490,7 +490,7 @@ impl World {
             let sent = self.now + post.after_ms;
             let Some(file) = post.file else {
                 for time in self.network.arrival_times(id, post.to, sent) {
-                    self.schedule_at(time, Event::Arrive(post.to, Input::Message(post.message.clone())));
+                    self.schedule_at(time, Event::Arrive(post.to, ProcessInput::Message(post.message.clone())));
                 }
                 continue;
             };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use knarr_base::{Disk, MemberId, Rng, SeededRng};
 use knarr_raft::{OpenError, SnapshotPiece, SnapshotReceiver};
 
-use super::{Event, Input, World};
+use super::{Event, GroupSimulation, ProcessInput};
 use crate::invariants::Verdict;
 
 /// The links between hosts, each with a state per direction.
@@ -75,7 +75,7 @@ pub(super) struct SnapshotTransfer {
     pub incoming: Option<SnapshotReceiver>,
 }
 
-impl World {
+impl GroupSimulation {
     /// Delivers the next piece of a snapshot file, or fails the transfer.
     pub(super) fn deliver_piece(&mut self, number: u64) -> Verdict {
         let piece_bytes = 1 + self.rng.below(20_000) as usize;
@@ -104,7 +104,7 @@ impl World {
             Ok(Some(incoming)) => match incoming.finish() {
                 Ok(received) => {
                     let message = transfer.message.clone();
-                    self.deliver(to, Input::Snapshot(message, received, number));
+                    self.deliver(to, ProcessInput::Snapshot(message, received, number));
                     self.schedule_within(4_000, Event::TransferTimeout(number));
                 }
                 Err(OpenError::Disk(_)) => self.finish_transfer(number, false),
@@ -128,7 +128,7 @@ impl World {
                 Event::ArriveAtIncarnation(
                     transfer.from,
                     transfer.from_incarnation,
-                    Input::Sent(transfer.to, whole && !cut),
+                    ProcessInput::Sent(transfer.to, whole && !cut),
                 ),
             );
         }

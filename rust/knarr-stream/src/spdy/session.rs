@@ -87,7 +87,7 @@ impl Session {
     }
 
     /// Removes and returns the bytes that are waiting to be sent, which may be none.
-    pub fn output(&mut self) -> Bytes {
+    pub fn take_output(&mut self) -> Bytes {
         self.output.split().freeze()
     }
 
@@ -155,7 +155,7 @@ impl Session {
     }
 
     /// The number of streams with at least one open direction.
-    pub fn open_streams(&self) -> usize {
+    pub fn open_stream_count(&self) -> usize {
         self.streams.len()
     }
 

@@ -1,12 +1,12 @@
 //! The reader: a recursive descent parser over valid UTF-8.
 
-use super::{DEPTH_MAX, Document, Duplicates, STORED_DEPTH_MAX};
+use super::{DEPTH_MAX, Document, DuplicateKeys, STORED_DEPTH_MAX};
 use crate::map::SMALL_MAX;
 use crate::{Error, Map, Str, Value};
 use std::borrow::Cow;
 
 /// Bytes that end a run of unescaped characters in a string: quote, backslash, control characters.
-const STOPS: [bool; 256] = {
+const STOP_BYTES: [bool; 256] = {
     let mut table = [false; 256];
     let mut i = 0;
     while i < 0x20 {
@@ -30,13 +30,13 @@ fn stop_mask(word: u64) -> u64 {
 }
 
 /// The number of slots allocated at a time. Most documents need no more.
-const SLOTS: usize = 32;
+const SLOTS_PER_ALLOCATION: usize = 32;
 
 /// A parsed value of an unfinished array or object. The key is empty for an array item.
 type Slot = (Str, Value);
 
 /// An unused slot. It holds an empty string to be filled in place, because most values are strings.
-const EMPTY: Slot = (Str::const_new(""), Value::Str(Str::const_new("")));
+const EMPTY_SLOT: Slot = (Str::const_new(""), Value::Str(Str::const_new("")));
 
 /// The maximum length in bytes of a string that is stored inline.
 const INLINE_MAX: usize = size_of::<Str>();
@@ -91,7 +91,7 @@ fn key_fingerprint(key: &str) -> u64 {
 
 #[inline]
 fn take_slot(slot: &mut Slot) -> Slot {
-    std::mem::replace(slot, EMPTY)
+    std::mem::replace(slot, EMPTY_SLOT)
 }
 
 /// A parse result. The error is boxed to keep the result small, since every nesting level returns one.
@@ -103,7 +103,7 @@ pub(super) struct Reader<'t> {
     at: usize,
     depth: usize,
     depth_max: usize,
-    duplicates: Duplicates,
+    duplicates: DuplicateKeys,
     /// A stack with the values of all open containers, followed by empty slots. Values are written in place, because
     /// moving freshly written data stalls the processor. A finished container collects its values with one allocation
     /// of the right size.
@@ -121,7 +121,7 @@ impl<'t> Reader<'t> {
             at: 0,
             depth: 0,
             depth_max: DEPTH_MAX,
-            duplicates: Duplicates::default(),
+            duplicates: DuplicateKeys::default(),
             slots: Vec::new(),
             used: 0,
             skips_managed_fields: false,
@@ -178,7 +178,7 @@ impl<'t> Reader<'t> {
     fn allocate_slot(&mut self) -> usize {
         let at = self.used;
         if at == self.slots.len() {
-            self.slots.resize_with(at + SLOTS, || EMPTY);
+            self.slots.resize_with(at + SLOTS_PER_ALLOCATION, || EMPTY_SLOT);
         }
         self.used += 1;
         at
@@ -286,7 +286,7 @@ impl<'t> Reader<'t> {
                     && self.slots[link.at].0 == "metadata"
                 {
                     self.skip_container()?;
-                    self.slots[at] = EMPTY;
+                    self.slots[at] = EMPTY_SLOT;
                     self.used = at;
                 } else {
                     self.read_value(&here)?;
@@ -321,7 +321,7 @@ impl<'t> Reader<'t> {
         if let Some((_, known)) = others[first..].iter_mut().find(|(key, _)| *key == rest[0].0) {
             std::mem::swap(known, &mut rest[0].1);
             self.report_duplicate(newest);
-            self.slots[newest.at] = EMPTY;
+            self.slots[newest.at] = EMPTY_SLOT;
             self.used = newest.at;
         }
     }
@@ -391,7 +391,7 @@ impl<'t> Reader<'t> {
                 return;
             }
         }
-        let n = tail.iter().position(|&b| STOPS[b as usize]).unwrap_or(tail.len());
+        let n = tail.iter().position(|&b| STOP_BYTES[b as usize]).unwrap_or(tail.len());
         self.at += words.len() * 8 + n;
     }
 

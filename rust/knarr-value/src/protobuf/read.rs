@@ -173,7 +173,7 @@ impl Decoder<'_> {
         }
         let unknown = super::unwrap(raw)?;
         let (group, version) = unknown.api_version.split_once('/').unwrap_or(("", unknown.api_version));
-        let Some(id) = self.types.kind(group, version, unknown.kind) else {
+        let Some(id) = self.types.id_of_kind(group, version, unknown.kind) else {
             return Err(wire::wire_error(format!("no kind {} of {} is known", unknown.kind, unknown.api_version)));
         };
         let mut value = self.decode_object(id, unknown.raw)?;

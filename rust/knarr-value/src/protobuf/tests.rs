@@ -29,7 +29,7 @@ fn golden_objects_of_every_kind_go_both_ways() {
         let bytes = std::fs::read(&path).unwrap();
         let envelope = unwrap(&bytes).unwrap();
         let (group, version) = envelope.api_version.split_once('/').unwrap_or(("", envelope.api_version));
-        let Some(id) = TYPES.kind(group, version, envelope.kind) else { continue };
+        let Some(id) = TYPES.id_of_kind(group, version, envelope.kind) else { continue };
         seen += 1;
         let name = path.file_stem().unwrap().to_string_lossy().into_owned();
         let mut expected = json::from_slice(&std::fs::read(path.with_extension("json")).unwrap()).unwrap();
@@ -54,7 +54,7 @@ fn golden_objects_of_every_kind_go_both_ways() {
 }
 
 fn id(kind: &str) -> TypeId {
-    TYPES.kind("", "v1", kind).unwrap()
+    TYPES.id_of_kind("", "v1", kind).unwrap()
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn errors_name_the_path() {
     let e = decode(&TYPES, id("Pod"), &[0x12, 0x03, 0xf8, 0x7f, 0x01]).unwrap_err();
     assert_eq!(e.to_string(), "protobuf: spec: unknown field 2047 of io.k8s.api.core.v1.PodSpec");
     assert!(decode_with(&TYPES, id("Pod"), &[0x12, 0x03, 0xf8, 0x7f, 0x01], UnknownFields::Skip).is_ok());
-    let table = encode(&TYPES, TYPES.kind("meta.k8s.io", "v1", "Table").unwrap(), &value!({})).unwrap_err();
+    let table = encode(&TYPES, TYPES.id_of_kind("meta.k8s.io", "v1", "Table").unwrap(), &value!({})).unwrap_err();
     assert_eq!(table.to_string(), "protobuf: io.k8s.apimachinery.pkg.apis.meta.v1.Table has no protobuf form");
 }
 
@@ -193,7 +193,7 @@ fn of_type(id: TypeId, depth: u32) -> BoxedStrategy<Value> {
 }
 
 fn round_trips(group: &str, version: &str, kind: &str) {
-    let id = TYPES.kind(group, version, kind).unwrap();
+    let id = TYPES.id_of_kind(group, version, kind).unwrap();
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig::with_cases(64));
     let law = |v: Value| {
         let bytes = encode(&TYPES, id, &v).unwrap();

@@ -12,7 +12,7 @@ const TABLE: &str = r##"{"format":1,"types":[
 fn tables_are_read() {
     let t = TypeTable::load(TABLE.as_bytes()).unwrap();
     let id = t.id("x.Outer").unwrap();
-    assert_eq!(t.kind("", "v1", "Outer"), Some(id));
+    assert_eq!(t.id_of_kind("", "v1", "Outer"), Some(id));
     let outer = t.get(id);
     let list = outer.field("list").unwrap();
     assert_eq!((list.list, list.patch, list.keys.len()), (ListType::Map, PatchStrategy::MergeRetainKeys, 1));

@@ -4,13 +4,13 @@ use crate::Error;
 
 /// A source position. `line` counts from 1; `column` and `chars` count characters from 0.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Mark {
+pub(super) struct SourcePosition {
     pub line: usize,
     pub column: usize,
     pub chars: usize,
 }
 
-impl Mark {
+impl SourcePosition {
     pub fn error(self, message: impl Into<String>) -> Error {
         Error::Yaml { message: message.into(), line: self.line, column: self.column + 1 }
     }
@@ -24,12 +24,12 @@ pub(super) fn is_blank(c: char) -> bool {
 }
 
 /// Whether the character is a line break in YAML 1.1.
-pub(super) fn is_break(c: char) -> bool {
+pub(super) fn is_line_break(c: char) -> bool {
     matches!(c, '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}')
 }
 
 pub(super) fn ends_line(c: char) -> bool {
-    c == END || is_break(c)
+    c == END || is_line_break(c)
 }
 
 pub(super) fn ends_word(c: char) -> bool {
@@ -43,7 +43,7 @@ pub(super) fn is_flow_indicator(c: char) -> bool {
 #[derive(Clone)]
 pub(super) struct Cursor<'t> {
     pub rest: &'t str,
-    pub mark: Mark,
+    pub mark: SourcePosition,
 }
 
 impl<'t> Cursor<'t> {
@@ -53,7 +53,7 @@ impl<'t> Cursor<'t> {
             let line = text[..at].matches('\n').count() + 1;
             return Err(Error::Yaml { message: "control characters are not allowed".to_owned(), line, column: 0 });
         }
-        Ok(Cursor { rest: text, mark: Mark { line: 1, column: 0, chars: 0 } })
+        Ok(Cursor { rest: text, mark: SourcePosition { line: 1, column: 0, chars: 0 } })
     }
 
     pub fn peek(&self) -> char {
@@ -85,7 +85,7 @@ impl<'t> Cursor<'t> {
 
     /// Consumes a line break and returns it as `\n`. Unicode's line and paragraph separators are kept.
     pub fn take_break(&mut self) -> Option<char> {
-        if !is_break(self.peek()) {
+        if !is_line_break(self.peek()) {
             return None;
         }
         if self.rest.starts_with("\r\n") {

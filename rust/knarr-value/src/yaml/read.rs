@@ -7,7 +7,7 @@ use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use hashbrown::HashSet;
 
 use super::tree::{CORE_TAG_PREFIX, Content, Node};
-use crate::json::{DUPLICATES_MAX, Duplicates};
+use crate::json::{DUPLICATES_MAX, DuplicateKeys};
 use crate::{Document, Error, Map, Str, Value, json};
 
 /// A step from a collection to one of its nodes.
@@ -20,7 +20,7 @@ pub enum Step {
 #[derive(Default)]
 struct Reader {
     path: Vec<Step>,
-    duplicates: Duplicates,
+    duplicates: DuplicateKeys,
     repeated: Vec<(usize, String)>,
 }
 

@@ -36,7 +36,11 @@ impl LineBreaks {
 }
 
 /// Reads an unquoted scalar and the whitespace after it. Also returns whether that whitespace has a line break.
-pub(super) fn read_plain(cursor: &mut Cursor<'_>, parent: Option<usize>, in_flow: bool) -> Result<(Str, bool), Error> {
+pub(super) fn read_plain_scalar(
+    cursor: &mut Cursor<'_>,
+    parent: Option<usize>,
+    in_flow: bool,
+) -> Result<(Str, bool), Error> {
     let indent = parent.map_or(0, |column| column + 1);
     let (mut text, mut blanks, mut breaks) = (Str::default(), "", LineBreaks::default());
     while !cursor.at_document_marker() && cursor.peek() != '#' {
@@ -78,7 +82,7 @@ fn read_plain_word<'t>(cursor: &mut Cursor<'t>, in_flow: bool) -> &'t str {
 }
 
 /// Reads a scalar in single or double quotes. Its later lines need no indentation.
-pub(super) fn read_quoted(cursor: &mut Cursor<'_>) -> Result<Str, Error> {
+pub(super) fn read_quoted_scalar(cursor: &mut Cursor<'_>) -> Result<Str, Error> {
     let start = cursor.mark;
     let quote = cursor.take();
     let mut text = Str::default();
@@ -169,7 +173,7 @@ fn read_hex(cursor: &mut Cursor<'_>, digits: usize) -> Result<u32, Error> {
 }
 
 /// Reads a scalar that begins with `|` or `>`.
-pub(super) fn read_block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Result<Str, Error> {
+pub(super) fn read_block_scalar(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Result<Str, Error> {
     let folded = cursor.take() == '>';
     let (mut chomping, mut indent) = (None, None);
     loop {

@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use super::cursor::{Cursor, END, Mark, ends_word, is_blank, is_flow_indicator};
+use super::cursor::{Cursor, END, SourcePosition, ends_word, is_blank, is_flow_indicator};
 use super::scalars;
 use crate::{Error, Str};
 
@@ -48,7 +48,7 @@ pub(super) enum Token<'t> {
 
 struct QueuedToken<'t> {
     token: Token<'t>,
-    mark: Mark,
+    mark: SourcePosition,
     may_be_key: bool,
 }
 
@@ -57,12 +57,12 @@ struct QueuedToken<'t> {
 struct KeyCandidate {
     /// The token's index in the stream.
     number: usize,
-    mark: Mark,
+    mark: SourcePosition,
     /// The token is in the column of a block collection, so it must be a key.
     required: bool,
 }
 
-pub(super) struct Tokens<'t> {
+pub(super) struct Tokenizer<'t> {
     cursor: Cursor<'t>,
     queue: VecDeque<QueuedToken<'t>>,
     taken: usize,
@@ -76,9 +76,9 @@ pub(super) struct Tokens<'t> {
     before_node: bool,
 }
 
-impl<'t> Tokens<'t> {
+impl<'t> Tokenizer<'t> {
     pub fn new(text: &'t str) -> Result<Self, Error> {
-        Ok(Tokens {
+        Ok(Tokenizer {
             cursor: Cursor::new(text)?,
             queue: VecDeque::new(),
             taken: 0,
@@ -90,7 +90,7 @@ impl<'t> Tokens<'t> {
         })
     }
 
-    pub fn peek(&mut self) -> Result<(&Token<'t>, Mark), Error> {
+    pub fn peek(&mut self) -> Result<(&Token<'t>, SourcePosition), Error> {
         while self.queue.front().is_none_or(|next| next.may_be_key && self.is_within_key_range(next.mark)) {
             self.scan()?;
         }
@@ -101,14 +101,14 @@ impl<'t> Tokens<'t> {
         Ok((&self.queue[0].token, self.queue[0].mark))
     }
 
-    pub fn take(&mut self) -> Result<(Token<'t>, Mark), Error> {
+    pub fn take(&mut self) -> Result<(Token<'t>, SourcePosition), Error> {
         let mark = self.peek()?.1;
         self.taken += 1;
         Ok((self.queue.pop_front().map_or(Token::End, |next| next.token), mark))
     }
 
     /// Takes the next token if it is `token`.
-    pub fn take_if(&mut self, token: &Token<'_>) -> Result<Option<Mark>, Error> {
+    pub fn take_if(&mut self, token: &Token<'_>) -> Result<Option<SourcePosition>, Error> {
         if self.peek()?.0 == token { Ok(Some(self.take()?.1)) } else { Ok(None) }
     }
 
@@ -117,11 +117,11 @@ impl<'t> Tokens<'t> {
     }
 
     /// Whether a colon here could belong to a key that begins at `mark`.
-    fn is_within_key_range(&self, mark: Mark) -> bool {
+    fn is_within_key_range(&self, mark: SourcePosition) -> bool {
         mark.line == self.cursor.mark.line && self.cursor.mark.chars <= mark.chars + KEY_CHARS_MAX
     }
 
-    fn push(&mut self, token: Token<'t>, mark: Mark) {
+    fn push(&mut self, token: Token<'t>, mark: SourcePosition) {
         self.before_node = matches!(token, Token::Open(_) | Token::Comma | Token::Value);
         self.queue.push_back(QueuedToken { token, mark, may_be_key: false });
     }
@@ -152,14 +152,14 @@ impl<'t> Tokens<'t> {
             ':' if ends_word(next) || (self.in_flow() && !is_text) => {
                 let has_key = self.confirm_key();
                 if !has_key {
-                    self.drop_candidate()?;
+                    self.drop_key_candidate()?;
                     self.open_block(Token::BlockMapping, "mapping values")?;
                 }
                 (Token::Value, !has_key && !self.in_flow())
             }
             '|' | '>' if !self.in_flow() => {
-                self.drop_candidate()?;
-                let text = scalars::read_block(&mut self.cursor, self.indents.last().copied())?;
+                self.drop_key_candidate()?;
+                let text = scalars::read_block_scalar(&mut self.cursor, self.indents.last().copied())?;
                 self.key_allowed = true;
                 self.push(Token::Scalar { text, plain: false }, mark);
                 return Ok(());
@@ -167,7 +167,7 @@ impl<'t> Tokens<'t> {
             '|' | '>' | '%' | '@' | '`' => return Err(mark.error(NO_TOKEN)),
             _ => return self.scan_node(c),
         };
-        self.drop_candidate()?;
+        self.drop_key_candidate()?;
         if matches!(token, Token::Close(_)) {
             self.candidate = self.outer.pop().flatten();
         }
@@ -180,7 +180,7 @@ impl<'t> Tokens<'t> {
     fn scan_document_boundary(&mut self, c: char) -> Result<(), Error> {
         let mut mark = self.cursor.mark;
         self.close_blocks(0);
-        self.drop_candidate()?;
+        self.drop_key_candidate()?;
         self.key_allowed = false;
         let token = match c {
             END => {
@@ -203,7 +203,7 @@ impl<'t> Tokens<'t> {
         let mark = self.cursor.mark;
         let may_be_key = std::mem::take(&mut self.key_allowed);
         if may_be_key {
-            self.drop_candidate()?;
+            self.drop_key_candidate()?;
             let required = !self.in_flow() && self.indents.last() == Some(&mark.column);
             self.candidate = Some(KeyCandidate { number: self.taken + self.queue.len(), mark, required });
         }
@@ -216,10 +216,10 @@ impl<'t> Tokens<'t> {
             '&' => Token::Anchor(self.scan_anchor_name()?),
             '*' => Token::Alias(self.scan_anchor_name()?),
             '!' => Token::Tag(self.scan_tag()?),
-            '\'' | '"' => Token::Scalar { text: scalars::read_quoted(&mut self.cursor)?, plain: false },
+            '\'' | '"' => Token::Scalar { text: scalars::read_quoted_scalar(&mut self.cursor)?, plain: false },
             _ => {
                 let (parent, in_flow) = (self.indents.last().copied(), self.in_flow());
-                let (text, ended_line) = scalars::read_plain(&mut self.cursor, parent, in_flow)?;
+                let (text, ended_line) = scalars::read_plain_scalar(&mut self.cursor, parent, in_flow)?;
                 self.key_allowed = ended_line;
                 Token::Scalar { text, plain: true }
             }
@@ -296,7 +296,7 @@ impl<'t> Tokens<'t> {
         true
     }
 
-    fn drop_candidate(&mut self) -> Result<(), Error> {
+    fn drop_key_candidate(&mut self) -> Result<(), Error> {
         let Some(key) = self.candidate.take() else { return Ok(()) };
         if key.required {
             return Err(key.mark.error(NO_COLON));

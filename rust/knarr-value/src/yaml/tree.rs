@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use super::cursor::Mark;
-use super::tokens::{Token, Tokens};
+use super::cursor::SourcePosition;
+use super::tokens::{Token, Tokenizer};
 use super::{COPIED_BYTES_BASE, COPIED_BYTES_PER_BYTE};
 use crate::json::DEPTH_MAX;
 use crate::{Error, Str, Value};
@@ -36,18 +36,18 @@ pub enum Content {
 }
 
 impl Node {
-    fn new(content: Content, mark: Mark) -> Node {
+    fn new(content: Content, mark: SourcePosition) -> Node {
         Node { line: mark.line, tag: None, content }
     }
 
-    fn empty(mark: Mark) -> Node {
+    fn empty(mark: SourcePosition) -> Node {
         Node::new(Content::Scalar { text: Str::default(), plain: true }, mark)
     }
 }
 
 /// The syntactic context of a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Context {
+enum NodeContext {
     Flow,
     Block,
     /// In a block mapping, where a sequence need not be indented.
@@ -63,7 +63,7 @@ struct AnchoredNode {
 }
 
 struct Parser<'t> {
-    tokens: Tokens<'t>,
+    tokens: Tokenizer<'t>,
     /// The anchors by name. The value is None while the anchor's node is still being parsed.
     anchors: HashMap<&'t str, Option<AnchoredNode>>,
     /// The `%TAG` directives: maps each handle, without its first `!`, to its prefix.
@@ -79,7 +79,7 @@ struct Parser<'t> {
 /// Parses a stream into the root node of each document, including empty documents.
 pub(super) fn parse_documents(text: &str) -> Result<Vec<Node>, Error> {
     let mut parser = Parser {
-        tokens: Tokens::new(text)?,
+        tokens: Tokenizer::new(text)?,
         anchors: HashMap::new(),
         handles: HashMap::new(),
         bytes: 0,
@@ -116,7 +116,7 @@ impl<'t> Parser<'t> {
         let root = match start {
             None if needs_start => return Err(mark.error("did not find expected <document start>")),
             Some(start) if ends_document(next) => Node::empty(start),
-            _ => self.parse_node(Context::Block, 0)?,
+            _ => self.parse_node(NodeContext::Block, 0)?,
         };
         // Reject trailing content. go-yaml would silently drop lines that are indented less than the first.
         let (next, mark) = self.tokens.peek()?;
@@ -124,7 +124,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a node with its anchor and tag. `depth` is the number of enclosing collections.
-    fn parse_node(&mut self, context: Context, depth: usize) -> Result<Node, Error> {
+    fn parse_node(&mut self, context: NodeContext, depth: usize) -> Result<Node, Error> {
         let (first, start) = self.tokens.peek()?;
         if let Token::Alias(name) = *first {
             self.tokens.take()?;
@@ -162,7 +162,7 @@ impl<'t> Parser<'t> {
         Ok(node)
     }
 
-    fn resolve_alias(&mut self, name: &str, mark: Mark, depth: usize) -> Result<Node, Error> {
+    fn resolve_alias(&mut self, name: &str, mark: SourcePosition, depth: usize) -> Result<Node, Error> {
         let (node, bytes, height) = match self.anchors.get(name) {
             None => return Err(mark.error(format!("unknown anchor '{name}' referenced"))),
             Some(None) => return Err(mark.error(format!("anchor '{name}' value contains itself"))),
@@ -174,7 +174,7 @@ impl<'t> Parser<'t> {
         Ok(Node { line: mark.line, ..node })
     }
 
-    fn charge_expansion_budget(&mut self, bytes: usize, mark: Mark) -> Result<(), Error> {
+    fn charge_expansion_budget(&mut self, bytes: usize, mark: SourcePosition) -> Result<(), Error> {
         let left = self.copies_left.checked_sub(bytes);
         self.copies_left = left.ok_or_else(|| mark.error("document contains excessive aliasing"))?;
         Ok(())
@@ -185,7 +185,7 @@ impl<'t> Parser<'t> {
         if depth > DEPTH_MAX { Err(Error::TooDeep) } else { Ok(()) }
     }
 
-    fn expand_tag(&mut self, written: &str, mark: Mark) -> Result<String, Error> {
+    fn expand_tag(&mut self, written: &str, mark: SourcePosition) -> Result<String, Error> {
         if let Some(verbatim) = written.strip_prefix('<') {
             return verbatim
                 .strip_suffix('>')
@@ -208,9 +208,9 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a scalar or collection. Returns None if the next token starts neither.
-    fn parse_content(&mut self, context: Context, depth: usize) -> Result<Option<Content>, Error> {
+    fn parse_content(&mut self, context: NodeContext, depth: usize) -> Result<Option<Content>, Error> {
         let opening = match self.tokens.peek()?.0 {
-            Token::Item if context == Context::Entry => Token::Item,
+            Token::Item if context == NodeContext::Entry => Token::Item,
             Token::BlockSequence | Token::BlockMapping | Token::Open(_) | Token::Scalar { .. } => self.tokens.take()?.0,
             _ => return Ok(None),
         };
@@ -229,17 +229,17 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the node after the indicator at `mark`. Returns an empty node if it is omitted.
-    fn parse_optional_node(&mut self, context: Context, mark: Mark, depth: usize) -> Result<Node, Error> {
+    fn parse_optional_node(&mut self, context: NodeContext, mark: SourcePosition, depth: usize) -> Result<Node, Error> {
         let absent = match self.tokens.peek()?.0 {
-            Token::Value | Token::Key | Token::BlockEnd => context != Context::Flow,
-            Token::Item => context == Context::Block,
-            Token::Comma | Token::Close(_) => context == Context::Flow,
+            Token::Value | Token::Key | Token::BlockEnd => context != NodeContext::Flow,
+            Token::Item => context == NodeContext::Block,
+            Token::Comma | Token::Close(_) => context == NodeContext::Flow,
             _ => false,
         };
         if absent { Ok(self.empty_node(mark)) } else { self.parse_node(context, depth) }
     }
 
-    fn empty_node(&mut self, mark: Mark) -> Node {
+    fn empty_node(&mut self, mark: SourcePosition) -> Node {
         self.bytes += size_of::<Value>();
         Node::empty(mark)
     }
@@ -252,7 +252,7 @@ impl<'t> Parser<'t> {
     fn parse_block_sequence(&mut self, indented: bool, depth: usize) -> Result<Content, Error> {
         let mut items = Vec::new();
         while let Some(mark) = self.tokens.take_if(&Token::Item)? {
-            items.push(self.parse_optional_node(Context::Block, mark, depth)?);
+            items.push(self.parse_optional_node(NodeContext::Block, mark, depth)?);
         }
         if indented {
             self.expect(&Token::BlockEnd, "'-' indicator")?;
@@ -263,18 +263,18 @@ impl<'t> Parser<'t> {
     fn parse_block_mapping(&mut self, depth: usize) -> Result<Content, Error> {
         let mut entries = Vec::new();
         while let Some(mark) = self.tokens.take_if(&Token::Key)? {
-            entries.push(self.parse_entry(Context::Entry, mark, depth)?);
+            entries.push(self.parse_entry(NodeContext::Entry, mark, depth)?);
         }
         self.expect(&Token::BlockEnd, "key")?;
         Ok(Content::Mapping(entries.into()))
     }
 
-    fn parse_entry(&mut self, context: Context, mark: Mark, depth: usize) -> Result<(Node, Node), Error> {
+    fn parse_entry(&mut self, context: NodeContext, mark: SourcePosition, depth: usize) -> Result<(Node, Node), Error> {
         let key = self.parse_optional_node(context, mark, depth)?;
         Ok((key, self.parse_value(context, mark, depth)?))
     }
 
-    fn parse_value(&mut self, context: Context, key: Mark, depth: usize) -> Result<Node, Error> {
+    fn parse_value(&mut self, context: NodeContext, key: SourcePosition, depth: usize) -> Result<Node, Error> {
         match self.tokens.take_if(&Token::Value)? {
             Some(colon) => self.parse_optional_node(context, colon, depth),
             None => Ok(self.empty_node(key)),
@@ -298,9 +298,9 @@ impl<'t> Parser<'t> {
                 Some(mark) => {
                     self.check_depth(depth + 1)?;
                     self.bytes += size_of::<Value>();
-                    Node::new(Content::Mapping([self.parse_entry(Context::Flow, mark, depth + 1)?].into()), mark)
+                    Node::new(Content::Mapping([self.parse_entry(NodeContext::Flow, mark, depth + 1)?].into()), mark)
                 }
-                None => self.parse_node(Context::Flow, depth)?,
+                None => self.parse_node(NodeContext::Flow, depth)?,
             });
         }
         Ok(Content::Sequence(items.into()))
@@ -312,8 +312,8 @@ impl<'t> Parser<'t> {
             // `Key` is optional: a JSON key has no such token if it is very long or its colon is on a later line.
             self.tokens.take_if(&Token::Key)?;
             let mark = self.tokens.peek()?.1;
-            let key = self.parse_node(Context::Flow, depth)?;
-            entries.push((key, self.parse_value(Context::Flow, mark, depth)?));
+            let key = self.parse_node(NodeContext::Flow, depth)?;
+            entries.push((key, self.parse_value(NodeContext::Flow, mark, depth)?));
         }
         Ok(Content::Mapping(entries.into()))
     }

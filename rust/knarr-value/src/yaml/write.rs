@@ -20,7 +20,7 @@ pub(super) fn write_document(value: &Value, out: &mut String) {
     }
 }
 
-fn pad(out: &mut String, n: usize) {
+fn write_spaces(out: &mut String, n: usize) {
     out.extend(std::iter::repeat_n(' ', n));
 }
 
@@ -30,13 +30,13 @@ fn write_map(m: &crate::Map, column: usize, out: &mut String) {
     merge_sort(&mut entries, &|a, b| compare_keys(a.0, b.0));
     for (i, (key, value)) in entries.into_iter().enumerate() {
         if i > 0 || out.is_empty() || out.ends_with('\n') {
-            pad(out, column);
+            write_spaces(out, column);
         }
         if key.len() > SIMPLE_KEY_BYTES_MAX {
             out.push_str("? ");
             write_string(key, column + 2, false, out);
             out.push('\n');
-            pad(out, column);
+            write_spaces(out, column);
             out.push_str(": ");
             write_after_indicator(value, column + 2, out);
             continue;
@@ -65,7 +65,7 @@ fn write_map(m: &crate::Map, column: usize, out: &mut String) {
 fn write_list(items: &[Value], column: usize, out: &mut String) {
     for (i, item) in items.iter().enumerate() {
         if i > 0 || out.is_empty() || out.ends_with('\n') {
-            pad(out, column);
+            write_spaces(out, column);
         }
         out.push_str("- ");
         write_after_indicator(item, column + 2, out);
@@ -278,7 +278,7 @@ fn write_folded(s: &str, indent: usize, key: bool, quoted: bool, out: &mut Strin
         let inside = !quoted || (i > 0 && next.is_some());
         if c == ' ' && !key && last != ' ' && at > WIDTH && inside && next != Some(' ') {
             out.push('\n');
-            pad(out, indent);
+            write_spaces(out, indent);
             at = indent;
         } else {
             out.push(c);
@@ -301,7 +301,7 @@ fn write_literal_block(s: &str, indent: usize, out: &mut String) {
     for line in s.strip_suffix('\n').unwrap_or(s).split('\n') {
         out.push('\n');
         if !line.is_empty() {
-            pad(out, indent);
+            write_spaces(out, indent);
             out.push_str(line);
         }
     }
@@ -331,7 +331,7 @@ fn write_double_quoted(s: &str, indent: usize, key: bool, out: &mut String) {
             '\u{2029}' => out.push_str("\\P"),
             ' ' if !key && !blank && at > WIDTH && i > 0 && i + 1 < chars.len() => {
                 out.push('\n');
-                pad(out, indent);
+                write_spaces(out, indent);
                 if chars[i + 1] == ' ' {
                     out.push('\\');
                 }

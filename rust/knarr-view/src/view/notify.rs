@@ -7,7 +7,7 @@ use super::{OwnershipChanges, View};
 use crate::Error;
 use crate::path::OWNERS;
 use crate::record::Record;
-use crate::scan::text_of;
+use crate::scan::unquote_json;
 use crate::selector::Selector;
 
 impl View {
@@ -109,7 +109,7 @@ impl View {
                 .collect(),
             Mapping::Field { slot } => match self.pool.text(record.slots[*slot]) {
                 b"" | b"\"\"" => Vec::new(),
-                text => vec![format!("/{}", text_of(text))],
+                text => vec![format!("/{}", unquote_json(text))],
             },
             Mapping::Label { name } => {
                 let value = self.labels(record).iter().find(|(key, _)| key == name);

@@ -8,8 +8,8 @@ use knarr_store::{KeySpace, StoreError};
 
 use super::{Backlog, Events, Watcher};
 use crate::class::{DecodedChange, Key, Selection};
-use crate::event::{Entry, Kind};
-use crate::hub::State;
+use crate::event::{Kind, RingEntry};
+use crate::hub::ResourceWatchState;
 use crate::replays::Replay;
 
 /// Maximum revisions of store history to replay for a watch of one name or node. Beyond this, the client must relist by
@@ -17,7 +17,7 @@ use crate::replays::Replay;
 const NARROW_HISTORY_MAX: u64 = 10_000;
 
 /// A change in the ring that may concern a class: its position, and its effect if that is already known.
-type Candidate = (u64, Arc<Entry>, Option<Kind>);
+type Candidate = (u64, Arc<RingEntry>, Option<Kind>);
 
 impl Watcher {
     /// Queues the events missed since `last`. If they are gone, returns the oldest available revision as the error.
@@ -76,8 +76,8 @@ impl Watcher {
     }
 
     /// Returns, in order, the ring entries from `start` onwards that may match this watcher's class.
-    fn candidates(&self, state: &mut State, start: u64) -> Vec<Candidate> {
-        let State { ring, classes, occurrences, .. } = state;
+    fn candidates(&self, state: &mut ResourceWatchState, start: u64) -> Vec<Candidate> {
+        let ResourceWatchState { ring, classes, occurrences, .. } = state;
         let (indexed, prefix) = (classes.indexed(), self.resource.prefix.len());
         let class = classes.get_mut(self.class);
         let at = |position: u64, kind| Some((position, Arc::clone(ring.get(position)?), kind));
@@ -87,7 +87,7 @@ impl Watcher {
         }
         let namespace = class.selection.namespace.as_deref();
         let unknown = |range| {
-            let is_in = |entry: &Entry| namespace.is_none_or(|it| it == Key::parse(&entry.key[prefix..]).namespace);
+            let is_in = |entry: &RingEntry| namespace.is_none_or(|it| it == Key::parse(&entry.key[prefix..]).namespace);
             let found = ring.range(range).filter(move |(_, entry)| is_in(entry));
             found.map(|(position, entry)| (position, Arc::clone(entry), None))
         };
@@ -97,10 +97,10 @@ impl Watcher {
         unknown(start..covered.start).chain(known).chain(unknown(covered.end..ring.end_position())).collect()
     }
 
-    fn match_candidates(&self, candidates: Vec<Candidate>, selection: &Selection) -> Vec<(u64, Arc<Entry>, Kind)> {
+    fn match_candidates(&self, candidates: Vec<Candidate>, selection: &Selection) -> Vec<(u64, Arc<RingEntry>, Kind)> {
         let prefix = self.resource.prefix.len();
         let effect =
-            |entry: &Entry| DecodedChange::new(entry).event_kind_for(Key::parse(&entry.key[prefix..]), selection);
+            |entry: &RingEntry| DecodedChange::new(entry).event_kind_for(Key::parse(&entry.key[prefix..]), selection);
         let event = |(position, entry, known): Candidate| {
             let kind = known.or_else(|| effect(&entry))?;
             Some((position, entry, kind))
@@ -118,7 +118,7 @@ impl Watcher {
         let read = || {
             let events =
                 store.history_of(KeySpace::Cluster, (from, newest), prefix)?.into_iter().filter_map(|change| {
-                    let entry = Entry::new(change, 0);
+                    let entry = RingEntry::new(change, 0);
                     let kind =
                         DecodedChange::new(&entry).event_kind_for(Key::parse(&entry.key[prefix.len()..]), selection)?;
                     Some((Arc::new(entry), kind))

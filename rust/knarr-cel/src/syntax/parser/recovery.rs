@@ -2,14 +2,14 @@
 //! skips ahead. So the parser mostly reports the same errors with the same messages.
 
 use super::{Abort, ParseResult, Parser, START_TOKENS, starts_expression};
-use crate::syntax::ast::{Id, Node};
-use crate::syntax::lexer::Kind;
+use crate::syntax::ast::{Node, NodeId};
+use crate::syntax::lexer::TokenKind;
 
 impl Parser<'_> {
     /// The token as it is shown in an error.
     pub(super) fn token_text(&self) -> String {
         let token = self.token();
-        if token.kind == Kind::End { "<EOF>".to_owned() } else { self.text(token) }
+        if token.kind == TokenKind::End { "<EOF>".to_owned() } else { self.text(token) }
     }
 
     /// Reports a syntax error at the next token.
@@ -25,7 +25,7 @@ impl Parser<'_> {
         let optional = if optional { "'?', " } else { "" };
         let expected = format!("{{'[', '{{', '(', '.', '-', '!', {optional}{START_TOKENS}");
         // Drop this token if the next one starts an expression.
-        let extra = self.peek() != Kind::End && starts_expression(self.peek_after(1));
+        let extra = self.peek() != TokenKind::End && starts_expression(self.peek_after(1));
         let what = if extra { "extraneous" } else { "mismatched" };
         self.syntax_error(&format!("{what} input '{}' expecting {expected}", self.token_text()));
         if extra {
@@ -36,7 +36,7 @@ impl Parser<'_> {
     }
 
     /// Skips to a token that may follow an expression.
-    pub(super) fn skip_invalid_expression(&mut self) -> Id {
+    pub(super) fn skip_invalid_expression(&mut self) -> NodeId {
         let at = self.token().start as u32;
         while !self.can_follow_expression(self.open > 0) {
             self.advance();
@@ -48,9 +48,9 @@ impl Parser<'_> {
     /// Whether the next token may follow an expression. `inside` is set within brackets.
     fn can_follow_expression(&self, inside: bool) -> bool {
         match self.peek() {
-            Kind::End => true,
-            Kind::Symbol(")" | "]" | "}" | "," | ":") => inside,
-            Kind::Symbol(sign) => !matches!(sign, "(" | "{" | "!" | "true" | "false" | "null"),
+            TokenKind::End => true,
+            TokenKind::Symbol(")" | "]" | "}" | "," | ":") => inside,
+            TokenKind::Symbol(sign) => !matches!(sign, "(" | "{" | "!" | "true" | "false" | "null"),
             _ => false,
         }
     }
@@ -62,10 +62,10 @@ impl Parser<'_> {
         let at = self.token().start as u32;
         let follows = match sign {
             ":" => starts_expression(self.peek()),
-            _ if self.peek() == Kind::End => self.open == 1,
+            _ if self.peek() == TokenKind::End => self.open == 1,
             _ => self.can_follow_expression(self.open > 1),
         };
-        if matches!(self.peek_after(1), Kind::Symbol(s) if s == sign) {
+        if matches!(self.peek_after(1), TokenKind::Symbol(s) if s == sign) {
             self.syntax_error(&format!("extraneous input '{}' expecting '{sign}'", self.token_text()));
             self.advance();
             self.advance();
