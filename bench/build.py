@@ -50,7 +50,8 @@ def measure_build(commit: str, column: str, checkout: Path) -> list[Figure]:
     checkout.mkdir()
     archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
     subprocess.run(["tar", "-x"], input=archive, cwd=checkout, check=True)
-    return measure_command("first build", column, BUILD, checkout)
+    cpu_time, _ = measure_command("first build", column, BUILD, checkout)  # The elapsed time includes downloads.
+    return [cpu_time]
 
 
 def measure_edits(checkout: Path) -> list[Figure]:
@@ -70,8 +71,8 @@ def main() -> None:
     origin = Origin.now("python -m bench.build")
     with tempfile.TemporaryDirectory(prefix="knarr-build-") as directory:
         figures = measure_build("HEAD", KNARR, Path(directory, "head"))
-        figures += measure_edits(Path(directory, "head"))
         figures += measure_build(commit, RELEASE, Path(directory, "release"))
+        figures += measure_edits(Path(directory, "head"))
     print(report.table(results.merged(figures)))
     results.record("build", figures, origin)
 
