@@ -9,6 +9,6 @@ FILE = ROOT / "python" / "knarr" / "controllers" / "roles.json"
 
 def run(check: bool) -> int:
     """Write the file, or compare it. Returns the exit code."""
-    from knarr.controllers.runtime.rbac import table
+    from knarr.controllers.runtime.rbac import roles_json
 
-    return write_or_compare(FILE, table(), "roles", check)
+    return write_or_compare(FILE, roles_json(), "roles", check)

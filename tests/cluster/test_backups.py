@@ -39,7 +39,7 @@ def test_a_master_backs_up_reports_a_full_disk_and_is_restored(tmp_path: Path, d
         assert done.code == 0, done
         return done.out
 
-    def state() -> backup_state.State:
+    def state() -> backup_state.BackupState:
         return backup_state.read(load(str(made.data_dir)))
 
     config = manual.files("backups.md")["config.yaml"].replace("/mnt/backups", str(disk))

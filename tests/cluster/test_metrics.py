@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
-from knarr.cluster.roles.metrics import read_controllers
+from knarr.cluster.roles.metrics import read_controller_metrics
 from knarr.kits.system.paths import short_socket_path
 
 from tests.support.clusters import Cluster, eventually
@@ -112,7 +112,7 @@ def test_a_node_shows_its_settings_and_failed_renewals(hollow: Cluster) -> None:
 def test_only_a_whole_response_of_the_controllers_is_used(tmp_path: Path, body: bytes, expected: str | None) -> None:
     path = tmp_path / ("deep" * 40) / "controllers.sock"
     path.parent.mkdir()
-    assert read_controllers(path) is None
+    assert read_controller_metrics(path) is None
 
     def respond() -> None:
         with listener.accept()[0] as connection:
@@ -123,5 +123,5 @@ def test_only_a_whole_response_of_the_controllers_is_used(tmp_path: Path, body: 
         listener.bind(address)
         listener.listen()
         (thread := threading.Thread(target=respond)).start()
-        assert read_controllers(path) == expected
+        assert read_controller_metrics(path) == expected
         thread.join()

@@ -37,7 +37,7 @@ def register_host(local: Local, name: str, is_master: bool, replaces: bool) -> i
     return _write_record(local, name, valid_from, "master" if is_master else "node")
 
 
-def revoke(local: Local, name: str, is_master: bool) -> None:
+def revoke_certificates(local: Local, name: str, is_master: bool) -> None:
     """Revoke all certificates that were issued for a name so far. Raises StatusError."""
     known = _read_secret(local, SECRET_PREFIX + name)
     valid_from = _next_valid_from(known) + 1

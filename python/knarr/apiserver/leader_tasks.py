@@ -15,7 +15,7 @@ from typing import Final
 from knarr import _core
 from knarr.apiserver import bootstrap
 from knarr.apiserver.bootstrap.objects import publish_client_ca
-from knarr.apiserver.local import Local, fence
+from knarr.apiserver.local import Local, fenced_client
 from knarr.apiserver.membership import api_addresses
 from knarr.apiserver.options import Options
 from knarr.apiserver.policies import TypeChecker
@@ -67,7 +67,7 @@ class LeaderTasks:
         if not term:
             self._term = term
             return
-        local = fence(self._registry.local, term)
+        local = fenced_client(self._registry.local, term)
         if term != self._term:
             self._pending = {self._ensure_objects: "", self._publish_client_ca: ""}
             self._published = []

@@ -86,6 +86,6 @@ class Local:
         return self.request("update", *self.of(wanted), wanted["metadata"]["name"], subresource, body=wanted)
 
 
-def fence(local: Local, term: int) -> Local:
+def fenced_client(local: Local, term: int) -> Local:
     """Returns a client whose writes fail unless this master still leads in `term`."""
     return Local(functools.partial(local.handle, term=term), local.plurals, *local.user)

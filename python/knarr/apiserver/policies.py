@@ -67,7 +67,7 @@ class TypeChecker:
 
     def check(self, policy: Object) -> list[Object]:
         """Type-check a policy, and return its `expressionWarnings`."""
-        schemas = Schemas(self._registry.kinds, lambda kind: schema_of(self._registry.local, kind))
+        schemas = InlinedSchemas(self._registry.kinds, lambda kind: schema_of(self._registry.local, kind))
         kind_schemas = [
             (format_gvk(kind), json.dumps(schemas.of(kind)).encode())
             for kind in matching_kinds(policy, self._registry.kinds)
@@ -109,13 +109,13 @@ def _kinds_for_rule(groups: list[str], versions: list[str], resources: list[str]
             yield kind
 
 
-class Schemas:
+class InlinedSchemas:
     """The schemas of kinds, with all references inlined. `schema_of` reads a custom kind's schema."""
 
     def __init__(self, kinds: Iterable[Kind], schema_of: Callable[[Kind], Object]) -> None:
         self._schema_of = schema_of
         own = [kind for kind in kinds if kind.get("type") and "custom" not in kind]
-        self._types = documents.Schemas(2, own, load_type_table("types")["types"], {})
+        self._types = documents.SchemaBuilder(2, own, load_type_table("types")["types"], {})
 
     def of(self, kind: Kind) -> Object:
         if "custom" not in kind:

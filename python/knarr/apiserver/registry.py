@@ -43,7 +43,9 @@ class Registry:
         documents = [kind.encode(self._admission, self._ranges) for kind in kinds]
         hooks = [dict(kind.hooks or {}) for kind in kinds]
         self.machinery.add_kinds(list(zip(documents, hooks, strict=True)))
-        served = [each for each in map(_summarize, documents) if each.get("custom", {}).get("served", True)]
+        served = [
+            each for each in map(_parse_kind_without_schema, documents) if each.get("custom", {}).get("served", True)
+        ]
         added = set(map(_resource_of, served))
         self.kinds = [*(each for each in self.kinds if _resource_of(each) not in added), *served]
         self.plurals.update({(each["group"], each["kind"]): each["plural"] for each in served})
@@ -64,7 +66,7 @@ class Registry:
         self.generation += 1
 
 
-def _summarize(document: bytes) -> Object:
+def _parse_kind_without_schema(document: bytes) -> Object:
     """A kind's document for discovery and OpenAPI. A custom kind's schema is large, so it is left out."""
     known: Object = json.loads(document)
     if "custom" in known:

@@ -35,7 +35,7 @@ from knarr.logs.settings import LogSettings
 
 if TYPE_CHECKING:
     from knarr.apiserver.audit.backend import Backend
-    from knarr.apiserver.streams import Streams
+    from knarr.apiserver.streams import StreamRunner
     from knarr.declare import Kind
 
 log = logging.getLogger("knarr.apiserver")
@@ -125,7 +125,7 @@ class ApiServer:
         self._health = HealthChecks(self.gateway)
         self._streams_lock = threading.Lock()
         self._reload_lock = threading.Lock()
-        self._streams: Streams | None = None  # Created for the first streamed response.
+        self._streams: StreamRunner | None = None  # Created for the first streamed response.
 
         for route in cold:
             self.add_route(route)
@@ -344,10 +344,10 @@ class ApiServer:
         return handle
 
     def _start_stream(self, user: User, response: StreamedResponse) -> _core.ResponseStream:
-        from knarr.apiserver.streams import Streams  # only streams need asyncio
+        from knarr.apiserver.streams import StreamRunner  # only streams need asyncio
 
         with self._streams_lock:
-            streams = self._streams = self._streams or Streams()
+            streams = self._streams = self._streams or StreamRunner()
         body = _core.ResponseStream()
         streams.start(user, response, body)
         return body

@@ -19,11 +19,11 @@ STALL_SECONDS_MAX = 300.0
 """A stream that is not read for this long is ended, because it also holds resources on nodes."""
 
 
-class Body(Writer, Protocol):
+class ResponseBodyWriter(Writer, Protocol):
     def end(self) -> None: ...
 
 
-class Streams:
+class StreamRunner:
     """Runs streamed responses within per-user and total limits. It is thread-safe."""
 
     def __init__(self) -> None:
@@ -33,7 +33,7 @@ class Streams:
         self._running: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
         self._stopped = False
 
-    def start(self, user: User, response: StreamedResponse, body: Body) -> None:
+    def start(self, user: User, response: StreamedResponse, body: ResponseBodyWriter) -> None:
         """Write a response to its body in the background. Raises StatusError: 429 at a limit, 503 after `stop`."""
         holder = share_holder(user.name)
         with self._lock:
@@ -66,7 +66,7 @@ class Streams:
             self._running = loop, thread
         return self._running[0]
 
-    async def _run(self, holder: str, response: StreamedResponse, body: Body) -> None:
+    async def _run(self, holder: str, response: StreamedResponse, body: ResponseBodyWriter) -> None:
         try:
             await pump(body, response.chunks, response.keep_alive, STALL_SECONDS_MAX)
         finally:

@@ -178,9 +178,9 @@ def read_settings_file(path: Path) -> dict[str, Any]:
     except OSError as cause:
         raise Refusal(f"{path} cannot be read: {cause.strerror}", "check that file and its disk") from None
     except ValueError as cause:
-        raise damage_error(path, str(cause)) from None
+        raise damaged_settings_error(path, str(cause)) from None
     if not isinstance(values, dict):
-        raise damage_error(path, "not an object")
+        raise damaged_settings_error(path, "not an object")
     if values.get("format", FORMAT) != FORMAT:
         raise Refusal(
             f"{directory} was written by a newer version of knarr",
@@ -188,13 +188,13 @@ def read_settings_file(path: Path) -> dict[str, Any]:
         )
     for name, fits in FIELD_VALIDATORS.items():
         if name in values and not fits(values[name]):
-            raise damage_error(path, f"{name} is {json.dumps(values[name])}")
+            raise damaged_settings_error(path, f"{name} is {json.dumps(values[name])}")
     if values and not {"node_name", "node_ip"} <= values.keys():
         raise Refusal(f"{path} was not written by knarr", "name another directory with --data-dir")
     return values
 
 
-def damage_error(path: Path, why: str) -> Refusal:
+def damaged_settings_error(path: Path, why: str) -> Refusal:
     copy, hint = Paths(path.parent).config_copy, "delete that file and run `knarr up` with all its flags again"
     with suppress(Refusal):
         if path != copy and read_settings_file(copy):

@@ -60,7 +60,7 @@ def enable(config: Config, say: Say) -> Status:
     require_master(config)
     with translate_api_errors("cannot enable encryption", "see docs/encryption.md"):
         call(config, "POST", f"{PATH}/enable", {})
-    found, grace = await_finished(config, say), Deadline(BLOCKED_SECONDS_MAX)
+    found, grace = await_key_change(config, say), Deadline(BLOCKED_SECONDS_MAX)
     while copies := [f"{path} on {each['name']}" for each in found["masters"] for path in each["plainCopies"]]:
         if grace.expired():
             raise Refusal(
@@ -79,10 +79,10 @@ def rotate(config: Config, say: Say) -> Status:
     with translate_api_errors("cannot rotate the key", "see docs/encryption.md"):
         if not call(config, "POST", f"{PATH}/rotate", {})["begun"]:
             say("continuing the change that began earlier; run the command again for another key")
-    return await_finished(config, say)
+    return await_key_change(config, say)
 
 
-def await_finished(config: Config, say: Say) -> Status:
+def await_key_change(config: Config, say: Say) -> Status:
     found: Status = {}
     deadline, grace = Deadline(STEP_SECONDS_MAX), Deadline(BLOCKED_SECONDS_MAX)
 

@@ -87,7 +87,7 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
     longest: dict[tuple[str, str], int] = {}
     while True:
         nodes = await list_nodes()
-        waiting, not_ready = nodes_lacking(entry, nodes)
+        waiting, not_ready = nodes_without_image(entry, nodes)
         if not waiting:
             return not_ready
         transfers = {node["metadata"]["name"]: transfers_of(node) for node in nodes}
@@ -106,7 +106,7 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
         await asyncio.sleep(POLL_SECONDS)
 
 
-def nodes_lacking(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:
+def nodes_without_image(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:
     """The names of the nodes that lack the image: first the Ready ones, then the others."""
     waiting: tuple[list[str], list[str]] = ([], [])
     for node in nodes:

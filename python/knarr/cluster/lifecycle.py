@@ -25,8 +25,8 @@ from knarr.cluster.supervision.processes import (
     ROLES,
     STOP_SECONDS_MAX,
     already_running_error,
-    command,
     find_by_command_line,
+    knarr_command,
     role_process,
     stop_unrecorded_roles,
     supervisor_of,
@@ -77,7 +77,7 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
 def kill_supervisor(config: Config) -> None:
     """End a running supervisor, and leave its roles to the next one. Raises Refusal."""
     if (running := supervisor_of(config)) is not None:
-        refuse_other_settings(config)
+        require_unchanged_settings(config)
         running.signal(signal.SIGKILL)  # on SIGTERM it would also stop the servers
         running.wait(KILL_SECONDS_MAX)
 
@@ -87,7 +87,7 @@ def up_detached(config: Config, say: Say) -> None:
     Restarts nothing if it is already running with these settings."""
     unit = systemd.installed_unit(config.data_dir) if systemd.can_start_here() else None
     while (running := supervisor_of(config)) is not None:
-        refuse_other_settings(config)
+        require_unchanged_settings(config)
         try:
             await_supervisor(config, say, running)
         except SupervisorEnded:
@@ -141,7 +141,7 @@ def run_preflight(config: Config, say: Say) -> None:
         from knarr.cluster.pki import key_file
 
         key_file.check_key_file(config)
-        checks.enforce(config, say)
+        checks.require_checks_pass(config, say)
 
     if supervisor_of(config) is not None:
         raise already_running_error(config)
@@ -181,7 +181,7 @@ def refuse_abandoning_pods(config: Config) -> None:
         )
 
 
-def refuse_other_settings(config: Config) -> None:
+def require_unchanged_settings(config: Config) -> None:
     """Raises Refusal if `config` differs from the settings of the running cluster."""
     other = config.differing_flags(load(config.data_dir)) if saved_settings(config.data_dir) else []
     if other:
@@ -207,7 +207,7 @@ def supervise_detached(config: Config, writer: int) -> None:
         os.environ[notify.FD_VARIABLE] = str(writer)
         # make the command line readable in process lists: knarr up --data-dir D
         os.set_inheritable(writer, True)
-        arguments = [*command(), "up", "--data-dir", config.data_dir]
+        arguments = [*knarr_command(), "up", "--data-dir", config.data_dir]
         os.execv(arguments[0], arguments)
     except OSError as cause:
         os.environ[notify.FD_VARIABLE] = str(writer)
@@ -384,7 +384,7 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
     from knarr.cluster.supervision import node_netns
     from knarr.network.remove import remove_network
 
-    node = node_netns.lost_node(directory) if os.geteuid() == 0 else ""
+    node = node_netns.orphaned_node_id(directory) if os.geteuid() == 0 else ""
     if not node:
         return False
 

@@ -58,7 +58,7 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
             say(f"warning: {last_path} is gone; using the settings that it had at the last start")
             return RequestedSettings(directory, given, {})
         path = last_path
-    file = host_file(directory) if path is None else config_file.read(path)
+    file = read_default_config_file(directory) if path is None else config_file.read(path)
     used, origins, overridden = {}, {}, []
     for name, value in file.values.items():
         where, entry = f"{file.path}, line {file.lines[name]}", f"{name}={json.dumps(value)}"
@@ -74,7 +74,7 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
     return RequestedSettings(directory, {**used, **given, **source}, origins)
 
 
-def host_file(directory: str) -> ConfigFile:
+def read_default_config_file(directory: str) -> ConfigFile:
     """The default file; an empty one if there is none, or if it describes the cluster of another data directory."""
     path = config_file.default_path()
     if path is None or os.path.realpath(config_file.data_dir(path) or directory) != os.path.realpath(directory):

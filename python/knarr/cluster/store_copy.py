@@ -16,7 +16,7 @@ from typing import Any
 
 from knarr.cluster import store_guard
 from knarr.cluster.api import group_record
-from knarr.cluster.api.group_record import Group, Record
+from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.config import Config, load, with_defaults, write_private
 from knarr.cluster.hosts.recovery import record_new_group
 from knarr.cluster.pki import raft_ca
@@ -59,7 +59,7 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
     moved = validate(
         dataclasses.replace(config, store=target, store_prefix=prefix, store_cluster=secrets.token_hex(8), **files)
     )
-    if problem := store_guard.local_problem(config):
+    if problem := store_guard.local_file_problem(config):
         raise problem
     begun = time.monotonic()
     try:
@@ -72,7 +72,7 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
     # Allow the legacy CA again: etcd has its own feature level, so an older version may run and copy the data back.
     (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
     write_private(moved.paths.external, b"")
-    group_record.write(moved, Record(group_record.successor(moved.store_cluster, earlier)))
+    group_record.write(moved, GroupRecord(group_record.new_successor_group(moved.store_cluster, earlier)))
     moved.save()
     how = "each with its revision" if kept else "with new revisions, because others use this etcd"
     say(f"{records} records copied and compared in {time.monotonic() - begun:.1f} s, {how}; revision {revision}")
@@ -111,7 +111,7 @@ def copy_from_etcd(config: Config, source: str, given: Mapping[str, Any], say: S
     finally:
         saved.unlink(missing_ok=True)
     with_defaults(config, store_settings.ETCD_FIELDS).save()
-    record_new_group(config, group_record.successor(new_id, latest_group(config)), [])
+    record_new_group(config, group_record.new_successor_group(new_id, latest_group(config)), [])
     took = f"{time.monotonic() - begun:.1f} s"
     say(f"{records} records copied and compared in {took}, each with its revision; revision {revision}")
     say(f"start the cluster with `knarr up`; the old data stays in etcd under {config.store_prefix}")

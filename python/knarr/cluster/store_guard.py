@@ -8,7 +8,7 @@ import re
 from contextlib import suppress
 
 from knarr.cluster.api import group_record, masters, peers
-from knarr.cluster.api.group_record import Record
+from knarr.cluster.api.group_record import GroupRecord
 from knarr.cluster.backup import backup_state
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
@@ -80,7 +80,7 @@ def has_log(config: Config) -> bool:
     return bool(StoreFiles.of(config).segments)
 
 
-def local_problem(config: Config) -> Refusal | None:
+def local_file_problem(config: Config) -> Refusal | None:
     """Find a problem in this master's files that prevents a start. Corruption is detected when the store opens."""
     if not config.master:
         return None
@@ -108,14 +108,14 @@ def removed_error() -> Refusal:
     return Refusal("this master was removed from the cluster", f"to add it again, {JOIN_AS_MASTER}")
 
 
-def superseded_error(record: Record) -> Refusal:
+def superseded_error(record: GroupRecord) -> Refusal:
     message = f"the cluster was recovered or restored without this master, and continues as {record.latest}"
     return Refusal(message, REPLACE_HINT)
 
 
 def check(config: Config) -> None:
     """Before a start: check this master's files, then ask the others. Raises Refusal."""
-    if problem := local_problem(config):
+    if problem := local_file_problem(config):
         raise problem
     record = group_record.read(config) if config.master else None
     if record is None:
@@ -129,10 +129,10 @@ def check(config: Config) -> None:
         raise superseded_error(record)
     for peer in found:
         if peer.address in moved_from and peer.group == record.group and peer.member == record.member:
-            raise duplicate_error(config.node_name, peer.address.rpartition(":")[0])
+            raise duplicate_master_error(config.node_name, peer.address.rpartition(":")[0])
 
 
-def duplicate_error(name: str, address: str) -> Refusal:
+def duplicate_master_error(name: str, address: str) -> Refusal:
     from knarr.agent.node.duplicate import duplicate_node_error
 
     error = duplicate_node_error(name, address)
@@ -151,7 +151,7 @@ def data_problem(config: Config) -> Refusal | None:
     """Open the store of a stopped master, and return why its data cannot be used."""
     from knarr import _core
 
-    if problem := local_problem(config):
+    if problem := local_file_problem(config):
         return problem
     if config.store or not has_data(config):
         return None

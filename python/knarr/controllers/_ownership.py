@@ -47,6 +47,6 @@ def confirm_adoptable(views: Views, resource: Resource, owner: ObjectRow, orphan
     return rows
 
 
-def possible_adopters(owner: type[ObjectRow]) -> SelectedBy:
+def wake_possible_adopters(owner: type[ObjectRow]) -> SelectedBy:
     """Wakes the owners whose selector matches an object without a controller."""
     return SelectedBy(owner, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences"))

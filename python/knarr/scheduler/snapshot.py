@@ -19,7 +19,7 @@ from knarr.files.scheduler_file import create_with_config
 from knarr.scheduler.plan import Evicted, Explanation, Plan, Report
 from knarr.scheduler.plugins import Plugin, PluginResult, PluginRunner
 from knarr.scheduler.workloads import Priorities, expand_workload, is_workload
-from knarr.sdk.objects import InputError, read
+from knarr.sdk.objects import InputError, read_objects
 from knarr.sdk.sync import SyncClient
 
 RawDecisions = tuple[bytes, dict[int, str], list[tuple[str, str, str]]]
@@ -235,7 +235,7 @@ def _read_objects(given: Any, typed: bool = False) -> list[Any]:
         for item in given
     ):
         return given
-    return read(given)
+    return read_objects(given)
 
 
 def _namespaced_name(item: Mapping[str, Any]) -> tuple[str, str]:

@@ -33,7 +33,7 @@ from knarr.client.watch import changes, states
 from knarr.client.wire import Wire
 from knarr.sdk.kinds import Kinds, Target, format_selector
 from knarr.sdk.log_search import LogSearch
-from knarr.sdk.objects import InputError, Object, read, wrap_dicts
+from knarr.sdk.objects import InputError, Object, read_objects, wrap_dicts
 from knarr.sdk.streams import Command, Listing, Logs
 from knarr.sdk.wait import Condition, WaitTimeout, describe_unmet_condition, parse
 
@@ -326,7 +326,7 @@ class Client(LogSearch):
     ) -> None:
         """Delete one object, or those in a Path; `wait(target, "delete")` waits until one is gone. Raises NotFound,
         unless missing_ok."""
-        items = sorted(read(target), key=_is_prerequisite) if isinstance(target, Path) else [target]
+        items = sorted(read_objects(target), key=_is_prerequisite) if isinstance(target, Path) else [target]
         for found in [await self._kinds.target(item, name, namespace) for item in items]:
             try:
                 await self._http.delete(
@@ -367,7 +367,7 @@ class Client(LogSearch):
         self, what: Manifest, namespace: str | None, dry_run: bool, write: Callable[[Object, Target], Any]
     ) -> Any:
         """Validate all objects, then write them one by one, namespaces and CRDs first."""
-        items = [self._validate(item) for item in read(what)]
+        items = [self._validate(item) for item in read_objects(what)]
         if not items and isinstance(what, Path):
             raise InputError(f"{what} contains no objects")
         results: dict[int, Any] = {}

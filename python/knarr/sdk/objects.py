@@ -69,7 +69,7 @@ def wrap_dicts(value: Any) -> Any:
     return value
 
 
-def read(what: Any) -> list[Object]:
+def read_objects(what: Any) -> list[Object]:
     """The objects in a mapping, a list of them, a YAML text with any number of documents, or a Path: a file or a
     directory of manifests. Lists of kind List are unpacked."""
     if isinstance(what, Path):
@@ -87,7 +87,7 @@ def read(what: Any) -> list[Object]:
     if isinstance(what, Mapping):
         return _unpack_lists(what, "the object")
     if isinstance(what, Iterable):
-        return [each for item in what for each in read(item)]
+        return [each for item in what for each in read_objects(item)]
     raise InputError(f"an object is a dict, a YAML text or a Path, not {type(what).__name__}")
 
 

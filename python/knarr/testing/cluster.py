@@ -110,7 +110,7 @@ class Cluster:
             ensure_account(server)
             self.kubeconfig = config.paths.admin_kubeconfig
             config = Config(str(folder), "none", _HOST, server.port)
-            kubeconfig.write_embedded(config, self.kubeconfig, f"server: {config.server_url}")
+            kubeconfig.write_standalone_kubeconfig(config, self.kubeconfig, f"server: {config.server_url}")
             self._start_loop(config)
             cleanup.callback(self._stop_loop)
             self._cleanup = cleanup.pop_all()

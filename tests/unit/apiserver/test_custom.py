@@ -120,7 +120,7 @@ def test_deprecated_versions_warn(versions: list[dict[str, Any]], warning: str) 
 
 def test_a_definition_becomes_a_kind_for_each_version() -> None:
     given = settled(definition(subresources={"status": {}}), [])
-    (kind,) = custom_kinds.kinds(given)
+    (kind,) = custom_kinds.kinds_from_crd(given)
     document = kind.document()
     assert (document["group"], document["version"], document["plural"]) == ("sea.example", "v1", "boats")
     assert [each["name"] for each in document["columns"]] == ["Name", "Age"]
@@ -132,7 +132,7 @@ def test_a_webhook_converts_the_kind() -> None:
     given = settled(definition(), [])
     webhook = {"clientConfig": {"url": "https://webhook.example"}, "conversionReviewVersions": ["v1"]}
     given["spec"]["conversion"] = {"strategy": "Webhook", "webhook": webhook}
-    assert custom_kinds.kinds(given)[0].document()["custom"]["webhook"] == webhook
+    assert custom_kinds.kinds_from_crd(given)[0].document()["custom"]["webhook"] == webhook
 
 
 def test_a_definition_with_a_broken_certificate_is_not_established(tmp_path: Path) -> None:

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.apiserver.log_search.cursor import Cursor
-from knarr.apiserver.log_search.merge import Merger, Tail
-from knarr.apiserver.log_search.records import RECORD_BYTES_MAX, Mark, NodeDecoder, NodeError, Notice, time_of
+from knarr.apiserver.log_search.merge import LogLineMerger, TailBuffer
+from knarr.apiserver.log_search.records import RECORD_BYTES_MAX, NodeDecoder, NodeError, Notice, StreamMarker, time_of
 from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.logs.query import LogQuery
 
@@ -21,7 +21,7 @@ seconds = st.lists(st.integers(0, 20), max_size=30)
 
 
 def merged(streams, size):
-    merger, result = Merger(streams), []
+    merger, result = LogLineMerger(streams), []
     left = {node: list(lines) for node, lines in streams.items()}
     while starved := merger.nodes_needing_input():
         for node in starved:
@@ -53,7 +53,7 @@ def test_unsorted_streams_lose_no_line(first, second, size):
     [(0, 99, b"", 0), (3, 99, b"cde", 0), (9, 99, b"abcde", 0), (3, 3, b"cde", 0), (4, 2, b"de", 2), (9, 2, b"de", 3)],
 )
 def test_a_tail_counts_what_does_not_fit(count, bytes_max, kept, missing):
-    tail = Tail(count, bytes_max)
+    tail = TailBuffer(count, bytes_max)
     tail.add([b"a", b"b"])
     tail.add([b"c", b"d", b"e"])
     assert (b"".join(tail.lines), tail.missing) == (kept, missing)
@@ -92,7 +92,7 @@ def test_records_are_decoded_however_the_response_is_split(size):
     decoder = NodeDecoder("a", LogQuery())
     items = [item for at in range(0, len(body), size) for item in decoder.feed(body[at : at + size])]
     first, second = [line("a", 1)[:-1]], [line("a", 2)[:-1]]
-    assert items == [first, Notice("a", "Retention", "m", 3), Mark.CAUGHT_UP, second, Mark.END]
+    assert items == [first, Notice("a", "Retention", "m", 3), StreamMarker.CAUGHT_UP, second, StreamMarker.END]
 
 
 def extended(text):

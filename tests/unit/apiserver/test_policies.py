@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from knarr import _core
 from knarr.api import all_kinds
-from knarr.apiserver.policies import Schemas, format_gvk, inline_references, matching_kinds
+from knarr.apiserver.policies import InlinedSchemas, format_gvk, inline_references, matching_kinds
 
 BOAT = {"group": "sea.example", "version": "v1", "plural": "boats", "kind": "Boat", "custom": {}}
 KINDS: list[Any] = [*(json.loads(kind.encode((), {})) for kind in all_kinds()), BOAT]
@@ -50,7 +50,7 @@ def test_a_schema_that_contains_itself_ends() -> None:
 def test_expressions_are_checked_for_built_in_and_custom_kinds() -> None:
     spec = {"type": "object", "properties": {"masts": {"type": "integer"}}}
     schema = {"type": "object", "properties": {"spec": spec}}
-    schemas = Schemas(KINDS, lambda kind: schema if kind is BOAT else {})
+    schemas = InlinedSchemas(KINDS, lambda kind: schema if kind is BOAT else {})
 
     def issues(expression: str, *rules: dict[str, Any]) -> list[str]:
         given = policy(*rules, validations=[{"expression": expression}])

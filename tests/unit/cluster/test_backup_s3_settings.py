@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from knarr.cluster.backup import backup_s3, backup_state
-from knarr.cluster.backup.backup_state import Backup, State
+from knarr.cluster.backup.backup_state import Backup, BackupState
 from knarr.cluster.config import load, resolve_config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings, config_file
@@ -115,5 +115,5 @@ def test_the_newest_backup_is_found_without_its_record(tmp_path: Path, given: di
     old.touch()
     new.touch()
     assert backup_state.newest_path(config) == str(new)
-    backup_state.write(config, State((Backup("s3://bucket/a", 1, 1), Backup(f"{new}.deleted", 1, 2))))
+    backup_state.write(config, BackupState((Backup("s3://bucket/a", 1, 1), Backup(f"{new}.deleted", 1, 2))))
     assert backup_state.newest_path(config) == "s3://bucket/a"

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from knarr import _core
 from knarr.cluster.backup import backup_state, backup_timer, backups, snapshot_file, snapshots
-from knarr.cluster.backup.backup_state import Backup, State
+from knarr.cluster.backup.backup_state import Backup, BackupState
 from knarr.cluster.config import Config, load, resolve_config, write_private
 from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.refusal import Refusal
@@ -170,7 +170,7 @@ def test_a_key_on_another_mount_is_not_copied_into_the_data_directory(config: Co
 )
 def test_when_the_next_backup_is_due(config: Config, schedule: str, last: int | None, due: int) -> None:
     config = dataclasses.replace(config, snapshot_schedule_cron=schedule)
-    state = State((Backup("", 1, last),) if last else ())
+    state = BackupState((Backup("", 1, last),) if last else ())
     assert backup_state.next_backup_time(config, state, 100_000, 101_000) == due
     assert [backup_state.is_overdue(config, state, 100_000, due + late) for late in (3000, 4000)] == [False, True]
 
@@ -194,7 +194,7 @@ def test_wrong_settings_are_rejected(tmp_path: Path, given: dict, error: str) ->
 
 def test_a_failed_backup_of_the_user_is_tried_again_before_the_next_scheduled_one(config: Config) -> None:
     config = dataclasses.replace(config, snapshot_schedule_cron="@every 6h")
-    state = State((Backup("", 1, 100_000),), error="no space", failed=101_000)
+    state = BackupState((Backup("", 1, 100_000),), error="no space", failed=101_000)
     assert backup_state.next_backup_time(config, state, 90_000, 101_001) == 101_300
 
 
@@ -243,7 +243,7 @@ def test_only_a_master_that_has_caught_up_makes_backups(
 
 def test_the_kernel_kills_a_scheduled_backup_first(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     script = "for _ in $(seq 600); do grep -x 1000 /proc/$$/oom_score_adj && break; sleep 0.1; done"
-    monkeypatch.setattr(backup_timer, "command", lambda: ["sh", "-c", script])
+    monkeypatch.setattr(backup_timer, "knarr_command", lambda: ["sh", "-c", script])
     assert backup_timer.BackupTimer(config, print)._save() == (0, "1000")
 
 

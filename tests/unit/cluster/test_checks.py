@@ -149,10 +149,10 @@ def test_an_error_stops_a_first_start_and_a_new_setting_but_no_restart(tmp_path:
     config = Config(str(tmp_path), "a", "127.0.0.1", runtime="hollow", resolv_conf="/no/such")
     warnings: list[str] = []
     with pytest.raises(Refusal, match="/no/such is not a file"):
-        checks.enforce(config, warnings.append)
+        checks.require_checks_pass(config, warnings.append)
     config.save()
-    checks.enforce(config, warnings.append)
-    checks.enforce(dataclasses.replace(config, max_pods=5), warnings.append)
+    checks.require_checks_pass(config, warnings.append)
+    checks.require_checks_pass(dataclasses.replace(config, max_pods=5), warnings.append)
     assert len(warnings) == 2 and "/no/such is not a file" in warnings[0]
     with pytest.raises(Refusal, match="/no/other is not a file"):
-        checks.enforce(dataclasses.replace(config, resolv_conf="/no/other"), warnings.append)
+        checks.require_checks_pass(dataclasses.replace(config, resolv_conf="/no/other"), warnings.append)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from knarr.cluster import store_guard
 from knarr.cluster.api import group_record, masters
-from knarr.cluster.api.group_record import Group, Record, successor
+from knarr.cluster.api.group_record import Group, GroupRecord, new_successor_group
 from knarr.cluster.config import Config
 
 FIRST, SECOND = Group("01"), Group("02", 1, 1_000)
@@ -25,7 +25,7 @@ def master(tmp_path: Path) -> Config:
 
 def test_a_successor_is_later_whatever_the_clock_says() -> None:
     from_the_future = Group("03", 4, 2**40)
-    made = successor("04", FIRST, from_the_future, None)
+    made = new_successor_group("04", FIRST, from_the_future, None)
     assert made.recoveries == 5 and made.succeeds(from_the_future) and not made.admits(from_the_future)
 
 
@@ -33,27 +33,27 @@ def test_a_master_of_an_earlier_release_is_used_only_until_the_first_recovery() 
     assert FIRST.admits(None) and not SECOND.admits(None) and not FIRST.admits(Group("other"))
 
 
-@pytest.mark.parametrize("record", [None, Record(FIRST, member=2, applied=900)])
-def test_a_lost_or_earlier_record_is_made_again_from_the_label(master: Config, record: Record | None) -> None:
+@pytest.mark.parametrize("record", [None, GroupRecord(FIRST, member=2, applied=900)])
+def test_a_lost_or_earlier_record_is_made_again_from_the_label(master: Config, record: GroupRecord | None) -> None:
     group_record.write_label(master.paths.store, SECOND)
     if record is not None:
         group_record.write(master, record)
-    assert group_record.read(master) == Record(SECOND) and store_guard.local_problem(master) is None
+    assert group_record.read(master) == GroupRecord(SECOND) and store_guard.local_file_problem(master) is None
     (master.paths.store / "log-00000001.seg").unlink()
-    assert "has lost its data" in store_guard.local_problem(master).message
+    assert "has lost its data" in store_guard.local_file_problem(master).message
 
 
 def test_a_store_of_an_earlier_group_does_not_change_the_record(master: Config) -> None:
     group_record.write_label(master.paths.store, FIRST)
-    group_record.write(master, Record(SECOND, member=1, applied=7))
+    group_record.write(master, GroupRecord(SECOND, member=1, applied=7))
     assert store_guard.required_checkpoint(master) == (2, 1, 7)
 
 
 def test_a_directory_of_an_earlier_release_is_not_started_without_its_log(master: Config) -> None:
     masters.save_addresses(master, ["127.0.0.1:6443"])
-    assert store_guard.local_problem(master) is None
+    assert store_guard.local_file_problem(master) is None
     (master.paths.store / "log-00000001.seg").unlink()
-    assert "snapshot restore" in store_guard.local_problem(master).hint
+    assert "snapshot restore" in store_guard.local_file_problem(master).hint
 
 
 @pytest.mark.parametrize(

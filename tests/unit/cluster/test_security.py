@@ -62,12 +62,12 @@ def test_roles_use_the_content_of_the_last_start(tmp_path, policy):
     first = audited(tmp_path / "m1", policy)
     first.save()
     policy.write_text("half: [edited")
-    assert security.contents(load(first.data_dir)) == security.contents(first)
+    assert security.saved_file_contents(load(first.data_dir)) == security.saved_file_contents(first)
     policy.write_text(POLICY.replace("Metadata", "Request"))
     assert configured(tmp_path / "m1").differing_flags(first) == ["--audit-policy-file"]
     policy.unlink()
     warnings = []
-    assert security.contents(configured(tmp_path / "m1", warnings)) == security.contents(first)
+    assert security.saved_file_contents(configured(tmp_path / "m1", warnings)) == security.saved_file_contents(first)
     assert warnings == [f"warning: {policy} is gone; using the content that it had at the last start"]
 
 

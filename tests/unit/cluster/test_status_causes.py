@@ -84,9 +84,9 @@ def test_the_cure_for_a_damaged_key_depends_on_other_masters(master: Config, nam
 def test_what_a_start_mends_is_no_certificate_problem(master: Config) -> None:
     damage(master.paths.pki / "apiserver.crt", "empty")
     assert credentials.certificate_problem(master) is None and "nothing is running" in told(master)
-    assert credentials.renewable_problem(master).hint == "run `knarr certs renew`"
+    assert credentials.renewable_certificate_problem(master).hint == "run `knarr certs renew`"
     renewal.renew(master, due=False)
-    assert credentials.renewable_problem(master) is None
+    assert credentials.renewable_certificate_problem(master) is None
 
 
 def test_a_master_without_keys_and_store_makes_no_new_ca(master: Config) -> None:

@@ -29,7 +29,7 @@ echo '{"ready": true}' >/dev/fd/$KNARR_NOTIFY_FD; while :; do sleep 0.02; done""
 
 @pytest.fixture
 def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Supervisor]:
-    monkeypatch.setattr(supervisor, "command", lambda: ["sh", "-c", ROLE])
+    monkeypatch.setattr(supervisor, "knarr_command", lambda: ["sh", "-c", ROLE])
     made = Supervisor(Config(str(tmp_path), "n", "127.0.0.1", runtime="hollow"))
     made.take_lock()
     made.start_in_order()
@@ -54,7 +54,7 @@ def test_the_other_roles_start_with_the_server_but_continue_only_when_it_serves(
 ) -> None:
     script = """if [ $0 = server ]; then until [ -e $2/agent.up -a -e $2/controllers.up ]; do sleep 0.02; done; fi
     touch $2/$0.up; [ -z "$KNARR_HELD" ] || read line; echo $0 >>$2/order"""
-    monkeypatch.setattr(supervisor, "command", lambda: ["sh", "-c", f"{script}\n{ROLE}"])
+    monkeypatch.setattr(supervisor, "knarr_command", lambda: ["sh", "-c", f"{script}\n{ROLE}"])
     made = Supervisor(Config(str(tmp_path), "n", "127.0.0.1", runtime="hollow"))
     made.take_lock()
     made.start_in_order()
@@ -90,7 +90,7 @@ def test_a_stalled_server_is_reported_with_its_last_log_line(running: Supervisor
 def test_a_failed_certificate_check_is_repeated_soon(
     running: Supervisor, monkeypatch: pytest.MonkeyPatch, program: str, retried: bool
 ) -> None:
-    monkeypatch.setattr(supervisor, "command", lambda: [program])
+    monkeypatch.setattr(supervisor, "knarr_command", lambda: [program])
     running.renewal_at = 0
     running.renew()
     assert running.renewal is not None
@@ -139,7 +139,7 @@ def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
 ) -> None:
     refuse = """if [ -e $2/broken ]; then
     echo '{"refused": "it was removed", "hint": "join"}' >/dev/fd/$KNARR_NOTIFY_FD; exit 1; fi"""
-    monkeypatch.setattr(supervisor, "command", lambda: ["sh", "-c", f"{refuse}\n{ROLE}"])
+    monkeypatch.setattr(supervisor, "knarr_command", lambda: ["sh", "-c", f"{refuse}\n{ROLE}"])
     host_certificates.ensure(running.config)
     (tmp_path / "broken").touch()
     server = running.roles["server"]

@@ -34,7 +34,7 @@ from typing import Any
 
 from knarr._core import View
 from knarr.client.protocol import Object, Resource
-from knarr.controllers.runtime.declare import Controller, bind, keys_to_wake, subscribe, union
+from knarr.controllers.runtime.declare import Controller, bind_views, keys_to_wake, subscribe, view_requirements
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every
 
@@ -121,10 +121,10 @@ class Lagging(World):
         for controller in controllers:
             sources = {
                 resource: View(fields, indexes=indexes, label_index=labels)
-                for resource, (fields, indexes, labels) in union([controller]).items()
+                for resource, (fields, indexes, labels) in view_requirements([controller]).items()
             }
             self._feeds |= {(controller.name, resource): _Feed(view) for resource, view in sources.items()}
-            self.views[controller.name] = bind(controller, sources, settings)
+            self.views[controller.name] = bind_views(controller, sources, settings)
             self.subscriptions += [(controller, *entry) for entry in subscribe(controller, sources)]
             self._again |= {(controller.name, key) for key in controller.initial}
 

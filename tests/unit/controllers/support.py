@@ -23,10 +23,10 @@ from knarr.controllers.runtime.declare import (
     Outdated,
     Question,
     Unanswered,
-    bind,
+    bind_views,
     keys_to_wake,
     subscribe,
-    union,
+    view_requirements,
 )
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every
@@ -46,9 +46,9 @@ class World:
         self.now = START
         self.sources = {
             resource: View(fields, indexes=indexes, label_index=labels)
-            for resource, (fields, indexes, labels) in union(controllers).items()
+            for resource, (fields, indexes, labels) in view_requirements(controllers).items()
         }
-        self.views = {controller.name: bind(controller, self.sources, settings) for controller in controllers}
+        self.views = {controller.name: bind_views(controller, self.sources, settings) for controller in controllers}
         self.subscriptions = [(c, *entry) for c in controllers for entry in subscribe(c, self.sources)]
         self.events: list[tuple[str, str]] = []
         self.asked: list[str] = []

@@ -8,8 +8,8 @@ import knarr.controllers
 import pytest
 from knarr.client.resources import PODS
 from knarr.controllers import NAMES, load
-from knarr.controllers.runtime.declare import union
-from knarr.controllers.runtime.rbac import roles, rules, table
+from knarr.controllers.runtime.declare import view_requirements
+from knarr.controllers.runtime.rbac import roles, roles_json, rules
 
 from tests.unit.controllers.support import World
 
@@ -56,7 +56,7 @@ def test_few_kinds_are_made_by_several() -> None:
 
 def test_the_committed_roles_are_those_of_the_declarations() -> None:
     committed = Path(knarr.controllers.__file__).parent / "roles.json"
-    assert committed.read_text(encoding="utf-8") == table(), "run: python -m tools generate roles"
+    assert committed.read_text(encoding="utf-8") == roles_json(), "run: python -m tools generate roles"
 
 
 def test_a_role_grants_what_is_declared_and_no_lists() -> None:
@@ -70,7 +70,7 @@ def test_a_role_grants_what_is_declared_and_no_lists() -> None:
 
 
 def test_one_view_serves_all_who_read_a_kind() -> None:
-    kept = union(load())
+    kept = view_requirements(load())
     pods = next(kept[resource] for resource in kept if resource.plural == "pods")
     assert "spec.nodeName" in pods[1] and pods[2], "indexed by node and labels"
     assert len(pods[0]) == len(set(pods[0]))

@@ -366,7 +366,7 @@ def test_every_pod_counts_once_whatever_fails(
     assert told.get("uncountedTerminatedPods") == {}
     if indexed:
         named = indexes.parse(told.get("completedIndexes", ""), completions or 0)
-        assert told.get("succeeded", 0) == indexes.total(named)
+        assert told.get("succeeded", 0) == indexes.count_indexes(named)
     else:
         assert told.get("succeeded", 0) == len(succeeded)
         failures = sum(phase == "Failed" for phase in ended.values())
@@ -381,11 +381,11 @@ def test_every_pod_counts_once_whatever_fails(
 @given(taken=st.sets(st.integers(0, 40)), other=st.sets(st.integers(0, 40)), count=st.integers(0, 20))
 def test_intervals_are_sets(taken: set[int], other: set[int], count: int) -> None:
     a, b = indexes.from_indexes(taken), indexes.from_indexes(other)
-    assert indexes.total(a) == len(taken) and indexes.parse(indexes.format_intervals(a), 41) == a
+    assert indexes.count_indexes(a) == len(taken) and indexes.parse(indexes.format_intervals(a), 41) == a
     assert indexes.union(a, b) == indexes.from_indexes(taken | other)
     assert indexes.count_common(a, b) == len(taken & other)
     assert all(indexes.contains(a, index) == (index in taken) for index in range(42))
-    assert indexes.missing(a, count, 30) == [index for index in range(30) if index not in taken][:count]
+    assert indexes.first_free_indexes(a, count, 30) == [index for index in range(30) if index not in taken][:count]
 
 
 def test_how_intervals_are_written() -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers.nodes import node_lifecycle, pod_garbage_collector, taint_eviction
-from knarr.controllers.nodes._zones import Rates, Zones
+from knarr.controllers.nodes._zones import EvictionRates, Zones
 from knarr.controllers.runtime.objects import condition
 from knarr.controllers.runtime.plan import Write
 from knarr.kits.text.timestamps import format_time
@@ -171,7 +171,7 @@ def test_the_rates_of_a_zone(unwell: int, ready: int, seconds: float | None) -> 
     """How long the second node waits after the first; None: for ever."""
     zones = Zones()
     nodes = [("z", False)] * unwell + [("z", True)] * ready + [("other", True)]
-    zones.refresh(nodes, Rates(), START)
+    zones.refresh(nodes, EvictionRates(), START)
     first = zones.wait("z", START)
     if seconds is None:
         assert first == float("inf")

@@ -277,8 +277,8 @@ def test_overlooking_nodes_in_mid_update_is_noticed(limit: str, monkeypatch: pyt
     name = "_plan_without_surge" if limit == "maxUnavailable" else "_plan_with_surge"
     right = getattr(rollout, name)
 
-    def faulty(pairs: dict[str, rollout.PodPair], *rest: Any) -> rollout.Step:
-        step: rollout.Step = right({node: pair for node, pair in pairs.items() if pair and not pair[0]}, *rest)
+    def faulty(pairs: dict[str, rollout.PodPair], *rest: Any) -> rollout.RolloutStep:
+        step: rollout.RolloutStep = right({node: pair for node, pair in pairs.items() if pair and not pair[0]}, *rest)
         return step
 
     monkeypatch.setattr(rollout, name, faulty)

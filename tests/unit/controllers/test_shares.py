@@ -21,14 +21,14 @@ from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.runner import Runner
-from knarr.controllers.runtime.shares import CONTENDED_WRITES, Shares
+from knarr.controllers.runtime.shares import CONTENDED_WRITES, NamespaceThrottle
 from knarr.controllers.runtime.sources import Source
 
 NO_CLIENT = cast(Any, None)
 FLOOD = [f"a/{number}" for number in range(100)]
 
 
-def runner_of(controller: Controller, shares: Shares | None = None) -> Runner:
+def runner_of(controller: Controller, shares: NamespaceThrottle | None = None) -> Runner:
     sources = {each.resource: Source(NO_CLIENT, each.resource, View(list(META_PATHS))) for each in controller.watches}
     return Runner(controller, Views({}), sources, NO_CLIENT, Metrics(), shares=shares)
 
@@ -39,7 +39,7 @@ async def run_ready_tasks() -> None:
 
 
 @asynccontextmanager
-async def flooded(workers: int, shares: Shares | None) -> AsyncIterator[list[str]]:
+async def flooded(workers: int, shares: NamespaceThrottle | None) -> AsyncIterator[list[str]]:
     """Yields the keys whose reconciles have begun. None of them ends, and namespace b comes late."""
     begun: list[str] = []
 
@@ -74,13 +74,13 @@ async def test_namespaces_take_turns() -> None:
 
 async def test_a_namespace_whose_keys_hang_leaves_workers_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("time.thread_time", lambda: 0.0)
-    async with flooded(3, Shares()) as begun:
+    async with flooded(3, NamespaceThrottle()) as begun:
         assert begun == [*FLOOD[:3], "b/0"]
 
 
 @pytest.mark.parametrize(("workers", "built_in"), [(3, False), (1, True)])
 async def test_operators_and_serial_controllers_keep_their_concurrency(workers: int, built_in: bool) -> None:
-    async with flooded(workers, Shares() if built_in else None) as begun:
+    async with flooded(workers, NamespaceThrottle() if built_in else None) as begun:
         assert begun == FLOOD[:workers]
 
 
@@ -89,14 +89,14 @@ async def test_a_long_reconcile_pauses_its_namespace_for_others(
     is_alone: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("time.thread_time", iter(range(0, 10**6, 3600)).__next__)
-    shares = Shares()
+    shares = NamespaceThrottle()
     shares.charge("" if is_alone else "b", 0.0)
     async with flooded(3, shares) as begun:
         assert begun == [*FLOOD[: 3 if is_alone else 1], "b/0"]
 
 
 async def test_a_pause_ends_for_all_waiting_keys_in_their_order(monkeypatch: pytest.MonkeyPatch) -> None:
-    shares, order, now = Shares(), [], 0.0
+    shares, order, now = NamespaceThrottle(), [], 0.0
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now)
 
     async def reconcile_twice(name: str) -> None:
@@ -147,7 +147,7 @@ async def test_a_refused_workload_is_retried_within_a_minute() -> None:
 
 
 async def test_a_serial_controller_serves_others_while_a_namespace_pauses() -> None:
-    shares = Shares()
+    shares = NamespaceThrottle()
     shares.charge("b", 0.0)
     shares.charge("a", 3600.0)
     async with flooded(1, shares) as begun:
@@ -175,7 +175,7 @@ def post(group: int, path: str) -> Step:
     ("other", "namespace", "peak"), [("b", "a", CONTENDED_WRITES), ("a", "a", 300), ("b", "", 300)]
 )
 async def test_large_plans_write_in_small_batches_only_beside_others(other: str, namespace: str, peak: int) -> None:
-    shares, client = Shares(), cast(Any, CountingClient())
+    shares, client = NamespaceThrottle(), cast(Any, CountingClient())
     shares.charge(other, 0.0)
     steps = [post(0, path) for path in FLOOD]
     assert await asyncio.gather(*(shares.execute(namespace, client, steps) for _ in range(3))) == [FLOOD] * 3
@@ -183,7 +183,7 @@ async def test_large_plans_write_in_small_batches_only_beside_others(other: str,
 
 
 async def test_a_failed_batch_completes_its_group_and_skips_later_ones() -> None:
-    shares = Shares()
+    shares = NamespaceThrottle()
     shares.charge("b", 0.0)
     steps = [post(1, "later"), post(0, "bad"), *(post(0, path) for path in FLOOD)]
     later, bad, *others = await shares.execute("a", cast(Any, CountingClient()), steps)

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers.services import endpointslice
-from knarr.controllers.services._topology import NoHints, assign_zone_hints
+from knarr.controllers.services._topology import UnsafeHintsError, assign_zone_hints
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.test_endpoints import pod, service
@@ -31,7 +31,7 @@ THIRDS = dict.fromkeys("abc", 1 / 3)
 )
 def test_endpoints_follow_the_cpus(own: list[str | None], shares: dict[str, float], expected: str | None) -> None:
     if expected is None:
-        with pytest.raises(NoHints):
+        with pytest.raises(UnsafeHintsError):
             assign_zone_hints(own, shares)
     else:
         assert "".join(assign_zone_hints(own, shares)) == expected

@@ -19,7 +19,7 @@ import yaml
 from knarr import Client
 from knarr.client import Conflict, ConnectionFailed, Invalid, NotFound
 from knarr.client.kubeconfig import ConfigError, Connection
-from knarr.sdk.objects import InputError, Object, read, wrap_dicts
+from knarr.sdk.objects import InputError, Object, read_objects, wrap_dicts
 from knarr.sdk.sync import SyncClient
 from knarr.sdk.wait import WaitTimeout, parse
 
@@ -68,8 +68,12 @@ def test_objects_are_dicts_with_attributes() -> None:
 def test_manifests_are_read_from_everything(tmp_path: Path) -> None:
     text = "kind: A\napiVersion: v1\n---\n---\nkind: List\napiVersion: v1\nitems: [{kind: B, apiVersion: v1}]\n"
     (tmp_path / "all.yaml").write_text(text)
-    assert [item.kind for item in read(text)] == [item.kind for item in read(tmp_path / "all.yaml")] == ["A", "B"]
-    assert [item.kind for item in read([{"kind": "A", "apiVersion": "v1"}, text])] == ["A", "A", "B"]
+    assert (
+        [item.kind for item in read_objects(text)]
+        == [item.kind for item in read_objects(tmp_path / "all.yaml")]
+        == ["A", "B"]
+    )
+    assert [item.kind for item in read_objects([{"kind": "A", "apiVersion": "v1"}, text])] == ["A", "A", "B"]
     for wrong, words in (
         ("all.yaml", r"write Path\('all.yaml'\)"),
         (tmp_path / "none.yaml", "No such file"),
@@ -80,7 +84,7 @@ def test_manifests_are_read_from_everything(tmp_path: Path) -> None:
         ("kind: A\napiVersion: v1\nmetadata: {name: 123}", "metadata.name must be a string"),
     ):
         with pytest.raises(InputError, match=words):
-            read(wrong)
+            read_objects(wrong)
 
 
 def test_what_can_be_waited_for() -> None:

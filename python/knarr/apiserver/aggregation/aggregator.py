@@ -11,8 +11,8 @@ from pathlib import Path
 from knarr import _core
 from knarr.apiserver.aggregation.api_services import RESOURCE, group_version, is_available, is_remote
 from knarr.apiserver.aggregation.documents import RemoteDocuments
-from knarr.apiserver.aggregation.monitor import Monitor
-from knarr.apiserver.aggregation.registration import Registration
+from knarr.apiserver.aggregation.monitor import ApiServiceMonitor
+from knarr.apiserver.aggregation.registration import LocalApiServiceWriter
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.discovery import ApiServiceIndex, GroupVersion, Priority
 from knarr.apiserver.local import ANY_REVISION
@@ -24,7 +24,7 @@ from knarr.kits.prometheus import Counter, Family, Sample
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class AggregatedApis:
     """What APIServices add to discovery and OpenAPI. An unavailable server is None in `remote`."""
 
     generation: int = 0
@@ -46,13 +46,13 @@ class Aggregator:
 
     def __init__(self, server: Registry) -> None:
         """`server` may be a `Registry` or an `ApiServer`."""
-        self.snapshot = Snapshot()
+        self.snapshot = AggregatedApis()
         self._registry = server
         self._core = _core.Aggregator(server.gateway)
-        self._registration = Registration(server)
+        self._registration = LocalApiServiceWriter(server)
         self._api_services: dict[str, Object] = {}
-        self._monitors: dict[str, Monitor] = {}
-        self._stopping: list[Monitor] = []
+        self._monitors: dict[str, ApiServiceMonitor] = {}
+        self._stopping: list[ApiServiceMonitor] = []
         self._lock = threading.Lock()
         help_text = "How often an APIService has become unavailable."
         self._outages = Counter("aggregator_unavailable_apiservice_total", help_text, "name", "reason")
@@ -122,7 +122,7 @@ class Aggregator:
             if name in self._monitors:
                 self._monitors[name].update(api_service)
             else:
-                self._monitors[name] = Monitor(self._registry, self._core, api_service, self._publish)
+                self._monitors[name] = ApiServiceMonitor(self._registry, self._core, api_service, self._publish)
                 self._monitors[name].start()
 
     def _publish(self) -> None:
@@ -134,4 +134,4 @@ class Aggregator:
                 if is_remote(each):
                     remote[version] = self._monitors[name].published if is_available(each) else None
             if (priorities, remote) != (self.snapshot.priorities, self.snapshot.remote):
-                self.snapshot = Snapshot(self.snapshot.generation + 1, priorities, remote)
+                self.snapshot = AggregatedApis(self.snapshot.generation + 1, priorities, remote)

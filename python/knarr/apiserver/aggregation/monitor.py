@@ -21,7 +21,7 @@ from knarr.apiserver.aggregation.api_services import (
     with_availability,
 )
 from knarr.apiserver.http import JSON
-from knarr.apiserver.local import ANY_REVISION, fence
+from knarr.apiserver.local import ANY_REVISION, fenced_client
 from knarr.apiserver.registry import Registry
 from knarr.errors import Conflict, NotFound
 from knarr.kits.objects import Object
@@ -34,7 +34,7 @@ _RETRY_SECONDS_MAX: Final = 8.0  # The back-off for a failing server doubles up 
 _ATTEMPTS: Final = 5  # Each attempt goes to the next endpoint, and one success is enough.
 
 
-class Monitor(threading.Thread):
+class ApiServiceMonitor(threading.Thread):
     """Keeps the server's documents in `published`, which is None while the server is unreachable."""
 
     def __init__(
@@ -126,7 +126,7 @@ class Monitor(threading.Thread):
         desired = with_availability(api_service, self._availability)
         if desired is None or self._ended or not (term := self._registry.gateway.leads(0, 0)):
             return
-        local = fence(self._registry.local, term)
+        local = fenced_client(self._registry.local, term)
         try:
             local.request("update", *RESOURCE, "", desired["metadata"]["name"], "status", body=desired)
         except (Conflict, NotFound):

@@ -13,7 +13,7 @@ from typing import Final
 
 from knarr.apiserver.aggregation.api_services import LOCAL, RESOURCE, is_remote, with_availability
 from knarr.apiserver.discovery import default_priority
-from knarr.apiserver.local import Local, fence
+from knarr.apiserver.local import Local, fenced_client
 from knarr.apiserver.registry import Registry
 from knarr.errors import AlreadyExists, Conflict, NotFound
 from knarr.kits.objects import Object
@@ -68,7 +68,7 @@ def plan_writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *
             yield "update", available, "status"
 
 
-class Registration:
+class LocalApiServiceWriter:
     """Writes the local APIServices. It has its own thread, because an admission webhook may block the writes."""
 
     def __init__(self, registry: Registry) -> None:
@@ -109,11 +109,11 @@ class Registration:
         term, kinds, existing = self._state
         if not term:
             return True
-        local = fence(self._registry.local, term)
+        local = fenced_client(self._registry.local, term)
         try:
             for write in plan_writes(local_api_services(kinds), existing, starting=term != self._started_term):
                 with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # The next `notify` causes a retry.
-                    _send(local, write)
+                    _send_write(local, write)
         except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
             log.warning("could not write a local APIService", extra={"error": str(error)})
             return False
@@ -121,7 +121,7 @@ class Registration:
         return True
 
 
-def _send(local: Local, write: Write) -> None:
+def _send_write(local: Local, write: Write) -> None:
     verb, body, subresource = write
     metadata = body["metadata"]
     if verb == "delete":

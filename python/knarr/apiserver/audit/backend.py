@@ -17,11 +17,11 @@ _STALLED_SECONDS: Final = 15.0
 _STOP_SECONDS: Final = 5.0
 
 
-class Rejected(Exception):
+class EventsRejected(Exception):
     """The receiver will never accept these events."""
 
 
-class Sink(Protocol):
+class AuditSink(Protocol):
     @property
     def destination(self) -> str:
         """The path or URL that status messages show."""
@@ -35,7 +35,7 @@ class Sink(Protocol):
 
 
 class Backend:
-    def __init__(self, name: str, sink: Sink) -> None:
+    def __init__(self, name: str, sink: AuditSink) -> None:
         self.name, self.queue = name, _core.AuditQueue(name, QUEUE_BYTES_MAX)
         self._sink = sink
         self._error = ""
@@ -79,9 +79,9 @@ class Backend:
                 lines = lines[self._write(lines) :]
             except Exception as error:  # noqa: BLE001 - whatever it is, the thread must go on and report it
                 self._set_error(getattr(error, "strerror", None) or str(error) or repr(error))
-                if is_last_try or isinstance(error, Rejected):
+                if is_last_try or isinstance(error, EventsRejected):
                     self.queue.lose(lines.count(b"\n"))
-                    return isinstance(error, Rejected)
+                    return isinstance(error, EventsRejected)
                 self._stopping.wait(wait)
                 wait = min(2 * wait, _RETRY_SECONDS[1])
             else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 from urllib.parse import urlsplit
 
-from knarr.apiserver.audit.backend import Rejected
+from knarr.apiserver.audit.backend import EventsRejected
 from knarr.client.audit_files import webhook_client
 from knarr.client.errors import ApiError, ConnectionFailed
 
@@ -32,5 +32,5 @@ class Webhook:
             raise OSError(error.message) from None
         except ApiError as error:
             problem = f"the response has the status code {error.code}"
-            raise (Rejected if error.code in _REJECTIONS else OSError)(problem) from None
+            raise (EventsRejected if error.code in _REJECTIONS else OSError)(problem) from None
         return len(lines)

@@ -83,7 +83,7 @@ def _flow_control_object(kind: str, name: str, spec: Object) -> Object:
     return {"apiVersion": _VERSION, "kind": kind, "metadata": metadata, "spec": spec}
 
 
-def _levels() -> Iterator[tuple[str, Object]]:
+def _priority_levels() -> Iterator[tuple[str, Object]]:
     yield "exempt", {"type": "Exempt", "exempt": {"nominalConcurrencyShares": 0, "lendablePercent": 0}}
     rejecting = {"nominalConcurrencyShares": 5, "lendablePercent": 0, "limitResponse": {"type": "Reject"}}
     yield "catch-all", {"type": "Limited", "limited": rejecting}
@@ -96,7 +96,7 @@ def _levels() -> Iterator[tuple[str, Object]]:
 
 def objects() -> Iterator[Object]:
     """Yield the default PriorityLevelConfigurations, then the FlowSchemas that refer to them."""
-    for name, spec in _levels():
+    for name, spec in _priority_levels():
         yield _flow_control_object("PriorityLevelConfiguration", name, spec)
     for name, (level, precedence, distinguisher, subjects, requests) in _SCHEMAS.items():
         distinguished = {"distinguisherMethod": {"type": distinguisher}} if distinguisher else {}

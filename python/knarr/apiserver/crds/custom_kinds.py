@@ -25,7 +25,7 @@ TYPE: Final = "io.k8s.apimachinery.pkg.apis.meta.v1.PartialObjectMetadata"
 _PRESERVED_METADATA: Final = ("labels", "annotations", "finalizers", "ownerReferences", "generateName")
 
 
-def kinds(definition: Mapping[str, Any]) -> list[Kind]:
+def kinds_from_crd(definition: Mapping[str, Any]) -> list[Kind]:
     """Build a kind for each version of a CRD, including versions that are not served."""
     spec, names = definition["spec"], definition["status"]["acceptedNames"]
     fields = {

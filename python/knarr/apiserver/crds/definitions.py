@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, AcceptedNames
-from knarr.apiserver.local import ANY_REVISION, Local, fence
+from knarr.apiserver.local import ANY_REVISION, Local, fenced_client
 from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
@@ -98,7 +98,7 @@ class DefinitionController:
                 self._ended.wait(_POLL_SECONDS)
 
     def _reconcile_definition(self, name: str, term: int) -> None:
-        local = fence(self._registry.local, term)
+        local = fenced_client(self._registry.local, term)
         try:
             definition = local.request("get", GROUP, "v1", PLURAL, name=name, query=ANY_REVISION)
             now = format_time(datetime.now(UTC))
@@ -143,7 +143,7 @@ class DefinitionController:
         if known is not None and known.fingerprint == fingerprint:
             new = replace(new, plural=known.plural, served=known.served)
         elif established:
-            kinds = custom_kinds.kinds(definition)
+            kinds = custom_kinds.kinds_from_crd(definition)
             if deleting and not any(kind.custom and kind.custom.served for kind in kinds):
                 # Serve the kinds of a terminating CRD, because its objects could not be deleted otherwise.
                 kinds = [replace(kind, custom=replace(kind.custom, served=True)) for kind in kinds if kind.custom]

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr import _core
-from knarr.apiserver.encryption.state import KeyChange, Master, MasterProgress, State, encode
+from knarr.apiserver.encryption.state import EncryptionState, KeyChange, Master, MasterProgress, encode
 from knarr.apiserver.local import Local
 from knarr.apiserver.options import Options
 from knarr.errors import Conflict, OpenError
@@ -179,10 +179,10 @@ class EncryptionManager:
         state = self._current_state()
         return render([self._require_key(state.key), *self._file.load()]).decode() if state.key else ""
 
-    def _state(self) -> State:
-        return State(self._core.records())
+    def _state(self) -> EncryptionState:
+        return EncryptionState(self._core.records())
 
-    def _current_state(self) -> State:
+    def _current_state(self) -> EncryptionState:
         self._core.barrier()
         return self._state()
 
@@ -215,7 +215,7 @@ class EncryptionManager:
         self._core.add_key(key.secret)
         return key
 
-    def _begin_key_change(self, state: State, key: Key, others: list[bytes], change: KeyChange) -> bool:
+    def _begin_key_change(self, state: EncryptionState, key: Key, others: list[bytes], change: KeyChange) -> bool:
         records = {"keyring": self._core.keyring(key.secret, others), "change": encode(change)}
         return self._core.write(records, state.unchanged())
 
@@ -277,7 +277,7 @@ class EncryptionManager:
             self._core.write({f"masters/{self._name}": encode(report)}, {})
         return not state.change.finished or bool(report.problem), report.problem
 
-    def _purge(self, state: State, report: MasterProgress) -> MasterProgress:
+    def _purge(self, state: EncryptionState, report: MasterProgress) -> MasterProgress:
         if self._stopped.wait(_GRACE_SECONDS):
             return report
         if not state.change.was_plain or report.clean_since:
@@ -303,7 +303,7 @@ class EncryptionManager:
     def _glob_data_dir(self, patterns: tuple[str, ...]) -> list[Path]:
         return sorted(path for pattern in patterns for path in self._data_dir.glob(pattern))
 
-    def _step_as_leader(self, state: State) -> None:
+    def _step_as_leader(self, state: EncryptionState) -> None:
         """Take the leader's next step in a key change. Its write wakes all masters for their own steps."""
         while not state.rewritten and self._core.rewrite(state.key, _BATCH_SIZE):
             if self._stopped.is_set() or self._state().key != state.key:

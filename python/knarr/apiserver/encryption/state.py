@@ -64,7 +64,7 @@ def decode(kind: type[Record], value: bytes) -> Record:
     return kind(**{each.name: found[each.name] for each in fields(kind) if each.name in found})
 
 
-class State:
+class EncryptionState:
     """The records at one revision. key: the id of the current key; "" if encryption is not enabled."""
 
     def __init__(self, records: Mapping[str, tuple[bytes, int]]) -> None:

@@ -14,9 +14,17 @@ from dataclasses import replace
 from typing import Final
 
 from knarr.apiserver.log_search.cursor import Cursor
-from knarr.apiserver.log_search.merge import Merger, Tail
+from knarr.apiserver.log_search.merge import LogLineMerger, TailBuffer
 from knarr.apiserver.log_search.nodes import Address, NodeList
-from knarr.apiserver.log_search.records import CAUGHT_UP, Item, Mark, NodeDecoder, NodeError, Notice, encode_end_record
+from knarr.apiserver.log_search.records import (
+    CAUGHT_UP,
+    Item,
+    NodeDecoder,
+    NodeError,
+    Notice,
+    StreamMarker,
+    encode_end_record,
+)
 from knarr.apiserver.streams import USER_WEIGHT_MAX
 from knarr.kits.tasks import Backoff
 from knarr.logs.query import LogQuery
@@ -67,8 +75,8 @@ class FanOut:
     async def _merged_items(self) -> Source:
         self._sources = {node: self._node_items(node, self._node_query) for node in self._nodes.addresses}
         count = self._query.tail
-        tail = Tail(count, TAIL_BYTES_MAX) if count is not None and len(self._sources) > 1 else None
-        merger = Merger(self._sources)
+        tail = TailBuffer(count, TAIL_BYTES_MAX) if count is not None and len(self._sources) > 1 else None
+        merger = LogLineMerger(self._sources)
         while starved := merger.nodes_needing_input():
             for node, item in await self._next_from_each(starved):
                 if isinstance(item, list):
@@ -90,7 +98,7 @@ class FanOut:
             yield list(tail.lines)
             tail.lines.clear()
         if self._query.follow:
-            yield Mark.CAUGHT_UP
+            yield StreamMarker.CAUGHT_UP
             async with aclosing(self._live_items()) as live:
                 async for item in live:
                     yield item
@@ -126,7 +134,7 @@ class FanOut:
                     if item is None:
                         del self._sources[node]
                         continue
-                    if not isinstance(item, Mark):
+                    if not isinstance(item, StreamMarker):
                         yield item
                     waiting[asyncio.create_task(self._next(node))] = node
         finally:
@@ -151,7 +159,7 @@ class FanOut:
                             if item in repeated:
                                 continue
                             reported.append(item)
-                        elif item is Mark.CAUGHT_UP and failed:
+                        elif item is StreamMarker.CAUGHT_UP and failed:
                             failed = False
                             backoff.reset()
                             yield Notice(node, "NodeAvailable", "it responds again, and the search has caught up")
@@ -161,7 +169,7 @@ class FanOut:
                 if not failed:
                     failed = True
                     yield Notice(node, "NodeUnavailable", f"lines are missing: {error}")
-            yield Mark.END
+            yield StreamMarker.END
             query = None
             await asyncio.sleep(backoff.next())
 
@@ -177,13 +185,13 @@ class FanOut:
                     if self._held_bytes > self._bytes_max:
                         raise NodeError("its lines are too long to merge with those of other nodes; search it alone")
                     for item in decoder.feed(chunk):
-                        if item is Mark.END:
+                        if item is StreamMarker.END:
                             if live:
                                 raise NodeError("its agent has stopped")
                             return
-                        if item is Mark.CAUGHT_UP and not query.follow:
+                        if item is StreamMarker.CAUGHT_UP and not query.follow:
                             raise NodeError("it sent an invalid record")
-                        live = live or item is Mark.CAUGHT_UP
+                        live = live or item is StreamMarker.CAUGHT_UP
                         yield item
                     self._held_bytes -= held - decoder.buffered_bytes
                     held = decoder.buffered_bytes

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from knarr.apiserver.log_search.records import time_of
 
 
-class Merger:
+class LogLineMerger:
     """Holds one batch of encoded lines for each node. Lines of one node keep their order if that is by time."""
 
     def __init__(self, nodes: Iterable[str]) -> None:
@@ -38,7 +38,7 @@ class Merger:
         return sorted(taken, key=time_of)
 
 
-class Tail:
+class TailBuffer:
     """The last `count` lines, or as many of them as fit in `bytes_max`."""
 
     def __init__(self, count: int, bytes_max: int) -> None:

@@ -59,7 +59,7 @@ class NodeList:
         self._due = time.monotonic() + max(LIST_SECONDS, (time.thread_time() - began) * _LIST_PAUSE_FACTOR)
 
 
-async def read_node(
+async def stream_node_response(
     pki_dir: str | None, address: Address, query: LogQuery, connecting: asyncio.Semaphore
 ) -> AsyncGenerator[bytes, None]:
     """The body of a node's response. It is read only as fast as it is consumed. Raises NodeError."""

@@ -51,12 +51,12 @@ class Notice(NamedTuple):
         return _encode({"notice": {name: value for name, value in self._asdict().items() if value}})
 
 
-class Mark(Enum):
+class StreamMarker(Enum):
     CAUGHT_UP = "caughtUp"
     END = "end"
 
 
-Item = list[bytes] | Notice | Mark
+Item = list[bytes] | Notice | StreamMarker
 """A part of a search result. A list holds one or more encoded lines, without their newlines."""
 
 
@@ -127,14 +127,14 @@ class NodeDecoder:
             and _RESERVED.isdisjoint(record)
         )
 
-    def _parse_control_record(self, record: Record) -> Notice | Mark:
+    def _parse_control_record(self, record: Record) -> Notice | StreamMarker:
         match record:
             case {"time": _}:
                 pass
             case {"end": True}:
-                return Mark.END
+                return StreamMarker.END
             case {"caughtUp": True}:
-                return Mark.CAUGHT_UP
+                return StreamMarker.CAUGHT_UP
             case {"notice": {"reason": str(reason), "message": str(message)} as notice}:
                 lines = notice["lines"] if isinstance(notice.get("lines"), int) else 0
                 return Notice(self._node, reason[:_NOTICE_CHARACTERS_MAX], message[:_NOTICE_CHARACTERS_MAX], lines)

@@ -8,7 +8,7 @@ from typing import Final
 from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import StreamedResponse
 from knarr.apiserver.log_search.fan_out import NODES_MAX, FanOut
-from knarr.apiserver.log_search.nodes import NodeList, read_node
+from knarr.apiserver.log_search.nodes import NodeList, stream_node_response
 from knarr.errors import StatusError
 from knarr.logs.query import LogQuery
 
@@ -29,5 +29,5 @@ def start(context: RouteContext, query: LogQuery) -> StreamedResponse:
     if len(nodes.addresses) > NODES_MAX:
         raise StatusError.bad_request(f"a search reaches at most {NODES_MAX} nodes: name a node, or set logs.store")
     weight = max(len(nodes.addresses), _WEIGHT_MIN)
-    search = FanOut(query, nodes, partial(read_node, context.pki_dir), weight * _BYTES_PER_NODE)
+    search = FanOut(query, nodes, partial(stream_node_response, context.pki_dir), weight * _BYTES_PER_NODE)
     return _response(chunks=search.run(), weight=weight)

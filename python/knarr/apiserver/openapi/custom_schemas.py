@@ -31,12 +31,12 @@ def list_kind(kind: Mapping[str, Any]) -> str:
     return str(kind.get("listKind") or f"{kind['kind']}List")
 
 
-def list_name(kind: Mapping[str, Any]) -> str:
+def list_schema_name(kind: Mapping[str, Any]) -> str:
     return schema_name({**kind, "kind": list_kind(kind)})
 
 
 @cache
-def _descriptions() -> Object:
+def _common_field_descriptions() -> Object:
     """The descriptions of the fields that every object has."""
     docs = load_type_table("descriptions")
     fields = {
@@ -46,7 +46,7 @@ def _descriptions() -> Object:
 
 
 def _common_properties(version: int, prefix: str) -> Object:
-    docs = _descriptions()
+    docs = _common_field_descriptions()
     return {
         "apiVersion": {"description": docs["apiVersion"], "type": "string"},
         "kind": {"description": docs["kind"], "type": "string"},
@@ -82,7 +82,7 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
         "https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md"
     )
     items = {"description": doc, "type": "array", "items": {"$ref": prefix + schema_name(kind)}}
-    metadata = _ref(version, prefix, "ListMeta", _descriptions()["list"])
+    metadata = _ref(version, prefix, "ListMeta", _common_field_descriptions()["list"])
     list_schema: Object = {
         "description": f"{list_kind(kind)} is a list of {kind['kind']}",
         "type": "object",
@@ -91,7 +91,7 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
     }
     return {
         schema_name(kind): one | extensions(kind["kind"]),
-        list_name(kind): list_schema | extensions(list_kind(kind)),
+        list_schema_name(kind): list_schema | extensions(list_kind(kind)),
     }
 
 

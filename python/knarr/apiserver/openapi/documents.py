@@ -106,7 +106,7 @@ class OpenApi:
     v2: bytes | None = None  # The paths and definitions, in JSON.
 
 
-class Schemas:
+class SchemaBuilder:
     """Builds the schemas of types, for OpenAPI `version` 2 or 3. The types of `kinds` are tagged with their GVK."""
 
     def __init__(
@@ -255,8 +255,8 @@ class BuiltInDocuments:
     kinds: Sequence[Kind]
     info: Object
 
-    def _load_schemas(self, version: int) -> Schemas:
-        return Schemas(version, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
+    def _load_schemas(self, version: int) -> SchemaBuilder:
+        return SchemaBuilder(version, self.kinds, load_type_table("types")["types"], load_type_table("descriptions"))
 
     @cached_property
     def v3(self) -> dict[str, bytes]:

@@ -74,7 +74,7 @@ def join(context: RouteContext, request: Request) -> Response:
         "group": context.group,
     }
     if member is None:
-        public_keys = requested_keys(context, name, address, body)
+        public_keys = validated_csr_keys(context, name, address, body)
         claim_name(context, name, address, may_replace=False)
         joined = hosts.register_host(context.local, name, is_master=False, replaces=get_node(context, name) is not None)
         response["certificates"] = sign_certificates(context, name, address, public_keys, joined)
@@ -117,7 +117,7 @@ def requires_raft_ca(standing: Mapping[str, Any]) -> bool:
     return bool(standing["level"] >= RAFT_CA_LEVEL)
 
 
-def renew(context: RouteContext, request: Request) -> Response:
+def renew_certificates(context: RouteContext, request: Request) -> Response:
     body = request.object("knarr.dev/v1", "Renewal")
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
         raise StatusError.forbidden("", "", "", "only a node can request its certificates")
@@ -129,7 +129,7 @@ def renew(context: RouteContext, request: Request) -> Response:
     if address not in internal_addresses(node):
         raise StatusError.forbidden("", "", "", f"{address} is not the address of node {name}")
     joined = "".join(request.user.extra.get(hosts.JOIN_TIME_KEY, ())[:1])
-    keys = requested_keys(context, name, address, body)
+    keys = validated_csr_keys(context, name, address, body)
     certificates = sign_certificates(context, name, address, keys, int(joined) if joined.isdecimal() else 0)
     record_address(context, name, address)
     return answer(request, {"certificates": certificates})
@@ -155,7 +155,7 @@ def leave(context: RouteContext, request: Request) -> Response:
         and NODE_NAME.fullmatch(name)
         and all(each["name"] != name for each in remaining)
     ):
-        hosts.revoke(context.local, name, is_master)
+        hosts.revoke_certificates(context.local, name, is_master)
     return answer(request, {"name": name})
 
 
@@ -214,7 +214,9 @@ def require_reachable(address: str) -> None:
         raise StatusError.bad_request(f"{address} cannot be reached from this server: {cause}") from None
 
 
-def requested_keys(context: RouteContext, name: str, address: str, body: Object) -> dict[str, EllipticCurvePublicKey]:
+def validated_csr_keys(
+    context: RouteContext, name: str, address: str, body: Object
+) -> dict[str, EllipticCurvePublicKey]:
     """The keys in a node's signing requests, if it may have certificates for this name and address. Raises
     StatusError."""
     from knarr.kits.crypto.certificates import requested_key
@@ -355,6 +357,6 @@ def master_addresses(context: RouteContext) -> list[str]:
 
 ROUTES = [
     BuiltInRoute("POST", JOIN, join),
-    BuiltInRoute("POST", CERTIFICATES, renew),
+    BuiltInRoute("POST", CERTIFICATES, renew_certificates),
     BuiltInRoute("POST", LEAVE, leave),
 ]

@@ -60,7 +60,7 @@ def remove_member(context: RouteContext, request: Request) -> Response:
     revokes = "leaving" not in request.query and not is_on_etcd(context)
     has_others = any(each["voter"] and each["name"] != name for each in context.store.members()[1])
     if revokes and has_others and is_this_member(context, found):  # Revoke while it can still write.
-        hosts.revoke(context.local, name, is_master=True)
+        hosts.revoke_certificates(context.local, name, is_master=True)
     try:
         context.store.remove_member(found["id"])
     except ValueError as cause:
@@ -77,7 +77,7 @@ def revoke_with_retry(context: RouteContext, name: str) -> None:
     end = time.monotonic() + ELECTION_SECONDS_MAX
     while True:
         try:
-            return hosts.revoke(context.local, name, is_master=True)
+            return hosts.revoke_certificates(context.local, name, is_master=True)
         except StatusError as error:
             if error.code < 500 or time.monotonic() > end:
                 what = f"{name} is no longer a member, but keeps its access until `knarr host remove {name}`"

@@ -7,7 +7,7 @@ import click
 from knarr.cli import options
 from knarr.cluster.config import resolve_data_dir, saved_settings
 from knarr.cluster.supervision import systemd_unit
-from knarr.cluster.supervision.processes import command as program
+from knarr.cluster.supervision.processes import knarr_command as program
 
 
 @click.command()

@@ -39,7 +39,7 @@ class Group:
         return f"group {self.id} (recoveries: {self.recoveries})"
 
 
-def successor(new_id: str, *earlier: Group | None) -> Group:
+def new_successor_group(new_id: str, *earlier: Group | None) -> Group:
     """A new group that succeeds all `earlier` ones."""
     known = [each for each in earlier if each is not None]
     recoveries = max((each.recoveries for each in known), default=0) + 1
@@ -55,7 +55,7 @@ def parse_group(value: Any) -> Group | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class GroupRecord:
     """The contents of group.json. A node records only the group. Addresses are the API's, as ADDRESS:PORT."""
 
     group: Group
@@ -76,17 +76,17 @@ class Record:
         return {other: address for other, address in self.masters.items() if other != name}
 
 
-def read(config: Config) -> Record | None:
+def read(config: Config) -> GroupRecord | None:
     """Read the group record; None if it is missing or damaged. It is then rebuilt from the store or a master."""
     record = _parse_record(_read_json(config.paths.group))
     label = parse_group(_read_json(config.paths.store / LABEL_FILE)) if config.master else None
     if label is not None and (record is None or label.succeeds(record.group)):
         superseded_by = record.superseded_by if record and record.latest.succeeds(label) else None
-        return Record(label, superseded_by=superseded_by)
+        return GroupRecord(label, superseded_by=superseded_by)
     return record
 
 
-def write(config: Config, record: Record) -> None:
+def write(config: Config, record: GroupRecord) -> None:
     """Save the record. Raises OSError, also if the data directory is gone."""
     write_atomic(config.paths.group, json.dumps(dataclasses.asdict(record), indent=1).encode(), 0o600)
 
@@ -104,7 +104,7 @@ def _read_json(path: Path) -> Any:
         return None
 
 
-def _parse_record(value: Any) -> Record | None:
+def _parse_record(value: Any) -> GroupRecord | None:
     match value:
         case {
             "group": named,
@@ -116,5 +116,5 @@ def _parse_record(value: Any) -> Record | None:
             "removed": bool(removed),
             "superseded_by": later,
         } if (group := parse_group(named)) and min(member, applied) >= 0:
-            return Record(group, member, applied, address, masters, tuple(former), removed, parse_group(later))
+            return GroupRecord(group, member, applied, address, masters, tuple(former), removed, parse_group(later))
     return None

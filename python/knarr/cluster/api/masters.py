@@ -37,7 +37,7 @@ def api_address(member: str) -> str:
     return f"{host}:{int(port) - 1}"
 
 
-def member_address(api: str) -> str:
+def raft_address(api: str) -> str:
     """Convert a member's API address to its Raft address, whose port is higher by one."""
     host, _, port = api.rpartition(":")
     return f"{host}:{int(port) + 1}"
@@ -77,7 +77,7 @@ def start_forwarder(config: Config) -> _core.Forwarder:
     return forwarder
 
 
-async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
+async def record_group_until_changed(config: Config, forwarder: _core.Forwarder) -> None:
     """Record the group that the forwarder uses. Returns when the group changes."""
     import asyncio  # Imported late, because the server uses this module but needs no event loop.
 
@@ -88,7 +88,7 @@ async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
             if group != first and not config.master:  # On a master, the server writes the record.
                 record = group_record.read(config)
                 if record is None or group.founded > record.group.founded:
-                    group_record.write(config, group_record.Record(group))
+                    group_record.write(config, group_record.GroupRecord(group))
             if first is not None and group.id != first.id:
                 return
             first = group

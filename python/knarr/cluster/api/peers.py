@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from knarr.cluster.api import group_record, masters
-from knarr.cluster.api.group_record import Group, Record
+from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.config import Config, bracket_ipv6
 
 SECONDS_MAX = 2.0
@@ -51,7 +51,7 @@ def peer_addresses(config: Config) -> list[str]:
     return [each for each in masters.known_addresses(config) if each != masters.own_address(config)]
 
 
-def find_successor_peer(record: Record, found: Iterable[Peer]) -> Peer | None:
+def find_successor_peer(record: GroupRecord, found: Iterable[Peer]) -> Peer | None:
     """The peer in the newest group that has replaced the recorded group, if any."""
     later = [each for each in found if each.group is not None and each.group.succeeds(record.group)]
     return max(later, key=lambda each: each.group.founded if each.group else 0, default=None)

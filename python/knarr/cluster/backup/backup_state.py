@@ -25,7 +25,7 @@ class Backup(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class State:
+class BackupState:
     backups: tuple[Backup, ...] = ()  # The verified backups, oldest first. Retention deletes no other files.
     pending: Backup | None = None  # The backup in progress. A file's size is 0 until it is verified.
     error: str = ""  # Why the last attempt failed, if it did.
@@ -37,18 +37,18 @@ class State:
         return self.backups[-1].taken if self.backups else None
 
 
-def read(config: Config) -> State:
+def read(config: Config) -> BackupState:
     """Load the backup state. A lost or damaged file gives an empty state, so earlier backups are never deleted."""
     try:
         saved = json.loads(config.paths.backup_state.read_bytes())
         backups = tuple(Backup(str(path), int(size), float(taken)) for path, size, taken in saved["backups"])
         pending = Backup(*saved["pending"]) if saved["pending"] else None
-        return State(backups, pending, saved["error"], saved["hint"], float(saved["failed"]))
+        return BackupState(backups, pending, saved["error"], saved["hint"], float(saved["failed"]))
     except (OSError, ValueError, KeyError, TypeError):
-        return State()
+        return BackupState()
 
 
-def write(config: Config, state: State) -> None:
+def write(config: Config, state: BackupState) -> None:
     """Save the state. Raises OSError."""
     write_private(config.paths.backup_state, json.dumps(dataclasses.asdict(state), indent=1).encode())
 
@@ -62,7 +62,7 @@ def newest_path(config: Config) -> str | None:
     return max(map(str, config.paths.backups.glob(f"knarr-{config.node_name[:200]}-[0-9]*Z*.tar*")), default=None)
 
 
-def next_backup_time(config: Config, state: State, started: float, now: float) -> float:
+def next_backup_time(config: Config, state: BackupState, started: float, now: float) -> float:
     """When the next backup is due, including a missed one. `started` is the server's start time."""
     schedule = parse_schedule(config.snapshot_schedule_cron)
 
@@ -76,5 +76,5 @@ def next_backup_time(config: Config, state: State, started: float, now: float) -
     return max(earliest, min(after(state.succeeded), retry))
 
 
-def is_overdue(config: Config, state: State, started: float, now: float) -> bool:
+def is_overdue(config: Config, state: BackupState, started: float, now: float) -> bool:
     return now > next_backup_time(config, state, started, now) + OVERDUE_SECONDS

@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import Final
 
 from knarr.cluster.backup import backup_state
-from knarr.cluster.backup.backup_state import State
+from knarr.cluster.backup.backup_state import BackupState
 from knarr.cluster.config import Config
 from knarr.cluster.settings import backup_settings
 from knarr.cluster.settings.parsing import parse_schedule
 from knarr.cluster.supervision import notify
-from knarr.cluster.supervision.processes import command
+from knarr.cluster.supervision.processes import knarr_command
 from knarr.kits import prometheus
 
 POLL_SECONDS: Final = 30  # Poll, because the clock may jump and users make backups too.
@@ -89,7 +89,7 @@ class BackupTimer:
 
     def _save(self) -> tuple[int, str]:
         """Run `knarr snapshot save`, and return its exit code and output. Raises OSError."""
-        arguments = [*command(), "snapshot", "save", "--data-dir", self.config.data_dir]
+        arguments = [*knarr_command(), "snapshot", "save", "--data-dir", self.config.data_dir]
         environment = {name: value for name, value in os.environ.items() if name != notify.FD_VARIABLE}
         end = time.monotonic() + BACKUP_SECONDS_MAX
         with subprocess.Popen(
@@ -108,7 +108,7 @@ class BackupTimer:
         return 1, f"the backup did not finish in {BACKUP_SECONDS_MAX // 3600} hours"
 
 
-def format_metrics(state: State, failing: bool, overdue: bool) -> str:
+def format_metrics(state: BackupState, failing: bool, overdue: bool) -> str:
     gauges = (
         ("last_success_timestamp_seconds", "When the last good backup was made; 0 if none.", int(state.succeeded or 0)),
         ("failing", "Whether the last backup failed.", int(failing)),

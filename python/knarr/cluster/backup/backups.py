@@ -21,7 +21,7 @@ from typing import Any
 
 from knarr.cluster.backup import backup_state, snapshots
 from knarr.cluster.backup.backup_s3 import Bucket
-from knarr.cluster.backup.backup_state import Backup, State
+from knarr.cluster.backup.backup_state import Backup, BackupState
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings, backup_settings
@@ -47,7 +47,7 @@ def _save_locally(config: Config) -> Backup:
     backup_settings.check_key_exposure(config)
     directory = backup_settings.directory(config)
     make_directory(directory, 0o700)
-    state = _resolve_pending(backup_state.read(config))
+    state = _resolve_pending_backup(backup_state.read(config))
     backup_settings.require_space(config, directory, state.backups[-1].size if state.backups else 1)
     now = time.time()
     file = Path(_unused_backup_path(config, state, now, str(directory), os.path.lexists))
@@ -56,7 +56,7 @@ def _save_locally(config: Config) -> Backup:
         _require_leader(about)
         backup = Backup(str(file), snapshots.temp_path_of(file).stat().st_size, now)
         backup_state.write(config, replace(state, pending=backup))
-        snapshots.publish(file)
+        snapshots.publish_temp_file(file)
     # Backups in an earlier directory are left alone.
     backups = (*(each for each in state.backups if Path(each.path).parent == directory and is_intact(each)), backup)
     _apply_retention(config, backups, os.unlink)
@@ -72,7 +72,7 @@ def _upload(config: Config, prefix: Url) -> Backup:
 
     sizes = {each.path: each.size for each in bucket.objects(prefix)}
     state, now = backup_state.read(config), time.time()
-    unverified, state = state.pending, _resolve_pending(state)
+    unverified, state = state.pending, _resolve_pending_backup(state)
     path = _unused_backup_path(config, state, now, str(prefix), sizes.__contains__)
     file = config.paths.snapshot_scratch / "upload"
     with snapshots.write_verified_temp(config, file) as about:
@@ -93,13 +93,13 @@ def _require_leader(about: dict[str, Any]) -> None:
 
 
 def _apply_retention(config: Config, backups: tuple[Backup, ...], delete: Callable[[str], None]) -> None:
-    backup_state.write(config, State(backups))
+    backup_state.write(config, BackupState(backups))
     for old in backups[: -config.snapshot_retention]:
         delete(old.path)
-    backup_state.write(config, State(backups[-config.snapshot_retention :]))
+    backup_state.write(config, BackupState(backups[-config.snapshot_retention :]))
 
 
-def _resolve_pending(state: State) -> State:
+def _resolve_pending_backup(state: BackupState) -> BackupState:
     if state.pending is None or backup_s3_settings.is_url(state.pending.path):
         return replace(state, pending=None)
     with suppress(OSError):  # its directory may be gone or broken
@@ -116,7 +116,9 @@ def is_intact(backup: Backup) -> bool:
         return False
 
 
-def _unused_backup_path(config: Config, state: State, now: float, location: str, exists: Callable[[str], bool]) -> str:
+def _unused_backup_path(
+    config: Config, state: BackupState, now: float, location: str, exists: Callable[[str], bool]
+) -> str:
     """Choose a new path. Recorded paths are never reused, because retention would delete the new file."""
     recorded = {each.path for each in state.backups}
     stem = f"knarr-{config.node_name[:200]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}"

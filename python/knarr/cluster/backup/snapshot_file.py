@@ -79,22 +79,22 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
             while plain.read(1 << 20):
                 pass
     except age.Damaged as cause:
-        raise damage_error(file, str(cause)) from None
+        raise damaged_snapshot_error(file, str(cause)) from None
     except (tarfile.TarError, zlib.error, EOFError) as cause:
-        raise damage_error(file, str(cause)) if digests else _format_error(file, "") from None
+        raise damaged_snapshot_error(file, str(cause)) if digests else _format_error(file, "") from None
     for name in (ABOUT, *KEYS, STORE):
         if name not in digests:
             why = f"it lacks {name}"
-            raise damage_error(file, why) if ABOUT in digests else _format_error(file, f": {why}")
+            raise damaged_snapshot_error(file, why) if ABOUT in digests else _format_error(file, f": {why}")
     sums = files.pop(SUMS, None)
     if sums is not None and sums != _format_checksums({name: each for name, each in digests.items() if name != SUMS}):
-        raise damage_error(file, "its checksums do not match")
+        raise damaged_snapshot_error(file, "its checksums do not match")
     try:
         about = dict(json.loads(files.pop(ABOUT)))
     except (ValueError, TypeError):
-        raise damage_error(file, f"{ABOUT} is invalid") from None
+        raise damaged_snapshot_error(file, f"{ABOUT} is invalid") from None
     if about.pop("checksums", False) and sums is None:
-        raise damage_error(file, f"it lacks {SUMS}")
+        raise damaged_snapshot_error(file, f"it lacks {SUMS}")
     return SnapshotContents(about | {"bytes": size}, files)
 
 
@@ -111,7 +111,7 @@ def read_identities(file: Path | None) -> list[bytes]:
         raise Refusal(f"{file}, {cause}", "name a file from `knarr snapshot keygen` or `age-keygen`") from None
 
 
-def damage_error(file: Path, why: str) -> Refusal:
+def damaged_snapshot_error(file: Path, why: str) -> Refusal:
     return Refusal(f"{file} is damaged: {why}", "use another copy of it, or an older snapshot")
 
 

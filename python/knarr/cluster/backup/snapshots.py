@@ -43,7 +43,7 @@ def save(config: Config, file: Path) -> dict[str, Any]:
         if os.path.lexists(file):
             raise Refusal(f"{file} exists", "name a new file")
         with write_verified_temp(config, file) as about:
-            publish(file)
+            publish_temp_file(file)
     return about
 
 
@@ -100,7 +100,7 @@ def write_verified_temp(config: Config, file: Path) -> Iterator[dict[str, Any]]:
             draft.unlink()
 
 
-def publish(file: Path) -> None:
+def publish_temp_file(file: Path) -> None:
     temp_path_of(file).rename(file)
     sync_directory(file.parent)
 

@@ -70,7 +70,7 @@ def run(config: Config, starting: bool = False) -> list[tuple[str, Result]]:
     return results
 
 
-def enforce(config: Config, say: Callable[[str], None]) -> None:
+def require_checks_pass(config: Config, say: Callable[[str], None]) -> None:
     """Report the problems before a start. Raises one Refusal with all that stop it.
 
     A host that has run before is stopped only by fatal errors, and by those that changed settings cause: a cluster that

@@ -52,14 +52,14 @@ def check_cgroup_driver(config: Config, host: Host) -> Iterator[Result]:
     has_systemd = host.path("/run/systemd/system").is_dir()
     if config.cri is None and config.docker_endpoint is None:
         yield ok(f"knarr starts containerd with {'systemd' if has_systemd else 'cgroupfs'}")
-    elif (driver := asyncio.run(reported_driver(config))) == "systemd" and not has_systemd:
+    elif (driver := asyncio.run(query_cgroup_driver(config))) == "systemd" and not has_systemd:
         setting = "SystemdCgroup = false" if config.cri else "--exec-opt native.cgroupdriver=cgroupfs"
         yield error("the runtime uses the systemd driver, but systemd is not running", f"restart it with {setting}")
     else:
         yield ok(f"the runtime uses {driver}, and knarr follows it")
 
 
-async def reported_driver(config: Config) -> str:
+async def query_cgroup_driver(config: Config) -> str:
     """Ask the runtime for its cgroup driver. Raises OSError."""
     from knarr.agent.runtime import RuntimeCallError
     from knarr.agent.runtime.cri import CriRuntime

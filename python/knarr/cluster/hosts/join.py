@@ -57,7 +57,7 @@ def join(
             raise Refusal(f"{flag_of(name)} is for masters", "leave it out")
     detect = given.get("node_ip") in (None, "auto")
     chosen = {
-        "node_ip": address_towards(url) if detect else given["node_ip"],
+        "node_ip": source_address_for_url(url) if detect else given["node_ip"],
         "node_ip_detected": detect,
         "port": given.get("port") or urlsplit(url).port,
         "role": "master" if master else "node",
@@ -109,7 +109,7 @@ def parse_server_url(text: str) -> str:
     return f"https://{bracket_ipv6(parts.hostname)}:{port}"
 
 
-def address_towards(url: str) -> str:
+def source_address_for_url(url: str) -> str:
     """The local address for connections to a server. Raises Refusal."""
     try:
         return source_address(urlsplit(url).hostname or "")

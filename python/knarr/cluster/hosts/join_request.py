@@ -21,7 +21,7 @@ from knarr.client.tunnel import server_time
 from knarr.cluster import encryption
 from knarr.cluster.api import group_record
 from knarr.cluster.api.admin_client import no_response_message, send
-from knarr.cluster.api.group_record import Group, Record, parse_group
+from knarr.cluster.api.group_record import Group, GroupRecord, parse_group
 from knarr.cluster.api.masters import save_addresses
 from knarr.cluster.config import DEFAULTS, Config, write_private
 from knarr.cluster.pki import raft_ca
@@ -93,7 +93,7 @@ def save_identity(config: Config, response: JoinResponse) -> None:
     if response.group is None:
         config.paths.group.unlink(missing_ok=True)
     else:
-        group_record.write(config, Record(response.group))
+        group_record.write(config, GroupRecord(response.group))
 
 
 def join_as_node(

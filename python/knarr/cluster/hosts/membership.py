@@ -86,7 +86,7 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
     """Drain this host, remove it from the cluster, and delete its data, except for volumes that are to be retained.
     confirm: called once those are listed, before anything changes. Raises Refusal."""
     if original := duplicate_host_address(config):
-        raise store_guard.duplicate_error(config.node_name, original)
+        raise store_guard.duplicate_master_error(config.node_name, original)
     if config.master:
         members = get_members(config)["members"]
         save_addresses(config, [api_address(each["address"]) for each in members])

@@ -6,7 +6,7 @@ from knarr.client.errors import ApiError
 from knarr.cluster import lifecycle, store_guard
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.admin_client import MEMBERS, call_at
-from knarr.cluster.api.group_record import Record
+from knarr.cluster.api.group_record import GroupRecord
 from knarr.cluster.api.peers import Peer
 from knarr.cluster.config import Config
 from knarr.cluster.pki.key_file import check_key_file
@@ -34,7 +34,7 @@ def recover(config: Config, say: Say) -> None:
         raise Refusal(f"{config.paths.store} has no data to recover", store_guard.repair_hint(config))
     lifecycle.stop_servers(config, say)
     is_up_to_date = store_guard.is_rescued(config) or store_guard.data_problem(config) is None
-    group = group_record.successor(
+    group = group_record.new_successor_group(
         recover_store(config), record.latest if record else None, *(each.group for each in found)
     )
     config.paths.invitation.unlink(missing_ok=True)
@@ -49,10 +49,10 @@ def recover(config: Config, say: Say) -> None:
     lifecycle.up_detached(config, say)
 
 
-def require_lost_quorum(config: Config, record: Record | None, peer_list: list[str], found: list[Peer]) -> None:
+def require_lost_quorum(config: Config, record: GroupRecord | None, peer_list: list[str], found: list[Peer]) -> None:
     """Raises Refusal if the cluster works or can work, or if another master has more of its data."""
     current = [each for each in found if record is None or record.group.admits(each.group)]
-    problem = store_guard.local_problem(config)
+    problem = store_guard.local_file_problem(config)
     if working := next((each for each in current if each.ready), None):
         is_outdated = problem is not None or (
             record is not None and peers.find_successor_peer(record, current) is not None
@@ -81,7 +81,7 @@ def peer_applied_index(config: Config, peer: Peer) -> int:
         return 0
 
 
-def own_applied_index(config: Config, record: Record) -> int:
+def own_applied_index(config: Config, record: GroupRecord) -> int:
     """The last entry that this master has applied; 0 if its store has lost data."""
     return 0 if store_guard.data_problem(config) else record.applied
 
@@ -117,6 +117,6 @@ def record_new_group(config: Config, group: group_record.Group, former: list[str
     own = masters.own_address(config)
     others = tuple(each for each in dict.fromkeys(former) if each != own)[: masters.ADDRESSES_MAX]
     group_record.write_label(config.paths.store, group)
-    group_record.write(config, Record(group, member=1, masters={config.node_name: own}, former=others))
+    group_record.write(config, GroupRecord(group, member=1, masters={config.node_name: own}, former=others))
     config.paths.masters.unlink(missing_ok=True)
     forget_refusal(config)

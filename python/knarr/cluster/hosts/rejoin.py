@@ -14,7 +14,7 @@ from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
 from knarr.cluster import lifecycle, startup, store_guard
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.admin_client import MEMBERS, call_at, send
-from knarr.cluster.api.group_record import Record
+from knarr.cluster.api.group_record import GroupRecord
 from knarr.cluster.config import Config, resolve_config, with_defaults
 from knarr.cluster.hosts import store_replacement
 from knarr.cluster.hosts.join_request import (
@@ -51,12 +51,12 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
     try:
         authority = fetch_pinned_ca(cluster.url, cluster.ca_hash)
     except Refusal:
-        if not find_ca(saved_ca_bundle(known), cluster.ca_hash) or local_failure(known):
+        if not find_ca(saved_ca_bundle(known), cluster.ca_hash) or describe_local_file_problem(known):
             raise
         authority = ""  # Continue without that master: a provisioning script may still name one that is gone.
     if authority:
         require_same_cluster(known, cluster, authority)
-        if reason := reason_to_replace(known, cluster, authority, given):
+        if reason := reason_to_replace_identity(known, cluster, authority, given):
             replace_identity(known, cluster, authority, master, given, reason, say)
             return
     if known.master != master:
@@ -68,7 +68,7 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
         lifecycle.up_detached(startup.configure(startup.RequestedSettings(known.data_dir, dict(given), {}), say), say)
     except Refusal:
         # Check the store again, because the other masters detect a rollback only once this master runs.
-        if not (authority and master and (reason := store_failure(known))):
+        if not (authority and master and (reason := describe_store_problem(known))):
             raise
         replace_identity(known, cluster, authority, master, given, reason, say)
 
@@ -111,13 +111,13 @@ def saved_ca_bundle(known: Config) -> str:
     return ""
 
 
-def local_failure(known: Config) -> str:
+def describe_local_file_problem(known: Config) -> str:
     """Describe the problem in this host's files that prevents a start; "" if there is none."""
-    problem = key_file_problem(known) or store_guard.local_problem(known) or certificate_problem(known)
+    problem = key_file_problem(known) or store_guard.local_file_problem(known) or certificate_problem(known)
     return problem.message if problem else ""
 
 
-def store_failure(known: Config) -> str:
+def describe_store_problem(known: Config) -> str:
     """Why this master's store cannot be used; "" if it can."""
     if any(each.ready for each in peers.probe(known, [masters.own_address(known)])):
         return ""
@@ -126,14 +126,14 @@ def store_failure(known: Config) -> str:
     return problem.message if problem else ""
 
 
-def reason_to_replace(known: Config, cluster: JoinTarget, authority: str, given: Mapping[str, Any]) -> str:
+def reason_to_replace_identity(known: Config, cluster: JoinTarget, authority: str, given: Mapping[str, Any]) -> str:
     """Why this host needs a new store or new certificates; "" if it does not. Raises Refusal."""
     record = group_record.read(known)
     theirs = next((each.group for each in peers.probe(known, [cluster.address], authority.encode())), None)
     if known.master and record and theirs and record.group.succeeds(theirs) and not record.removed:
         message = f"the master at {cluster.address} belongs to {theirs}, which this host's has succeeded"
         raise Refusal(message, "that master has to join this one, not the other way round; see docs/recovery.md")
-    if reason := local_failure(known):
+    if reason := describe_local_file_problem(known):
         return reason
     try:
         listed = call_at(known, cluster.address, "GET", MEMBERS if known.master else "/version")
@@ -149,7 +149,7 @@ def reason_to_replace(known: Config, cluster: JoinTarget, authority: str, given:
         return f"the cluster continues as {theirs}"
     if listed and not known.store and all(each["name"] != known.node_name for each in listed["members"]):
         return store_guard.removed_error().message
-    return store_failure(known)
+    return describe_store_problem(known)
 
 
 def add_known_master(known: Config, cluster: JoinTarget, authority: str, say: Say) -> None:
@@ -157,13 +157,13 @@ def add_known_master(known: Config, cluster: JoinTarget, authority: str, say: Sa
     is_new = cluster.address not in masters.known_addresses(known) and (
         bool(authority) or cluster.address != known.join
     )
-    if follow_group(known, cluster, authority, say) or is_new:
+    if adopt_masters_group(known, cluster, authority, say) or is_new:
         masters.save_addresses(known, [cluster.address])
         if supervisor_of(known) is not None and (agent := role_process(known, "agent")) is not None:
             agent.end(STOP_SECONDS_MAX["agent"])  # The restarted agent reads the new list, and adopts the pods.
 
 
-def follow_group(known: Config, cluster: JoinTarget, authority: str, say: Say) -> bool:
+def adopt_masters_group(known: Config, cluster: JoinTarget, authority: str, say: Say) -> bool:
     """Let a node use the named master although its group does not succeed the recorded one. That happens after a
     restore under a wrong clock, or by an earlier release. Returns whether the record has changed. Raises Refusal."""
     record = group_record.read(known)
@@ -178,7 +178,7 @@ def follow_group(known: Config, cluster: JoinTarget, authority: str, say: Say) -
     if named[0].group is None:
         known.paths.group.unlink()
     else:
-        group_record.write(known, Record(named[0].group))
+        group_record.write(known, GroupRecord(named[0].group))
     return True
 
 

@@ -76,7 +76,7 @@ def restore_snapshot(
             former = [*former, *known]
         new_id = unpack_store(config, file, identities, contents, scratch)
         earlier = (group_record.parse_group(contents.about.get("group")), record.latest if record else None)
-        group = group_record.successor(new_id, *earlier, *(each.group for each in found))
+        group = group_record.new_successor_group(new_id, *earlier, *(each.group for each in found))
         if aside := store_replacement.move_store_and_keys_aside(before or config):
             say(f"the store and keys that were here are kept in {aside}")
         for name, content in files.items():

@@ -60,10 +60,10 @@ class DerivedAuthority:
 
 
 def _is_same_authority(one: x509.Certificate, other: x509.Certificate) -> bool:
-    return covers(one, other) and covers(other, one)
+    return covers_key_and_validity(one, other) and covers_key_and_validity(other, one)
 
 
-def covers(one: x509.Certificate, other: x509.Certificate) -> bool:
+def covers_key_and_validity(one: x509.Certificate, other: x509.Certificate) -> bool:
     """Whether `one` has the same key as `other`, and its validity includes that of `other`."""
     begins, ends = one.not_valid_before_utc, one.not_valid_after_utc
     includes_period = begins <= other.not_valid_before_utc and other.not_valid_after_utc <= ends

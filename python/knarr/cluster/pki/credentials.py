@@ -26,7 +26,7 @@ def certificate_problem(config: Config) -> Refusal | None:
     return _run_check(_check_master if config.master else _check_node, config)
 
 
-def renewable_problem(config: Config) -> Refusal | None:
+def renewable_certificate_problem(config: Config) -> Refusal | None:
     """A problem that a start or `knarr certs renew` repairs, on a master whose CA is intact."""
     return _run_check(_check_renewable, config) if config.master else None
 

@@ -201,7 +201,7 @@ def ensure_certificate(
     certificate, key = folder / f"{spec.file}.crt", folder / f"{spec.file}.key"
     if certificate.exists() and key.exists() and not anew:
         with suppress(Refusal):  # A damaged certificate is replaced like a missing one.
-            if is_current(read_certificate(certificate), read_key(key), spec, authority):
+            if is_certificate_current(read_certificate(certificate), read_key(key), spec, authority):
                 return
     new_key = make_key()
     signed = sign(spec, new_key.public_key(), authority, authority_key)
@@ -210,7 +210,7 @@ def ensure_certificate(
     write_private(certificate, pem_of(signed).encode())
 
 
-def is_current(
+def is_certificate_current(
     certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey, spec: CertificateSpec, authority: x509.Certificate
 ) -> bool:
     """Whether a certificate matches `spec`, its key and the CA, and has more than a third of its lifetime left."""

@@ -67,7 +67,7 @@ def first_stage(pki: Path, keys: Sequence[str], before: Rotation | None) -> Rota
     old_key, secrets = read_key(pki / "ca.key"), {}
     bundle = (pki / "ca.crt").read_text()
     if before is not None:  # this master may not have followed its last stage yet
-        bundle = without_retired(bundle, before)
+        bundle = without_retired_cas(bundle, before)
     state = Rotation(
         serial=_serial_after(before),
         stage=TRUSTED,
@@ -205,7 +205,7 @@ def apply_local_state(pki: Path, is_master: bool) -> Rotation | None:
     write_if_changed(pki / "ca.crt", trusted_ca_bundle(pki, state))
     if is_master:
         write_if_changed(pki / "sa.pub", "".join(state.token_keys))
-        unsealed = _unseal(read_key(pki / "ca.key"), state)
+        unsealed = _decrypt_new_keys(read_key(pki / "ca.key"), state)
         for file, listed in _public_keys(state).items():
             if file in unsealed and load_pem_private_key(unsealed[file].encode(), None).public_key() == listed[0]:
                 write_if_changed(pki / file, unsealed[file])
@@ -220,13 +220,18 @@ def trusted_ca_bundle(pki: Path, state: Rotation) -> str:
 
     def extended_copy(block: str) -> str:
         listed = parse_certificate(block)
-        longer = (each for each in present if authorities.covers(each, listed) and not authorities.covers(listed, each))
+        longer = (
+            each
+            for each in present
+            if authorities.covers_key_and_validity(each, listed)
+            and not authorities.covers_key_and_validity(listed, each)
+        )
         return next(map(pem_of, longer), block)
 
     return "".join(map(extended_copy, state.authorities))
 
 
-def _unseal(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[str, str]:
+def _decrypt_new_keys(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[str, str]:
     """Decrypt the new private keys, by file name. Returns nothing once the CA's key has been replaced."""
     sealed = base64.b64decode(state.sealed)
     with suppress(InvalidTag):
@@ -243,7 +248,7 @@ def attach_chain(path: Path, state: Rotation | None) -> None:
     write_if_changed(path, "".join((leaf, *chain[start:])))
 
 
-def without_retired(bundle: str, state: Rotation) -> str:
+def without_retired_cas(bundle: str, state: Rotation) -> str:
     """Remove the retired CAs from a bundle. They are matched by key, because each master signs its own copy."""
     retired = [parse_certificate(each).public_key() for each in state.retired]
     for block in pem_blocks(bundle):

@@ -14,20 +14,20 @@ def write_all(config: Config) -> None:
     """Update all kubeconfigs of this host. Raises Refusal, OSError."""
     # The agent and the proxy connect through this host's forwarder, so that they survive the loss of any master.
     for role in ("agent", "proxy"):
-        write_role(config, role, forwarder_lines(config))
+        write_role_kubeconfig(config, role, forwarder_lines(config))
     if not config.master:
         return
-    write_role(config, "controllers", f"server: {config.server_url}")
+    write_role_kubeconfig(config, "controllers", f"server: {config.server_url}")
     write_admin(config)
     if config.kubeconfig:
-        write_embedded(config, Path(config.kubeconfig), f"server: {config.external_url}")
+        write_standalone_kubeconfig(config, Path(config.kubeconfig), f"server: {config.external_url}")
 
 
 def write_admin(config: Config) -> None:
     """The administrator's kubeconfig on this host. With a single master it contains that master's address, otherwise
     this host's forwarder."""
     several = len(known_addresses(config)) > 1
-    write_embedded(
+    write_standalone_kubeconfig(
         config, config.paths.admin_kubeconfig, forwarder_lines(config) if several else f"server: {config.server_url}"
     )
 
@@ -39,13 +39,13 @@ def forwarder_lines(config: Config) -> str:
     return server if config.forwarder_host == "127.0.0.1" else f"{server}\n    tls-server-name: localhost"
 
 
-def write_role(config: Config, role: str, server: str) -> None:
+def write_role_kubeconfig(config: Config, role: str, server: str) -> None:
     """Write a role's kubeconfig. It refers to the certificate files, so that renewals take effect."""
     files = f"client-certificate: pki/{role}.crt\n    client-key: pki/{role}.key"
     write_text(config.paths.kubeconfig(role), render(server, "certificate-authority: pki/ca.crt", role, files))
 
 
-def write_embedded(config: Config, path: Path, server: str) -> None:
+def write_standalone_kubeconfig(config: Config, path: Path, server: str) -> None:
     """Write the administrator's kubeconfig with embedded certificates, so that it can be copied to other hosts."""
 
     def embedded(name: str) -> str:

@@ -86,14 +86,14 @@ def run_for_cluster(config: Config) -> None:
         await masters.watch_masters(config, on_masters)
 
     async def follow_group(_companion: Companion) -> None:
-        await masters.follow_group(config, forwarder)
+        await masters.record_group_until_changed(config, forwarder)
         # The new group may lack this Node, and its revisions may be lower than those that the agent has seen.
         log.warning("the cluster was recovered or restored: restarting the agent")
         signal.raise_signal(signal.SIGTERM)
         await asyncio.Event().wait()
 
     async def follow_keys(companion: Companion) -> None:
-        await node_key_follower.follow_on_node(config, companion)
+        await node_key_follower.follow_key_rotations(config, companion)
 
     # Hollow pods have no network, so a hollow node does not claim the network namespace.
     with node_netns.hold_claim(config) if config.real else nullcontext():

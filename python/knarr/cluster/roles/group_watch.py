@@ -12,7 +12,7 @@ from typing import Any
 from knarr import _core
 from knarr.cluster import store_guard
 from knarr.cluster.api import group_record, masters, peers
-from knarr.cluster.api.group_record import Group, Record
+from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
@@ -40,10 +40,10 @@ class GroupWatch:
             ),
         ]
         known, cluster = group_record.read(config), store.members()[0]
-        record = known if known is not None and known.group.id == cluster else Record(Group(cluster))
+        record = known if known is not None and known.group.id == cluster else GroupRecord(Group(cluster))
         member = store.standing()["member"]
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
-        self._saved: Record | None = None
+        self._saved: GroupRecord | None = None
         self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
         (config.paths.store / store_guard.RESCUE_MARKER).unlink(missing_ok=True)
         self._announce_group()

@@ -47,7 +47,7 @@ def mark_loaded(config: Config, role: str, serial: int) -> None:
         write_private(_serial_path(config, role), str(serial).encode())
 
 
-def apply_document(config: Config, document: str) -> None:
+def apply_rotation_document(config: Config, document: str) -> None:
     """Update this host's keys and certificates from a rotation document. Raises Refusal."""
     from knarr.cluster.pki import host_certificates, keyring
 
@@ -73,7 +73,7 @@ class MissedRotation(Refusal):
     """This master has only retired keys, and must not serve with them."""
 
 
-class ServerFollower:
+class ServerKeyFollower:
     """Follows rotations in the server. It has its own thread, because other tasks may wait for a leader."""
 
     def __init__(self, config: Config, local: Local, reload_certificates: Callable[[], None]) -> None:
@@ -138,7 +138,7 @@ class ServerFollower:
     def _load(self) -> None:
         document = self._read_document()
         if document and document != self._seen and not _has_lower_serial(document, self._seen):
-            apply_document(self._config, document)
+            apply_rotation_document(self._config, document)
             self._reload_certificates()
             self._seen, self._needs_publishing = document, True
 
@@ -152,7 +152,7 @@ class ServerFollower:
 
     def _publish_client_ca(self, state: rotation_state.Rotation) -> None:
         from knarr.apiserver.bootstrap.objects import publish_client_ca
-        from knarr.cluster.pki.keyring import without_retired
+        from knarr.cluster.pki.keyring import without_retired_cas
 
         ca, front_proxy = ((self._config.paths.pki / name).read_text() for name in ("ca.crt", "front-proxy-ca.crt"))
-        publish_client_ca(self._local, ca, front_proxy, lambda bundle: without_retired(bundle, state))
+        publish_client_ca(self._local, ca, front_proxy, lambda bundle: without_retired_cas(bundle, state))

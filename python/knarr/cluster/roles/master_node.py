@@ -24,7 +24,7 @@ def reconcile(local: Local, config: Config) -> bool:
     address = ("", "v1", "nodes", "", config.node_name)
     try:
         node = local.request("get", *address, query=ANY_REVISION)
-        if patch := patch_for(node, config.control_plane_only):
+        if patch := master_node_patch(node, config.control_plane_only):
             local.request("patch", *address, body=patch, content_type="application/merge-patch+json")
     except StatusError as error:
         if error.code in (404, 409, 503):
@@ -33,7 +33,7 @@ def reconcile(local: Local, config: Config) -> bool:
     return True
 
 
-def patch_for(node: dict[str, Any], control_plane_only: bool) -> dict[str, Any] | None:
+def master_node_patch(node: dict[str, Any], control_plane_only: bool) -> dict[str, Any] | None:
     """The merge patch that a master's Node needs, if any."""
     metadata, taints = node["metadata"], node.get("spec", {}).get("taints") or []
     others = [each for each in taints if not TAINT.items() <= each.items()]

@@ -18,7 +18,7 @@ CONTROLLERS_SECONDS = 3.0
 
 def master_metrics(config: Config) -> str:
     paths = config.paths
-    controllers = read_controllers(paths.controllers_metrics)
+    controllers = read_controller_metrics(paths.controllers_metrics)
     families = [
         gauge("knarr_controllers_up", "Whether this master's controllers responded.", int(controllers is not None)),
         process_metrics.certificates(process_metrics.certificate_expiry(paths.pki)),
@@ -27,7 +27,7 @@ def master_metrics(config: Config) -> str:
     return text(families) + (controllers or "")
 
 
-def read_controllers(path: Path) -> str | None:
+def read_controller_metrics(path: Path) -> str | None:
     """The controllers' metrics; None unless the whole response arrives."""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short_socket_path(path) as address:

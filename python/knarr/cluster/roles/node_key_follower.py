@@ -12,7 +12,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.pki.rotation_state import ANNOTATION, NAMESPACE, RENEWED, RETIRED, SECRET, SERVICE_ACCOUNT, SIGNING
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.roles.key_followers import apply_document, loaded_serial
+from knarr.cluster.roles.key_followers import apply_rotation_document, loaded_serial
 from knarr.kits.crypto.pem import key_id
 from knarr.kits.tasks import report_healthy
 
@@ -24,7 +24,7 @@ PROCESS_SECONDS_MAX = 30.0  # After this time, the agent reports that they have 
 RECHECK_SECONDS = 30.0  # Check periodically, because a recreated Node has lost its annotation.
 
 
-async def follow_on_node(config: Config, companion: Companion) -> None:
+async def follow_key_rotations(config: Config, companion: Companion) -> None:
     """Follow rotations until cancelled, and close the node's port to removed hosts."""
     from knarr.client import Informer
     from knarr.client.informer import ObjectSink
@@ -45,7 +45,7 @@ async def follow_on_node(config: Config, companion: Companion) -> None:
         while not watching.done():
             changed.clear()
             document = rotation_state.rotation_document(sink.objects.get((NAMESPACE, SECRET)))
-            if document and (document != seen or not _is_reported(config, companion)):
+            if document and (document != seen or not _is_serial_reported(config, companion)):
                 await _follow_document(config, companion, document)
                 seen = document
             report_healthy()
@@ -57,18 +57,18 @@ async def follow_on_node(config: Config, companion: Companion) -> None:
         watching.cancel()
 
 
-def _is_reported(config: Config, companion: Companion) -> bool:
+def _is_serial_reported(config: Config, companion: Companion) -> bool:
     state = rotation_state.read_local(config.paths.pki)
     return state is None or companion.node()["metadata"].get("annotations", {}).get(ANNOTATION) == str(state.serial)
 
 
 async def _follow_document(config: Config, companion: Companion, document: str) -> None:
 
-    if document == rotation_state.local_document(config.paths.pki) and _is_reported(config, companion):
+    if document == rotation_state.local_document(config.paths.pki) and _is_serial_reported(config, companion):
         return
     if not config.master:
         await asyncio.to_thread(_apply_on_node, config, document)
-    elif await asyncio.to_thread(_is_authentic, config, document):
+    elif await asyncio.to_thread(_has_valid_signature, config, document):
         await _await_processes(config, rotation_state.parse(document).serial)
     state = rotation_state.read_local(config.paths.pki)
     if state is None:
@@ -86,13 +86,13 @@ async def _follow_document(config: Config, companion: Companion, document: str) 
 def _apply_on_node(config: Config, document: str) -> None:
     from knarr.cluster.pki import renewal
 
-    apply_document(config, document)
+    apply_rotation_document(config, document)
     state = rotation_state.read_local(config.paths.pki)
     if state is not None and state.stage in (RENEWED, RETIRED) and not renewal.has_current_issuer(config):
         renewal.renew(config, due=False)
 
 
-def _is_authentic(config: Config, document: str) -> bool:
+def _has_valid_signature(config: Config, document: str) -> bool:
     from knarr.cluster.pki import keyring
 
     try:

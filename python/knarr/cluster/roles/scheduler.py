@@ -11,7 +11,7 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, connect
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import notify
-from knarr.controllers.runtime.lease import Election, LostLease, lead, stop_on_signals
+from knarr.controllers.runtime.lease import Election, LostLease, run_as_leader, stop_on_signals
 from knarr.files.scheduler_file import create_with_config
 
 
@@ -42,7 +42,7 @@ async def _serve(kubeconfig: str | None, configuration: str | None, lease: str) 
 
     notify.report_ready()
     try:
-        await lead(Election(client, lease, f"{socket.gethostname()}_{uuid.uuid4()}"), stop, work)
+        await run_as_leader(Election(client, lease, f"{socket.gethostname()}_{uuid.uuid4()}"), stop, work)
     finally:
         await asyncio.to_thread(scheduler.stop)
         await client.close()

@@ -71,7 +71,7 @@ def run(config: Config) -> None:
         raise Refusal(str(error), store_guard.repair_hint(config) if is_unusable else error.hint) from None
     if config.store:
         write_private(config.paths.external, b"")
-    keys = key_followers.ServerFollower(config, server.local, lambda: server.reload_certificates(options))
+    keys = key_followers.ServerKeyFollower(config, server.local, lambda: server.reload_certificates(options))
     backups = BackupTimer(config, lambda text: server.gateway.set_metrics("backups", text))
     watch: GroupWatch = GroupWatch(config, server.store, server.gateway, stop)
     try:
@@ -80,7 +80,7 @@ def run(config: Config) -> None:
         is_range_confirmed = service_range.confirm_service_cidr(server.local, config)
         server.start(options)
         keys.start(stop)
-        is_migrated = finish_migration(server, config)
+        is_migrated = finish_raft_ca_migration(server, config)
         supervised = notify.is_supervised()
         notify.report_ready()
         backups.start()
@@ -89,10 +89,12 @@ def run(config: Config) -> None:
         if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)
         while not stop.wait(POLL_SECONDS):
-            is_migrated = is_migrated or finish_migration(server, config)  # A repeat could recreate deleted files.
+            is_migrated = is_migrated or finish_raft_ca_migration(
+                server, config
+            )  # A repeat could recreate deleted files.
             is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
-            if (now := certificate_mtimes(config)) != loaded_mtimes and try_reload(server, options):
+            if (now := certificate_mtimes(config)) != loaded_mtimes and try_reload_certificates(server, options):
                 loaded_mtimes = now
         watch.raise_if_refused()
         keys.raise_if_missed()
@@ -126,8 +128,8 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         security_fingerprints=security.fingerprints(security.shared_settings(config)),
         encryption_file=config.encryption_provider_config,
         encrypt_new=not config.join,
-        login=authentication.login_options(config, security.contents(config)),
-        admission=admission.plugin_settings(config, security.contents(config)),
+        login=authentication.login_options(config, security.saved_file_contents(config)),
+        admission=admission.plugin_settings(config, security.saved_file_contents(config)),
         checkpoint=store_guard.required_checkpoint(config),
         quota=MasterQuota(store_quota.quota_bytes(config), config.node_name, bool(config.store_quota)),
         host=hooks,
@@ -142,7 +144,7 @@ def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> 
             return
 
 
-def finish_migration(server: ApiServer, config: Config) -> bool:
+def finish_raft_ca_migration(server: ApiServer, config: Config) -> bool:
     """Stop trusting the cluster's CA on the Raft port, once all masters have agreed that they know the Raft CA. Returns
     whether that is done."""
     if not raft_ca.is_migrating(config):
@@ -171,7 +173,7 @@ def member_options(config: Config) -> dict[str, Any]:
         "tls": raft_ca.tls_files(config),
         "legacy_tls": raft_ca.legacy_files(config),
         "invitation": invitation,
-        "addresses": {name: masters.member_address(address) for name, address in others.items()},
+        "addresses": {name: masters.raft_address(address) for name, address in others.items()},
     }
 
 
@@ -180,7 +182,7 @@ def certificate_mtimes(config: Config) -> list[int]:
     return [(config.paths.pki / f"{name}.crt").stat().st_mtime_ns for name in names]
 
 
-def try_reload(server: ApiServer, options: Options) -> bool:
+def try_reload_certificates(server: ApiServer, options: Options) -> bool:
     """Load the current certificate files; returns False if they do not match because a key is just being written."""
     try:
         server.reload_certificates(options)

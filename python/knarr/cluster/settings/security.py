@@ -45,7 +45,7 @@ def load_security_files(config: Config, say: Callable[[str], None]) -> Config:
     return dataclasses.replace(config, security_files=tuple(entries))
 
 
-def contents(config: Config) -> dict[str, str]:
+def saved_file_contents(config: Config) -> dict[str, str]:
     """The contents of the security settings' files as read at the last start, by field. Raises Refusal."""
     saved = config.file_contents()
     return {field: saved.get((field, path)) or _read(field, path) for field, path in _file_paths(config).items()}
@@ -54,7 +54,7 @@ def contents(config: Config) -> dict[str, str]:
 def shared_settings(config: Config) -> dict[str, Any]:
     """What a joining master inherits, by key: the values that are set. A file is given by its content, and a path in
     the data directory is relative to it. Raises Refusal."""
-    found, files = {}, contents(config)
+    found, files = {}, saved_file_contents(config)
     for setting in SECURITY:
         if is_set(config, setting.field):
             value = files.get(setting.field, getattr(config, setting.field))

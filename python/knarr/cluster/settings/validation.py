@@ -42,7 +42,7 @@ def validate(config: Config) -> Config:
     check_volumes_dir(config)
     store_settings.check(config)
     audit.check(config)
-    check_access(config)
+    check_login_and_admission(config)
     backup_settings.check(config)
     config = dataclasses.replace(
         validate_ranges(log_config.validate(config)),
@@ -67,7 +67,7 @@ def check_setting(setting: Setting, config: Config) -> None:
         setting.check(value)
 
 
-def check_access(config: Config) -> None:
+def check_login_and_admission(config: Config) -> None:
     """Raises Refusal for invalid settings of login and admission. Most hosts have none, and need not load the code."""
     if any(security.is_set(config, each.field) for each in declarations.SECURITY):
         from knarr.cluster.settings import admission, authentication

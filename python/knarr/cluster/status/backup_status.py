@@ -8,7 +8,7 @@ import time
 from typing import Any, Final
 
 from knarr.cluster.backup import backup_state
-from knarr.cluster.backup.backup_state import State
+from knarr.cluster.backup.backup_state import BackupState
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings, backup_settings
@@ -52,7 +52,7 @@ def status(config: Config) -> dict[str, Any] | None:
     }
 
 
-def _directory_problem(config: Config, state: State) -> Refusal | None:
+def _directory_problem(config: Config, state: BackupState) -> Refusal | None:
     """Check the backup directory. A thread does it, because a network file system may block forever."""
     directory = backup_settings.directory(config)
     found: list[Refusal | None] = []
@@ -76,7 +76,7 @@ def _directory_problem(config: Config, state: State) -> Refusal | None:
     return found[0] if found else Refusal(f"no backup can be made: {directory} does not respond", "check its mount")
 
 
-def _inspect_bucket(config: Config, state: State, prefix: Url) -> tuple[Refusal | None, bool]:
+def _inspect_bucket(config: Config, state: BackupState, prefix: Url) -> tuple[Refusal | None, bool]:
     """What is wrong with the bucket now, and whether the last backup is gone from it."""
     from knarr.cluster.backup.backup_s3 import Bucket
 

@@ -96,11 +96,11 @@ def _root_causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
     yield master_status.clock_problem(config)
     yield credentials.certificate_problem(config)
     yield key_file.key_file_problem(config)
-    yield store_guard.local_problem(config)
+    yield store_guard.local_file_problem(config)
     yield master_status.group_problem(config)
     yield _saved_refusal(config, is_running)
     if is_running:
-        yield credentials.renewable_problem(config)
+        yield credentials.renewable_certificate_problem(config)
 
 
 def _address_problem(config: Config, is_running: bool) -> Refusal | None:

@@ -81,7 +81,7 @@ def enter(descriptor: int | None) -> AbstractContextManager[None]:
     return netns.empty() if descriptor is None else netns.entered(descriptor)
 
 
-def lost_node(directory: str) -> str:
+def orphaned_node_id(directory: str) -> str:
     """The id of this network namespace's node, if its data was in `directory` and has been deleted; otherwise ""."""
     mark = claim.read_mark()
     named = mark is not None and claim.OwnerMark(mark.node, directory).text() == mark.text()

@@ -20,7 +20,7 @@ ROLES = ("server", "controllers", "agent")
 STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}
 
 
-def command() -> list[str]:
+def knarr_command() -> list[str]:
     """The command of this installation: the script in the same environment, so that process lists show `knarr ROLE`."""
     script = os.path.join(os.path.dirname(sys.executable), "knarr")
     return [sys.executable, script] if os.path.exists(script) else [sys.executable, "-m", "knarr"]

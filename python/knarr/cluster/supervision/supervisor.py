@@ -35,9 +35,9 @@ from knarr.cluster.supervision.failures import last_log_line
 from knarr.cluster.supervision.processes import (
     STOP_SECONDS_MAX,
     already_running_error,
-    command,
     containerd_and_shims,
     containerd_dir,
+    knarr_command,
     read_state,
     try_lock,
 )
@@ -240,7 +240,7 @@ class Supervisor:
         try:
             with open(paths.log(role.name), "ab", opener=open_private) as log_file:
                 role.child = subprocess.Popen(
-                    [*command(), role.name, "--data-dir", self.config.data_dir],
+                    [*knarr_command(), role.name, "--data-dir", self.config.data_dir],
                     stdin=subprocess.PIPE if is_held else subprocess.DEVNULL,
                     stdout=log_file,
                     stderr=log_file,
@@ -343,7 +343,7 @@ class Supervisor:
         if now < self.renewal_at:
             return
         self.renewal_at = now + RENEWAL_SECONDS_MAX
-        arguments = [*command(), "certs", "renew", "--due", "--data-dir", self.config.data_dir]
+        arguments = [*knarr_command(), "certs", "renew", "--due", "--data-dir", self.config.data_dir]
         try:
             self.renewal = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         except OSError as cause:

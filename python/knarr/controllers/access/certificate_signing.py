@@ -52,7 +52,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         from knarr.controllers.access._certificates import approval
 
         plan.requeue_after = _REVIEW_SECONDS
-        if approved := approval.condition(views, csr.spec):
+        if approved := approval.approved_condition(views, csr.spec):
             decided = {"status": {"conditions": [approved | _condition_timestamps(now)]}}
             plan.writes.append(Write("patch", *where, decided, "approval", uid=csr.uid, revision=csr.revision))
     authority, signing_key = (views.settings.get(name) for name in ("root_ca", "signing_key"))
@@ -73,8 +73,10 @@ def _sign(csr: Request, authority: str, signing_key: str, now: datetime) -> Obje
     from knarr.controllers.access._certificates import signers
 
     try:
-        return {"certificate": base64.b64encode(signers.issue(csr.spec, authority, signing_key, now)).decode()}
-    except signers.Rejected as error:
+        return {
+            "certificate": base64.b64encode(signers.issue_certificate(csr.spec, authority, signing_key, now)).decode()
+        }
+    except signers.SigningRejected as error:
         failed = {"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": str(error)}
         return {"conditions": [*(csr.conditions or ()), failed | _condition_timestamps(now)]}
 
@@ -93,7 +95,7 @@ def _seconds_until_deletion(csr: Request, now: datetime) -> float | None:
         if issued:
             from knarr.controllers.access._certificates import signers
 
-            periods.append((signers.expiry(issued), timedelta()))
+            periods.append((signers.certificate_expiry(issued), timedelta()))
     return min(((start - now + kept).total_seconds() for start, kept in periods if start is not None), default=None)
 
 

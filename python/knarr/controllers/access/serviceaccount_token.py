@@ -57,12 +57,14 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     existing = {secret.name: secret.account for secret in secrets}
     gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in existing}
     # Remember a deleted Secret until its ServiceAccount stops listing it, because the write may fail.
-    listed = {name: owner for name, owner in gone.items() if _unlist_secret(views, plan, (namespace, owner), name)}
+    listed = {
+        name: owner for name, owner in gone.items() if _remove_secret_reference(views, plan, (namespace, owner), name)
+    }
     views.memory[key] = existing | listed
     return plan
 
 
-def _unlist_secret(views: Views, plan: Plan, owner: tuple[str, str], secret: str) -> bool:
+def _remove_secret_reference(views: Views, plan: Plan, owner: tuple[str, str], secret: str) -> bool:
     """Remove a deleted Secret from its ServiceAccount's list. Returns whether it was listed."""
     account = views[ServiceAccount].get(*owner)
     listed = account.secrets if account is not None else None

@@ -46,9 +46,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     node = _find_by_uid(views, key)
     if node is None:
         for dependent in _dependents(views, key):
-            _check_owners(views, plan, dependent, gone=key)
+            _delete_if_owners_gone(views, plan, dependent, gone=key)
     elif node.row.deleted is None:
-        _check_owners(views, plan, node)
+        _delete_if_owners_gone(views, plan, node)
     elif _ORPHAN in (node.row.finalizers or []):
         _orphan_dependents(views, plan, node)
     elif _FOREGROUND in (node.row.finalizers or []):
@@ -73,7 +73,7 @@ def _valid_dependents(views: Views, owner: Meta) -> list[GraphNode]:
     return [each for each in _dependents(views, owner.uid) if owner.namespace in ("", each.row.namespace)]
 
 
-def _check_owners(views: Views, plan: Plan, node: GraphNode, gone: str = "") -> None:
+def _delete_if_owners_gone(views: Views, plan: Plan, node: GraphNode, gone: str = "") -> None:
     """Delete the object if all its owners are gone. gone: the uid of an owner whose deletion was seen. Any other owner
     that is missing from the views may just be new, so the server is asked before anything is deleted."""
     row = node.row
@@ -157,7 +157,7 @@ def _delete_in_foreground(views: Views, plan: Plan, node: GraphNode) -> None:
     dependents = _valid_dependents(views, node.row)
     blocking = [dependent for dependent in dependents if _blocks_owner_deletion(dependent.row, node.row.uid)]
     for dependent in dependents:
-        _check_owners(views, plan, dependent)
+        _delete_if_owners_gone(views, plan, dependent)
     if not blocking:
         plan.writes.append(_remove_finalizer(node, _FOREGROUND))
     elif _in_cycle(views, node.row.uid):

@@ -66,7 +66,7 @@ class _ScaleLookup(NamedTuple):
     replica_set: Workload | None = None  # the ReplicaSet to count instead if the owner is gone
 
 
-def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> ExpectedPods:
+def count_expected_pods(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> ExpectedPods:
     """Sum the scales of the pods' controllers. Each pod is a name with its owner references. Raises UnknownScale."""
     owners: dict[str, tuple[Object, str]] = {}
     unmanaged = False

@@ -22,7 +22,7 @@ _NODES_PER_SECOND: Final = 2000  # The refresh interval grows by one second per 
 _NEVER: Final = float("inf")
 
 
-class Rates(NamedTuple):
+class EvictionRates(NamedTuple):
     """The eviction limits, named like kube-controller-manager's flags. Rates are nodes per second."""
 
     node_eviction_rate: float = 0.1
@@ -31,12 +31,12 @@ class Rates(NamedTuple):
     unhealthy_zone_threshold: float = 0.55
 
 
-def rates_from_settings(settings: Mapping[str, Any]) -> Rates:
-    return Rates(**{name: settings[name] for name in Rates._fields if name in settings})
+def rates_from_settings(settings: Mapping[str, Any]) -> EvictionRates:
+    return EvictionRates(**{name: settings[name] for name in EvictionRates._fields if name in settings})
 
 
 @dataclass(slots=True)
-class Zone:
+class ZoneRateLimiter:
     """A token bucket for the evictions in one zone."""
 
     rate: float  # nodes per second
@@ -48,7 +48,7 @@ class Zone:
 class Zones:
     """The state of all zones."""
 
-    zones: dict[str, Zone] = field(default_factory=dict)
+    zones: dict[str, ZoneRateLimiter] = field(default_factory=dict)
     checked: datetime | None = None
     stopped: bool = False  # every node of the cluster is unhealthy
     nodes: int = 0
@@ -57,7 +57,7 @@ class Zones:
         seconds = max(_REFRESH_SECONDS, self.nodes / _NODES_PER_SECOND)
         return self.checked is not None and abs((now - self.checked).total_seconds()) < seconds
 
-    def refresh(self, nodes: Iterable[tuple[str, bool | None]], rates: Rates, now: datetime) -> None:
+    def refresh(self, nodes: Iterable[tuple[str, bool | None]], rates: EvictionRates, now: datetime) -> None:
         """Update each zone's rate. `nodes` has each node's zone and readiness, which is None for an excluded node."""
         counts: dict[str, list[int]] = {}
         for zone, ready in nodes:
@@ -66,7 +66,7 @@ class Zones:
                 count[ready] += 1
         self.checked, self.nodes = now, sum(map(sum, counts.values()))
         self.stopped = self.nodes > 0 and sum(ready for _, ready in counts.values()) == 0
-        self.zones = {name: self.zones.get(name, Zone(rates.node_eviction_rate)) for name in counts}
+        self.zones = {name: self.zones.get(name, ZoneRateLimiter(rates.node_eviction_rate)) for name in counts}
         for name, (unhealthy, healthy) in counts.items():
             self.zones[name].rate = _eviction_rate(unhealthy, healthy, rates)
 
@@ -84,7 +84,7 @@ class Zones:
         return 0.0
 
 
-def _eviction_rate(unhealthy: int, ready: int, rates: Rates) -> float:
+def _eviction_rate(unhealthy: int, ready: int, rates: EvictionRates) -> float:
     partial = ready > 0 and unhealthy > 2 and unhealthy / (unhealthy + ready) >= rates.unhealthy_zone_threshold
     if not partial:
         return rates.node_eviction_rate

@@ -159,10 +159,10 @@ def _expected_pods(views: Views, budget: Budget, pods: list[Pod]) -> tuple[_scal
     """The expected number of pods, and how many of them must be healthy. Raises UnknownScale."""
     owners = ((pod.name, pod.owners) for pod in pods)
     if budget.max_unavailable is not None:
-        total = _scales.total(views, budget.namespace, owners)
+        total = _scales.count_expected_pods(views, budget.namespace, owners)
         return total, max(0, total.replicas - resolve_percentage(budget.max_unavailable, total.replicas))
     if isinstance(budget.min_available, str):
-        total = _scales.total(views, budget.namespace, owners)
+        total = _scales.count_expected_pods(views, budget.namespace, owners)
         return total, resolve_percentage(budget.min_available, total.replicas)
     if budget.min_available is not None:
         return _scales.ExpectedPods(len(pods)), budget.min_available

@@ -277,7 +277,7 @@ def paths_of(row: type[Any]) -> tuple[str, ...]:
     return _PATHS[row]
 
 
-def union(controllers: Iterable[Controller]) -> dict[Resource, tuple[list[str], list[str], bool]]:
+def view_requirements(controllers: Iterable[Controller]) -> dict[Resource, tuple[list[str], list[str], bool]]:
     """What one shared view must store for each resource: paths, field indexes, whether labels are indexed."""
     kept: dict[Resource, tuple[dict[str, None], dict[str, None], bool]] = {}
     for controller in controllers:
@@ -296,7 +296,9 @@ def union(controllers: Iterable[Controller]) -> dict[Resource, tuple[list[str], 
     }
 
 
-def bind(controller: Controller, views: Mapping[Resource, View], settings: Mapping[str, Any] | None = None) -> Views:
+def bind_views(
+    controller: Controller, views: Mapping[Resource, View], settings: Mapping[str, Any] | None = None
+) -> Views:
     """Build a controller's `Views` on top of the shared views."""
     lenses: dict[type[Any], Any] = {}
     for watch in controller.watches:

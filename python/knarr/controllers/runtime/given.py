@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from knarr._core import View
-from knarr.controllers.runtime.declare import Controller, Views, bind, union
+from knarr.controllers.runtime.declare import Controller, Views, bind_views, view_requirements
 
 
 def given(
@@ -17,7 +17,7 @@ def given(
     kind that it does not watch."""
     views = {
         resource: View(fields, indexes=indexes, label_index=labels)
-        for resource, (fields, indexes, labels) in union([controller]).items()
+        for resource, (fields, indexes, labels) in view_requirements([controller]).items()
     }
     kinds = {(resource.api_version, resource.kind): view for resource, view in views.items()}
     for revision, item in enumerate(objects, 1):
@@ -28,4 +28,4 @@ def given(
         made_up = {"uid": f"uid-{revision}", "resourceVersion": str(revision)}
         event = {"type": "ADDED", "object": {**item, "metadata": made_up | item["metadata"]}}
         view.chunk(json.dumps(event).encode() + b"\n")
-    return bind(controller, views, settings)
+    return bind_views(controller, views, settings)

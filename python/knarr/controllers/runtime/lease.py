@@ -43,7 +43,9 @@ def stop_on_signals() -> asyncio.Event:
     return stop
 
 
-async def lead(election: Election | None, stop: asyncio.Event, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+async def run_as_leader(
+    election: Election | None, stop: asyncio.Event, work: Callable[[], Coroutine[Any, Any, None]]
+) -> None:
     """Do the work until `stop`, as the holder of the Lease if there is one. Raises LostLease, and what the work
     raises."""
     tasks: list[asyncio.Task[None]] = []

@@ -23,12 +23,12 @@ from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import Resource
 from knarr.controllers import load
 from knarr.controllers.runtime.credentials import Credentials
-from knarr.controllers.runtime.declare import Controller, bind, subscribe, union
+from knarr.controllers.runtime.declare import Controller, bind_views, subscribe, view_requirements
 from knarr.controllers.runtime.leadership import HEADER, Leadership
-from knarr.controllers.runtime.lease import Election, lead, stop_on_signals
+from knarr.controllers.runtime.lease import Election, run_as_leader, stop_on_signals
 from knarr.controllers.runtime.metrics import Metrics, serve_port, serve_socket
 from knarr.controllers.runtime.runner import Runner
-from knarr.controllers.runtime.shares import Shares
+from knarr.controllers.runtime.shares import NamespaceThrottle
 from knarr.controllers.runtime.sources import CatalogSources, Source
 from knarr.kits.tasks import supervise
 
@@ -93,10 +93,14 @@ async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
         stop = stop_on_signals()
     async with HttpClient(connection, user_agent="knarr-controllers") as client:
         if not config.leader_elect:
-            return await lead(None, stop, lambda: _watch_and_reconcile(config, connection, client, lambda: True))
+            return await run_as_leader(
+                None, stop, lambda: _watch_and_reconcile(config, connection, client, lambda: True)
+            )
         async with HttpClient(connection, user_agent="knarr-controllers") as lease_client:
             election = Election(lease_client, config.lease, f"{socket.gethostname()}_{uuid.uuid4()}")
-            await lead(election, stop, lambda: _watch_and_reconcile(config, connection, client, election.is_held))
+            await run_as_leader(
+                election, stop, lambda: _watch_and_reconcile(config, connection, client, election.is_held)
+            )
 
 
 async def _watch_and_reconcile(
@@ -113,7 +117,7 @@ async def _watch_and_reconcile(
     for controller in controllers:
         metrics.queue(controller.name)  # a follower exports these metrics too
     sources: dict[Resource, Source] = {}
-    for resource, (fields, indexes, labels) in union(controllers).items():
+    for resource, (fields, indexes, labels) in view_requirements(controllers).items():
         sources[resource] = Source(client, resource, View(fields, indexes=indexes, label_index=labels))
 
     async def run_controllers(connection: Connection) -> None:
@@ -170,10 +174,10 @@ async def _run_controllers(
     no spare workers, because they may rely on their declared number."""
     views = {resource: source.view for resource, source in sources.items()}
     runners: list[Runner] = []
-    shares = Shares()
+    shares = NamespaceThrottle()
     try:
         for controller in controllers:
-            bound, shared = bind(controller, views, settings), None if controller in operators else shares
+            bound, shared = bind_views(controller, views, settings), None if controller in operators else shares
             runner = Runner(controller, bound, sources, credentials.client, metrics, may_act, shared)
             for resource, subscription, wakes in subscribe(controller, views):
                 runner.connect(sources[resource], subscription, wakes)

@@ -80,7 +80,7 @@ def rules(controller: Controller) -> list[dict[str, list[str]]]:
     return [*made, *controller.extra_rules, _EVENTS]
 
 
-def table() -> str:
+def roles_json() -> str:
     """The contents of roles.json: the roles of all controllers."""
     from knarr.controllers import load
 

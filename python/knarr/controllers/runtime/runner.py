@@ -33,7 +33,7 @@ from knarr.controllers.runtime.declare import (
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
-from knarr.controllers.runtime.shares import Shares, has_namespace_keys
+from knarr.controllers.runtime.shares import NamespaceThrottle, has_namespace_keys
 from knarr.controllers.runtime.sources import Source
 from knarr.controllers.runtime.steps import write_to_step
 from knarr.controllers.runtime.wakes import Every, Itself, Wakes
@@ -74,7 +74,7 @@ class Runner:
         client: Callable[[str], Awaitable[HttpClient]],
         metrics: Metrics,
         may_act: Callable[[], bool] = lambda: True,
-        shares: Shares | None = None,
+        shares: NamespaceThrottle | None = None,
     ) -> None:
         self._may_act = may_act
         self.controller = controller

@@ -39,7 +39,7 @@ class _Pause:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)  # keeps the order of the waiting reconciles
 
 
-class Shares:
+class NamespaceThrottle:
     """After a long reconcile, pauses its namespace in all controllers for the same duration.
 
     Taking turns is not enough. A reconcile blocks the event loop, and a rollout needs dozens of iterations of that

@@ -26,11 +26,11 @@ class Node(ObjectRow):
     cpu: Annotated[str | None, "status.allocatable.cpu"]
 
 
-class NoHints(Exception):
+class UnsafeHintsError(Exception):
     """Hints would be unsafe. The message says why."""
 
 
-def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
+def zone_cpu_shares(nodes: Iterable[Node]) -> dict[str, float]:
     """Each zone's part of the CPUs of the ready nodes, without masters. Empty unless all have a zone and CPUs."""
     cpus: Counter[str] = Counter()
     for node in nodes:
@@ -45,18 +45,20 @@ def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
 def assign_zone_hints(own_zones: Sequence[str | None], shares: Mapping[str, float]) -> list[str]:
     """The zone that each endpoint should serve: its own, unless another lacks endpoints. Raises NoHints."""
     if len(shares) < 2:
-        raise NoHints("Insufficient Node information: allocatable CPU or zone not specified on one or more nodes")
+        raise UnsafeHintsError(
+            "Insufficient Node information: allocatable CPU or zone not specified on one or more nodes"
+        )
     counts = f"({len(own_zones)} endpoints, {len(shares)} zones)"
     if len(own_zones) < len(shares):
-        raise NoHints(f"Insufficient number of endpoints {counts}")
+        raise UnsafeHintsError(f"Insufficient number of endpoints {counts}")
     desired = {zone: share * len(own_zones) for zone, share in shares.items()}
     minimum = {zone: math.ceil(count * (1 / (1 + _OVERLOAD_MAX))) for zone, count in desired.items()}
     if sum(minimum.values()) > len(own_zones):
         why = "Unable to allocate minimum required endpoints to each zone without exceeding overload threshold"
-        raise NoHints(f"{why} {counts}")
+        raise UnsafeHintsError(f"{why} {counts}")
     zones = [zone for zone in own_zones if zone]
     if len(zones) < len(own_zones):
-        raise NoHints("One or more endpoints do not have a zone specified")
+        raise UnsafeHintsError("One or more endpoints do not have a zone specified")
     positions: dict[str, list[int]] = {zone: [] for zone in shares}
     for position, zone in enumerate(zones):
         positions.setdefault(zone, []).append(position)

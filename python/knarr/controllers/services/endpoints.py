@@ -53,7 +53,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     if not service.selector or service.type == "ExternalName" or service.deleted is not None:
         return plan
-    subsets, annotations = _subsets(views, service)
+    subsets, annotations = _build_subsets(views, service)
     labels = {key: value for key, value in (service.labels or {}).items() if key not in (HEADLESS_LABEL, _MANAGED_BY)}
     labels[_MANAGED_BY] = _MANAGER
     if service.headless:
@@ -71,7 +71,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _subsets(views: Views, service: Service) -> tuple[list[Object], Object]:
+def _build_subsets(views: Views, service: Service) -> tuple[list[Object], Object]:
     """Returns one subset for each set of ports, in a stable order, and the object's annotations."""
     family = (service.families or ["IPv4"])[0]
     groups: dict[str, tuple[list[Object], list[Object]]] = {}

@@ -36,7 +36,7 @@ from knarr.controllers.services._endpoints import (
     target_ref,
     trigger_time_annotation,
 )
-from knarr.controllers.services._topology import Node, NoHints, assign_zone_hints, zone_shares
+from knarr.controllers.services._topology import Node, UnsafeHintsError, assign_zone_hints, zone_cpu_shares
 
 MANAGER: Final = "endpointslice-controller.k8s.io"
 _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
@@ -156,7 +156,7 @@ def _add_zone_hints(
     views: Views, plan: Plan, service: Service, desired: dict[tuple[str, str], dict[str, Object]]
 ) -> None:
     """Adds hints to the ready endpoints. An Event tells when that begins, or why it is not possible."""
-    shares = zone_shares(views[Node].all())
+    shares = zone_cpu_shares(views[Node].all())
     last_messages: dict[str, str] = views.memory.setdefault(f"{service.namespace}/{service.name}", {})
     about = reference_to(SERVICES, service)
     for family in sorted({family for family, _ in desired}):
@@ -168,7 +168,7 @@ def _add_zone_hints(
                 endpoint["hints"] = {"forZones": [{"name": zone}]}
             text = f"Topology Aware Hints has been enabled, addressType: {family}"
             event = Event(about, "TopologyAwareHintsEnabled", text)
-        except NoHints as why:
+        except UnsafeHintsError as why:
             event = Event(about, "TopologyAwareHintsDisabled", f"{why}, addressType: {family}", "Warning")
         if last_messages.get(family) != event.message:
             last_messages[family] = event.message

@@ -26,7 +26,7 @@ _IN_USE_MESSAGE: Final = (
 )
 
 
-class Range(ObjectRow):
+class ServiceCidr(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
     cidrs: Annotated[list[str] | None, "spec.cidrs"]
@@ -36,7 +36,7 @@ class Range(ObjectRow):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Update the Ready condition and the finalizer of the ServiceCIDR with the key `/name`."""
     plan = Plan()
-    found = views[Range].get("", split(key)[1])
+    found = views[ServiceCidr].get("", split(key)[1])
     if found is None:
         return plan
     if found.deleted is None:
@@ -58,12 +58,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _set_finalizers(found: Range, finalizers: list[str] | None, **more: Any) -> Write:
+def _set_finalizers(found: ServiceCidr, finalizers: list[str] | None, **more: Any) -> Write:
     body = {"metadata": {"finalizers": finalizers}}
     return Write("patch", SERVICE_CIDRS, "", found.name, body, uid=found.uid, missing_ok=True, **more)
 
 
-def _set_ready_condition(plan: Plan, found: Range, status: str, reason: str, message: str, now: datetime) -> None:
+def _set_ready_condition(plan: Plan, found: ServiceCidr, status: str, reason: str, message: str, now: datetime) -> None:
     before = condition(found.conditions, "Ready")
     if before is not None and (before["status"], before.get("reason", "")) == (status, reason):
         return
@@ -73,10 +73,10 @@ def _set_ready_condition(plan: Plan, found: Range, status: str, reason: str, mes
     plan.writes.append(patch_status(SERVICE_CIDRS, found, body, group=1, missing_ok=True))
 
 
-def _has_dependent_addresses(views: Views, found: Range) -> bool:
+def _has_dependent_addresses(views: Views, found: ServiceCidr) -> bool:
     """Whether any allocated address is covered only by this ServiceCIDR."""
     ranges = _networks(found)
-    others = [network for one in views[Range].all() if one.uid != found.uid for network in _networks(one)]
+    others = [network for one in views[ServiceCidr].all() if one.uid != found.uid for network in _networks(one)]
     if all(any(_contains(other, network) for other in others) for network in ranges):
         return False
     addresses = (ip_address(one.name) for one in views[Identity].all())
@@ -86,7 +86,7 @@ def _has_dependent_addresses(views: Views, found: Range) -> bool:
     )
 
 
-def _networks(found: Range) -> list[IPv4Network | IPv6Network]:
+def _networks(found: ServiceCidr) -> list[IPv4Network | IPv6Network]:
     return [ip_network(cidr, strict=False) for cidr in found.cidrs or ()]
 
 
@@ -97,7 +97,7 @@ def _contains(outer: IPv4Network | IPv6Network, inner: IPv4Network | IPv6Network
 CONTROLLER = Controller(
     name="service-cidr",
     account="service-cidrs-controller",
-    watches=(Watch(SERVICE_CIDRS, Range, (Itself(),)), Watch(IP_ADDRESSES, Identity, (Every(Range),))),
+    watches=(Watch(SERVICE_CIDRS, ServiceCidr, (Itself(),)), Watch(IP_ADDRESSES, Identity, (Every(ServiceCidr),))),
     writes=(Writes(SERVICE_CIDRS, ("patch",)), Writes(SERVICE_CIDRS, ("patch",), "status", ("status",))),
     reconcile=reconcile,
 )

@@ -14,7 +14,7 @@ from knarr.kits.text.quantity import amount
 NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 
 
-class Matcher:
+class VolumeMatcher:
     """Matches claims to volumes during one reconcile. It sorts the free volumes only once."""
 
     def __init__(self, views: Views) -> None:
@@ -72,7 +72,7 @@ def mismatch_reason(volume: Volume, claim: Claim) -> str:
         return "requested PV is too small"
     if volume.storage_class != claim.storage_class:
         return "storageClassName does not match"
-    return _incompatibility(volume, claim)
+    return _incompatibility_reason(volume, claim)
 
 
 def volume_modes_differ(volume: Volume, claim: Claim) -> bool:
@@ -83,11 +83,14 @@ def _is_reserved(volume: Volume, claim: Claim) -> bool:
     """Whether the volume is pre-bound to the claim. Its class and labels are then ignored."""
     is_usable = volume.deleted is None or volume.phase == "Bound"
     return (
-        volume.is_for(claim) and is_usable and not _is_too_small(volume, claim) and not _incompatibility(volume, claim)
+        volume.is_for(claim)
+        and is_usable
+        and not _is_too_small(volume, claim)
+        and not _incompatibility_reason(volume, claim)
     )
 
 
-def _incompatibility(volume: Volume, claim: Claim) -> str:
+def _incompatibility_reason(volume: Volume, claim: Claim) -> str:
     if (volume.get("volumeAttributesClassName") or "") != (claim.get("volumeAttributesClassName") or ""):
         return "volumeAttributesClassName does not match"
     if volume_modes_differ(volume, claim):

@@ -21,14 +21,14 @@ def awaits_finalizer(row: FinalizerRow | Volume, finalizer: str) -> bool:
     return row.deleted is not None and finalizer in (row.finalizers or ())
 
 
-def protect(resource: Resource, row: FinalizerRow | Volume, finalizer: str) -> list[Write]:
+def add_finalizer(resource: Resource, row: FinalizerRow | Volume, finalizer: str) -> list[Write]:
     """Adds the finalizer if it is missing, as after `kubectl replace`. A deleted object cannot get one."""
     if row.deleted is not None or finalizer in (row.finalizers or ()):
         return []
     return [_set_finalizers(resource, row, [*(row.finalizers or ()), finalizer])]
 
 
-def unprotect(resource: Resource, row: FinalizerRow | Volume, finalizer: str) -> Write:
+def remove_finalizer(resource: Resource, row: FinalizerRow | Volume, finalizer: str) -> Write:
     return _set_finalizers(resource, row, [each for each in row.finalizers or () if each != finalizer])
 
 

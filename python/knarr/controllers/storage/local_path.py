@@ -25,7 +25,7 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watc
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
-from knarr.controllers.storage._protection import protect, unprotect
+from knarr.controllers.storage._protection import add_finalizer, remove_finalizer
 from knarr.controllers.storage._rows import (
     OLD_PROVISIONER,
     PROVISIONED_BY,
@@ -106,9 +106,9 @@ def _sync_finalizer(plan: Plan, volume: Volume) -> None:
     will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_volume_host_name(volume))
     if not will_remove or (volume.deleted is not None and volume.phase not in ("Bound", "Released")):
         if FINALIZER in (volume.finalizers or ()):
-            plan.writes.append(unprotect(PERSISTENT_VOLUMES, volume, FINALIZER))
+            plan.writes.append(remove_finalizer(PERSISTENT_VOLUMES, volume, FINALIZER))
     elif volume.phase == "Bound":
-        plan.writes += protect(PERSISTENT_VOLUMES, volume, FINALIZER)
+        plan.writes += add_finalizer(PERSISTENT_VOLUMES, volume, FINALIZER)
 
 
 def _mark_node_volumes_created(views: Views, plan: Plan, node: Node, only: str = "") -> None:

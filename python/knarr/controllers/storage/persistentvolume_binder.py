@@ -27,7 +27,7 @@ from knarr.controllers.runtime.declare import Controller, Identity, Question, Vi
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
-from knarr.controllers.storage._matching import NO_PROVISIONER, Matcher, mismatch_reason, volume_modes_differ
+from knarr.controllers.storage._matching import NO_PROVISIONER, VolumeMatcher, mismatch_reason, volume_modes_differ
 from knarr.controllers.storage._rows import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
@@ -74,7 +74,7 @@ class _Binder:
         self.plan = Plan()
         self._views = views
         self._now = now
-        self._matcher = Matcher(views)
+        self._matcher = VolumeMatcher(views)
         self._taken: set[str] = set()  # the volumes that this plan has given to a claim
 
     def claim_changed(self, namespace: str, name: str) -> None:

@@ -11,7 +11,7 @@ from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
-from knarr.controllers.storage._protection import FinalizerRow, awaits_finalizer, protect, unprotect
+from knarr.controllers.storage._protection import FinalizerRow, add_finalizer, awaits_finalizer, remove_finalizer
 
 FINALIZER: Final = "kubernetes.io/pv-protection"
 
@@ -26,8 +26,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if volume is None:
         return Plan()
     if awaits_finalizer(volume, FINALIZER) and volume.phase != "Bound":
-        return Plan([unprotect(PERSISTENT_VOLUMES, volume, FINALIZER)])
-    return Plan(protect(PERSISTENT_VOLUMES, volume, FINALIZER))
+        return Plan([remove_finalizer(PERSISTENT_VOLUMES, volume, FINALIZER)])
+    return Plan(add_finalizer(PERSISTENT_VOLUMES, volume, FINALIZER))
 
 
 CONTROLLER = Controller(

@@ -13,7 +13,7 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, V
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import ItsNamespace
-from knarr.controllers.storage._protection import FinalizerRow, awaits_finalizer, protect, unprotect
+from knarr.controllers.storage._protection import FinalizerRow, add_finalizer, awaits_finalizer, remove_finalizer
 from knarr.controllers.storage._rows import controller_uid
 
 FINALIZER: Final = "kubernetes.io/pvc-protection"
@@ -34,7 +34,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Sync the protection finalizers of all claims in a namespace, with one list of pods. The key is `/namespace`."""
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
-    writes = [write for claim in claims for write in protect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]
+    writes = [write for claim in claims for write in add_finalizer(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]
     terminating = [claim for claim in claims if awaits_finalizer(claim, FINALIZER)]
     unused = _unused_claims(terminating, views[Pod].in_namespace(namespace)) if terminating else []
     if not unused:
@@ -44,7 +44,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if isinstance(pods, ApiError):
         return Plan(writes, requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
     unused = _unused_claims(unused, [_pod_row(pod) for pod in pods["items"]])
-    writes += [unprotect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER) for claim in unused]
+    writes += [remove_finalizer(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER) for claim in unused]
     return Plan(writes, requeue_after=_RETRY_SECONDS if len(unused) < len(terminating) else None)
 
 

@@ -11,7 +11,7 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watc
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every, Itself
-from knarr.controllers.storage._protection import FinalizerRow, awaits_finalizer, protect, unprotect
+from knarr.controllers.storage._protection import FinalizerRow, add_finalizer, awaits_finalizer, remove_finalizer
 
 FINALIZER: Final = "kubernetes.io/vac-protection"
 _CLASS_FIELD: Final = "spec.volumeAttributesClassName"
@@ -41,8 +41,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if found is None:
         return Plan()
     if awaits_finalizer(found, FINALIZER) and not _is_used(views, found.name):
-        return Plan([unprotect(VOLUME_ATTRIBUTES_CLASSES, found, FINALIZER)])
-    return Plan(protect(VOLUME_ATTRIBUTES_CLASSES, found, FINALIZER))
+        return Plan([remove_finalizer(VOLUME_ATTRIBUTES_CLASSES, found, FINALIZER)])
+    return Plan(add_finalizer(VOLUME_ATTRIBUTES_CLASSES, found, FINALIZER))
 
 
 def _is_used(views: Views, name: str) -> bool:

@@ -96,7 +96,7 @@ class OwnerParent(ObjectRow):
 
 
 @dataclass(frozen=True, slots=True)
-class Replicas:
+class ReplicaReconciler:
     """Reconciles either ReplicaSets or ReplicationControllers."""
 
     resource: Resource

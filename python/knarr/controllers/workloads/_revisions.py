@@ -72,7 +72,7 @@ class LatestRevision:
     duplicates: tuple[Revision, ...] = ()  # older revisions of the same template
 
 
-def watches(resource: Resource, row: type[RevisionOwner]) -> tuple[Watch, Watch]:
+def revision_watches(resource: Resource, row: type[RevisionOwner]) -> tuple[Watch, Watch]:
     """The watches of revisions. A change wakes the owner, and sets that may adopt the revision or need its name."""
     selected = SelectedBy(row, "spec.selector", fields=("metadata.labels", "metadata.ownerReferences"))
     owned = ItsController(resource.kind, fields=(*paths_of(Revision), "metadata.ownerReferences"))

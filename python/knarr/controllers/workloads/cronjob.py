@@ -23,7 +23,7 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, V
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself
-from knarr.controllers.workloads._cronjob.schedule import Clock, Schedule, latest_due_run
+from knarr.controllers.workloads._cronjob.schedule import Schedule, ZoneClock, latest_due_run
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
@@ -231,7 +231,7 @@ def _parse_schedule(state: _ReconcileState) -> Schedule | None:
     """The parsed schedule, or None if no Job should be started. An event then says why."""
     text, zone = state.spec.get("schedule", ""), state.spec.get("timeZone")
     try:
-        Clock(zone)
+        ZoneClock(zone)
         return None if state.spec.get("suspend") else Schedule(text, zone)
     except ZoneInfoNotFoundError:
         state.add_event("UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}', "Warning")

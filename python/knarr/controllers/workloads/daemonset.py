@@ -17,7 +17,7 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
-from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, possible_adopters
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, wake_possible_adopters
 from knarr.controllers._plans import delete_object, patch_object, patch_status, reference_to, requeue
 from knarr.controllers._pods import create_pods, delete_pod, pods_per_plan_max
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
@@ -26,7 +26,12 @@ from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, ItsController, Itself
 from knarr.controllers.workloads import _revisions
 from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, Node, NodeFilter, Pod, new_pod
-from knarr.controllers.workloads._daemonset.rollout import Step, allows_surge, is_new, replace
+from knarr.controllers.workloads._daemonset.rollout import (
+    RolloutStep,
+    allows_surge,
+    has_current_template,
+    plan_rolling_update,
+)
 from knarr.controllers.workloads._revisions import LatestRevision, Revision
 
 _BURST: Final = 250  # pods created, and pods deleted, per reconcile
@@ -73,7 +78,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     rejections: Counter[str] = views.memory.get(key) or Counter()
     step = _sync_nodes(state)
     if found.rolling is not None and not step.delete and not step.create:
-        step = replace(found, state.pods, state.wanted, newest.hash, now, rejections)
+        step = plan_rolling_update(found, state.pods, state.wanted, newest.hash, now, rejections)
     step.create.sort(key=rejections.__getitem__)
     _track_rejections(state, key, step, rejections)
     _write_status(state)
@@ -82,7 +87,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _track_rejections(state: _ReconcileState, key: str, step: Step, rejections: Counter[str]) -> None:
+def _track_rejections(state: _ReconcileState, key: str, step: RolloutStep, rejections: Counter[str]) -> None:
     """Count rejected writes per node, so that those nodes go last next time (the step's first node last of all). A
     rejection ends the plan, and admission may reject only some nodes. Kubernetes uses a random order instead."""
     nodes = [*step.create, *(pod.target for pod in step.delete)]
@@ -150,9 +155,9 @@ def _group_by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
     return on_nodes
 
 
-def _sync_nodes(state: _ReconcileState) -> Step:
+def _sync_nodes(state: _ReconcileState) -> RolloutStep:
     """Makes sure that each wanted node has one pod, and others none."""
-    step = Step()
+    step = RolloutStep()
     _expire_backoffs(state)
     for node in state.nodes:
         pods = state.pods.get(node.name)
@@ -170,7 +175,7 @@ def _sync_nodes(state: _ReconcileState) -> Step:
     return step
 
 
-def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: Step) -> None:
+def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: RolloutStep) -> None:
     """Delete surplus pods on a node whose pod may stay."""
     found = state.found
     running: list[Pod] = []
@@ -192,8 +197,8 @@ def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: St
         return
     if not running and node in state.wanted:
         step.create.append(node)
-    new = [pod for pod in running if is_new(found, pod, state.newest.hash)]
-    old = [pod for pod in running if not is_new(found, pod, state.newest.hash)]
+    new = [pod for pod in running if has_current_template(found, pod, state.newest.hash)]
+    old = [pod for pod in running if not has_current_template(found, pod, state.newest.hash)]
     step.delete += new[1:] + old[1:]
     if new and old and (old[0].ready != "True" or new[0].seconds_until_available(found, state.now) == 0.0):
         step.delete.append(old[0])
@@ -224,7 +229,7 @@ def _try_start_backoff(state: _ReconcileState, node: str) -> bool:
     return True
 
 
-def _plan_pod_writes(state: _ReconcileState, step: Step) -> None:
+def _plan_pod_writes(state: _ReconcileState, step: RolloutStep) -> None:
     found = state.found
     regarding = reference_to(DAEMON_SETS, found)
     nodes = step.create[: min(_BURST, pods_per_plan_max(found.template))]
@@ -251,7 +256,7 @@ def _write_status(state: _ReconcileState) -> None:
         "currentNumberScheduled": len(first),
         "numberMisscheduled": len(existing - state.wanted),
         "numberReady": sum(pod.ready == "True" for pod in first),
-        "updatedNumberScheduled": sum(is_new(found, pod, state.newest.hash) for pod in first),
+        "updatedNumberScheduled": sum(has_current_template(found, pod, state.newest.hash) for pod in first),
         "numberAvailable": available,
         "numberUnavailable": len(state.wanted) - available,
         "collisionCount": state.newest.collisions,
@@ -280,12 +285,12 @@ CONTROLLER = Controller(
     source="daemonset-controller",
     watches=(
         Watch(DAEMON_SETS, DaemonSet, (Itself(),)),
-        *_revisions.watches(DAEMON_SETS, DaemonSet),
+        *_revisions.revision_watches(DAEMON_SETS, DaemonSet),
         Watch(NODES, Node, (Every(DaemonSet),)),
         Watch(
             PODS,
             Pod,
-            (ItsController(DAEMON_SETS.kind, fields=_OWNED_FIELDS), possible_adopters(DaemonSet)),
+            (ItsController(DAEMON_SETS.kind, fields=_OWNED_FIELDS), wake_possible_adopters(DaemonSet)),
             labels=True,
         ),
     ),

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
-from knarr.controllers._ownership import confirm_adoptable, controlled_rows, in_same_namespace, possible_adopters
+from knarr.controllers._ownership import confirm_adoptable, controlled_rows, in_same_namespace, wake_possible_adopters
 from knarr.controllers._plans import delete_object, patch_object, patch_status, reference_to, with_kind
 from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
@@ -139,14 +139,14 @@ def _has_stale_size(deployment: Deployment, row: ReplicaSet) -> bool:
 
 def _resize(state: _ReconcileState) -> None:
     """Fit the sets to the number of replicas, without advancing the rollout."""
-    sizes = rollout.resize(state.deployment, state.new, state.old)
+    sizes = rollout.sizes_after_scaling(state.deployment, state.new, state.old)
     if sizes is None:
         state.plan.report.append("waiting for the status of a set")
         return
     for row in state.sets:
         # A set that keeps its size must record the new number too, or the rollout would never go on.
         if row.uid in sizes or _has_stale_size(state.deployment, row):
-            _scale(state, row, sizes.get(row.uid, row.replicas))
+            _scale_replica_set(state, row, sizes.get(row.uid, row.replicas))
 
 
 def _ensure_new_replica_set(state: _ReconcileState, *, create: bool) -> bool:
@@ -260,12 +260,12 @@ def _rolling_update(state: _ReconcileState) -> bool:
     else:
         size = rollout.new_set_size(deployment, new.replicas, sum(row.replicas for row in state.sets))
     if size != new.replicas:
-        _scale(state, new, size)
+        _scale_replica_set(state, new, size)
         return False
     shrunk = rollout.scale_down_old_sets(deployment, new, state.old)
     for row in state.old:
         if row.uid in shrunk:
-            _scale(state, row, shrunk[row.uid])
+            _scale_replica_set(state, row, shrunk[row.uid])
     return steady and not shrunk
 
 
@@ -275,11 +275,11 @@ def _recreate(state: _ReconcileState) -> bool:
     steady = _ensure_new_replica_set(state, create=gone)
     for row in state.old:
         if row.replicas > 0:
-            _scale(state, row, 0)
+            _scale_replica_set(state, row, 0)
     if state.new is None or not gone:
         return False
     if state.new.replicas != state.deployment.replicas:
-        _scale(state, state.new, state.deployment.replicas)
+        _scale_replica_set(state, state.new, state.deployment.replicas)
         return False
     return steady
 
@@ -300,7 +300,7 @@ def _old_pods_gone(state: _ReconcileState) -> bool:
     return not running
 
 
-def _scale(state: _ReconcileState, row: ReplicaSet, size: int) -> None:
+def _scale_replica_set(state: _ReconcileState, row: ReplicaSet, size: int) -> None:
     """Plan a set's size and the annotations that record it."""
     body: Object = {}
     wanted = rollout.size_annotations(state.deployment)
@@ -348,7 +348,7 @@ def _prune_old_sets(state: _ReconcileState) -> None:
 
 
 def _new_status(state: _ReconcileState) -> Object:
-    return status.calculate(state.deployment, state.new, state.sets, state.conditions, state.now)
+    return status.calculate_status(state.deployment, state.new, state.sets, state.conditions, state.now)
 
 
 def _write_status(state: _ReconcileState, *, rolling: bool) -> None:
@@ -389,7 +389,7 @@ CONTROLLER = Controller(
         Watch(
             REPLICA_SETS,
             ReplicaSet,
-            (ItsController("Deployment"), possible_adopters(Deployment)),
+            (ItsController("Deployment"), wake_possible_adopters(Deployment)),
             labels=True,
         ),
         Watch(REPLICA_SETS, Identity),

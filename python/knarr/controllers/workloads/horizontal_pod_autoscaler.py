@@ -32,10 +32,15 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, V
 from knarr.controllers.runtime.objects import condition, set_condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself
-from knarr.controllers.workloads._autoscaler.custom import Workload, measure
-from knarr.controllers.workloads._autoscaler.pace import History, Recommendation, ScaleEvent, limit_recommendation
+from knarr.controllers.workloads._autoscaler.custom import Workload, replicas_for_metric
+from knarr.controllers.workloads._autoscaler.pace import (
+    Recommendation,
+    ScaleEvent,
+    ScalingHistory,
+    limit_recommendation,
+)
 from knarr.controllers.workloads._autoscaler.replicas import (
-    Decision,
+    MetricRecommendation,
     MetricsError,
     MetricTarget,
     Tolerance,
@@ -195,9 +200,9 @@ def _rescale(check: Evaluation, target: Resource, current: int, desired: int, me
     return plan
 
 
-def _updated_history(views: Views, key: str, current: int, now: datetime) -> History:
+def _updated_history(views: Views, key: str, current: int, now: datetime) -> ScalingHistory:
     """The autoscaler's history. An attempted rescaling is added once it is visible."""
-    history: History = views.memory.setdefault(key, History([Recommendation(current, now)]))
+    history: ScalingHistory = views.memory.setdefault(key, ScalingHistory([Recommendation(current, now)]))
     if history.tried is not None:
         before, after, at = history.tried
         if current == after:
@@ -221,7 +226,7 @@ def _read_scale(views: Views, hpa: Autoscaler) -> tuple[Resource, Object]:
     return target, scale
 
 
-class Proposal(NamedTuple):
+class ReplicaProposal(NamedTuple):
     """The size that the metrics propose."""
 
     replicas: int | None  # None if the metrics are insufficient
@@ -230,17 +235,17 @@ class Proposal(NamedTuple):
     error: str = ""  # why they are insufficient
 
 
-def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) -> Proposal:
+def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) -> ReplicaProposal:
     hpa, selector = check.hpa, scale["status"].get("selector", "")
     if not selector:
         check.warn("SelectorRequired", "selector is required")
         message = "the HPA target's scale is missing a selector"
         check.set_condition("ScalingActive", "False", "InvalidSelector", message)
-        return Proposal(None, "", [], "selector is required")
+        return ReplicaProposal(None, "", [], "selector is required")
     if len(hpa.spec["metrics"]) > METRICS_MAX:
         message = f"an autoscaler may have at most {METRICS_MAX} metrics"
         check.set_condition("ScalingActive", "False", "TooManyMetrics", message)
-        return Proposal(None, "", [], message)
+        return ReplicaProposal(None, "", [], message)
     query = f"?labelSelector={quote(selector, safe='')}"
     needed = (PODS, POD_METRICS) if any(each["type"] in _RESOURCE_METRICS for each in hpa.spec["metrics"]) else (PODS,)
     listed, *measured = views.ask(*(Question(of.path(hpa.namespace) + query) for of in needed))
@@ -251,7 +256,7 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
         message = f"pods by selector {selector} are controlled by multiple HPAs: [{' '.join(others)}]"
         check.warn("AmbiguousSelector", message)
         check.set_condition("ScalingActive", "False", "AmbiguousSelector", message)
-        return Proposal(None, "", [], message)
+        return ReplicaProposal(None, "", [], message)
     best: tuple[int, str] | None = None
     statuses: list[Object] = []
     failures: list[ScalingError] = []
@@ -277,10 +282,10 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
     if best is None or (failures and best[0] < current):
         message = f"the HPA was unable to compute the replica count: {failures[0].message}"
         check.set_condition("ScalingActive", "False", failures[0].reason, message)
-        return Proposal(None, "", statuses, problem)
+        return ReplicaProposal(None, "", statuses, problem)
     message = f"the HPA was able to successfully calculate a replica count from {best[1]}"
     check.set_condition("ScalingActive", "True", "ValidMetricFound", message)
-    return Proposal(*best, statuses, problem)
+    return ReplicaProposal(*best, statuses, problem)
 
 
 def _overlapping_autoscalers(views: Views, key: str, hpa: Autoscaler) -> list[str]:
@@ -345,7 +350,7 @@ def _parse_usage(measured: Object | ApiError, resource: str, container: str) -> 
     return usage_by_pod(measured["items"], resource, container)
 
 
-def _metric_status(resource: str, found: Decision) -> Object:
+def _metric_status(resource: str, found: MetricRecommendation) -> Object:
     whole = resource == "memory" and found.average % 1000 == 0
     average = Quantity.from_bytes(found.average // 1000) if whole else Quantity.from_milli(found.average)
     percent = {} if found.percent is None else {"averageUtilization": found.percent}
@@ -363,7 +368,7 @@ def _measure_custom(views: Views, check: Evaluation, metric: Object, workload: W
     kind = metric["type"]
     source = metric[_SOURCES[kind]]
     try:
-        replicas, name, status = measure(views, kind, source, workload)
+        replicas, name, status = replicas_for_metric(views, kind, source, workload)
     except MetricsError as error:
         reason, why = f"FailedGet{kind}Metric", str(error)
         check.warn(reason, why)

@@ -14,7 +14,7 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
-from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, possible_adopters
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, wake_possible_adopters
 from knarr.controllers._plans import patch_object, reference_to, requeue
 from knarr.controllers._pods import create_pods, delete_pod, pods_per_plan_max
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
@@ -30,8 +30,8 @@ from knarr.controllers.workloads._job.count import (
     accounting_writes,
     remove_tracking_finalizer,
 )
-from knarr.controllers.workloads._job.pods import TRACKING, Job, Outcome, Pod, PodBuilder, PodDetail, deletion_order
-from knarr.controllers.workloads._job.restarts import Restarts
+from knarr.controllers.workloads._job.pods import TRACKING, Job, Pod, PodBuilder, PodDetail, PodFailure, deletion_order
+from knarr.controllers.workloads._job.restarts import RestartCountCache
 from knarr.kits.text.timestamps import time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst_limit
@@ -51,7 +51,7 @@ class _JobMemory:
     uid: str
     throttled_until: datetime | None = None  # the earliest next reconcile of a large Job
     streak: backoff.FailureStreak = field(default_factory=backoff.FailureStreak)
-    restarts: Restarts = field(default_factory=Restarts)
+    restarts: RestartCountCache = field(default_factory=RestartCountCache)
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -75,7 +75,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     pods = _claim_pods(views, plan, job)
     if plan.writes:
         return plan
-    state = JobState(job, pods, views[PodDetail], views[Outcome], now)
+    state = JobState(job, pods, views[PodDetail], views[PodFailure], now)
     counts = state.pod_counts()
     ending = _finish_condition(state, plan, _exceeds_restart_limit(views, state, plan, memory.restarts))
     if state.index_limit is None:
@@ -159,7 +159,7 @@ def _finish_condition(state: JobState, plan: Plan, restarted: bool) -> FinishCon
         requeue(plan, left)
     if not state.indexed:
         return None
-    failed, completions = indexes.total(state.failed_indexes or []), state.completions or 0
+    failed, completions = indexes.count_indexes(state.failed_indexes or []), state.completions or 0
     if failed > spec.get("maxFailedIndexes", completions):
         message = "Job has exceeded the specified maximal number of failed indexes"
         return FinishCondition(False, "MaxFailedIndexesExceeded", message)
@@ -169,7 +169,7 @@ def _finish_condition(state: JobState, plan: Plan, restarted: bool) -> FinishCon
     return FinishCondition(True, "SuccessPolicy", met) if met else None
 
 
-def _exceeds_restart_limit(views: Views, state: JobState, plan: Plan, restarts: Restarts) -> bool:
+def _exceeds_restart_limit(views: Views, state: JobState, plan: Plan, restarts: RestartCountCache) -> bool:
     """Whether containers that are restarted in place have failed too often."""
     if ((state.spec.get("template") or {}).get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
@@ -259,7 +259,7 @@ def _indexes_to_start(state: JobState, plan: Plan, missing: int) -> list[int]:
         if pod.number >= 0 and (pod.active or (state.waits_for_termination and pod.terminating))
     ]
     taken = indexes.union(state.succeeded_indexes, state.failed_indexes or [], indexes.from_indexes(busy))
-    found = indexes.missing(taken, missing, state.completions or 0)
+    found = indexes.first_free_indexes(taken, missing, state.completions or 0)
     pauses = {index: _index_backoff(state, index) for index in found if index in state.replaced}
     now = [index for index in found if not pauses.get(index)]
     if pauses and not now:
@@ -303,11 +303,11 @@ CONTROLLER = Controller(
         Watch(
             PODS,
             Pod,
-            (ItsController("Job"), possible_adopters(Job)),
+            (ItsController("Job"), wake_possible_adopters(Job)),
             labels=True,
         ),
         Watch(PODS, PodDetail),
-        Watch(PODS, Outcome),
+        Watch(PODS, PodFailure),
     ),
     writes=(
         Writes(JOBS, ("get",)),

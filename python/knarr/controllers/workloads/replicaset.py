@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 from knarr.client.resources import REPLICA_SETS
-from knarr.controllers.workloads._replicas import Replicas
+from knarr.controllers.workloads._replicas import ReplicaReconciler
 
-CONTROLLER = Replicas(REPLICA_SETS).controller("replicaset", "replicaset-controller")
+CONTROLLER = ReplicaReconciler(REPLICA_SETS).controller("replicaset", "replicaset-controller")

@@ -6,8 +6,8 @@ Its ServiceAccount is named `replication-controller`, as in Kubernetes.
 from __future__ import annotations
 
 from knarr.client.resources import REPLICATION_CONTROLLERS
-from knarr.controllers.workloads._replicas import Replicas
+from knarr.controllers.workloads._replicas import ReplicaReconciler
 
-CONTROLLER = Replicas(REPLICATION_CONTROLLERS, labels=True).controller(
+CONTROLLER = ReplicaReconciler(REPLICATION_CONTROLLERS, labels=True).controller(
     "replicationcontroller", "replication-controller"
 )

@@ -19,7 +19,7 @@ from typing import Any, Final, Literal
 
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
-from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, possible_adopters
+from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, wake_possible_adopters
 from knarr.controllers._plans import patch_status, reference_to, requeue
 from knarr.controllers._pods import pods_per_plan_max, seconds_until_available
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes, paths_of
@@ -34,9 +34,9 @@ from knarr.controllers.workloads._statefulset.pods import (
     Member,
     Pod,
     StatefulSet,
+    desired_and_surplus_members,
     has_identity_label,
     identity_labels,
-    members,
     new_pod,
     ordinal_of,
 )
@@ -117,7 +117,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if found.deleted is not None:
         status = found.status or {}
         current, update = status.get("currentRevision") or "", status.get("updateRevision") or ""
-        state.kept, state.condemned = members(found, pods, current, update)
+        state.kept, state.condemned = desired_and_surplus_members(found, pods, current, update)
         _write_status(state, current, LatestRevision(update, "", int(status.get("collisionCount") or 0)))
         return plan
     revisions = _revisions.claim_revisions(views, plan, STATEFUL_SETS, found)
@@ -126,7 +126,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     current = (found.status or {}).get("currentRevision") or ""
     if not state.templates.get(current):
         current = newest.name
-    state.kept, state.condemned = members(found, pods, current, newest.name)
+    state.kept, state.condemned = desired_and_surplus_members(found, pods, current, newest.name)
     state.creations_left = min(
         pods_per_plan_max(state.templates[name], claims.bytes_per_pod(found)) for name in {current, newest.name}
     )
@@ -332,7 +332,7 @@ CONTROLLER = Controller(
     account="statefulset-controller",
     watches=(
         Watch(STATEFUL_SETS, StatefulSet, (Itself(),)),
-        *_revisions.watches(STATEFUL_SETS, StatefulSet),
+        *_revisions.revision_watches(STATEFUL_SETS, StatefulSet),
         Watch(
             PERSISTENT_VOLUME_CLAIMS,
             Claim,
@@ -343,7 +343,7 @@ CONTROLLER = Controller(
             Pod,
             (
                 ItsController(STATEFUL_SETS.kind, fields=(*paths_of(Pod), "metadata.ownerReferences")),
-                possible_adopters(StatefulSet),
+                wake_possible_adopters(StatefulSet),
             ),
             labels=True,
         ),

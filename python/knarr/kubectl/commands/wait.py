@@ -41,7 +41,7 @@ def _wait(session: Session, line: Line) -> None:
     word = flags.for_.lower()
     test = None if word in ("create", "delete") else parse_for_flag(flags.for_)
     if flags.local:
-        return _check_files(session, line, test, show)
+        return _check_condition_locally(session, line, test, show)
     end = time.monotonic() + (FOREVER_SECONDS if flags.timeout < 0 else flags.timeout)
     if word == "create":
         _wait_until_created(session, line, end)
@@ -65,7 +65,7 @@ def _wait(session: Session, line: Line) -> None:
     raise_all(errors)
 
 
-def _check_files(session: Session, line: Line, test: Test | None, show: Printer) -> None:
+def _check_condition_locally(session: Session, line: Line, test: Test | None, show: Printer) -> None:
     if line.words or not line.flags.filename or test is None:
         raise CommandError("--local needs --filename, and a condition or a jsonpath in --for")
     errors: list[Exception] = []

@@ -21,11 +21,11 @@ _MESSAGES: Final = {
 }
 
 
-def condition(views: Views, spec: Object) -> Object | None:
+def approved_condition(views: Views, spec: Object) -> Object | None:
     """Build the Approved condition, without timestamps; None if the request does not qualify. Raises ApiError."""
     try:
         for_itself = signers.common_name(spec) == spec.get("username")
-    except signers.Rejected:
+    except signers.SigningRejected:
         return None
     for subresource in ("selfnodeclient", "nodeclient") if for_itself else ("nodeclient",):
         (review,) = views.ask(_access_review_request(spec, subresource))

@@ -54,11 +54,11 @@ _PARSE_ERRORS: Final = (
 )
 
 
-class Rejected(Exception):
+class SigningRejected(Exception):
     """The signer will never sign this request. The message is for its Failed condition."""
 
 
-def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> bytes:
+def issue_certificate(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> bytes:
     """The certificate (PEM) for a CertificateSigningRequest. Raises Rejected, or ValueError if the CA is unusable."""
     (subject, names, public_key), usages = _parse_request(spec), spec["usages"]
     key = load_pem_private_key(key_pem.encode(), None)
@@ -97,9 +97,9 @@ def _parse_request(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], Cer
         request = load_single_request(base64.b64decode(spec["request"]))
         subject, names, public_key = _filtered_subject(request), _alternative_names(request), request.public_key()
         if not request.is_signature_valid:
-            raise Rejected("unable to verify certificate request signature")
+            raise SigningRejected("unable to verify certificate request signature")
     except _PARSE_ERRORS as error:
-        raise Rejected(f"unable to parse certificate request: {error}") from None
+        raise SigningRejected(f"unable to parse certificate request: {error}") from None
     if spec["signerName"] == CLIENT:
         _validate_client(subject, spec["usages"])
     else:
@@ -111,7 +111,7 @@ def _filtered_subject(request: x509.CertificateSigningRequest) -> x509.Name:
     """The subject with only the attributes that Go parses, because kubectl showed the approver no others."""
     find = request.subject.get_attributes_for_oid
     if len(find(NameOID.COMMON_NAME)) > 1:  # parsers disagree about which common name is the user
-        raise Rejected("subject has more than one common name")
+        raise SigningRejected("subject has more than one common name")
     return x509.Name([attribute for oid in _SUBJECT_ATTRIBUTES for attribute in find(oid)])
 
 
@@ -130,29 +130,29 @@ def _attribute_values(subject: x509.Name, oid: x509.ObjectIdentifier) -> list[st
 def _validate_client(subject: x509.Name, usages: Sequence[str]) -> None:
     for usage in usages:
         if usage not in (_CLIENT_AUTH, _SIGNATURE, _ENCIPHERMENT):
-            raise Rejected(f"invalid usage for client certificate: {usage}")
+            raise SigningRejected(f"invalid usage for client certificate: {usage}")
     if _CLIENT_AUTH not in usages:
-        raise Rejected(f"missing required usage for client certificate: {_CLIENT_AUTH}")
+        raise SigningRejected(f"missing required usage for client certificate: {_CLIENT_AUTH}")
     for group in _attribute_values(subject, NameOID.ORGANIZATION_NAME):
         if group in ("system:masters", _JOINING_MASTERS) or group.startswith(_RESERVED_GROUPS):
-            raise Rejected(f"subject organization {group} is reserved for the cluster's masters")
+            raise SigningRejected(f"subject organization {group} is reserved for the cluster's masters")
 
 
 def _validate_kubelet(
     subject: x509.Name, names: Sequence[x509.GeneralName], usages: Sequence[str], serving: bool
 ) -> None:
     if _attribute_values(subject, NameOID.ORGANIZATION_NAME) != ["system:nodes"]:
-        raise Rejected("subject organization is not system:nodes")
+        raise SigningRejected("subject organization is not system:nodes")
     kinds, allowed = {_NAME_KINDS[type(name)] for name in names}, {"DNS", "IP"} if serving else set()
     if serving and not kinds & allowed:
-        raise Rejected("DNS or IP subjectAltName is required")
+        raise SigningRejected("DNS or IP subjectAltName is required")
     if forbidden := kinds - allowed:
-        raise Rejected(f"{min(forbidden)} subjectAltNames are not allowed")
+        raise SigningRejected(f"{min(forbidden)} subjectAltNames are not allowed")
     if not any(name.startswith("system:node:") for name in _attribute_values(subject, NameOID.COMMON_NAME)):
-        raise Rejected("subject common name does not begin with system:node:")
+        raise SigningRejected("subject common name does not begin with system:node:")
     expected = {_SERVER_AUTH if serving else _CLIENT_AUTH, _SIGNATURE, _ENCIPHERMENT}
     if {*usages, _ENCIPHERMENT} != expected:
-        raise Rejected(f"usages did not match [{' '.join(sorted(expected))}]")
+        raise SigningRejected(f"usages did not match [{' '.join(sorted(expected))}]")
 
 
 def _lifetime(seconds: int | None) -> timedelta:
@@ -175,7 +175,7 @@ def _key_usage(usages: Sequence[str]) -> x509.KeyUsage:
     )
 
 
-def expiry(certificate: str) -> datetime | None:
+def certificate_expiry(certificate: str) -> datetime | None:
     """When the first certificate of a request's status expires; None if it cannot be read."""
     try:
         return x509.load_pem_x509_certificate(base64.b64decode(certificate)).not_valid_after_utc

@@ -46,7 +46,7 @@ class Workload:
     now: datetime
 
 
-def measure(views: Views, kind: str, source: Object, workload: Workload) -> tuple[int, str, Object]:
+def replicas_for_metric(views: Views, kind: str, source: Object, workload: Workload) -> tuple[int, str, Object]:
     """The number of replicas for one metric, the metric's name, and the status of its source. Raises MetricsError."""
     replicas, name, current = _MEASURES[kind](views, source, workload)
     status = {key: source[key] for key in ("describedObject", "metric") if key in source}

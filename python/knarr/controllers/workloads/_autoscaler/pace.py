@@ -37,7 +37,7 @@ class Recommendation(NamedTuple):
 
 
 @dataclass(slots=True)
-class History:
+class ScalingHistory:
     """An autoscaler's recent recommendations and scale events."""
 
     recommended: list[Recommendation] = field(default_factory=list)
@@ -54,7 +54,7 @@ class LimitedRecommendation(NamedTuple):
 
 
 def limit_recommendation(
-    history: History, spec: Object, current: int, wanted: int, now: datetime
+    history: ScalingHistory, spec: Object, current: int, wanted: int, now: datetime
 ) -> LimitedRecommendation:
     """Record the recommendation `wanted`, and apply the stabilization windows and rate limits to it."""
     behavior = spec.get("behavior")
@@ -89,12 +89,14 @@ def limit_recommendation(
     return LimitedRecommendation(replicas, able, replicas != stabilized, limit)
 
 
-def _highest_recommendation(history: History, wanted: int, now: datetime) -> int:
+def _highest_recommendation(history: ScalingHistory, wanted: int, now: datetime) -> int:
     oldest = now - timedelta(seconds=_WINDOW_SECONDS)
     return max([wanted, *(one.replicas for one in history.recommended if one.at >= oldest)])
 
 
-def _stabilize(history: History, current: int, wanted: int, now: datetime, window_up: int, window_down: int) -> int:
+def _stabilize(
+    history: ScalingHistory, current: int, wanted: int, now: datetime, window_up: int, window_down: int
+) -> int:
     """Clamp `current` between the scale-up window's lowest recommendation and the scale-down window's highest."""
     after_up, after_down = (now - timedelta(seconds=window) for window in (window_up, window_down))
     lowest = min([wanted, *(one.replicas for one in history.recommended if one.at > after_up)])
@@ -112,7 +114,7 @@ def _apply_default_limits(current: int, wanted: int, low: int, high: int) -> tup
 
 
 def _apply_behavior(
-    history: History, up: Object, down: Object, current: int, wanted: int, low: int, high: int, now: datetime
+    history: ScalingHistory, up: Object, down: Object, current: int, wanted: int, low: int, high: int, now: datetime
 ) -> tuple[int, tuple[str, str]]:
     longest = max((policy["periodSeconds"] for rules in (up, down) for policy in rules["policies"]), default=0)
     history.changes = [change for change in history.changes if change.at > now - timedelta(seconds=longest)]

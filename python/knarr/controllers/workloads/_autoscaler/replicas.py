@@ -39,7 +39,7 @@ class Usage(NamedTuple):
     window: timedelta  # the period of the average
 
 
-class Decision(NamedTuple):
+class MetricRecommendation(NamedTuple):
     """The recommended replicas for one metric."""
 
     replicas: int
@@ -96,18 +96,18 @@ def calculate_replicas(
     current: int,
     tolerance: Tolerance,
     now: datetime,
-) -> Decision:
+) -> MetricRecommendation:
     """Calculate the replicas from the target's pods and their usage. Raises MetricsError."""
     if not pods:
         raise MetricsError("no pods returned by selector while calculating replica count")
     ready, starting, missing, counted = _group_pods(pods, usages, target.resource, now)
     if not counted:
         raise MetricsError("did not receive metrics for targeted pods (pods might be unready)")
-    requests = {} if target.percent is None else requests_of(pods, target.resource, target.container)
+    requests = {} if target.percent is None else requests_by_pod(pods, target.resource, target.container)
     ratio, average, percent = _usage_ratio(counted, requests, target)
 
-    def decide(replicas: int) -> Decision:
-        return Decision(replicas, average, percent)
+    def decide(replicas: int) -> MetricRecommendation:
+        return MetricRecommendation(replicas, average, percent)
 
     damped = bool(starting) and ratio > 1.0
     if not damped and not missing:
@@ -162,7 +162,7 @@ def _is_starting(status: Object, usage: Usage, now: datetime) -> bool:
     return unready and since - started < _READINESS_DELAY
 
 
-def requests_of(pods: Sequence[Object], resource: str, container: str) -> dict[str, int]:
+def requests_by_pod(pods: Sequence[Object], resource: str, container: str) -> dict[str, int]:
     """The request of each pod, in thousandths. Raises MetricsError if one of its containers has no request."""
     found: dict[str, int] = {}
     for pod in pods:

@@ -19,7 +19,7 @@ _SEARCH_YEARS: Final = 5  # a schedule with no run in this period never runs, su
 _MISSED_TIMES_MAX: Final = 100
 
 
-class Clock:
+class ZoneClock:
     """The clock of a time zone. Instants are whole seconds since 1970."""
 
     def __init__(self, zone: str | None) -> None:
@@ -47,7 +47,7 @@ class Schedule:
     def __init__(self, text: str, zone: str | None) -> None:
         """Parse a cron schedule. Raises ValueError if it is invalid, and ZoneInfoNotFoundError for an unknown zone."""
         self._times = CronSchedule(text)
-        self.clock = Clock(zone)
+        self.clock = ZoneClock(zone)
 
     def after(self, instant: int) -> int | None:
         """The next scheduled time after `instant`, or None if there is none within _SEARCH_YEARS."""

@@ -19,7 +19,7 @@ PodPair: TypeAlias = tuple[Pod | None, Pod | None] | None
 
 
 @dataclass(slots=True)
-class Step:
+class RolloutStep:
     """Pods to delete, and nodes that get a new pod."""
 
     delete: list[Pod] = field(default_factory=list)
@@ -31,7 +31,7 @@ def allows_surge(found: DaemonSet) -> bool:
     return resolve_percentage((found.rolling or {}).get("maxSurge"), 1) > 0
 
 
-def is_new(found: DaemonSet, pod: Pod, digest: str) -> bool:
+def has_current_template(found: DaemonSet, pod: Pod, digest: str) -> bool:
     """Whether a pod has the current template. A new default can change the hash of the same template, so a matching
     generation counts too, unless the pod comes from an earlier DaemonSet."""
     labels = pod.labels or {}
@@ -45,21 +45,21 @@ def is_new(found: DaemonSet, pod: Pod, digest: str) -> bool:
 
 def _new_and_old_pod(found: DaemonSet, pods: list[Pod], digest: str) -> PodPair:
     alive = [pod for pod in pods if pod.deleted is None]
-    new = [pod for pod in alive if is_new(found, pod, digest)]
-    old = [pod for pod in alive if not is_new(found, pod, digest)]
+    new = [pod for pod in alive if has_current_template(found, pod, digest)]
+    old = [pod for pod in alive if not has_current_template(found, pod, digest)]
     if len(new) > 1 or len(old) > 1:
         return None
     return (new[0] if new else None), (old[0] if old else None)
 
 
-def replace(
+def plan_rolling_update(
     found: DaemonSet,
     on_nodes: Mapping[str, list[Pod]],
     wanted: set[str],
     digest: str,
     now: datetime,
     refusals: Mapping[str, int],
-) -> Step:
+) -> RolloutStep:
     """Plan the next step of the rollout. on_nodes: the pods of each node; wanted: the nodes that should run a pod.
     Nodes with fewer rejected writes go first."""
     bounds = found.rolling or {}
@@ -77,7 +77,9 @@ def replace(
     return _plan_without_surge(pairs, unavailable or min(1, len(wanted)), is_available)
 
 
-def _plan_without_surge(pairs: Mapping[str, PodPair], limit: int, is_available: Callable[[Pod | None], bool]) -> Step:
+def _plan_without_surge(
+    pairs: Mapping[str, PodPair], limit: int, is_available: Callable[[Pod | None], bool]
+) -> RolloutStep:
     """Delete old pods: first all that do not work, then others as long as at most `limit` nodes lack an available
     pod."""
     missing = 0
@@ -92,15 +94,15 @@ def _plan_without_surge(pairs: Mapping[str, PodPair], limit: int, is_available: 
             unavailable_old.append(old)
         if old is not None or not is_available(new):
             missing += 1
-    return Step(delete=unavailable_old + candidates[: max(0, limit - missing)])
+    return RolloutStep(delete=unavailable_old + candidates[: max(0, limit - missing)])
 
 
 def _plan_with_surge(
     pairs: Mapping[str, PodPair], wanted: set[str], limit: int, is_available: Callable[[Pod | None], bool]
-) -> Step:
+) -> RolloutStep:
     """Create new pods next to old ones, on at most `limit` nodes at once, and delete the old ones when the new ones are
     available. Nodes that should not have a pod any more lose theirs when enough others are available."""
-    step = Step()
+    step = RolloutStep()
     candidates: list[str] = []
     leaving: list[Pod] = []
     surging = serving = 0

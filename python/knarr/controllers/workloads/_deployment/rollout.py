@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 
 from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.workloads._annotations import parse_number
-from knarr.controllers.workloads._deployment.template import equivalent, template_key
+from knarr.controllers.workloads._deployment.template import are_templates_equivalent, template_key
 from knarr.kits.text.timestamps import time_or_none
 
 REVISION: Final = "deployment.kubernetes.io/revision"
@@ -148,7 +148,7 @@ def find_new_replica_set(deployment: Deployment, sets: list[ReplicaSet]) -> Repl
     wanted = template_key((deployment.spec or {}).get("template"))
     ordered = sorted_by_age(sets)
     same = next((row for row in ordered if template_key(row.template) == wanted), None)
-    return same or next((row for row in ordered if equivalent(template_key(row.template), wanted)), None)
+    return same or next((row for row in ordered if are_templates_equivalent(template_key(row.template), wanted)), None)
 
 
 def annotation_changes(
@@ -204,7 +204,7 @@ def scale_down_old_sets(deployment: Deployment, new: ReplicaSet, old: list[Repli
     return {row.uid: after[row.uid] for row in old if after[row.uid] != row.replicas}
 
 
-def resize(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]) -> dict[str, int] | None:
+def sizes_after_scaling(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]) -> dict[str, int] | None:
     """The new sizes, by uid, for a resized or paused deployment. Proportional scaling returns all active sets,
     otherwise only those that change. Returns None while a set's status is outdated."""
     active = [row for row in [*old, *([new] if new else [])] if row.replicas > 0]

@@ -35,7 +35,7 @@ def new_condition(kind: str, status: str, reason: str, message: str, now: dateti
     }
 
 
-def calculate(
+def calculate_status(
     deployment: Deployment, new: ReplicaSet | None, sets: list[ReplicaSet], conditions: list[Object], now: datetime
 ) -> Object:
     """Build the status with its replica counts and the Available condition."""
@@ -105,7 +105,7 @@ def set_rollout_conditions(
             if current and current.get("status") == "True":
                 progress["lastTransitionTime"] = current.get("lastTransitionTime")
             conditions = [c for c in conditions if c.get("type") != "Progressing"] + [progress]
-        elif timed_out(deployment, current, now):
+        elif is_past_progress_deadline(deployment, current, now):
             late = new_condition(
                 "Progressing", "False", _REASON_TIMED_OUT, f"{subject} has timed out progressing.", now
             )
@@ -136,7 +136,7 @@ def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object 
     return None
 
 
-def timed_out(deployment: Deployment, current: Object | None, now: datetime) -> bool:
+def is_past_progress_deadline(deployment: Deployment, current: Object | None, now: datetime) -> bool:
     if current is None or deployment.deadline is None or current.get("reason") == _REASON_COMPLETE:
         return False
     return (

@@ -27,14 +27,18 @@ def template_key(template: dict[str, Any] | None) -> dict[str, Any]:
     return {"metadata": metadata, "spec": template.get("spec") or {}}
 
 
-def equivalent(one: Any, other: Any, path: tuple[str, ...] = ()) -> bool:
+def are_templates_equivalent(one: Any, other: Any, path: tuple[str, ...] = ()) -> bool:
     """Whether two templates differ at most in the spelling of quantities, such as `1Gi` and `1073741824`."""
     if one == other:
         return True
     if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(equivalent(one[key], other[key], (*path, key)) for key in one)
+        return one.keys() == other.keys() and all(
+            are_templates_equivalent(one[key], other[key], (*path, key)) for key in one
+        )
     if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(equivalent(a, b, path) for a, b in zip(one, other, strict=True))
+        return len(one) == len(other) and all(
+            are_templates_equivalent(a, b, path) for a, b in zip(one, other, strict=True)
+        )
     if path[-2:] not in _QUANTITIES and path[-3:-1] not in _QUANTITIES:
         return False
     try:

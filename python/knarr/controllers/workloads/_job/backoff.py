@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from knarr.controllers.workloads._job.pods import Outcome, Pod, PodDetail
+from knarr.controllers.workloads._job.pods import Pod, PodDetail, PodFailure
 from knarr.kits.text.timestamps import time_or_none
 
 _DELAY_MIN: Final = timedelta(seconds=10)
@@ -19,7 +19,7 @@ _GRACE_SECONDS_MAX: Final = 2**31  # the API accepts more than a datetime can ho
 _NEVER: Final = datetime.min.replace(tzinfo=UTC)
 
 
-def ended_at(pod: PodDetail, outcome: Outcome) -> datetime:
+def ended_at(pod: PodDetail, outcome: PodFailure) -> datetime:
     """When the pod's last container ended, sidecars included. If not all of them are recorded as terminated, the time
     when the pod became unready or was deleted."""
     states = [each.get("state") or {} for each in (*(outcome.containers or ()), *(outcome.init_containers or ()))]

@@ -27,7 +27,7 @@ from knarr.controllers.runtime.objects import set_condition
 from knarr.controllers.runtime.plan import Event, Write
 from knarr.controllers.workloads._job import backoff, indexes, policy
 from knarr.controllers.workloads._job.indexes import Intervals
-from knarr.controllers.workloads._job.pods import TRACKING, Job, Outcome, Pod, PodDetail, index_failure_counts
+from knarr.controllers.workloads._job.pods import TRACKING, Job, Pod, PodDetail, PodFailure, index_failure_counts
 from knarr.kits.text.timestamps import format_time
 
 # One plan counts _BATCH_SIZE pods, or more if the Job would otherwise need over _ROUNDS plans. Their uids are stored
@@ -67,9 +67,9 @@ class JobState:
     job: Job
     pods: list[Pod]
     details: Lens[PodDetail]
-    outcomes: Lens[Outcome]
+    outcomes: Lens[PodFailure]
     now: datetime
-    _verdicts: dict[str, policy.Verdict] = field(default_factory=dict)
+    _verdicts: dict[str, policy.FailurePolicyResult] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.spec: Object = self.job.spec or {}
@@ -94,7 +94,7 @@ class JobState:
         assert found is not None
         return found
 
-    def outcome(self, pod: Pod) -> Outcome:
+    def outcome(self, pod: Pod) -> PodFailure:
         found = self.outcomes.get(pod.namespace, pod.name)
         assert found is not None
         return found
@@ -112,11 +112,11 @@ class JobState:
     def has_outcome(self, pod: Pod) -> bool:
         return (pod.phase == "Succeeded" or self.failed(pod)) and self.has_valid_index(pod)
 
-    def verdict(self, pod: Pod) -> policy.Verdict:
+    def verdict(self, pod: Pod) -> policy.FailurePolicyResult:
         known = self._verdicts.get(pod.uid)
         if known is None:
             rules = self.spec.get("podFailurePolicy")
-            known = policy.match_failure_policy(rules, self.outcome(pod)) if rules else policy.Verdict()
+            known = policy.match_failure_policy(rules, self.outcome(pod)) if rules else policy.FailurePolicyResult()
             self._verdicts[pod.uid] = known
         return known
 
@@ -174,7 +174,7 @@ class JobState:
     @cached_property
     def successes(self) -> int:
         if self.indexed:
-            return indexes.total(self.succeeded_indexes)
+            return indexes.count_indexes(self.succeeded_indexes)
         return int(self.status.get("succeeded") or 0) + len(self.new_successes) + len(self.uncounted_successes)
 
     @cached_property

@@ -42,7 +42,7 @@ def union(*sets: Iterable[tuple[int, int]]) -> Intervals:
     return merged
 
 
-def total(intervals: Intervals) -> int:
+def count_indexes(intervals: Intervals) -> int:
     return sum(last - first + 1 for first, last in intervals)
 
 
@@ -53,7 +53,7 @@ def contains(intervals: Intervals, index: int) -> bool:
 
 def count_common(a: Intervals, b: Intervals) -> int:
     """How many indexes are in both sets."""
-    return total(a) + total(b) - total(union(a, b))
+    return count_indexes(a) + count_indexes(b) - count_indexes(union(a, b))
 
 
 def format_intervals(intervals: Intervals) -> str:
@@ -67,7 +67,7 @@ def format_intervals(intervals: Intervals) -> str:
     return ",".join(parts)
 
 
-def missing(taken: Intervals, count: int, completions: int) -> list[int]:
+def first_free_indexes(taken: Intervals, count: int, completions: int) -> list[int]:
     """The first `count` indexes below `completions` that are not taken."""
     found: list[int] = []
     candidate = 0

@@ -96,7 +96,7 @@ class PodDetail(ObjectRow):
     init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
 
 
-class Outcome(ObjectRow):
+class PodFailure(ObjectRow):
     """How a failed pod ended, for the policies that need it. Of other pods the view stores only `disrupted`."""
 
     conditions: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].conditions"]

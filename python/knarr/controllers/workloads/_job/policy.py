@@ -9,12 +9,12 @@ from typing import Any, Final, NamedTuple
 from knarr.client.protocol import Object
 from knarr.controllers.workloads._job import indexes
 from knarr.controllers.workloads._job.indexes import Intervals
-from knarr.controllers.workloads._job.pods import Outcome
+from knarr.controllers.workloads._job.pods import PodFailure
 
 _ACTIONS: Final = ("Count", "FailIndex", "FailJob", "Ignore")
 
 
-class Verdict(NamedTuple):
+class FailurePolicyResult(NamedTuple):
     """The result of matching a failed pod against the Job's podFailurePolicy."""
 
     action: str = ""
@@ -22,7 +22,7 @@ class Verdict(NamedTuple):
     message: str = ""  # why the whole Job fails
 
 
-def match_failure_policy(policy: Object | None, pod: Outcome) -> Verdict:
+def match_failure_policy(policy: Object | None, pod: PodFailure) -> FailurePolicyResult:
     """The first matching rule decides. If none matches, the pod counts as failed. Rules with an action or an operator
     of a later API level are skipped."""
     conditions = pod.conditions or [{"type": "DisruptionTarget", "status": pod.disrupted}]
@@ -42,8 +42,8 @@ def match_failure_policy(policy: Object | None, pod: Outcome) -> Verdict:
                 continue
             what = f"Pod {pod.namespace}/{pod.name} has condition {condition}"
         message = f"{what} matching {action} rule at index {number}" if action == "FailJob" else ""
-        return Verdict(action, action != "Ignore", message)
-    return Verdict()
+        return FailurePolicyResult(action, action != "Ignore", message)
+    return FailurePolicyResult()
 
 
 def _match_exit_code(requirement: Object, statuses: Iterable[Object]) -> tuple[str, int] | None:
@@ -72,9 +72,11 @@ def match_success_policy(policy: dict[str, Any] | None, completions: int, succee
         if rule.get("succeededIndexes") is not None:
             wanted = indexes.parse(rule["succeededIndexes"], completions)
             reached = indexes.count_common(wanted, succeeded)
-            met = bool(wanted) and (reached == indexes.total(wanted) or (count is not None and reached >= count))
+            met = bool(wanted) and (
+                reached == indexes.count_indexes(wanted) or (count is not None and reached >= count)
+            )
         else:
-            met = count is not None and indexes.total(succeeded) >= count
+            met = count is not None and indexes.count_indexes(succeeded) >= count
         if met:
             return f"Matched rules at index {number}"
     return ""

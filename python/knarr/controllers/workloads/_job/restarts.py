@@ -20,7 +20,7 @@ _READS_MAX: Final = 50  # pods per reconcile
 
 
 @dataclass(slots=True)
-class Restarts:
+class RestartCountCache:
     """A cache of restart counts."""
 
     sums: dict[tuple[str, int], int] = field(default_factory=dict)  # by pod uid and revision

@@ -90,7 +90,9 @@ def ordinal_of(found: StatefulSet, name: str) -> int | None:
     return int(parts[2]) if parts and parts[1] == found.name and int(parts[2]) < _ORDINAL_MAX else None
 
 
-def members(found: StatefulSet, pods: list[Pod], current: str, update: str) -> tuple[list[Member], list[Member]]:
+def desired_and_surplus_members(
+    found: StatefulSet, pods: list[Pod], current: str, update: str
+) -> tuple[list[Member], list[Member]]:
     """The desired members, and the surplus members with the highest ordinal first.
 
     A missing pod gets the revision `current` or `update`, depending on the partition or, without one, on how many pods
