@@ -37,9 +37,9 @@ def files_with(pattern: str, places: tuple[str, ...]) -> set[str]:
         (r"Query::parse", GATEWAY, {"request_info.rs", "node_server.rs"}),
         # Impersonation decodes the names of headers.
         (r"query::(?:decode|\{[^}]*\bdecode\b)", GATEWAY, {"request_info.rs", "node_server.rs", "impersonate.rs"}),
-        # The raw path selects routes that are no resources, and the proxy builds links with it.
+        # The raw path selects routes that are no resources, and the proxy builds links with it. The aggregator forwards it.
         # Authentication and audit compare it with their lists of paths.
-        (r"\b(?:info|target|request)\.path\b(?!\()", GATEWAY, {"serve.rs", "endpoint.rs", "mod.rs"}),
+        (r"\b(?:info|target|request)\.path\b(?!\()", GATEWAY, {"serve.rs", "endpoint.rs", "mod.rs", "proxy.rs"}),
         # The audit webhook parses the URL of its receiver.
         (r"\b(?:parse_qsl?|urlsplit|urlparse|unquote)\b", PYTHON_SERVERS, {"webhook.py"}),
         (r"path\.(?:split|r?partition|[lr]?strip|startswith)\(", PYTHON_SERVERS[1:], {"access.py"}),

@@ -7,7 +7,9 @@ A step is a mapping with one key, the name of the step. A field means the same i
 
 from __future__ import annotations
 
+import atexit
 import dataclasses
+import gc
 import inspect
 import re
 import runpy
@@ -237,6 +239,7 @@ def _parse_header(
 
 def _load_script(path: Path, name: str, given: Mapping[str, float | str]) -> Scenario:
     """A scenario in Python: its `async def steps(load)`, and variables with the names of the YAML fields."""
+    atexit.unregister(gc.freeze)  # Undo the command line's fast exit, so that the script's open files are flushed.
     try:
         module = runpy.run_path(str(path))
     except Exception as error:  # noqa: BLE001 - whatever somebody's program raises

@@ -238,3 +238,6 @@ class SyncClient:
         page: int = PAGE,
     ) -> Items:
         return finish(self._client.list(kind, namespace, labels=labels, fields=fields, page=page)._all())
+
+
+Within = SyncContext  # The name in releases 0.2 and 0.3.

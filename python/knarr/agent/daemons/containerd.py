@@ -141,11 +141,11 @@ class Containerd:
         """Choose the cgroup driver, and clear up after a reboot. Running pods keep their driver and their state."""
         in_use = self._process is not None or bool(self._shims() or mount_points(self.dir / "state"))
         if in_use:
-            self._systemd_cgroup = "SystemdCgroup = true" in read_or_empty(self.config_file)
+            self._systemd_cgroup = self.config_file.exists() and "SystemdCgroup = true" in self.config_file.read_text()
         else:
             self._systemd_cgroup = SYSTEMD_RUNNING.is_dir()
         record = self.dir / "boot-id"
-        if read_or_empty(record) != boot_id():
+        if not record.exists() or record.read_text(errors="replace") != boot_id():
             if not in_use:
                 self._clear_state()
             self.dir.mkdir(parents=True, exist_ok=True)

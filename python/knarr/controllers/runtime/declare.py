@@ -129,6 +129,8 @@ class _InheritableTuple(type):
     """Makes a class a named tuple of its base's fields and its own. NamedTuple's subclasses cannot add fields."""
 
     def __new__(cls, name: str, bases: tuple[Any, ...], body: dict[str, Any]) -> _InheritableTuple:
+        if "__annotate_func__" in body:  # Python 3.14 evaluates annotations lazily.
+            raise TypeError(f"the module of {name} needs `from __future__ import annotations`")
         fields = [*(field for base in bases for field in base._fields), *body.get("__annotations__", ())]
         return super().__new__(cls, name, (namedtuple(name, fields), *bases), body | {"__slots__": ()})
 
