@@ -37,7 +37,7 @@ def files_with(pattern: str, places: tuple[str, ...]) -> set[str]:
         (r"Query::parse", GATEWAY, {"request_info.rs", "node_server.rs"}),
         # Impersonation decodes the names of headers.
         (r"query::(?:decode|\{[^}]*\bdecode\b)", GATEWAY, {"request_info.rs", "node_server.rs", "impersonate.rs"}),
-        # The raw path selects routes that are no resources, and the proxy builds links with it. The aggregator forwards it.
+        # The raw path selects routes that are no resources. The proxies forward it and build links with it.
         # Authentication and audit compare it with their lists of paths.
         (r"\b(?:info|target|request)\.path\b(?!\()", GATEWAY, {"serve.rs", "endpoint.rs", "mod.rs", "proxy.rs"}),
         # The audit webhook parses the URL of its receiver.
