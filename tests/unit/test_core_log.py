@@ -112,6 +112,15 @@ def test_members_elections_and_an_outage_leave_one_line_each(tmp_path: Path) -> 
             log.wait_for("member removed member=3 peer=1")
 
 
+def test_a_new_member_gets_time_to_respond(tmp_path: Path) -> None:
+    with captured(tmp_path) as log, Member.open(tmp_path / "a", "a", free_address()) as leader:
+        for number, name in [(2, "b"), (3, "c")]:  # By the second, the election is long past.
+            invited_at = time.monotonic()
+            leader.invite(name, free_address())
+            log.wait_for(f"peer does not respond member=1 peer={number}")
+            assert time.monotonic() - invited_at > 1
+
+
 def test_a_snapshot_is_logged_when_written_sent_and_installed(tmp_path: Path) -> None:
     """A restored member has no log from before its snapshot, so a new member needs a snapshot."""
     address = free_address()

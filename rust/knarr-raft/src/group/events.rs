@@ -17,7 +17,8 @@ pub(super) struct LoggedState {
     initial_commit: u64,
     vote_term: u64,
     leader: Option<(Term, MemberId)>,
-    elected_at: u64,
+    /// The tick of the last election or new member. Peers get time to respond from then on.
+    waiting_since: u64,
     silent: BTreeSet<MemberId>,
 }
 
@@ -38,13 +39,19 @@ impl Group {
             if raft.vote == member {
                 info!(member, term = raft.term, "election started");
             } else {
-                info!(member, candidate = raft.vote, term = raft.term, "vote granted");
+                info!(
+                    member,
+                    candidate = raft.vote,
+                    node = self.name_of(MemberId(raft.vote)),
+                    term = raft.term,
+                    "vote granted"
+                );
             }
         }
         let leader = self.leader().map(|leader| (self.term(), leader));
         match (std::mem::replace(&mut self.logged.leader, leader), leader) {
             (before, Some((term, id))) if before != leader => {
-                self.logged.elected_at = self.ticks;
+                self.logged.waiting_since = self.ticks;
                 info!(member, leader = id.0, node = self.name_of(id), %term, "leader elected");
             }
             (Some((term, id)), None) => info!(member, leader = id.0, node = self.name_of(id), %term, "leader lost"),
@@ -55,27 +62,30 @@ impl Group {
     /// Logs members that stop or resume responding. Only the leader expects messages from all of them.
     pub(super) fn log_silent_peers(&mut self) {
         let member = self.identity.id;
-        let has_led_long = self.logged.leader == Some((self.term(), member))
-            && self.ticks - self.logged.elected_at > limits::SILENT_TICKS_MAX;
+        let has_waited = self.logged.leader == Some((self.term(), member))
+            && self.ticks - self.logged.waiting_since > limits::SILENT_TICKS_MAX;
         for peer in self.membership.members.iter().filter(|peer| peer.id != member) {
             let responds =
                 self.last_contact.get(&peer.id).is_some_and(|at| self.ticks - at <= limits::SILENT_TICKS_MAX);
             if responds && self.logged.silent.remove(&peer.id) {
                 info!(%member, peer = peer.id.0, node = peer.name, "peer responds again");
-            } else if !responds && has_led_long && self.logged.silent.insert(peer.id) {
+            } else if !responds && has_waited && self.logged.silent.insert(peer.id) {
                 warn!(%member, peer = peer.id.0, node = peer.name, "peer does not respond");
             }
         }
     }
 
     /// Logs the change of members that was just applied, unless it is replayed after a restart.
-    pub(super) fn log_membership_change(&self, change: &Change) {
+    pub(super) fn log_membership_change(&mut self, change: &Change) {
         let (peer, message) = match change {
             Change::Add(peer) => (peer.id, "member added"),
             Change::Promote(id) => (*id, "member promoted to voter"),
             Change::Update(peer) => (peer.id, "member updated"),
             Change::Remove(id) => (*id, "member removed"),
         };
+        if matches!(change, Change::Add(_)) {
+            self.logged.waiting_since = self.ticks;
+        }
         if self.applied.0 > self.logged.initial_commit {
             let address = self.membership.get(peer).map(|peer| peer.address.as_str());
             info!(member = self.identity.id.0, %peer, node = self.name_of(peer), address, "{message}");

@@ -5,7 +5,7 @@
 //! anything. Groups are named lists of nodes (`PodSpec`, `Container`, `Probe` ...). They belong to types, and kinds
 //! share them through `apply`.
 //!
-//! To add a node type, add a file here, a variant of [`Node`], a line in [`NodeBuilder::build_node`], and a paragraph in
+//! To add a node type, add a file here, a variant of [`Node`], a line in [`Builder::build_node`], and a paragraph in
 //! docs/kinds.md.
 
 mod altered;
