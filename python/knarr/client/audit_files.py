@@ -66,7 +66,7 @@ _KUBECONFIG: Final = {
 
 
 def read_policy(path: str) -> str:
-    """An audit.k8s.io/v1 Policy. Raises KubeFileError. Source: k8s.io/apiserver, `pkg/apis/audit/validation`."""
+    """Read an audit Policy. Raises KubeFileError. Source: k8s.io/apiserver, `pkg/apis/audit/validation`."""
     file = kube_file.read(path, "Policy", ("audit.k8s.io/v1",), _POLICY)
     for index, rule in enumerate(file.value["rules"]):
         _check_rule(file, rule, ("rules", index))
@@ -90,7 +90,7 @@ def _check_rule(file: KubeFile, rule: dict[str, Any], at: Steps) -> None:
 
 
 def read_webhook(path: str) -> str:
-    """A kubeconfig with only its current context, and the files that it names. Raises KubeFileError."""
+    """Read the webhook's kubeconfig, keeping its current context and inlining its files. Raises KubeFileError."""
     file = kube_file.read(path, "Config", ("v1",), _KUBECONFIG)
     context, at = _find_entry(file, "context", file.value["current-context"], ("current-context",))
     cluster, cluster_at = _find_entry(file, "cluster", context["cluster"], (*at, "cluster"))

@@ -56,7 +56,7 @@ class Sink(Protocol):
         """A list begins. Objects that it does not contain are gone when it ends."""
 
     def page(self, body: bytes) -> tuple[str, str]:
-        """One page of a list. Returns its resourceVersion and continue token ("" at the end)."""
+        """Process one page of a list. Returns its resourceVersion and continue token ("" at the end)."""
 
     def finish(self, resource_version: str) -> None:
         """The list is complete; objects not seen since `begin` are gone."""
@@ -196,7 +196,7 @@ class Informer:
         self.synced.set()
 
     async def follow(self) -> None:
-        """One watch, from the last revision until it ends."""
+        """Run one watch, from the last revision until it ends."""
         seconds = _WATCH_MIN + self._random.randrange(_WATCH_MIN)
         params = self._params(
             watch="true",

@@ -55,7 +55,7 @@ async def changes(
 async def states(
     http: HttpClient, resource: Resource, namespace: str, name: str, seconds: float = math.inf
 ) -> AsyncGenerator[Object | None, None]:
-    """An object as it is now, and after each change; None while it does not exist. Raises ApiError."""
+    """Yield an object as it is now, and after each change; None while it does not exist. Raises ApiError."""
     deadline, fields = time.monotonic() + seconds, f"metadata.name={name}"
     current: Object | None
     try:

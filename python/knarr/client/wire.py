@@ -44,7 +44,7 @@ def finish(work: Coroutine[Any, Any, T]) -> T:
 
 
 def each(items: AsyncIterator[T]) -> Iterator[T]:
-    """The items of an asynchronous iterator with a Blocking wire."""
+    """Iterate without an event loop over an asynchronous iterator that uses a Blocking wire."""
     try:
         while True:
             try:
@@ -58,7 +58,7 @@ def each(items: AsyncIterator[T]) -> Iterator[T]:
 
 
 async def lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """The lines of a response that arrives over time, without their ends."""
+    """Split a streamed response into lines, without their newlines."""
     rest = b""
     async for chunk in chunks:
         *complete, rest = (rest + chunk).split(b"\n")

@@ -21,7 +21,7 @@ FieldPath = tuple[str | int, ...]
 
 
 def to_utf8(data: bytes | str) -> bytes:
-    """The text without a byte order mark. Windows PowerShell's `>` writes UTF-16."""
+    """Convert text to UTF-8 without a byte order mark. Windows PowerShell's `>` writes UTF-16."""
     if isinstance(data, str):
         data = data.encode(errors="surrogateescape")
     elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):

@@ -84,7 +84,7 @@ class KeyFile:
         self._expected = pki / EXPECTED
 
     def load(self) -> list[Key]:
-        """The keys; none if this master has never had any."""
+        """Read the keys, and check that the expected one is first. Empty if this master has never had a key."""
         expected = self._expected_ids()
         if not self.path.exists():
             if expected:

@@ -38,7 +38,7 @@ class Fields(dict[str, Any]):
 
 
 def syntax_trees(data: bytes) -> list[YamlNode]:
-    """The documents that are not empty. Raises FileError."""
+    """Parse YAML into one syntax tree for each non-empty document. Raises FileError."""
     data = to_utf8(data)
     try:
         return yaml_nodes(data.decode())
@@ -64,7 +64,7 @@ def is_null(node: YamlNode) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Builder:
-    """Converts a syntax tree to lists and `Fields`."""
+    """Converts a syntax tree to Python values, whose mappings know the line of each key."""
 
     scalar: Callable[[YamlNode], Any] = YamlNode.value
     on_duplicate: Callable[[str, int], None] = lambda _key, _line: None  # unless it raises, the last value wins

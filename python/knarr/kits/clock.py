@@ -22,6 +22,6 @@ def ahead() -> float:
 
 
 def advance(seconds: float) -> None:
-    """Let time jump for everything in this process."""
+    """Move the clock forward for everything in this process."""
     global _ahead
     _ahead += timedelta(seconds=seconds)

@@ -43,11 +43,11 @@ class Service:
             raise self._translate(error) from None
 
     def stream(self, method: str, request: Any) -> AsyncIterator[Any]:
-        """Messages until the server ends the stream."""
+        """Make a server-streaming call, and yield its responses."""
         return self._read_stream(self._channel.unary_stream, method, request)
 
     def exchange(self, method: str, requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
-        """Messages until the server ends the stream, while `requests` are sent."""
+        """Make a bidirectional streaming call: send `requests`, and yield the responses."""
         return self._read_stream(self._channel.stream_stream, method, requests)
 
     async def _read_stream(self, call_type: Callable[..., Any], method: str, request: Any) -> AsyncIterator[Any]:

@@ -63,7 +63,7 @@ class _Metric:
             yield dict(zip(self._labels, values, strict=True)), numbers.copy()
 
     def start(self, *values: str) -> None:
-        """Show a series with zeros. Otherwise `rate` and `increase` miss its first value."""
+        """Create the series with these label values, at zero. Otherwise `rate` and `increase` miss its first value."""
         self._series_for(values)
 
 
@@ -111,7 +111,7 @@ class Histogram(_Metric):
 
 
 def text(families: Iterable[Family]) -> str:
-    """Prometheus' text format, version 0.0.4, without empty families."""
+    """Render the metrics in Prometheus' text format 0.0.4, skipping those without samples."""
     lines = []
     for family in families:
         if family.samples:

@@ -149,7 +149,7 @@ class FairRate:
 
     @asynccontextmanager
     async def computing(self) -> AsyncIterator[None]:
-        """Wait, and then charge the CPU seconds of a block that awaits nothing."""
+        """Wait until the tenant is out of debt, then charge it the block's CPU time. The block must not await."""
         await self.wait()
         began = time.thread_time()
         try:

@@ -70,7 +70,7 @@ class Latch:
         self._event.clear()
 
     async def wait(self, timeout_seconds: float | None = None) -> bool:
-        """Returns True if it was set, False after the timeout. Clears it."""
+        """Wait until the latch is set, and clear it. Returns False after the timeout."""
         event, timed_out = self._event, False
 
         def end() -> None:

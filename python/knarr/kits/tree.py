@@ -35,7 +35,7 @@ class _Level(NamedTuple):
 
 @contextmanager
 def opened(name: str | Path, parent: int | None = None, flags: int = os.O_PATH) -> Iterator[int]:
-    """A descriptor of the name itself, never of a link's target."""
+    """Open a file without following a symbolic link, and yield its descriptor."""
     descriptor = os.open(name, flags | os.O_NOFOLLOW, dir_fd=parent)
     try:
         yield descriptor
@@ -132,7 +132,7 @@ def _descend(current: int, name: str) -> int:
 
 
 def _ascend(root: Path, current: int, levels: list[_Level]) -> int:
-    """Exchange `current` for a descriptor of the last level. If `current` was moved, its `..` is another directory and
+    """Move `current` up to the last directory in `levels`. If `current` was moved, its `..` is another directory and
     would in the end lead above the root. Then start from the root again, and drop the levels that are gone."""
     with suppress(*_REPLACED), opened("..", current, _DIRECTORY) as parent:
         if os.path.samestat(os.fstat(parent), levels[-1].status):

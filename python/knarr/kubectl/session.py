@@ -299,7 +299,7 @@ class Session:
         print(text, file=sys.stderr)
 
     def read_file(self, name: str) -> bytes:
-        """A file, or standard input for `-`."""
+        """Read a file, or standard input for `-`."""
         return sys.stdin.buffer.read() if name == "-" else Path(name).read_bytes()
 
 

@@ -120,14 +120,14 @@ def _text_width(text: str) -> float:
 
 
 def _linear_ticks(highest: float) -> list[float]:
-    """From 0, in at most six round steps."""
+    """Axis ticks that cover 0 to `highest` in at most six round steps."""
     power = 10.0 ** math.floor(math.log10(highest))
     step = next(power * factor for factor in (0.2, 0.5, 1.0, 2.0) if highest <= power * factor * 6)
     return [round(step * number, 9) for number in range(math.ceil(highest / step) + 1)]
 
 
 def _logarithmic_ticks(values: Sequence[float]) -> list[float]:
-    """Powers of ten; also 2 and 5 times those if the range is small."""
+    """Axis ticks at powers of ten; also at 2 and 5 times those if the range is small."""
     low = math.floor(math.log10(min(values)))
     high = max(math.ceil(math.log10(max(values))), low + 1)
     factors = (1, 2, 5) if high - low <= 4 else (1,)

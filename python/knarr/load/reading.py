@@ -16,7 +16,7 @@ _FLOAT: Final = r"([-+]?[0-9][0-9_]*\.[0-9_]*|\.[0-9][0-9_]*)([eE][-+][0-9]+)?"
 
 
 def read(text: bytes) -> list[Any]:
-    """The documents that are not empty. Raises FileError."""
+    """Parse a scenario's YAML documents, skipping empty ones. Raises FileError."""
     builder = Builder(_parse_scalar, _reject_duplicate, last_merge_wins=True)
     return [builder.build(root) for root in syntax_trees(text)]
 

@@ -26,7 +26,7 @@ def format_table(rows: Sequence[Sequence[str]]) -> str:
 
 
 def call_name(row: dict[str, Any]) -> str:
-    """`create pods`, `list pods in a namespace`."""
+    """The label of a kind of request, such as `create pods` or `list pods in a namespace`."""
     where = {"resource": "", "namespace": " in a namespace", "cluster": " in the cluster"}[row["scope"]]
     return f"{row['verb']} {row['resource']}{where}"
 
@@ -86,7 +86,7 @@ def verdict(result: Result) -> str:
 
 
 def miss_reasons(result: Result) -> list[str]:
-    """Why the levels were not met."""
+    """Why the service levels were not met."""
     lines = [f"stopped early: {result['stopped']}"] if result["stopped"] else []
     for rows, source in ((result["calls"], ""), (result["served"], ", by the server's metrics")):
         for row in (row for row in rows if not row["held"]):
@@ -99,7 +99,7 @@ def miss_reasons(result: Result) -> list[str]:
 
 
 def remarks(result: Result) -> list[str]:
-    """Remarks below the tables."""
+    """The lines below the tables: the verdict, faults and caveats."""
     harness = result["harness"]
     lines = [
         f"{describe_run(result)}: {verdict(result)}",

@@ -70,7 +70,7 @@ def quantile(share: float, buckets: dict[float, float]) -> float:
 
 
 def rows(before: Metrics, after: Metrics) -> list[dict[str, Any]]:
-    """Like Recorder.rows, without values that only a client knows. If the server was restarted, its counters began at
+    """One row of latencies per kind of call between two scrapes. If the server was restarted, its counters began at
     zero."""
     found = []
     for call, now in sorted(after.histograms.items()):

@@ -21,7 +21,7 @@ FAILED: Final = math.inf
 
 
 class Call(NamedTuple):
-    """A group of measurements."""
+    """A kind of request, by which latencies are grouped."""
 
     verb: str  # create, update, patch, delete, get, list, watch, or start (a pod, from its creation until Ready)
     resource: str

@@ -133,7 +133,7 @@ class Steps:
         return (await self._kinds.find(word)).resource
 
     def track(self, resource: Resource) -> _core.Track:
-        """The state of the run's objects of a kind."""
+        """Return the watch that tracks the run's objects of this kind, starting it if needed."""
         if resource not in self._tracks:
             path = f"{resource.path()}?labelSelector={self.selector.replace('=', '%3D').replace('/', '%2F')}"
             self._tracks[resource] = _core.Track(self._transport, resource.kind, path)

@@ -35,7 +35,7 @@ from knarr.network.linux.links import LINK, ip, links
 
 SOCKET = "knarr-node"
 ALIAS_BYTES_MAX = 255
-"""IFALIASZ including its NUL: a longer directory is truncated. The node's id alone identifies the owner."""
+"""The kernel's limit for a link alias. Longer marks are truncated. The node's id alone identifies the owner."""
 HOLD_SECONDS_MAX = 2.0
 """How long to wait for the socket of an agent that is just ending."""
 
@@ -68,7 +68,7 @@ class OwnerMark:
 
 @dataclass(frozen=True)
 class NamespaceState:
-    """The signs of a node in a network namespace."""
+    """The evidence of whether a node uses a network namespace."""
 
     mark: OwnerMark | None = None
     bound: bool = False  # an agent holds the socket
@@ -104,7 +104,7 @@ def check_ownership(found: NamespaceState, node: str, bridge: str) -> bool:
 
 
 def read_mark() -> OwnerMark | None:
-    """The mark in the current thread's namespace."""
+    """Read which node owns the current thread's network namespace, from the DNS link's alias."""
     return next((OwnerMark.parse(str(link.get("ifalias", ""))) for link in links("show", "dev", LINK)), None)
 
 

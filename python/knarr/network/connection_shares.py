@@ -46,7 +46,7 @@ FILL_SECONDS_MIN = 3
 """An account needs at least this long to use the rest of its share, so a check may be two seconds late."""
 LEASE_SECONDS = 15
 SAMPLE_ENTRIES = 1024
-"""The standard error is at most 1.6% of the entries."""
+"""How many tracked connections are sampled. This gives a standard error of at most 1.6%."""
 ADDRESSES_MAX = 4096
 REASON = "TooManyConnections"
 LEASE = "set lease { type nf_proto; flags timeout; }"
@@ -69,7 +69,7 @@ class Account(NamedTuple):
 
 
 UNKNOWN_SENDERS = Account("outbound")
-"""Forged addresses and IPv6 on the bridge. It is charged for all connections without a local pod at either end."""
+"""Forged addresses and IPv6 on the bridge. Charged for all connections without a local pod at either end."""
 HOST = Account("inbound")
 """Connections from elsewhere to or through the node. It is never charged, so that SSH always has some rate."""
 
@@ -186,7 +186,7 @@ class Usage:
 
 
 class ConnectionShares:
-    """Keeps the rates up to date. pods: returns this node's pods that have an address of their own."""
+    """Adjusts the connection rate limits. pods: returns this node's pods that have an address of their own."""
 
     def __init__(
         self, nft: Nft, bridge: str, pods: Callable[[], Iterable[LocalPod]], record: Record, exempt_ports: Sequence[int]
@@ -209,7 +209,7 @@ class ConnectionShares:
                     self.changed.set()
 
     async def step(self) -> None:
-        """Bring the kernel up to date. Raises NftError, OSError."""
+        """Recompute each account's connection rate, and write it to nftables. Raises NftError, OSError."""
         used, size = kernel.connection_usage()
         pods = {each.address: each.pod for each in self._pods()}
         current = {address: pod["metadata"]["namespace"] for address, pod in pods.items()}

@@ -218,8 +218,8 @@ class PortTargets(NamedTuple):
     """The endpoints of a Service port."""
 
     service: Service
-    chosen: Endpoints  # they get new connections
-    serving: Endpoints  # they keep their UDP flows
+    chosen: Endpoints  # the endpoints that get new connections
+    serving: Endpoints  # the endpoints that keep their UDP flows
     here: Endpoints | None = None  # the local endpoints, if external clients get only these
     first: int = FIRST  # the lowest endpoint number
 
@@ -325,10 +325,10 @@ def split_by_port(changes: Difference, size: int) -> list[Difference]:
     if len(changes.delete) + len(changes.add) <= size:
         return [changes]
 
-    def port(key: str) -> str:
+    def address_and_port(key: str) -> str:
         return key.partition(" . 0x")[0]
 
-    counts = Counter(port(each[1]) for each in (*changes.add, *changes.delete))
+    counts = Counter(address_and_port(each[1]) for each in (*changes.add, *changes.delete))
     parts, part_of, filled = [Difference(chains=changes.chains, maps=changes.maps)], dict[str, Difference](), 0
     for each, count in counts.items():
         if filled >= size:
@@ -336,9 +336,9 @@ def split_by_port(changes: Difference, size: int) -> list[Difference]:
             filled = 0
         part_of[each], filled = parts[-1], filled + count
     for deleted in changes.delete:
-        part_of[port(deleted[1])].delete.append(deleted)
+        part_of[address_and_port(deleted[1])].delete.append(deleted)
     for added in changes.add:
-        part_of[port(added[1])].add.append(added)
+        part_of[address_and_port(added[1])].add.append(added)
     return parts
 
 

@@ -28,7 +28,7 @@ class Change(NamedTuple, Generic[Value]):
 
 
 def merge(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
-    """The same as `MergedMaps`, from scratch. The first part that has a key decides its value."""
+    """Merge maps in one pass, without tracking changes. The first part that has a key decides its value."""
     whole: dict[str, dict[str, Value]] = {}
     for part in parts:
         for name, entries in part.items():
@@ -46,7 +46,7 @@ def compare(before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]]:
 
 
 class MergedMaps(Generic[Value]):
-    """The parts of all owners, and what has changed since the last `take`."""
+    """Merges the map entries of all owners, and tracks what has changed since the last `take`."""
 
     def __init__(self) -> None:
         self._parts: dict[Owner, Maps[Value]] = {}
@@ -101,7 +101,7 @@ class MergedMaps(Generic[Value]):
         return [change for change in changes if change.before != change.after]
 
     def forget_changes(self) -> None:
-        """Let the next `take` return None."""
+        """Discard the pending changes, so that the next `take` returns None."""
         self._before = None
 
     def _add_owner(self, name: str, key: str, owner: Owner) -> None:

@@ -48,7 +48,7 @@ LOCK = threading.RLock()
 """libnftables has global state, so only one thread may use it at a time."""
 # the elements of a transaction are sent in pieces, because the kernel limits the size of a message
 ELEMENTS_PER_COMMAND = 500
-# libnftables needs two kilobytes for each element of a transaction
+# Transactions are limited in size, because libnftables needs two kilobytes for each element.
 ELEMENTS_PER_TRANSACTION = 5000
 # Unused chains and sets are deleted after this many names, or characters of rules, have been added.
 SPARE_NAMES_MAX, SPARE_CHARACTERS_MAX = 1000, 200_000
@@ -153,7 +153,7 @@ def run_once(commands: str, dry_run: bool = False) -> str:
 
 
 class Table(ABC):
-    """A table as this process last wrote it."""
+    """An nftables table. It remembers what it last wrote, so that it can write only the changes."""
 
     family = "ip"
     name: str
@@ -351,7 +351,7 @@ class PolicyTable(ClusterTable):
 
 
 def base(cluster_cidr: str) -> list[str]:
-    """The table without elements, replacing the existing one.
+    """The commands that replace the Service table with one that has no elements.
 
     A pod's packet that conntrack finds invalid is dropped: it would skip NAT, and its receiver would reset the
     connection. Ports in `host_owned` get a no-op DNAT, which shields them from hostPort rules, because only the

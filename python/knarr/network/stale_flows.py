@@ -13,7 +13,7 @@ from knarr.network.linux import conntrack, kernel
 log = logging.getLogger("knarr.network")
 
 INLINE_ENTRIES_MAX = 4096
-"""A larger table is read in the background, so that it does not delay other changes of nftables."""
+"""A conntrack table with more entries is scanned in the background, so that nftables updates do not wait."""
 PAUSE_FACTOR = 3
 """The pause after a background scan, as a multiple of its CPU time."""
 

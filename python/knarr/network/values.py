@@ -73,7 +73,7 @@ def parse_port(number: object) -> int:
 
 
 def parse_protocol(text: str | None) -> str:
-    """The name that nftables uses; TCP by default. Raises ValueError."""
+    """Convert a protocol to its nftables name; TCP by default. Raises ValueError."""
     protocol = (text or "TCP").lower()
     if protocol not in ("tcp", "udp", "sctp"):
         raise ValueError(f"{text!r} is not a supported protocol")

@@ -88,7 +88,7 @@ def pod_range_lines(found: dict[str, Any]) -> list[str]:
 
 
 def etcd_lines(found: dict[str, Any]) -> list[str]:
-    """The members of an external store."""
+    """Status lines for the members of an external etcd."""
     lines: list[str] = []
     for each in found["store"]["members"]:
         role = "leader" if each["leads"] else "follower"
@@ -99,7 +99,7 @@ def etcd_lines(found: dict[str, Any]) -> list[str]:
 
 
 def master_lines(found: dict[str, Any]) -> list[str]:
-    """The group of masters, if there are several."""
+    """Status lines for the masters; empty if there is only one."""
     members, cluster = found["members"], found["cluster"]
     if len(members) < 2:
         return []

@@ -24,7 +24,7 @@ _BLOCK_BYTES: Final = 32 << 10
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """Access to a container."""
+    """Callbacks that run a command in a container and receive its output."""
 
     start: Callable[[Sequence[str], bool], Session]  # start(command, has_stdin) runs a command, with a blocking wire
     output: Callable[[int, bytes], None]  # output(channel, data) receives what tar prints

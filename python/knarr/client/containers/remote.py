@@ -33,13 +33,13 @@ class Session:
         self.exit_code: int | None = None
 
     async def write(self, data: str | bytes) -> None:
-        """Write to its standard input."""
+        """Write to the command's standard input."""
         raw = data.encode() if isinstance(data, str) else data
         for start in range(0, len(raw), _PIECE_BYTES):
             await self._wire.do(self._channels.send, STDIN, raw[start : start + _PIECE_BYTES])
 
     async def close_stdin(self) -> None:
-        """Close its standard input. Servers before Kubernetes 1.30 do not support this."""
+        """Close the command's standard input. Servers before Kubernetes 1.30 do not support this."""
         await self._wire.do(self._channels.close_channel, STDIN)
 
     async def resize(self, columns: int, rows: int) -> None:

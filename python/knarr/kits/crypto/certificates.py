@@ -66,7 +66,7 @@ def sign(
     authority: x509.Certificate,
     authority_key: ec.EllipticCurvePrivateKey,
 ) -> x509.Certificate:
-    """A certificate for this key with the contents of `leaf`."""
+    """Issue a certificate for the public key, with the contents of `leaf`."""
     subject = [x509.NameAttribute(NameOID.COMMON_NAME, leaf.common_name)]
     if leaf.organization:
         subject.insert(0, x509.NameAttribute(NameOID.ORGANIZATION_NAME, leaf.organization))
@@ -125,7 +125,7 @@ def pem_of(certificate: x509.Certificate) -> str:
 
 
 def authority_of(bundle: str, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
-    """The certificate of a key among several CAs (PEM). Raises ValueError."""
+    """Find the CA certificate for this key in a PEM bundle. Raises ValueError."""
     for certificate in x509.load_pem_x509_certificates(bundle.encode()):
         if certificate.public_key() == key.public_key():
             return certificate

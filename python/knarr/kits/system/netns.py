@@ -21,7 +21,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def own_inode() -> int:
-    """The current thread's namespace."""
+    """The inode number of the current thread's network namespace."""
     return os.stat(OWN).st_ino
 
 

@@ -105,7 +105,7 @@ class Process:
             self.wait(KILL_SECONDS_MAX)
 
     async def ended(self) -> None:
-        """Wait until it has ended; reaps it if it is our child."""
+        """Wait until the process has ended, and reap it if it is our child."""
         import asyncio
 
         descriptor = self.open()
@@ -141,7 +141,7 @@ class Process:
         return next((int(line.split()[1]) * 1024 for line in lines if line.startswith("Pss:")), 0)
 
     def has_environment(self, name: str) -> bool:
-        """Whether it was started with this environment variable."""
+        """Whether the process was started with this environment variable."""
         try:
             with open(f"/proc/{self.pid}/environ", "rb") as file:
                 return any(each.startswith(os.fsencode(f"{name}=")) for each in file.read().split(b"\0"))
@@ -154,7 +154,7 @@ class Process:
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") if fields else 0.0
 
     def busy_seconds(self) -> float:
-        """An estimate of how long it has worked so far: on a CPU, in the queue for one, or with a slow disk."""
+        """Estimate the process's working time: CPU time, run queue time, and its I/O at the speed of a slow disk."""
         directory = Path(f"/proc/{self.pid}")
         try:
             threads = os.listdir(directory / "task")

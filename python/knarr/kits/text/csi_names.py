@@ -14,10 +14,10 @@ def digest(*parts: str) -> str:
 
 
 def unique_name(driver: str, handle: str) -> str:
-    """A volume in a Node's `volumesInUse` and `volumesAttached`."""
+    """The name of a volume in a Node's `volumesInUse` and `volumesAttached`."""
     return f"{UNIQUE_PREFIX}{driver}^{handle}"
 
 
 def attachment_name(driver: str, handle: str, node: str) -> str:
-    """The VolumeAttachment of a volume on a node."""
+    """The name of the VolumeAttachment for a volume on a node."""
     return f"csi-{digest(handle, driver, node)}"

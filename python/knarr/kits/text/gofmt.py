@@ -70,7 +70,7 @@ def format_float(value: float) -> str:
 
 
 def duration(seconds: float) -> str:
-    """A time.Duration: `1m30s`, `2h0m0s`, `500ms`."""
+    """Format seconds like Go's time.Duration: `1m30s`, `2h0m0s`, `500ms`."""
     if 0 < seconds < 1:
         return f"{seconds * 1000:g}ms"
     minutes, rest = divmod(seconds, 60)
@@ -150,7 +150,7 @@ def _format_verb(value: Any, verb: str, flags: str, precision: int | None) -> st
 
 
 def sprint(values: Sequence[Any]) -> str:
-    """The values without a separator, but with a space between two that are not strings."""
+    """Join values like Go's Sprint, with a space only between two values that are not strings."""
     output = ""
     for at, value in enumerate(values):
         space = at and not isinstance(value, str) and not isinstance(values[at - 1], str)

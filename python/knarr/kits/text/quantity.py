@@ -28,7 +28,7 @@ def quantity(text: str | int | float) -> Fraction:
 
 
 def amount(resources: Mapping[str, str] | None, name: str) -> Fraction:
-    """The resource with this name, or 0 if it is missing."""
+    """The quantity of the named resource, or 0 if it is missing."""
     value = (resources or {}).get(name)
     return _NONE if value is None else quantity(value)
 

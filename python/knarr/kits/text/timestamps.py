@@ -52,7 +52,7 @@ def format_micro_time(time: datetime | float) -> str:
 
 
 def format_nanoseconds(nanoseconds: int) -> str:
-    """Always prints nine digits of the fraction, so that the texts sort like the times."""
+    """Format Unix nanoseconds as RFC 3339, always with nine decimals, so that the texts sort like the times."""
     seconds, fraction = divmod(nanoseconds, 10**9)
     return f"{format_time(seconds)[:-1]}.{fraction:09}Z"
 

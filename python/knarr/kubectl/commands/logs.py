@@ -28,7 +28,7 @@ _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d
 
 
 class LogRequest(NamedTuple):
-    """The log of one container."""
+    """The request for one container's log, and the prefix for its lines."""
 
     path: str
     params: dict[str, str]

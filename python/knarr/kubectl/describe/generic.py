@@ -35,7 +35,7 @@ def _describe_fields(text: Text, found: dict[str, Any]) -> None:
 
 
 def field_title(field: str) -> str:
-    """`apiVersion` -> `API Version`. Names with digits or dots stay as they are: they are keys, not fields."""
+    """Turn a field name into a title: `API Version`. Names with digits or dots are map keys, and stay unchanged."""
     if not re.fullmatch(r"[A-Za-z-]*", field):
         return field
     words = _WORDS.findall(field)

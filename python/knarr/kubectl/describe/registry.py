@@ -28,7 +28,7 @@ KINDS: Final[dict[tuple[str, str], Describer]] = {}
 def describes(
     group: str, kind: str, *, versions: tuple[str, ...] = ("v1",), events: Events | None = find_events
 ) -> Callable[[Write], Write]:
-    """Marks the function that describes a kind."""
+    """A decorator that registers a function as the describer of a kind."""
 
     def mark(write: Write) -> Write:
         KINDS[group, kind] = Describer(write, versions, events)

@@ -10,7 +10,7 @@ from knarr.kubectl.printers.tabwriter import align, escape_controls
 
 
 class Text:
-    """Lines of cells. A cell is as wide as those above and below it, whatever their indentation.
+    """The output of `describe`, with columns aligned across adjacent lines, whatever their indentation.
 
     `section` and `inside` return a Text that writes into the same lines, but further to the right.
     """

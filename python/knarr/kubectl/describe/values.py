@@ -35,7 +35,7 @@ def parse_timestamp(time: str) -> datetime:
 
 
 def format_local_time(time: str | None) -> str:
-    """`Thu, 24 Dec 2026 10:24:41 +0000`, in the user's time zone."""
+    """Format a timestamp as `Thu, 24 Dec 2026 10:24:41 +0000`, in the user's time zone."""
     return f"{parse_timestamp(time):%a, %d %b %Y %H:%M:%S %z}" if time else "Mon, 01 Jan 0001 00:00:00 +0000"
 
 
@@ -45,7 +45,7 @@ def age(time: str | None) -> str:
 
 
 def event_age(event: Object) -> str:
-    """`5s`, or `5s (x3 over 2m)` for an event that happened several times."""
+    """Format an event's age: `5s`, or `5s (x3 over 2m)` for an event that happened several times."""
     first = age(event.get("eventTime") or event.get("firstTimestamp"))
     series = event.get("series")
     if series:

@@ -69,12 +69,12 @@ def create(session: Session, resource: Resource, item: Object, failure: str = ""
 
 
 def create_new(session: Session, resource: Resource, meta: Object, failure: str = "", **fields: Any) -> None:
-    """Build an object from its metadata and top-level fields, and pass it to `create`."""
+    """Build an object from its metadata and top-level fields, then create and print it."""
     create(session, resource, new_object(session, resource, meta, **fields), failure)
 
 
 def typed_printer(session: Session, done: str) -> Printer:
-    """Like `printer`, but JSON keeps the field order of Kubernetes' types instead of being sorted."""
+    """Like `result_printer`, but JSON keeps the field order of Kubernetes' types instead of being sorted."""
     if session.flags.output == "json":
         return format_printer(session, "json", sort=False)
     return printer(session, done)
@@ -144,7 +144,7 @@ def parse_labels(text: str) -> dict[str, str]:
 
 
 def parse_quantities(text: str) -> dict[str, str]:
-    """Amounts of resources: `cpu=100m,memory=1Gi`. Raises CommandError."""
+    """Parse resource quantities such as `cpu=100m,memory=1Gi`. Raises CommandError."""
     found = {}
     for part in text.split(",") if text else ():
         name, equals, amount = part.partition("=")

@@ -14,7 +14,7 @@ _OPERATORS: Final = {"in": "In", "notin": "NotIn", "!=": "NotIn", "exists": "Exi
 
 
 def label_selector(text: str) -> dict[str, Any]:
-    """A LabelSelector. Raises CommandError."""
+    """Parse a selector's text into a LabelSelector object. Raises CommandError."""
     with as_command_error(ValueError, f'couldn\'t parse the selector string "{text}": '):
         requirements = selector_requirements(text)
     selector: dict[str, Any] = {"matchLabels": {}, "matchExpressions": []}

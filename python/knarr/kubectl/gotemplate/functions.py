@@ -11,7 +11,7 @@ from urllib.parse import quote_plus
 
 from knarr.kits.text.gofmt import format_value, sprint, sprintf, type_name
 
-#: A field that an object does not have.
+#: The sentinel value for a field that an object does not have.
 MISSING: Final = object()
 
 

@@ -50,7 +50,7 @@ class Filter:
 
 
 def compile_patterns(text: str) -> Patterns:
-    """Regular expressions, separated by commas. Raises CommandError."""
+    """Compile a comma-separated list of regular expressions. Raises CommandError."""
     try:
         return tuple(re.compile(each) for each in text.split(",")) if text else ()
     except re.error as error:

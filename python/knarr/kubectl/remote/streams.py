@@ -153,7 +153,7 @@ def _has_terminal(session: Session) -> bool:
 
 @contextmanager
 def _raw_mode() -> Iterator[None]:
-    """Pass on every key, even Ctrl-C. The terminal is restored even if a signal ends the program."""
+    """Put the terminal in raw mode, so that even Ctrl-C is forwarded. Restore it even after SIGTERM or SIGHUP."""
     from termios import TCSANOW, tcgetattr, tcsetattr
     from tty import setraw
 

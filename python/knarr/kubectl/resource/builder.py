@@ -127,7 +127,7 @@ def require_only_files(line: Line) -> None:
 
 
 def use_kustomization(flags: Flags) -> None:
-    """Treat the directory of -k like one of -f, so that only `documents` has to tell them apart."""
+    """Treat the directory of -k like one of -f, so that only `read_raw_objects` has to tell them apart."""
     if flags.filename:
         raise CommandError("only one of -f or -k can be specified")
     if flags.recursive and flags.is_given("recursive"):

@@ -16,7 +16,7 @@ _MISSING: Final = (
 
 
 def build(directory: str, options: Sequence[str] = ()) -> bytes:
-    """The objects as YAML. Raises CommandError."""
+    """Run `kustomize build`, and return its YAML. Raises CommandError."""
     try:
         done = subprocess.run(["kustomize", "build", *options, "--", directory], capture_output=True, check=False)
     except FileNotFoundError:

@@ -71,7 +71,7 @@ def request(
 
 
 def subscribe(kernel: socket.socket, groups: int, queue_bytes: int) -> None:
-    """Let the socket receive the kernel's announcements."""
+    """Subscribe the socket to netlink multicast groups, and make it non-blocking."""
     with suppress(PermissionError):  # in a user namespace, the default size has to do
         kernel.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, queue_bytes)
     kernel.bind((0, groups))

@@ -19,7 +19,7 @@ NEW_GENERATION, GET_GENERATION = 0xA0F, 0xA10
 TABLE_NAME = GENERATION_ID = 1  # attributes
 FAMILIES = {1: "inet", 2: "ip", 7: "bridge"}
 QUEUE_BYTES = 4 << 20
-"""Room for the announcements of some 30,000 elements. If any are lost, all tables count as changed."""
+"""The socket's buffer size, enough for some 30,000 changes. If any are lost, all tables count as changed."""
 
 
 class Monitor:

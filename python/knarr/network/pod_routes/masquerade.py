@@ -21,7 +21,7 @@ MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
 
 
 def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
-    """The table for the node's ranges, replacing the existing one. cluster_cidr: the ranges of all pods. Pure.
+    """The nftables script that replaces the masquerading table. cluster_cidr: the ranges of all pods.
 
     Pods may send larger packets than the tunnel allows, so the rules set the maximum segment size when a TCP connection
     starts. The table of Services has the loopback guard too, but may be loaded after the first pod has started.
@@ -51,7 +51,7 @@ table inet {bridge} {{
 
 
 class MasqueradeTable(ClusterTable):
-    """Keeps the table of a bridge in the kernel."""
+    """The nftables table that masquerades a bridge's outgoing traffic."""
 
     family = "inet"
 

@@ -50,7 +50,7 @@ class PodRoutes:
         await reconcile(self.step, HINT, self._changed)
 
     async def step(self) -> None:
-        """Bring the kernel up to date. Raises OSError."""
+        """Update the kernel's routes for the Nodes that have changed. Raises OSError."""
         changed, self._pending = self._pending, {}
         try:
             skipped = await asyncio.to_thread(self._router.apply, changed, self._cluster_cidr)

@@ -39,7 +39,7 @@ from knarr.network.pod_routes.routes import (
 log = logging.getLogger("knarr.network")
 
 QUEUE_BYTES = 2 << 20
-"""Room for some thousand announcements."""
+"""The netlink socket's buffer size, enough for a few thousand notifications."""
 RESYNC_SECONDS = 600.0
 """All entries are also compared at this interval, in case the kernel has removed one silently."""
 

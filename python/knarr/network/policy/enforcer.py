@@ -191,7 +191,7 @@ class Enforcer:
         return "the kernel has not accepted the rules; see the conditions of the Node"
 
     async def step(self) -> None:
-        """Bring the kernel up to date, and release the pods that waited for it. Raises NftError, OSError."""
+        """Write the policies to nftables, and wake the pods that wait for them. Raises NftError, OSError."""
         if needed := self._must_enforce():
             self._needs_pods.set()
             await self.namespaces.informer.synced.wait()

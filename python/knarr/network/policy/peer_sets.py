@@ -17,7 +17,7 @@ Group = TypeVar("Group")
 Item = TypeVar("Item")
 
 MEMBERS_MAX, MEMBERS_PER_POD = 20_000, 4
-"""A user's sets may have this many members, and more for each known pod: a large cluster has large sets."""
+"""The member limit of one namespace's sets: a base, plus an allowance for each known pod."""
 GROWTH_TOLERATED = 1.25
 """Sets may exceed the limit by this factor, so that policies are not checked again for each new pod."""
 

@@ -88,7 +88,7 @@ class PeerWatches:
         return [scope for scope, watch in watches.items() if not watch.informer.synced.is_set() and not watch.is_lost()]
 
     async def wait(self) -> None:
-        """Wait a moment for the lists of new watches."""
+        """Wait up to LIST_SECONDS_MAX for new watches to list their pods."""
         for scope in self.unsynced_scopes():
             running = self._running[scope]
             if (left := running.started + LIST_SECONDS_MAX - time.monotonic()) > 0:

@@ -74,7 +74,7 @@ class PeerSelector(NamedTuple):
 
     @property
     def weight(self) -> int:
-        """The number of sets that it counts as in the namespace's share."""
+        """The number of sets that this selector counts as against its namespace's limit."""
         return 1 + (self.pods.key_count + (self.namespaces.key_count if self.namespaces else 0)) // KEYS_PER_SET
 
 
@@ -323,7 +323,7 @@ def format_set_elements(ranges: Iterable[tuple[int, int]], kind: type[int | IPv4
 
 
 def merge_ranges(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """The same numbers in ranges that do not overlap, which nftables requires."""
+    """Merge overlapping ranges, which nftables rejects."""
     result: list[tuple[int, int]] = []
     for first, last in sorted(ranges):
         if result and first <= result[-1][1]:

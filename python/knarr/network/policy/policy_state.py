@@ -35,7 +35,7 @@ NAMESPACE_RULES_MAX = 10_000
 """A namespace's rule limit. Each combination of policies has a chain, and a policy counts once per chain. Policies
 that apply to all isolated pods of the namespace share one chain, which the other chains jump to."""
 NODE_RULES_MAX, NAMESPACE_RULES_MIN = 100_000, 1_000
-"""A namespace gets the minimum even on a full node."""
+"""The node's rule limit, and the number of rules that a namespace gets even on a full node."""
 NAMESPACE_SETS_MAX = 1_000
 WATCH_CPU_SECONDS = 0.02
 """What a namespace is charged for the list that begins a new watch."""

@@ -122,7 +122,7 @@ class Proxy:
             await self.step(health)
 
     async def step(self, health: HealthPorts) -> None:
-        """Bring DNS and the kernel up to date. Raises NftError, OSError."""
+        """Apply the changed Services to DNS, nftables and the health ports. Raises NftError, OSError."""
         node, state = self._own_node(), self.state
         state.set_zone((node.get("metadata", {}).get("labels") or {}).get(ZONE_LABEL, ""))
         state.set_pod_ranges(networks(self.table.cluster_cidr))

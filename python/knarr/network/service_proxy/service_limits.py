@@ -14,7 +14,7 @@ from knarr.network.services import Backends, Endpoint, Key, Service, Slice
 ENTRIES_MAX = 30_000
 NAMESPACE_ENTRIES_MAX = 200_000
 NAMESPACE_ENTRIES_MIN = 2_000
-"""A namespace gets this many even on a full node."""
+"""A namespace gets this many entries even on a full node."""
 ENTRY_BYTES = 3_000
 """The memory of an entry while the whole table loads."""
 NAMESPACE_HEALTH_PORTS_MAX = 500
