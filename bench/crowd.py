@@ -70,7 +70,7 @@ def kube_proxy(kubeconfig: Path, directory: Path) -> Iterator[int]:
         program("kube-proxy"), f"--kubeconfig={kubeconfig}", "--proxy-mode=nftables", f"--hostname-override={NODE}",
         f"--cluster-cidr={PODS_CIDR}", "--conntrack-max-per-core=0",
     ]  # fmt: skip
-    with open(netns.OWN) as outer, netns.empty(), (directory / "kube-proxy.log").open("w") as log:
+    with open(netns.OWN) as outer, netns.inside_new_namespace(), (directory / "kube-proxy.log").open("w") as log:
         link = f"ip link add eth0 up type veth peer name peer0 netns /proc/{os.getpid()}/fd/{outer.fileno()}"
         subprocess.run(["sh", "-ec", f"{link}; ip address add 192.0.2.78/24 dev eth0"], check=True)
         process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
@@ -89,7 +89,7 @@ class Arrivals:
         self.sent: dict[bytes, float] = {}
         self.seconds: list[float] = []
         self._open = True
-        with open(f"/proc/{pid}/ns/net") as namespace, netns.entered(namespace.fileno()):
+        with open(f"/proc/{pid}/ns/net") as namespace, netns.inside_namespace(namespace.fileno()):
             self._socket = netlink.connect()
         netlink.subscribe(self._socket, nft_monitor.GROUP, 256 << 20)
         self._socket.settimeout(0.5)

@@ -16,7 +16,7 @@ from knarr.cli.root import root
 from knarr.cluster.settings import declarations
 from knarr.kubectl import commands as kubectl_commands
 from knarr.kubectl.flags import Flag
-from knarr.kubectl.main import _import_command, names
+from knarr.kubectl.main import _import_command, command_names
 from knarr.kubectl.session import GLOBAL
 
 from tools.committed import ROOT, write_or_compare
@@ -128,7 +128,7 @@ def kubectl_flag(flag: Flag) -> str:
 
 
 def kubectl_sections(package: ModuleType, path: str) -> Iterator[str]:
-    for name in names(package):
+    for name in command_names(package):
         module = _import_command(package, name)
         command = module.COMMAND
         if command.run is not None:

@@ -21,7 +21,7 @@ from knarr.network.policy.policy_state import NAMESPACE_SETS_MAX
 from knarr.network.service_proxy import service_state
 from knarr.network.service_proxy.service_limits import ENTRIES_MAX
 from knarr.network.services import EXTERNAL_IPS_MAX, SERVICE_NAME, SOURCE_RANGES_MAX
-from knarr.network.values import ignore
+from knarr.network.values import ignore_warning
 
 from bench.limits.node import NodeShape
 
@@ -40,8 +40,8 @@ def shape(items_max: int, rounds: Callable[[int], Rounds]) -> NodeShape:
 
 
 async def apply(rounds: list[list[str]], nft: Nft, directory: Path) -> None:
-    services, service_table = service_state.State(NODE), ServiceTable(nft, PODS)
-    policies, policy_table = policy_state.State(NODE), PolicyTable(nft, PODS)
+    services, service_table = service_state.ServiceState(NODE), ServiceTable(nft, PODS)
+    policies, policy_table = policy_state.PolicyState(NODE), PolicyTable(nft, PODS)
     dns = ClusterDns("cluster.local", directory, "10.96.0.10", nft)
     handlers = {
         "Service": services.put_service,
@@ -51,7 +51,7 @@ async def apply(rounds: list[list[str]], nft: Nft, directory: Path) -> None:
     }
     for texts in rounds:
         for each in map(json.loads, texts):
-            handlers[each["kind"]](each, ignore)
+            handlers[each["kind"]](each, ignore_warning)
         if services.services:
             await service_table.follow(services.sync_all(dns))
         else:

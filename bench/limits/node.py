@@ -88,7 +88,7 @@ def _least_cost(part: str, label: str, items: int, rounds: int) -> Cost:
 
 
 def _cost(part: str, label: str, items: int) -> Cost:
-    network = netns.empty() if os.geteuid() == 0 else nullcontext()
+    network = netns.inside_new_namespace() if os.geteuid() == 0 else nullcontext()
     with network, tempfile.TemporaryDirectory(prefix="knarr-scaling-") as directory:
         work = shapes()[part][label].prepare(items, Path(directory))
         gc.freeze()  # otherwise the first full collection copies the parent's heap

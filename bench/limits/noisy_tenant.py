@@ -136,7 +136,7 @@ class Load:
 
     def _hold_connections(self, _number: int) -> None:
         targets = [(self._user.address, HEALTH_PORT)] * 3000 + [(self._dns_address, 53)] * 500
-        with open(self._pod_network) as network, netns.entered(network.fileno()), ExitStack() as stack:
+        with open(self._pod_network) as network, netns.inside_namespace(network.fileno()), ExitStack() as stack:
             for target in itertools.takewhile(lambda _: not self._stop.is_set(), targets):
                 with suppress(OSError):
                     stack.enter_context(socket.create_connection(target, 1)).send(b"\xff" * 60_000)
@@ -146,7 +146,7 @@ class Load:
         """The network has no way out, so these wait for the upstream server."""
         with (
             open(self._pod_network) as network,
-            netns.entered(network.fileno()),
+            netns.inside_namespace(network.fileno()),
             socket.socket(type=socket.SOCK_DGRAM) as client,
         ):
             for query in range(1000):

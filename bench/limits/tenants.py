@@ -61,7 +61,7 @@ class OrdinaryTenant:
             self._session.require(Request("DELETE", f"{CORE}/pods/new-{self._pods}"))
             for _ in range(REPEATS):
                 time.sleep(PAUSE_SECONDS)
-                with (self._process / "ns/net").open() as network, netns.entered(network.fileno()):
+                with (self._process / "ns/net").open() as network, netns.inside_namespace(network.fileno()):
                     times["resolve a name"].append(milliseconds(self._resolve))
                     times["get a page from a Service"].append(milliseconds(self._get_page))
                 times["search its logs"].append(milliseconds(self._search))

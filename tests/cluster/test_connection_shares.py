@@ -15,7 +15,7 @@ from knarr.client.events import Event
 from knarr.kits.system import netns
 from knarr.network import connection_shares
 from knarr.network.attachments import LocalPod
-from knarr.network.connection_shares import HOST, Account, ConnectionShares, Usage
+from knarr.network.connection_shares import HOST, Account, ConnectionShares, ConnectionUsage
 from knarr.network.linux import conntrack, kernel, netlink
 from knarr.network.nft import Nft
 
@@ -72,7 +72,7 @@ def timeouts(port: int) -> list[int]:
     """The remaining seconds of each tracked connection to the port."""
     found, timeout_attribute = [], 7
     with netlink.connect() as link:
-        for entry in netlink.request(link, conntrack.GET, netlink.DUMP):
+        for entry in netlink.netfilter_request(link, conntrack.GET, netlink.DUMP):
             value = entry
             for attribute in (conntrack.ORIGINAL, conntrack.PROTO, conntrack.DESTINATION_PORT):
                 value = dict(netlink.parse_attributes(value)).get(attribute, b"")
@@ -90,7 +90,7 @@ def node(core_threads: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     real_usage, sockets, streams = kernel.connection_usage, {}, {}
     monkeypatch.setattr(kernel, "connection_usage", lambda: (real_usage()[0], SIZE))
     monkeypatch.setattr(connection_shares, "LEASE_SECONDS", 600)
-    with netns.empty(), open(netns.OWN) as own, ExitStack() as stack:
+    with netns.inside_new_namespace(), open(netns.OWN) as own, ExitStack() as stack:
 
         def listen(address: str) -> None:
             sockets[address] = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
@@ -107,7 +107,7 @@ def node(core_threads: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
             ip("link", "add", bridge, "up", "type", "bridge")
             ip("address", "add", f"{gateway}/24", "dev", bridge)
             for address in hosts:
-                with netns.empty():
+                with netns.inside_new_namespace():
                     outer = f"/proc/{get_native_id()}/fd/{own.fileno()}"
                     ip("link", "add", "eth0", "up", "type", "veth", "peer", "name", address, "netns", outer)
                     ip("address", "add", f"{address}/24", "dev", "eth0")
@@ -211,10 +211,10 @@ def test_shares_work_on_a_kernel_without_timeout_policies(node: Node, monkeypatc
     assert node.connect(NOISY, REMOTE) == 0
 
 
-def usage_of(pairs: list[tuple[str, str]], is_evictable: bool = False) -> Usage:
+def usage_of(pairs: list[tuple[str, str]], is_evictable: bool = False) -> ConnectionUsage:
     """Each pair of client and server stands for 1/1024 of the table."""
     sample = [conntrack.Connection(*pair, is_evictable) for pair in pairs]
-    return Usage(sample, len(sample) * REAL_SIZE // 1024, REAL_SIZE, NAMESPACES)
+    return ConnectionUsage(sample, len(sample) * REAL_SIZE // 1024, REAL_SIZE, NAMESPACES)
 
 
 @pytest.mark.parametrize(("is_evictable", "inbound", "outbound"), [(True, 32768, 32768), (False, 0, 4096)])

@@ -85,7 +85,7 @@ policy_rules = fields(
 
 @pytest.fixture(autouse=True)
 def nft(core_threads: None, caplog: pytest.LogCaptureFixture) -> Iterator[Nft]:
-    with netns.empty():
+    with netns.inside_new_namespace():
         ip("link", "add", "eth0", "up", "type", "bridge")
         ip("address", "add", "192.0.2.1/24", "dev", "eth0")
         made = Nft()

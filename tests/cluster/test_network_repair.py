@@ -19,7 +19,7 @@ from knarr.network.attachments import parse_attachment
 from knarr.network.dns import LISTEN_PORTS, ClusterDns
 from knarr.network.elements import DesiredState, Elements, service_elements
 from knarr.network.host_ports import HostPorts
-from knarr.network.nft import Nft, NftError, PolicyTable, ServiceTable, probe
+from knarr.network.nft import Nft, NftError, PolicyTable, ServiceTable, check_nftables_support
 from knarr.network.pod_routes.link_monitor import LinkMonitor
 from knarr.network.pod_routes.masquerade import MasqueradeTable
 from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT
@@ -34,7 +34,7 @@ BACKENDS = Backends({"a": Slice("d", "a", "web", 4, (("", "tcp", 8080),), (Endpo
 
 @pytest.fixture(autouse=True)
 def nft(core_threads: None) -> Iterator[Nft]:
-    with netns.empty():
+    with netns.inside_new_namespace():
         shell("ip link add eth0 up type bridge; ip address add 192.0.2.1/24 dev eth0; ip route add default dev eth0")
         made = Nft()
         yield made
@@ -92,7 +92,7 @@ def test_changes_of_other_tables_cause_no_reload(nft: Nft, monkeypatch: pytest.M
     assert table.apply(desired) > 0
     shell("nft add table inet knarr")
     PolicyTable(nft, PODS).apply(Elements({"pods_a": {f"10.244.0.{n}": "" for n in range(250)}}))
-    probe()
+    check_nftables_support()
     assert table.apply(desired) == 0
 
 
@@ -181,13 +181,13 @@ def test_dns_works_beside_a_wildcard_server_and_is_restored(nft: Nft, tmp_path: 
             shell(damage)
             server.configure()
             assert "10.96.0.5" in shell(f"busybox nslookup -type=a web.d.svc.cluster.local {DNS}")
-    assert claim.read_mark() == claim.OwnerMark("id", "/data")
+    assert claim.read_owner_mark() == claim.OwnerMark("id", "/data")
 
 
 def socket_behind(link: str, network: str, kind: socket.SocketKind) -> socket.socket:
     """A socket at NETWORK.2:8080, in another namespace that has this one as its router."""
     router = os.open(netns.OWN, os.O_RDONLY)
-    with netns.empty():
+    with netns.inside_new_namespace():
         shell(f"ip link add eth0 up type veth peer name {link} netns /proc/{os.getpid()}/fd/{router}")
         shell(f"ip address add {network}.2/24 dev eth0; ip route add default via {network}.1")
         made = socket.socket(type=kind)

@@ -52,7 +52,7 @@ def test_docker_lets_pods_through() -> None:
     def rules(*command: str) -> str:
         return subprocess.run(["iptables", *command], check=True, capture_output=True, text=True).stdout
 
-    with netns.empty():
+    with netns.inside_new_namespace():
         docker.allow_pod_traffic("10.244.0.0/16")
         assert "knarr" not in rules("-S"), "without Docker nothing is touched"
         for rule in DOCKER:

@@ -49,7 +49,7 @@ def link_local() -> bytes:
 
 @pytest.fixture
 def table(core_threads: None) -> Iterator[PortGuardTable]:
-    with netns.empty():
+    with netns.inside_new_namespace():
         ip("link", "add", "pods", "up", "type", "bridge")
         for name in ("own", "peer"):
             ip("link", "add", f"{name}-port", "type", "veth", "peer", "name", name)

@@ -34,7 +34,7 @@ NEAR, FAR = peer("near", "192.0.2.2", "10.244.2.0/24"), peer("far", "198.51.100.
 
 @pytest.fixture(autouse=True)
 def namespace(core_threads: None) -> Iterator[None]:
-    with netns.empty():
+    with netns.inside_new_namespace():
         shell("ip link add eth0 up type bridge; ip address add 192.0.2.1/24 dev eth0")
         yield
 

@@ -21,7 +21,7 @@ import pytest
 from knarr.kits.system import netns
 from knarr.network.attachments import Attachment
 from knarr.network.elements import Elements, Numbering, service_elements
-from knarr.network.linux.links import links
+from knarr.network.linux.links import list_links
 from knarr.network.nft import Nft, ServiceTable
 from knarr.network.pod_routes import masquerade
 from knarr.network.policy.port_guard import PortGuardTable, port_elements
@@ -366,7 +366,7 @@ def test_a_change_to_one_of_a_thousand_services_touches_only_its_elements(in_nod
 
 
 def packet_socket(namespace: str) -> socket.socket:
-    with open(f"/run/netns/{namespace}") as file, netns.entered(file.fileno()):
+    with open(f"/run/netns/{namespace}") as file, netns.inside_namespace(file.fileno()):
         made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
         made.bind(("eth0", 3))  # all protocols
     made.settimeout(30)
@@ -386,7 +386,7 @@ def test_a_pod_does_not_reach_the_nodes_loopback(in_node: Callable[..., Any], na
     pods, own, gateway = "10.244.0.0/16", POD_ADDRESSES[0], "10.244.9.1"
     table = ServiceTable(Nft(), pods) if name == "services" else masquerade.MasqueradeTable(Nft(), "br0", pods)
     packets = {b"to local": (own, "127.0.0.1"), b"as local": ("127.0.0.2", gateway), b"ordinary": (own, gateway)}
-    (bridge,) = in_node(links, "show", "br0")
+    (bridge,) = in_node(list_links, "show", "br0")
     with packet_socket(PODS[0]) as sender, in_node(socket.socket, socket.AF_INET, socket.SOCK_RAW, 253) as receiver:
         receiver.settimeout(30)
         ethernet = bytes.fromhex(bridge["address"].replace(":", "")) + sender.getsockname()[4]

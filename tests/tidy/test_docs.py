@@ -79,10 +79,10 @@ def test_pages_that_the_code_names_exist() -> None:
 
 def test_the_reference_names_every_command_and_flag() -> None:
     from knarr.cli.verbs import verb_names
-    from knarr.kubectl.main import names
+    from knarr.kubectl.main import command_names
 
     own, kubectl = (REFERENCE / "commands.md").read_text(), (REFERENCE / "kubectl.md").read_text()
-    assert not [name for name in names() if f"\n## knarr {name}" not in kubectl]
+    assert not [name for name in command_names() if f"\n## knarr {name}" not in kubectl]
     for verb in verb_names():
         assert f"\n## knarr {verb}" in own
         command = importlib.import_module(f"knarr.cli.verbs.{verb}").command

@@ -213,7 +213,7 @@ class LocalVolumes:
         else:
             self._register_volumes_dir()
         # Every user may write to it. The fsync keeps that mode across a power cut.
-        with tree.directory(self.directory.resolve(), [name], 0o777) as created:
+        with tree.open_directory(self.directory.resolve(), [name], 0o777) as created:
             os.fsync(created)
         sync_directory(self.directory)
         return self.directory / name

@@ -9,9 +9,9 @@ from knarr import _core
 from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.quota import SharedQuota
 from knarr.kits.process_metrics import build_info
-from knarr.kits.prometheus import Family, Sample, Type, gauge, text
+from knarr.kits.prometheus import Family, MetricType, Sample, gauge, render_text
 
-_TOTALS: Final[tuple[tuple[str, str, Type, str], ...]] = (
+_TOTALS: Final[tuple[tuple[str, str, MetricType, str], ...]] = (
     ("proposals", "knarr_store_proposals_total", "counter", "Commands proposed since start."),
     ("entries", "knarr_store_entries_total", "counter", "Log entries that hold these commands."),
     ("syncs", "knarr_store_syncs_total", "counter", "Syncs of the log."),
@@ -54,7 +54,7 @@ def server_metrics(
         families += raft_metrics(standing, store.members()[1])
     fsyncs = _core.fsync_metrics() if is_embedded else ""
     scheduling = "" if scheduler is None else scheduler.metrics()
-    return text(families) + store_metrics(stats) + fsyncs + scheduling
+    return render_text(families) + store_metrics(stats) + fsyncs + scheduling
 
 
 def raft_metrics(standing: Mapping[str, Any], members: Sequence[Mapping[str, Any]]) -> list[Family]:
@@ -85,4 +85,4 @@ def store_metrics(stats: Mapping[str, Any]) -> str:
         Family(name, "gauge", help_text, [Sample({"space": space}, sizes[key]) for space, sizes in spaces.items()])
         for key, name, help_text in _SIZES
     ]
-    return text(totals + sizes)
+    return render_text(totals + sizes)

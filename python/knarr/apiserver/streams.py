@@ -10,7 +10,7 @@ from typing import Final, Protocol
 from knarr.apiserver.http import StreamedResponse, User
 from knarr.apiserver.shares import share_holder
 from knarr.errors import StatusError
-from knarr.kits.response_stream import Writer, pump
+from knarr.kits.response_stream import Writer, write_stream
 from knarr.kits.tasks import TaskSet
 
 USER_WEIGHT_MAX: Final = 512
@@ -68,7 +68,7 @@ class StreamRunner:
 
     async def _run(self, holder: str, response: StreamedResponse, body: ResponseBodyWriter) -> None:
         try:
-            await pump(body, response.chunks, response.keep_alive, STALL_SECONDS_MAX)
+            await write_stream(body, response.chunks, response.keep_alive, STALL_SECONDS_MAX)
         finally:
             with self._lock:
                 self._weights -= {holder: response.weight}

@@ -16,7 +16,7 @@ def local_kubeconfig() -> Path:
         sys.exit(refusal.text())
 
 
-def write_utf8() -> None:
+def use_utf8_output() -> None:
     """Write UTF-8 in any locale, like kubectl. Bytes of an argument that are not UTF-8 are written unchanged."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):

@@ -13,7 +13,7 @@ import os
 import sys
 from pathlib import Path
 
-from knarr.cli.client_setup import local_kubeconfig, write_utf8
+from knarr.cli.client_setup import local_kubeconfig, use_utf8_output
 from knarr.cli.verbs import verb_names
 
 #: Most of kubectl's commands allocate fewer objects than this, so the garbage collector never runs.
@@ -36,7 +36,7 @@ def main() -> None:
     if name.startswith("kubectl") or _is_for_kubectl(arguments):
         from knarr import kubectl
 
-        write_utf8()
+        use_utf8_output()
         others = {} if name.startswith("kubectl") else dict.fromkeys(verb_names(), "")
         sys.exit(kubectl.main(arguments, name, local_kubeconfig, others))
 

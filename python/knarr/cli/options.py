@@ -43,7 +43,7 @@ def data_dir(function: Function) -> Function:
     return click.option("--data-dir", metavar="DIR", callback=directory, help=text)(function)
 
 
-def option_of(setting: Setting) -> Function:
+def option_for_setting(setting: Setting) -> Function:
     """Build the click option for a setting. If the flag is not given, its value is None, or () for a list."""
 
     def split(_context: click.Context, _option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
@@ -65,7 +65,7 @@ def option_of(setting: Setting) -> Function:
 
 def with_options(function: Function, declared: Sequence[Setting]) -> Function:
     for setting in reversed(declared):
-        function = option_of(setting)(function)
+        function = option_for_setting(setting)(function)
     return function
 
 

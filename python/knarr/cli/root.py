@@ -30,14 +30,14 @@ class Verbs(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args[0] not in verb_names() and not args[0].startswith("-") and not ctx.resilient_parsing:
             from knarr.kubectl.help import similar_commands
-            from knarr.kubectl.main import names as kubectl_names
+            from knarr.kubectl.main import command_names as kubectl_names
 
             near = similar_commands(args[0], [*kubectl_names(), *verb_names()])
             ctx.fail(f"No such command {args[0]!r}." + (f" Did you mean {' or '.join(near)}?" if near else ""))
         return super().resolve_command(ctx, args)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        from knarr.kubectl.main import names as kubectl_names
+        from knarr.kubectl.main import command_names as kubectl_names
 
         with formatter.section("kubectl's commands"):
             formatter.write_text(", ".join(kubectl_names()))

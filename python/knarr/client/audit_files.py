@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from knarr.client.kubeconfig_file import ConfigError
 from knarr.files import kube_file
-from knarr.files.kube_file import KubeFile, KubeFileError, OneOf, Required, Steps, Unsupported
+from knarr.files.kube_file import FieldSteps, KubeFile, KubeFileError, OneOf, Required, Unsupported
 
 if TYPE_CHECKING:
     from knarr._core import Transport
@@ -74,7 +74,7 @@ def read_policy(path: str) -> str:
     return json.dumps(file.value, indent=1, sort_keys=True)
 
 
-def _check_rule(file: KubeFile, rule: dict[str, Any], at: Steps) -> None:
+def _check_rule(file: KubeFile, rule: dict[str, Any], at: FieldSteps) -> None:
     if rule.get("nonResourceURLs") and (rule.get("resources") or rule.get("namespaces")):
         raise file.error((*at, "nonResourceURLs"), "cannot be in one rule with resources or namespaces")
     for index, url in enumerate(rule.get("nonResourceURLs", ())):
@@ -147,7 +147,7 @@ def webhook_client(kubeconfig: str) -> tuple[Transport, str]:
     return transport(connection, "knarr-audit"), cluster["server"]
 
 
-def _find_entry(file: KubeFile, kind: str, name: str, named_at: Steps) -> tuple[dict[str, Any], Steps]:
+def _find_entry(file: KubeFile, kind: str, name: str, named_at: FieldSteps) -> tuple[dict[str, Any], FieldSteps]:
     """The context, cluster or user with this name, and where it is."""
     for index, each in enumerate(file.value.get(f"{kind}s", ())):
         if each.get("name") == name:
@@ -156,7 +156,7 @@ def _find_entry(file: KubeFile, kind: str, name: str, named_at: Steps) -> tuple[
     raise file.error(named_at, f"{kind}s has no {json.dumps(name)}")
 
 
-def _check_url(file: KubeFile, cluster: dict[str, Any], at: Steps, schemes: tuple[str, ...]) -> None:
+def _check_url(file: KubeFile, cluster: dict[str, Any], at: FieldSteps, schemes: tuple[str, ...]) -> None:
     if not (url := cluster.get(str(at[-1]))):
         return
     try:
@@ -170,7 +170,7 @@ def _check_url(file: KubeFile, cluster: dict[str, Any], at: Steps, schemes: tupl
         raise file.error(at, "may have a path, but no user, query or fragment")
 
 
-def _inline_pem(file: KubeFile, section: dict[str, Any], at: Steps, label: bytes) -> bool:
+def _inline_pem(file: KubeFile, section: dict[str, Any], at: FieldSteps, label: bytes) -> bool:
     """Replace the field that names a file by the one with its content. Returns whether there is any."""
     field = str(at[-1])
     name, data = section.pop(field, ""), section.pop(f"{field}-data", "")
@@ -189,8 +189,8 @@ def _inline_pem(file: KubeFile, section: dict[str, Any], at: Steps, label: bytes
     return True
 
 
-def _read_referenced_file(file: KubeFile, name: str, at: Steps) -> bytes:
+def _read_referenced_file(file: KubeFile, name: str, at: FieldSteps) -> bytes:
     try:
-        return kube_file.content_of(os.path.join(os.path.dirname(file.path), name))
+        return kube_file.read_small_file(os.path.join(os.path.dirname(file.path), name))
     except KubeFileError as error:
         raise file.error(at, str(error)) from None

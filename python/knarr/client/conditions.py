@@ -13,13 +13,13 @@ from knarr.client.errors import InputError
 from knarr.client.jsonpath import JsonPath, OutOfBounds, PathError, normalize_path
 from knarr.kits.text.gofmt import format_value
 
-Test = Callable[[Mapping[str, Any]], bool]
+Predicate = Callable[[Mapping[str, Any]], bool]
 
 #: A single `=` comes before the value; `==` belongs to the path.
 VALUE_SEPARATOR: Final = re.compile(r"(?<![=!<>])=(?!=)")
 
 
-def parse_condition(text: str, *, lenient: bool = False) -> Test | None:
+def parse_condition(text: str, *, lenient: bool = False) -> Predicate | None:
     """The test for `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]`; None for any other text. Both parsing
     and the test can raise InputError. With `lenient`, as in the SDK, null or an index out of range fails the test, and
     lists and objects are compared by their `str()`."""

@@ -15,7 +15,7 @@ _ACCEPT: Final = ",".join(
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class ServedResource:
     """A resource that a server offers."""
 
     resource: Resource
@@ -28,9 +28,9 @@ class Served:
     singular: str = ""
 
 
-async def discover(client: Client) -> tuple[list[Served], list[str]]:
+async def discover(client: Client) -> tuple[list[ServedResource], list[str]]:
     """Every resource of every version, in the server's order, and the groups that could not be discovered."""
-    found: list[Served] = []
+    found: list[ServedResource] = []
     failures: list[str] = []
     for path in ("/api", "/apis"):
         document: dict[str, Any] = json.loads(await client.request("GET", path, accept=_ACCEPT))
@@ -46,11 +46,11 @@ async def discover(client: Client) -> tuple[list[Served], list[str]]:
     return found, failures
 
 
-def _parse_resource(group: str, version: str, entry: dict[str, Any], preferred: bool) -> Served:
+def _parse_resource(group: str, version: str, entry: dict[str, Any], preferred: bool) -> ServedResource:
     kind = (entry.get("responseKind") or {}).get("kind", "")
     plural = entry["resource"]
     names = {plural, kind.lower(), entry.get("singularResource") or "", *(entry.get("shortNames") or [])}
-    return Served(
+    return ServedResource(
         Resource(group, version, plural, kind, entry.get("scope") == "Namespaced"),
         tuple(entry.get("verbs") or ()),
         frozenset(names - {""}),
@@ -62,7 +62,7 @@ def _parse_resource(group: str, version: str, entry: dict[str, Any], preferred: 
     )
 
 
-def find_by_name(served: Iterable[Served], word: str) -> Served | None:
+def find_by_name(served: Iterable[ServedResource], word: str) -> ServedResource | None:
     """Find the resource for `word`: `pod`, `po`, `Deployment`, `deployments.apps`, `deployments.v1.apps`,
     `apps/v1/Deployment`. If there are several, the server's preferred one is used, as by kubectl."""
     if "/" in word:

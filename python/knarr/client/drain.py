@@ -16,7 +16,7 @@ from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import DAEMON_SETS, PODS
 from knarr.kits.objects import find_controller
-from knarr.kits.text.gofmt import duration
+from knarr.kits.text.gofmt import format_go_duration
 from knarr.kits.text.timestamps import parse_time
 
 _MIRROR: Final = "kubernetes.io/config.mirror"
@@ -27,7 +27,7 @@ Print = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
+class DrainOptions:
     """The flags of `kubectl drain`."""
 
     force: bool = False
@@ -40,7 +40,7 @@ class Options:
     dry_run: bool = False  # a dry run on the server
 
 
-class Verdict(NamedTuple):
+class DrainVerdict(NamedTuple):
     """Whether to remove a pod, and what to tell the user."""
 
     remove: bool = True
@@ -48,7 +48,7 @@ class Verdict(NamedTuple):
     error: str = ""  # keeps the node from being drained
 
 
-async def check_pod(http: HttpClient, pod: Object, options: Options) -> Verdict:
+async def check_pod(http: HttpClient, pod: Object, options: DrainOptions) -> DrainVerdict:
     """Decide whether to remove a pod, after reading its DaemonSet."""
     if name := _daemon_set_name(pod):
         try:
@@ -58,29 +58,29 @@ async def check_pod(http: HttpClient, pod: Object, options: Options) -> Verdict:
     return drain_verdict(pod, options)
 
 
-def drain_verdict(pod: Object, options: Options, owner_error: ApiError | None = None) -> Verdict:
+def drain_verdict(pod: Object, options: DrainOptions, owner_error: ApiError | None = None) -> DrainVerdict:
     """Decide whether to remove a pod. owner_error: why the pod's DaemonSet cannot be read."""
     # A DaemonSet ignores that a node is unschedulable: it would create the pod again.
     if _daemon_set_name(pod) and not (isinstance(owner_error, NotFound) and options.force):
         if owner_error is not None:
-            return Verdict(remove=False, error=owner_error.message)
+            return DrainVerdict(remove=False, error=owner_error.message)
         if options.ignore_daemonsets:
-            return Verdict(remove=False, warning="ignoring DaemonSet-managed Pods")
-        return Verdict(remove=False, error="DaemonSet-managed Pods (use --ignore-daemonsets to ignore)")
+            return DrainVerdict(remove=False, warning="ignoring DaemonSet-managed Pods")
+        return DrainVerdict(remove=False, error="DaemonSet-managed Pods (use --ignore-daemonsets to ignore)")
     if _MIRROR in (pod["metadata"].get("annotations") or {}):
-        return Verdict(remove=False)  # Only its own node can stop a static pod.
+        return DrainVerdict(remove=False)  # Only its own node can stop a static pod.
     if has_ended(pod):
-        return Verdict()
+        return DrainVerdict()
     if not options.delete_emptydir_data and any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ()):
-        return Verdict(remove=False, error="Pods with local storage (use --delete-emptydir-data to override)")
+        return DrainVerdict(remove=False, error="Pods with local storage (use --delete-emptydir-data to override)")
     if find_controller(pod["metadata"].get("ownerReferences")) is not None:
-        return Verdict()
+        return DrainVerdict()
     if options.force:  # Nothing will recreate the pod on another node.
-        return Verdict(warning="deleting Pods that declare no controller")
-    return Verdict(remove=False, error="cannot delete Pods that declare no controller (use --force to override)")
+        return DrainVerdict(warning="deleting Pods that declare no controller")
+    return DrainVerdict(remove=False, error="cannot delete Pods that declare no controller (use --force to override)")
 
 
-def is_overdue(pod: Object, options: Options) -> bool:
+def is_overdue(pod: Object, options: DrainOptions) -> bool:
     """Whether a pod has been terminating for so long that the drain stops waiting. Its node may be dead."""
     deadline, seconds = pod["metadata"].get("deletionTimestamp"), options.skip_wait_for_delete_timeout
     return bool(seconds > 0 and deadline and time.time() - parse_time(deadline).timestamp() > seconds)
@@ -108,7 +108,7 @@ async def cordon(http: HttpClient, node: str, *, unschedulable: bool = True, dry
     await http.call("PATCH", f"/api/v1/nodes/{node}", params, patch, PATCH_TYPES["strategic"])
 
 
-async def evict(http: HttpClient, namespace: str, name: str, options: Options) -> None:
+async def evict(http: HttpClient, namespace: str, name: str, options: DrainOptions) -> None:
     """Evict a pod. Raises TooManyRequests while a PodDisruptionBudget does not allow it."""
     eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name, "namespace": namespace}}
     await http.call(
@@ -116,12 +116,18 @@ async def evict(http: HttpClient, namespace: str, name: str, options: Options) -
     )
 
 
-def remove(http: HttpClient, pods: list[Object], options: Options, say: Print, warn: Print) -> AsyncIterator[str]:
+def remove(http: HttpClient, pods: list[Object], options: DrainOptions, say: Print, warn: Print) -> AsyncIterator[str]:
     """Remove pods, and wait until they are gone. Yields the errors."""
-    return _delete(http, pods, options, say) if options.disable_eviction else _evict(http, pods, options, say, warn)
+    return (
+        _delete_pods(http, pods, options, say)
+        if options.disable_eviction
+        else _evict_pods(http, pods, options, say, warn)
+    )
 
 
-async def _evict(http: HttpClient, pods: list[Object], options: Options, say: Print, warn: Print) -> AsyncIterator[str]:
+async def _evict_pods(
+    http: HttpClient, pods: list[Object], options: DrainOptions, say: Print, warn: Print
+) -> AsyncIterator[str]:
     end = time.monotonic() + (options.timeout or math.inf)
     attempts = [(0.0, pod) for pod in pods]  # Each pod, with the time of its next attempt.
     leaving: list[Object] = []
@@ -133,7 +139,7 @@ async def _evict(http: HttpClient, pods: list[Object], options: Options, say: Pr
             which = f'pods/"{name}" -n "{namespace}"'
             say(f"evicting pod {namespace}/{name}{' (server dry run)' if options.dry_run else ''}")
             if time.monotonic() >= end:
-                yield f"error when evicting {which}: global timeout reached: {duration(options.timeout)}"
+                yield f"error when evicting {which}: global timeout reached: {format_go_duration(options.timeout)}"
                 continue
             try:
                 await evict(http, namespace, name, options)
@@ -163,7 +169,7 @@ async def _evict(http: HttpClient, pods: list[Object], options: Options, say: Pr
             await http.wire.sleep(_POLL_SECONDS)
 
 
-async def _delete(http: HttpClient, pods: list[Object], options: Options, say: Print) -> AsyncIterator[str]:
+async def _delete_pods(http: HttpClient, pods: list[Object], options: DrainOptions, say: Print) -> AsyncIterator[str]:
     end = time.monotonic() + (options.timeout or math.inf)
     for pod in pods:
         try:
@@ -182,7 +188,7 @@ async def _delete(http: HttpClient, pods: list[Object], options: Options, say: P
 
 
 async def _remaining_pods(
-    http: HttpClient, pods: list[Object], options: Options, say: Print, operation: str
+    http: HttpClient, pods: list[Object], options: DrainOptions, say: Print, operation: str
 ) -> list[Object]:
     """The pods that still exist. The others are reported with `operation`, such as "evicted"."""
     remaining = []
@@ -202,6 +208,6 @@ async def _remaining_pods(
     return remaining
 
 
-def _delete_options(options: Options) -> Object:
+def _delete_options(options: DrainOptions) -> Object:
     grace = {} if options.grace_period is None else {"gracePeriodSeconds": options.grace_period}
     return grace | ({"dryRun": ["All"]} if options.dry_run else {})

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from knarr.client.http import HttpClient
-from knarr.client.looping import completions
+from knarr.client.looping import completion_queue
 from knarr.client.protocol import Resource
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ class Follower:
         """Runs until cancelled. Errors of the server or the connection are logged, counted and retried."""
         loop = asyncio.get_running_loop()
         pending = self._client.transport.follow(
-            completions(loop),
+            completion_queue(loop),
             self._view,
             self._on_notification,
             self.resource.path(),

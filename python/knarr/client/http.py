@@ -105,9 +105,9 @@ class HttpClient:
         self.transport = self._connect()
         _clients.add(self)
         if wire is None:
-            from knarr.client.looping import Looping
+            from knarr.client.looping import AsyncioWire
 
-            wire = Looping()
+            wire = AsyncioWire()
         self.wire = wire
         self.timeout_seconds = _READ_TIMEOUT  # for one response of `call` and `request`
         self._manager_params = {"fieldManager": field_manager} if field_manager else None

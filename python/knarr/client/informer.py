@@ -31,7 +31,7 @@ from knarr.client.errors import ApiError, Expired, TooManyRequests, error_from_s
 from knarr.client.http import HttpClient
 from knarr.client.large_events import LargeEvents, decode_header
 from knarr.client.protocol import Client, Object, Resource
-from knarr.kits.tasks import report_member
+from knarr.kits.tasks import report_member_health
 
 _log = logging.getLogger(__name__)
 
@@ -168,7 +168,7 @@ class Informer:
             self._on_error_change()
 
     def _report_health(self, reason: str | None) -> None:
-        report_member(f"watch/{self.resource.group_resource}", self, reason)
+        report_member_health(f"watch/{self.resource.group_resource}", self, reason)
 
     def _stream(self, params: dict[str, str]) -> AsyncIterator[bytes]:
         if isinstance(self._client, HttpClient):  # Wait until the watch is open: this client retries a 429 silently.
@@ -359,7 +359,7 @@ class ObjectSink(_ParsingSink):
             self._handler("DELETED", last, before)
 
 
-class Version(NamedTuple):
+class ObjectVersion(NamedTuple):
     uid: str
     resource_version: str
 
@@ -370,7 +370,7 @@ class VersionSink(_ParsingSink):
 
     def __init__(self, handler: Callable[[tuple[str, str], Object | None], None]) -> None:
         super().__init__()
-        self.versions: dict[tuple[str, str], Version] = {}
+        self.versions: dict[tuple[str, str], ObjectVersion] = {}
         self._handler = handler
 
     def finish(self, resource_version: str) -> None:
@@ -385,7 +385,7 @@ class VersionSink(_ParsingSink):
 
     def _put(self, item: Object) -> None:
         key, meta = _key(item), item["metadata"]
-        version, before = Version(meta.get("uid", ""), meta["resourceVersion"]), self.versions.get(key)
+        version, before = ObjectVersion(meta.get("uid", ""), meta["resourceVersion"]), self.versions.get(key)
         if before is not None and before.uid != version.uid:
             self._drop(key, item)
         if version != before:

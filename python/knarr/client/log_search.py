@@ -95,7 +95,7 @@ class PartialResult(Exception):
         return "the result is partial" + (f"; unavailable nodes: {', '.join(self.nodes)}" if self.nodes else "")
 
 
-def nanoseconds(name: str, moment: Moment | None) -> int | None:
+def to_unix_nanoseconds(name: str, moment: Moment | None) -> int | None:
     """Convert a moment to Unix nanoseconds. Raises InputError, which mentions the argument `name`."""
     if moment is None:
         return None

@@ -12,7 +12,7 @@ from knarr._core import Completions
 _queues: WeakKeyDictionary[asyncio.AbstractEventLoop, Completions] = WeakKeyDictionary()
 
 
-def completions(loop: asyncio.AbstractEventLoop) -> Completions:
+def completion_queue(loop: asyncio.AbstractEventLoop) -> Completions:
     """The event loop's queue of results, created at the first use."""
     found = _queues.get(loop)
     if found is None:
@@ -21,7 +21,7 @@ def completions(loop: asyncio.AbstractEventLoop) -> Completions:
     return found
 
 
-class Looping:
+class AsyncioWire:
     """Waits in the current event loop."""
 
     def __init__(self) -> None:
@@ -31,7 +31,7 @@ class Looping:
     async def do(self, method: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
-            self._loop, self._completions = loop, completions(loop)
+            self._loop, self._completions = loop, completion_queue(loop)
         future = loop.create_future()
         pending = method((self._completions, future), *arguments, **options)
         try:

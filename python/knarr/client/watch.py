@@ -15,7 +15,7 @@ _RECONNECT_SECONDS_MAX: Final = 30.0
 _RETRY_SECONDS: Final = 0.5
 
 
-async def changes(
+async def watch_changes(
     http: HttpClient,
     resource: Resource,
     namespace: str,
@@ -52,7 +52,7 @@ async def changes(
             raise Expired(error.code, error.reason, message, error.details) from None
 
 
-async def states(
+async def watch_object(
     http: HttpClient, resource: Resource, namespace: str, name: str, seconds: float = math.inf
 ) -> AsyncGenerator[Object | None, None]:
     """Yield an object as it is now, and after each change; None while it does not exist. Raises ApiError."""
@@ -66,7 +66,7 @@ async def states(
     yield current
     while True:
         try:
-            async for event in changes(http, resource, namespace, revision, fields=fields, deadline=deadline):
+            async for event in watch_changes(http, resource, namespace, revision, fields=fields, deadline=deadline):
                 current = None if event.type == "DELETED" else event.object
                 yield current
             return

@@ -43,7 +43,7 @@ def finish(work: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("the coroutine needs an event loop, but none is running")
 
 
-def each(items: AsyncIterator[T]) -> Iterator[T]:
+def iterate_blocking(items: AsyncIterator[T]) -> Iterator[T]:
     """Iterate without an event loop over an asynchronous iterator that uses a Blocking wire."""
     try:
         while True:
@@ -57,7 +57,7 @@ def each(items: AsyncIterator[T]) -> Iterator[T]:
             finish(close())
 
 
-async def lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """Split a streamed response into lines, without their newlines."""
     rest = b""
     async for chunk in chunks:

@@ -13,7 +13,7 @@ from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import PODS
-from knarr.client.watch import changes
+from knarr.client.watch import watch_changes
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.values import selector_text
 
@@ -21,21 +21,21 @@ from knarr.values import selector_text
 DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
 _OWNERS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "Service")
 
-Order = Callable[[Object], Any]
+PodSortKey = Callable[[Object], Any]
 """The sort key of a pod. The first pod is chosen."""
 
 
 # ---- containers ----
 
 
-def containers(pod: Object) -> list[Object]:
+def all_containers(pod: Object) -> list[Object]:
     """All containers, in the order in which kubectl lists them."""
     spec = pod["spec"]
     return [each for kind in ("containers", "initContainers", "ephemeralContainers") for each in spec.get(kind) or []]
 
 
 def container_named(pod: Object, name: str) -> Object | None:
-    return next((container for container in containers(pod) if container["name"] == name), None)
+    return next((container for container in all_containers(pod) if container["name"] == name), None)
 
 
 def default_container(pod: Object, notify: Callable[[str], None] | None) -> str:
@@ -48,7 +48,7 @@ def default_container(pod: Object, notify: Callable[[str], None] | None) -> str:
 
 def first_container(pod: Object, notify: Callable[[str], None] | None) -> str:
     name: str = pod["spec"]["containers"][0]["name"]
-    if notify is not None and len(containers(pod)) > 1:
+    if notify is not None and len(all_containers(pod)) > 1:
         notify(f'Defaulted container "{name}" out of: {_format_containers(pod["spec"])}')
     return name
 
@@ -89,13 +89,15 @@ def container_ports(pod: Object) -> Iterator[Object]:
 # ---- pods ----
 
 
-async def selected_pods(http: HttpClient, namespace: str, selector: str, order: Order, seconds: float) -> list[Object]:
+async def selected_pods(
+    http: HttpClient, namespace: str, selector: str, order: PodSortKey, seconds: float
+) -> list[Object]:
     """The pods that a selector matches, the best one first. Waits until there is one; empty if the time runs out."""
     listed = await http.list(PODS, namespace, label_selector=selector)
     if listed["items"]:
         return sorted(listed["items"], key=order)
     revision, deadline = listed["metadata"]["resourceVersion"], time.monotonic() + seconds
-    async for event in changes(http, PODS, namespace, revision, labels=selector, deadline=deadline):
+    async for event in watch_changes(http, PODS, namespace, revision, labels=selector, deadline=deadline):
         if event.type != "DELETED":
             return [event.object]
     return []

@@ -45,7 +45,7 @@ def restore_keys(config: Config, content: bytes) -> None:
     ):
         copy.write(content)
         copy.flush()
-        file.add(encryption_file.read(Path(copy.name)))
+        file.add(encryption_file.read_keys(Path(copy.name)))
 
 
 def status(config: Config) -> Status:

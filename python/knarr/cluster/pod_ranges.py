@@ -13,8 +13,14 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.validation import NODES_BITS_MAX
 from knarr.kits.objects import Object
-from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS, NAMESPACE, added_ranges, parse_range
-from knarr.network.values import ignore, parse_address, parse_each, parse_network
+from knarr.network.pod_routes.pod_ranges import (
+    ANNOTATION,
+    FOLLOWS_RANGES_ANNOTATION,
+    NAMESPACE,
+    added_ranges,
+    parse_range,
+)
+from knarr.network.values import ignore_warning, parse_address, parse_each, parse_network
 
 NAMESPACE_PATH = f"/api/v1/namespaces/{NAMESPACE}"
 SERVICE_CIDRS = "/apis/networking.k8s.io/v1/servicecidrs"
@@ -42,7 +48,7 @@ def list_ranges(config: Config) -> list[RangeUsage]:
         )
 
 
-def add(config: Config, text: str, warn: Callable[[str], None] = ignore, restore: bool = False) -> RangeUsage:
+def add(config: Config, text: str, warn: Callable[[str], None] = ignore_warning, restore: bool = False) -> RangeUsage:
     """Add a pod range. `restore` allows one that was lost while Nodes still use it. Raises Refusal."""
     try:
         network = parse_range(text)
@@ -74,7 +80,7 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
     for node in _list_nodes(config):
         name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
-        if inside := [address for address in parse_each(parse_address, texts, ignore) if address in network]:
+        if inside := [address for address in parse_each(parse_address, texts, ignore_warning) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", OTHER_RANGE_HINT)
         # Earlier releases reserved a Node's subnet only within a known range, so others could be assigned twice.
         for own in (own for own in _node_ranges(node) if own.overlaps(network)):
@@ -82,7 +88,7 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
             if not (restore and may_be_reserved):
                 alternative = ", or --restore if this one was added before and lost" if may_be_reserved else ""
                 raise Refusal(f"{network} overlaps {own}, the pod range of node {name}", OTHER_RANGE_HINT + alternative)
-        if _node_ranges(node) and KNARR_NODE in annotations and FOLLOWS not in annotations:
+        if _node_ranges(node) and KNARR_NODE in annotations and FOLLOWS_RANGES_ANNOTATION not in annotations:
             raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
 
 
@@ -134,7 +140,7 @@ def _node_ranges(node: Object) -> list[IPv4Network]:
 
 
 def _parse_ipv4_networks(texts: Sequence[str]) -> list[IPv4Network]:
-    return [each for each in parse_each(parse_network, texts, ignore) if isinstance(each, IPv4Network)]
+    return [each for each in parse_each(parse_network, texts, ignore_warning) if isinstance(each, IPv4Network)]
 
 
 def _list_nodes(config: Config) -> Iterator[Object]:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
-from knarr.client.discovery import Served
+from knarr.client.discovery import ServedResource
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
-from knarr.client.log_search import nanoseconds
+from knarr.client.log_search import to_unix_nanoseconds
 from knarr.client.protocol import Object
 from knarr.dashboard import logs, objects
-from knarr.dashboard.kinds import Kinds, path_segment
+from knarr.dashboard.kinds import Kinds, validate_path_segment
 from knarr.dashboard.overview import Overview
-from knarr.dashboard.sources import PollingSource, Sources
-from knarr.dashboard.tables import Ordering, Table
+from knarr.dashboard.sources import PollingSource, SourceCache
+from knarr.dashboard.tables import FilterAndSort, Table
 from knarr.diagnosis import diagnose, diagnose_all
 from knarr.logs.query import LogQuery
 
@@ -29,7 +29,7 @@ Query = Mapping[str, str]
 
 def _namespace_param(query: Query) -> str:
     """The requested namespace, or "" for all namespaces."""
-    return path_segment("namespace", query["namespace"]) if query.get("namespace") else ""
+    return validate_path_segment("namespace", query["namespace"]) if query.get("namespace") else ""
 
 
 def _int_param(query: Query, name: str, default: int) -> int:
@@ -47,7 +47,7 @@ class Api:
     def __init__(self, http: HttpClient) -> None:
         self._http = http
         self._kinds = Kinds(http)
-        self._sources = Sources()
+        self._sources = SourceCache()
         self.documents: dict[str, Callable[[Query], Awaitable[object]]] = {
             "cluster": self._cluster_info,
             "kinds": self._list_kinds,
@@ -105,7 +105,7 @@ class Api:
 
     async def _table(self, query: Query) -> Object:
         offset, count = _int_param(query, "offset", 0), min(_int_param(query, "count", ROWS_MAX), ROWS_MAX)
-        ordering = Ordering(
+        ordering = FilterAndSort(
             tuple(query.get("filter", "").split()), query.get("sort", ""), _bool_param(query, "descending")
         )
         kind = await self._kinds.find(query.get("resource", ""))
@@ -114,22 +114,22 @@ class Api:
         table = await self._sources.get((kind.resource, *selection), lambda: Table(self._http, kind, *selection))
         return table.window(ordering, offset, count)
 
-    async def _requested_object(self, query: Query) -> tuple[Served, str, str]:
+    async def _requested_object(self, query: Query) -> tuple[ServedResource, str, str]:
         kind = await self._kinds.find(query.get("resource", ""))
-        namespace = path_segment("namespace", query.get("namespace", "")) if kind.resource.namespaced else ""
-        return kind, namespace, path_segment("name", query.get("name", ""))
+        namespace = validate_path_segment("namespace", query.get("namespace", "")) if kind.resource.namespaced else ""
+        return kind, namespace, validate_path_segment("name", query.get("name", ""))
 
     async def _object(self, query: Query) -> Object:
         kind, namespace, name = await self._requested_object(query)
         item = await self._http.get(kind.resource, name, namespace)
         owners = await objects.list_owners(self._http, self._kinds, item)
-        return objects.details(kind.resource, item, _bool_param(query, "reveal")) | {"owners": owners}
+        return objects.object_details(kind.resource, item, _bool_param(query, "reveal")) | {"owners": owners}
 
     def _logs(self, query: Query) -> logs.Batches:
         return logs.container_logs(
             self._http,
-            path_segment("namespace", query.get("namespace", "")),
-            path_segment("name", query.get("name", "")),
+            validate_path_segment("namespace", query.get("namespace", "")),
+            validate_path_segment("name", query.get("name", "")),
             query.get("container", ""),
             previous=_bool_param(query, "previous"),
             follow=_bool_param(query, "follow"),
@@ -143,7 +143,7 @@ class Api:
             node=query.get("node", ""),
             system=_bool_param(query, "system"),
             grep=query.get("grep", ""),
-            since=nanoseconds("since", query.get("since") or None),
+            since=to_unix_nanoseconds("since", query.get("since") or None),
             tail=logs.TAIL_LINES,
             follow=_bool_param(query, "follow"),
         )

@@ -7,7 +7,7 @@ import asyncio
 import time
 from typing import Final
 
-from knarr.client.discovery import Served, discover
+from knarr.client.discovery import ServedResource, discover
 from knarr.client.errors import InputError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
@@ -15,7 +15,7 @@ from knarr.client.protocol import Object, Resource
 _FRESH_SECONDS: Final = 5.0
 
 
-def path_segment(what: str, text: str) -> str:
+def validate_path_segment(what: str, text: str) -> str:
     """Validate a name as a path segment, by Kubernetes' rule. Escaping is not enough: a server decodes `%2F` before it
     splits the path. Raises InputError."""
     if text in ("", ".", "..") or "/" in text or "%" in text:
@@ -28,11 +28,11 @@ class Kinds:
 
     def __init__(self, http: HttpClient) -> None:
         self._http = http
-        self._kinds: dict[str, Served] = {}
+        self._kinds: dict[str, ServedResource] = {}
         self._discovered_at = float("-inf")
         self._lock = asyncio.Lock()
 
-    async def all(self) -> list[Served]:
+    async def all(self) -> list[ServedResource]:
         async with self._lock:
             if time.monotonic() - self._discovered_at > _FRESH_SECONDS:
                 served, _ = await discover(self._http)
@@ -41,7 +41,7 @@ class Kinds:
                 self._discovered_at = time.monotonic()
         return list(self._kinds.values())
 
-    async def find(self, name: str) -> Served:
+    async def find(self, name: str) -> ServedResource:
         if name not in self._kinds:
             await self.all()
         if name not in self._kinds:

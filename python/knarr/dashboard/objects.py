@@ -9,9 +9,9 @@ from typing import Final
 from knarr.client.errors import ApiError, InputError
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.client.workloads import containers, default_container, selector_of
+from knarr.client.workloads import all_containers, default_container, selector_of
 from knarr.codec import yaml_dump
-from knarr.dashboard.kinds import Kinds, path_segment
+from knarr.dashboard.kinds import Kinds, validate_path_segment
 
 HIDDEN: Final = "(hidden)"
 _OWNERS_MAX: Final = 8
@@ -21,7 +21,7 @@ def is_secret(resource: Resource) -> bool:
     return resource.group_resource == "secrets"
 
 
-def redact(secret: Object) -> Object:
+def redact_secret(secret: Object) -> Object:
     """Hide a Secret's values and annotations. kubectl and other tools copy the applied object into an annotation."""
 
     def hide(holder: Object, field: str) -> Object:
@@ -30,10 +30,10 @@ def redact(secret: Object) -> Object:
     return hide(secret, "data") | {"metadata": hide(secret["metadata"], "annotations")}
 
 
-def details(resource: Resource, item: Object, reveal: bool) -> Object:
+def object_details(resource: Resource, item: Object, reveal: bool) -> Object:
     """The data for an object's page. reveal: include the values of a Secret."""
     if is_secret(resource) and not reveal:
-        item = redact(item)
+        item = redact_secret(item)
     metadata = {key: value for key, value in item["metadata"].items() if key != "managedFields"}
     status = item.get("status")
     conditions = status.get("conditions") if isinstance(status, dict) else None
@@ -46,7 +46,7 @@ def details(resource: Resource, item: Object, reveal: bool) -> Object:
         "secret": item.get("data") or {} if is_secret(resource) else None,
         "revealed": reveal,
         "node": item["spec"].get("nodeName", "") if is_pod else "",
-        "containers": list(_containers(item)) if is_pod else [],
+        "containers": list(_container_summaries(item)) if is_pod else [],
         "defaultContainer": default_container(item, None) if is_pod else "",
         "podSelector": _pod_selector(resource, item),
     }
@@ -57,10 +57,10 @@ def _stringify_condition(condition: Object) -> Object:
     return {key: str(condition.get(key) or "") for key in ("type", "status", "reason", "message", "lastTransitionTime")}
 
 
-def _containers(pod: Object) -> Iterator[Object]:
+def _container_summaries(pod: Object) -> Iterator[Object]:
     lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
     statuses = {each["name"]: each for name in lists for each in (pod.get("status") or {}).get(name) or []}
-    for container in containers(pod):
+    for container in all_containers(pod):
         status = statuses.get(container["name"], {})
         state, about = next(iter((status.get("state") or {"waiting": {}}).items()))
         yield {
@@ -91,6 +91,6 @@ async def list_owners(http: HttpClient, kinds: Kinds, item: Object) -> list[Obje
         found[reference["uid"]] = {key: reference[key] for key in ("apiVersion", "kind", "name")}
         if (resource := await kinds.of_reference(reference)) is not None:
             with suppress(ApiError, InputError):
-                owner = await http.get(resource, path_segment("name", reference["name"]), namespace)
+                owner = await http.get(resource, validate_path_segment("name", reference["name"]), namespace)
                 references += owner["metadata"].get("ownerReferences") or []
     return list(found.values())

@@ -54,7 +54,7 @@ def _error_response(status: int, message: str, code: int | None = None) -> web.R
     return web.json_response(body, status=status, headers=_HEADERS)
 
 
-async def _handle(api: Api, token: str, request: web.BaseRequest) -> web.StreamResponse:
+async def _handle_request(api: Api, token: str, request: web.BaseRequest) -> web.StreamResponse:
     host = request.headers.get("Host", "")
     if not _HOST.fullmatch(host):
         return _error_response(403, f"the host must be {ADDRESS} or localhost")
@@ -74,7 +74,7 @@ async def _handle(api: Api, token: str, request: web.BaseRequest) -> web.StreamR
         if route in api.documents:
             return web.json_response(await api.documents[route](request.query), headers=_HEADERS)
         if route in api.streams:
-            return await _stream(request, api.streams[route](request.query))
+            return await _stream_batches(request, api.streams[route](request.query))
     except InputError as error:
         return _error_response(400, str(error))
     except ApiError as error:
@@ -82,7 +82,7 @@ async def _handle(api: Api, token: str, request: web.BaseRequest) -> web.StreamR
     return _error_response(404, "there is no such route")
 
 
-async def _stream(request: web.BaseRequest, batches: Batches) -> web.StreamResponse:
+async def _stream_batches(request: web.BaseRequest, batches: Batches) -> web.StreamResponse:
     """Stream the batches as JSON lines. An error becomes the last line."""
     response = web.StreamResponse(headers=_HEADERS | {"Content-Type": "application/x-ndjson"})
 
@@ -115,7 +115,7 @@ def _abort_connections(server: web.Server) -> None:
 async def serve(http: HttpClient, port: int) -> AsyncIterator[str]:
     """Serves the dashboard, and yields its URL with a new token. port 0: any free one. Raises OSError."""
     api, token = Api(http), secrets.token_urlsafe(32)
-    server = web.Server(partial(_handle, api, token), access_log=None, handler_cancellation=True)
+    server = web.Server(partial(_handle_request, api, token), access_log=None, handler_cancellation=True)
     runner = web.ServerRunner(server)
     async with AsyncExitStack() as stack:
         stack.push_async_callback(api.close)

@@ -58,7 +58,7 @@ class _ActiveSource:
     expiry: asyncio.TimerHandle
 
 
-class Sources:
+class SourceCache:
     """Starts sources on first use. Stops idle sources, and the least recently used beyond SOURCES_MAX."""
 
     def __init__(self) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from knarr.client.discovery import Served
+from knarr.client.discovery import ServedResource
 from knarr.client.errors import error_from_status
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
@@ -37,7 +37,7 @@ class Row(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Ordering:
+class FilterAndSort:
     """How to filter and sort rows."""
 
     words: tuple[str, ...] = ()  # a row must contain each of them, and none of those that begin with `!`
@@ -45,7 +45,7 @@ class Ordering:
     descending: bool = False
 
 
-class Rows:
+class RowStore:
     """An informer's sink for Table responses. ready: set when the first page has arrived."""
 
     def __init__(self) -> None:
@@ -110,7 +110,7 @@ class Rows:
             text = "\n".join((*key, *cells)).lower()
             self._rows[key] = Row(sys.intern(metadata.get("creationTimestamp") or ""), cells, text)
 
-    def window(self, ordering: Ordering, offset: int, count: int) -> Object:
+    def window(self, ordering: FilterAndSort, offset: int, count: int) -> Object:
         keys = self._order.get((ordering, self.version), lambda: self._sorted_keys(ordering))
         found = ((key, self._rows.get(key)) for key in keys[offset : offset + count])
         return {
@@ -125,7 +125,7 @@ class Rows:
             ],
         }
 
-    def _sorted_keys(self, ordering: Ordering) -> list[Key]:
+    def _sorted_keys(self, ordering: FilterAndSort) -> list[Key]:
         rows = self._rows
         keys = list(rows)
         for word in map(str.lower, ordering.words):
@@ -166,8 +166,8 @@ def _duration_sort_key(cell: str) -> tuple[float, str]:
 class Table:
     """A live table. The server applies the selectors `labels` and `fields`."""
 
-    def __init__(self, http: HttpClient, kind: Served, namespace: str, labels: str, fields: str) -> None:
-        self._rows = Rows()
+    def __init__(self, http: HttpClient, kind: ServedResource, namespace: str, labels: str, fields: str) -> None:
+        self._rows = RowStore()
         self._mirror = Mirror(
             http,
             kind.resource,
@@ -184,5 +184,5 @@ class Table:
     async def run(self) -> None:
         await self._mirror.run()
 
-    def window(self, ordering: Ordering, offset: int, count: int) -> Object:
+    def window(self, ordering: FilterAndSort, offset: int, count: int) -> Object:
         return self._rows.window(ordering, offset, count) | self._mirror.state()

@@ -11,7 +11,7 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
-from knarr.client.discovery import Served, discover
+from knarr.client.discovery import ServedResource, discover
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, InputError, NotFound, Unauthorized
 from knarr.client.http import HttpClient
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
@@ -64,7 +64,7 @@ class Reader:
         self._pods: dict[tuple[str, str, str], PodIndex | None] = {}
         self._events: dict[tuple[str, str], dict[str, list[Event]] | None] = {}
         self._reads: Counter[Hashable] = Counter()
-        self._served: list[Served] | None = None
+        self._served: list[ServedResource] | None = None
         self._forbidden: defaultdict[tuple[str, str], dict[str, None]] = defaultdict(dict)
         self._unresponsive_nodes: set[str] = set()  # skipped to avoid further timeouts
         self._notes: dict[str, None] = {}
@@ -191,7 +191,7 @@ class Reader:
             if not query["continue"]:
                 return
 
-    async def served(self) -> list[Served]:
+    async def served(self) -> list[ServedResource]:
         """The server's kinds, in their preferred versions."""
         if self._served is None:
             self._served = []

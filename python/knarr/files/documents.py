@@ -119,7 +119,7 @@ def manifest_files(directory: Path, *, recursive: bool = False) -> list[Path]:
     return [file for file in inside if file.is_file() and file.suffix in SUFFIXES]
 
 
-def flatten(document: Any) -> Iterator[Any]:
+def flatten_lists(document: Any) -> Iterator[Any]:
     """The items of a list, or the document itself. Items of a typed list, such as a PodList, need no kind."""
     if not _is_list(document):
         yield document
@@ -128,7 +128,7 @@ def flatten(document: Any) -> Iterator[Any]:
     for item in document["items"] or []:
         if kind and isinstance(item, Mapping) and not item.get("kind") and not item.get("apiVersion"):
             item = {**item, "apiVersion": document.get("apiVersion"), "kind": kind}
-        yield from flatten(item)
+        yield from flatten_lists(item)
 
 
 def _is_list(document: Any) -> bool:

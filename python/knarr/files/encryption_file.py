@@ -44,7 +44,7 @@ class Key:
         return _core.Encryption.key_id(self.secret)
 
 
-def read(path: Path) -> list[Key]:
+def read_keys(path: Path) -> list[Key]:
     """The keys in a file. Raises KubeFileError."""
     file = kube_file.read(str(path), _KIND, (_API_VERSION,), _SHAPE)
     if len(file.value["resources"]) > 1:
@@ -90,7 +90,7 @@ class KeyFile:
             if expected:
                 raise KubeFileError(f"Secrets are encrypted with key {expected[0]}, but {self.path} is missing")
             return []
-        keys = read(self.path)
+        keys = read_keys(self.path)
         if expected and keys[0].id not in expected:
             why = "is not the first one in" if any(key.id in expected for key in keys) else "is not in"
             raise KubeFileError(f"Secrets are encrypted with key {expected[0]}, which {why} {self.path}")

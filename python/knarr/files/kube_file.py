@@ -20,9 +20,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from knarr.codec import YamlNode
-from knarr.files.own_files import Builder, FileError, syntax_trees
+from knarr.files.own_files import FileError, ValueBuilder, syntax_trees
 
-Steps = tuple[str | int, ...]
+FieldSteps = tuple[str | int, ...]
 BYTES_MAX: Final = 1 << 20
 _TYPE_NAMES: Final = {str: "a string", int: "a whole number", bool: "true or false", list: "a list", dict: "a mapping"}
 
@@ -61,7 +61,7 @@ class KubeFile:
     root: YamlNode
     value: dict[str, Any]
 
-    def error(self, steps: Steps, problem: str) -> KubeFileError:
+    def error(self, steps: FieldSteps, problem: str) -> KubeFileError:
         """An error at a field. `steps` is its path, such as ("rules", 0, "level")."""
         field = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in steps).removeprefix(".")
         return KubeFileError(f"{self.path}, line {self.root.line_of(steps)}: {field}{': ' if field else ''}{problem}")
@@ -70,14 +70,14 @@ class KubeFile:
         """An error at the field that the message begins with, as in `rules[0].level: ...`."""
         return KubeFileError(f"{self.path}, line {self.root.line_of(field_path_of(message))}: {message}")
 
-    def check(self, steps: Steps, shape: object) -> Any:
+    def check(self, steps: FieldSteps, shape: object) -> Any:
         """A part of the file, checked against a shape. Raises KubeFileError."""
         part: Any = self.value
         for step in steps:
             part = part[step]
         return self._check_value(part, shape, steps)
 
-    def _check_value(self, value: Any, shape: object, steps: Steps) -> Any:
+    def _check_value(self, value: Any, shape: object, steps: FieldSteps) -> Any:
         if isinstance(shape, Required):
             return self._check_value(value, shape.shape, steps)
         if isinstance(shape, Unsupported):
@@ -98,7 +98,7 @@ class KubeFile:
             self._require_type(value, shape, steps)
         return value
 
-    def _check_fields(self, value: Any, shape: Mapping[str, object], steps: Steps) -> dict[str, Any]:
+    def _check_fields(self, value: Any, shape: Mapping[str, object], steps: FieldSteps) -> dict[str, Any]:
         self._require_type(value, dict, steps)
         for name in value:
             if name not in shape:
@@ -109,7 +109,7 @@ class KubeFile:
                 raise self.error((*steps, name), "is required")
         return {name: self._check_value(item, shape[name], (*steps, name)) for name, item in given.items()}
 
-    def _require_type(self, value: Any, expected: type, steps: Steps) -> None:
+    def _require_type(self, value: Any, expected: type, steps: FieldSteps) -> None:
         if not isinstance(value, expected) or (expected is int and isinstance(value, bool)):
             quotes = "; put it in quotes" if expected is str and isinstance(value, int | float) else ""
             raise self.error(steps, f"must be {_TYPE_NAMES[expected]}, not {_format_value(value)}{quotes}")
@@ -118,12 +118,12 @@ class KubeFile:
 def read(path: str, kind: str, api_versions: Sequence[str], shape: Mapping[str, object]) -> KubeFile:
     """Read a file with one object of this kind. shape: its fields besides apiVersion and kind. Raises KubeFileError."""
     try:
-        roots = syntax_trees(content_of(path))
+        roots = syntax_trees(read_small_file(path))
         if len(roots) > 1:
             raise FileError(roots[1].line, f"another YAML document begins; expected one {kind}")
         if not roots or roots[0].kind != "mapping":
             raise FileError(roots[0].line if roots else 1, f"expected a mapping with `kind: {kind}`")
-        file = KubeFile(path, roots[0], Builder(on_duplicate=_reject_duplicate).build(roots[0]))
+        file = KubeFile(path, roots[0], ValueBuilder(on_duplicate=_reject_duplicate).build(roots[0]))
     except FileError as error:
         raise KubeFileError(f"{path}, {error}") from None
     # Checked first: in a file of another kind, all other fields are unknown.
@@ -135,7 +135,7 @@ def read(path: str, kind: str, api_versions: Sequence[str], shape: Mapping[str, 
     return file
 
 
-def content_of(path: str) -> bytes:
+def read_small_file(path: str) -> bytes:
     """The content of a small regular file. Raises KubeFileError."""
     try:
         if not stat.S_ISREG(os.stat(path).st_mode):
@@ -149,7 +149,7 @@ def content_of(path: str) -> bytes:
     return content
 
 
-def field_path_of(message: str) -> Steps:
+def field_path_of(message: str) -> FieldSteps:
     """The path of the field that a message such as `rules[0].level: ...` begins with."""
     return tuple(name or int(index) for index, name in re.findall(r"\[(\d+)\]|([^.\[]+)", message.partition(": ")[0]))
 

@@ -30,7 +30,7 @@ class FileError(ValueError):
         return f"line {self.line}: {self.problem}"
 
 
-class Fields(dict[str, Any]):
+class LocatedFields(dict[str, Any]):
     """A mapping that knows the line of each key."""
 
     def __init__(self) -> None:
@@ -63,7 +63,7 @@ def is_null(node: YamlNode) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Builder:
+class ValueBuilder:
     """Converts a syntax tree to Python values, whose mappings know the line of each key."""
 
     scalar: Callable[[YamlNode], Any] = YamlNode.value
@@ -84,8 +84,8 @@ class Builder:
             return self._build_mapping(node)
         return [self._build_value(item) for item in node.items] if node.kind == "sequence" else self.scalar(node)
 
-    def _build_mapping(self, node: YamlNode) -> Fields:
-        fields, merged = Fields(), list[YamlNode]()
+    def _build_mapping(self, node: YamlNode) -> LocatedFields:
+        fields, merged = LocatedFields(), list[YamlNode]()
         for key, value in node.entries:
             if key.plain and key.text == "<<":
                 sources = value.items if value.kind == "sequence" else [value]

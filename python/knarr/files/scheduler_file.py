@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 
 from knarr.codec import YamlNode
 from knarr.files.kube_file import field_path_of
-from knarr.files.own_files import Builder, FileError, syntax_trees
+from knarr.files.own_files import FileError, ValueBuilder, syntax_trees
 
 T = TypeVar("T")
 
@@ -31,7 +31,7 @@ def create_with_config(
         roots = syntax_trees(Path(path).read_bytes())
         if len(roots) != 1 or roots[0].kind != "mapping":
             raise FileError(roots[-1].line if roots else 1, "expected one KubeSchedulerConfiguration")
-        fields = Builder().build(roots[0])
+        fields = ValueBuilder().build(roots[0])
     except FileError as error:
         raise ValueError(f"{path}, {error}") from None
     for name in _PROCESS_FIELDS:

@@ -16,7 +16,7 @@ def now() -> datetime:
     return datetime.now(UTC) + _ahead
 
 
-def ahead() -> float:
+def offset_seconds() -> float:
     """How many seconds the clock has been advanced."""
     return _ahead.total_seconds()
 

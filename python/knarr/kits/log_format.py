@@ -19,18 +19,20 @@ class FieldFormatter(logging.Formatter):
     """
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        fields = (f"{key}={quote(value)}" for key, value in vars(record).items() if key not in RECORD_ATTRIBUTES)
-        return printable(" ".join([super().formatMessage(record), *fields]))
+        fields = (
+            f"{key}={quote_if_needed(value)}" for key, value in vars(record).items() if key not in RECORD_ATTRIBUTES
+        )
+        return escape_unprintable(" ".join([super().formatMessage(record), *fields]))
 
     def format(self, record: logging.LogRecord) -> str:
-        return "\n  ".join(map(printable, super().format(record).split("\n")))
+        return "\n  ".join(map(escape_unprintable, super().format(record).split("\n")))
 
 
-def printable(text: str) -> str:
+def escape_unprintable(text: str) -> str:
     return text if text.isprintable() else "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
-def quote(value: object) -> str:
+def quote_if_needed(value: object) -> str:
     """A field's value, in quotes if it would not read as one word."""
     text = str(value)
     return json.dumps(text, ensure_ascii=False) if not text or any(c.isspace() or c in '"=' for c in text) else text

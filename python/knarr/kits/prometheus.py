@@ -15,7 +15,7 @@ SERIES_MAX: Final = 256
 """The most series of one metric. Further values are recorded in one series with empty labels."""
 
 Labels = Mapping[str, str]
-Type = Literal["counter", "gauge", "histogram"]
+MetricType = Literal["counter", "gauge", "histogram"]
 
 
 class Sample(NamedTuple):
@@ -29,7 +29,7 @@ class Sample(NamedTuple):
 
 class Family(NamedTuple):
     name: str
-    type: Type
+    type: MetricType
     help: str
     samples: Sequence[Sample]
 
@@ -110,7 +110,7 @@ class Histogram(_Metric):
         return Family(self._name, "histogram", self._help, samples)
 
 
-def text(families: Iterable[Family]) -> str:
+def render_text(families: Iterable[Family]) -> str:
     """Render the metrics in Prometheus' text format 0.0.4, skipping those without samples."""
     lines = []
     for family in families:

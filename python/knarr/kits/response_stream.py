@@ -23,7 +23,7 @@ class Writer(Protocol):
     def try_write(self, data: bytes) -> bool | None: ...
 
 
-async def pump(
+async def write_stream(
     writer: Writer, chunks: AsyncIterator[bytes], keep_alive: bytes = b"", stall_seconds: float | None = None
 ) -> None:
     """Write chunks until they end or the client disconnects, then close the iterator.

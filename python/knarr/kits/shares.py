@@ -27,7 +27,7 @@ def _tenant_or_current(tenant: str | None) -> str:
     return TENANT.get() if tenant is None else tenant
 
 
-class _Queues(Generic[T]):
+class _TenantQueues(Generic[T]):
     """Picks the next item from the tenant with the fewest running items. Tied tenants take turns."""
 
     def __init__(self, size: int, share: int) -> None:
@@ -62,7 +62,7 @@ class FairSlots:
     """A semaphore with `size` slots, of which one tenant holds at most `share`. For one event loop."""
 
     def __init__(self, size: int, share: int) -> None:
-        self._queues: _Queues[asyncio.Future[None]] = _Queues(size, share)
+        self._queues: _TenantQueues[asyncio.Future[None]] = _TenantQueues(size, share)
 
     @asynccontextmanager
     async def hold(self, tenant: str | None = None) -> AsyncIterator[None]:
@@ -95,7 +95,7 @@ class FairThreads(ThreadPoolExecutor):
 
     def __init__(self, size: int, share: int, name: str) -> None:
         super().__init__(size + share, name)
-        self._queues: _Queues[tuple[Future[Any], Callable[[], object]]] = _Queues(size, share)
+        self._queues: _TenantQueues[tuple[Future[Any], Callable[[], object]]] = _TenantQueues(size, share)
         self._queues_lock = threading.Lock()
 
     def submit(self, work: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:

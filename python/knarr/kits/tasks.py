@@ -213,7 +213,7 @@ def report_healthy() -> None:
         task.report(None)
 
 
-def report_member(name: str, member: object, reason: str | None) -> None:
+def report_member_health(name: str, member: object, reason: str | None) -> None:
     """Report why one part of the calling supervised task fails, such as a watch. A reason of None clears it."""
     if (task := _current.get()) is not None:
         task.health.set_member(name, member, None if reason is None else TaskFailure(reason, critical=False))

@@ -34,7 +34,7 @@ class _Level(NamedTuple):
 
 
 @contextmanager
-def opened(name: str | Path, parent: int | None = None, flags: int = os.O_PATH) -> Iterator[int]:
+def open_nofollow(name: str | Path, parent: int | None = None, flags: int = os.O_PATH) -> Iterator[int]:
     """Open a file without following a symbolic link, and yield its descriptor."""
     descriptor = os.open(name, flags | os.O_NOFOLLOW, dir_fd=parent)
     try:
@@ -49,7 +49,9 @@ def descriptor_path(descriptor: int) -> str:
 
 
 @contextmanager
-def directory(root: Path, parts: Iterable[str] = (), create_mode: int | None = None, gid: int = -1) -> Iterator[int]:
+def open_directory(
+    root: Path, parts: Iterable[str] = (), create_mode: int | None = None, gid: int = -1
+) -> Iterator[int]:
     """A descriptor of a directory below root. With create_mode, missing parts are created, in the group gid."""
     current = os.open(root, _DIRECTORY)
     try:
@@ -73,13 +75,13 @@ def directory(root: Path, parts: Iterable[str] = (), create_mode: int | None = N
 
 def make_directories(root: Path, parts: Iterable[str], mode: int, gid: int = -1) -> None:
     """Like `mkdir -p` below root, whatever the umask is."""
-    with directory(root, parts, mode, gid):
+    with open_directory(root, parts, mode, gid):
         pass
 
 
 def open_file(name: str | Path, parent: int | None = None) -> BinaryIO:
     """Open a regular file for reading. It never opens a FIFO or device, and does not wait for a lease."""
-    with opened(name, parent) as descriptor:
+    with open_nofollow(name, parent) as descriptor:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise OSError(errno.EINVAL, "not a regular file", str(name))
         return open(os.open(descriptor_path(descriptor), os.O_RDONLY | os.O_NONBLOCK), "rb")
@@ -134,14 +136,14 @@ def _descend(current: int, name: str) -> int:
 def _ascend(root: Path, current: int, levels: list[_Level]) -> int:
     """Move `current` up to the last directory in `levels`. If `current` was moved, its `..` is another directory and
     would in the end lead above the root. Then start from the root again, and drop the levels that are gone."""
-    with suppress(*_REPLACED), opened("..", current, _DIRECTORY) as parent:
+    with suppress(*_REPLACED), open_nofollow("..", current, _DIRECTORY) as parent:
         if os.path.samestat(os.fstat(parent), levels[-1].status):
             return os.dup2(parent, current, inheritable=False)
-    with opened(root, flags=_DIRECTORY) as top:
+    with open_nofollow(root, flags=_DIRECTORY) as top:
         os.dup2(top, current, inheritable=False)
     for depth in range(1, len(levels)):
         try:
-            with opened(levels[depth].name, current, _DIRECTORY) as inner:
+            with open_nofollow(levels[depth].name, current, _DIRECTORY) as inner:
                 os.dup2(inner, current, inheritable=False)
         except _REPLACED:
             del levels[depth:]

@@ -53,7 +53,7 @@ def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
         return Preferences()
     file = Path(named or variable or os.path.expanduser("~/.kube/kuberc"))
     try:
-        return _read(file)
+        return _read_preferences(file)
     except (ValueError, OSError) as error:
         if named or variable:
             raise error if isinstance(error, OSError) else _preferences_error(f"kuberc error kuberc: {error}") from None
@@ -75,7 +75,7 @@ def _kuberc_flag(arguments: Sequence[str]) -> str:
     return ""
 
 
-def _read(file: Path) -> Preferences:
+def _read_preferences(file: Path) -> Preferences:
     """Parse a kuberc file. Raises ValueError, OSError."""
     data = file.read_bytes()
     try:

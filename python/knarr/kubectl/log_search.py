@@ -6,8 +6,8 @@ import re
 import sys
 from typing import Final
 
-from knarr.client.log_search import LogLine, LogNotice, PartialResult, nanoseconds, pod_or_workload, search
-from knarr.client.wire import each
+from knarr.client.log_search import LogLine, LogNotice, PartialResult, pod_or_workload, search, to_unix_nanoseconds
+from knarr.client.wire import iterate_blocking
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.remote.streams import write_unbuffered
@@ -46,9 +46,9 @@ def is_search(flags: Flags) -> bool:
 
 def run_search(session: Session, line: Line) -> None:
     _validate_flags(line)
-    printer = _Printer(session, terminal=sys.stdout.isatty())
+    printer = _SearchResultPrinter(session, terminal=sys.stdout.isatty())
     try:
-        for item in each(search(session.http, _build_query(session, line))):
+        for item in iterate_blocking(search(session.http, _build_query(session, line))):
             if isinstance(item, LogNotice):
                 session.warn(escape_controls(f"Warning: {item}"))
             else:
@@ -91,8 +91,8 @@ def _validate_flags(line: Line) -> None:
 
 def _build_query(session: Session, line: Line) -> LogQuery:
     flags, words = line.flags, line.words
-    since = nanoseconds("--since-time", flags.since_time or flags.since or None)
-    until = nanoseconds("--until", flags.until if flags.is_given("until") else None)
+    since = to_unix_nanoseconds("--since-time", flags.since_time or flags.since or None)
+    until = to_unix_nanoseconds("--until", flags.until if flags.is_given("until") else None)
     pod = workload = ""
     if words:
         kind, slash, name = words[0].rpartition("/")
@@ -121,7 +121,7 @@ def escape_controls(text: str) -> str:
     return _CONTROL.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
 
 
-class _Printer:
+class _SearchResultPrinter:
     def __init__(self, session: Session, *, terminal: bool) -> None:
         flags = session.flags
         self._warn, self._terminal = session.warn, terminal

@@ -27,7 +27,7 @@ _COMPLETE: Final = "__complete"
 _HELP: Final = Flag("help", "Explain the command.", default=False, short="h")
 
 
-def names(package: ModuleType = commands) -> list[str]:
+def command_names(package: ModuleType = commands) -> list[str]:
     """The commands in a package, as the user types them."""
     return sorted(_module_names(package))
 
@@ -51,7 +51,7 @@ def _command_name(module: str) -> str:
 def is_command(arguments: Sequence[str]) -> bool:
     """Whether the first word that is not a flag is one of kubectl's commands."""
     at = _command_index(arguments, commands)
-    return at is not None and arguments[at] in (*names(), _COMPLETE)
+    return at is not None and arguments[at] in (*command_names(), _COMPLETE)
 
 
 def is_alias(arguments: Sequence[str]) -> bool:
@@ -131,7 +131,7 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
 def _expand_alias(arguments: list[str], preferences: kuberc.Preferences) -> kuberc.Alias | None:
     """Expand an alias in the arguments, in place. A command takes precedence over an alias."""
     at = _command_index(arguments, commands) if preferences.aliases else None
-    if at is None or arguments[at] in names() or (alias := preferences.aliases.get(arguments[at])) is None:
+    if at is None or arguments[at] in command_names() or (alias := preferences.aliases.get(arguments[at])) is None:
         return None
     if not _pop_command(alias.command.split())[0]:
         raise UsageError(f'command "{alias.command}" not found to set alias "{arguments[at]}"')
@@ -143,7 +143,7 @@ def _default_options(preferences: kuberc.Preferences, path: list[str]) -> kuberc
     options: list[tuple[str, str]] = []
     for command, defaults in preferences.defaults:
         words = command.split()
-        if not {*words[:1]} & {*names()}:
+        if not {*words[:1]} & {*command_names()}:
             print(f'Warning: command "{command}" not found to set kuberc override', file=sys.stderr)
         elif words[0] == path[0] and _pop_command(words)[0] == path:
             options += defaults
@@ -178,14 +178,16 @@ def _complete(arguments: list[str], program: str, fallback: Fallback, others: Ma
     files = False
     flags = command.flags if command else ()
     if package is not None and _command_index([*before, current], package, flags) == len(before):
-        known = {name: _summary(package, name) for name in names(package)} | ({} if path else dict(others))
+        known = {name: _command_summary(package, name) for name in command_names(package)} | (
+            {} if path else dict(others)
+        )
         found = [(name, known[name]) for name in sorted(known) if name.startswith(current)]
     if not found:
         found, files = complete([*before, current], path, flags, lambda line: Session(line.flags, program, fallback))
     print(format_candidates(found, files=files))
 
 
-def _summary(package: ModuleType, name: str) -> str:
+def _command_summary(package: ModuleType, name: str) -> str:
     help_: str = _import_command(package, name).COMMAND.help
     return help_.partition(". ")[0].rstrip(".")
 
@@ -204,7 +206,9 @@ def _command_index(arguments: Sequence[str], package: ModuleType | None, flags: 
             is_value = not known[previous].value_is_optional
         else:
             may_take_value = "=" not in previous and (previous.startswith("--") or len(previous) == 2)
-            is_value = may_take_value and not word.startswith("-") and (package is None or word not in names(package))
+            is_value = (
+                may_take_value and not word.startswith("-") and (package is None or word not in command_names(package))
+            )
         if not is_value and not word.startswith("-"):
             return at
         previous = "" if is_value or word == "-" else word
@@ -213,7 +217,7 @@ def _command_index(arguments: Sequence[str], package: ModuleType | None, flags: 
 
 def _find_command_module(package: ModuleType, word: str) -> ModuleType | None:
     """The module of a command, by its name or an alias."""
-    known = names(package)
+    known = command_names(package)
     if word in known:
         return _import_command(package, word)
     if package is commands:  # top-level commands have no aliases, and importing them all is slow
@@ -229,11 +233,15 @@ def _import_command(package: ModuleType, name: str) -> ModuleType:
 def _unknown_command(word: str, path: list[str], package: ModuleType) -> UsageError:
     if len(path) > 1:
         return UsageError(f"unknown command \"{word}\"\nSee '{' '.join(path)} -h' for help and examples")
-    near = sorted(similar_commands(word, names(package)), key=KUBECTL_ORDER.index)
+    near = sorted(similar_commands(word, command_names(package)), key=KUBECTL_ORDER.index)
     hint = "".join(f"\n\t{name}" for name in near)
     message = f'unknown command "{word}" for "{" ".join(path)}"'
     return UsageError(f"{message}\n\nDid you mean this?{hint}\n" if near else message)
 
 
 def _print_help(path: list[str], command: Command | None, package: ModuleType | None) -> None:
-    print(format_help(path, command, {name: _summary(package, name) for name in names(package)} if package else {}))
+    print(
+        format_help(
+            path, command, {name: _command_summary(package, name) for name in command_names(package)} if package else {}
+        )
+    )

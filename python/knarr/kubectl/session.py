@@ -12,13 +12,13 @@ from math import ceil
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from knarr.client.discovery import Served, discover, find_by_name
+from knarr.client.discovery import ServedResource, discover, find_by_name
 from knarr.client.errors import ApiError, error_from_status
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.impersonation import with_impersonation
 from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect
 from knarr.client.kubeconfig_file import read
-from knarr.client.wire import Blocking, Wire, each, finish, lines
+from knarr.client.wire import Blocking, Wire, finish, iterate_blocking, split_lines
 from knarr.kits.objects import Object as Object
 from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Flags
@@ -75,7 +75,7 @@ Fallback = Callable[[], Path] | None
 class Place:
     """The location of an object, or of a collection, in the API."""
 
-    served: Served
+    served: ServedResource
     namespace: str = ""  # "" for the whole cluster
     name: str = ""  # "" for the collection
 
@@ -248,7 +248,7 @@ class Session:
 
     def lines(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[bytes]:
         """Yield the lines of a streamed response, without their newlines."""
-        return each(lines(self.http.stream(path, params=params, accept=accept)))
+        return iterate_blocking(split_lines(self.http.stream(path, params=params, accept=accept)))
 
     def changes(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[tuple[str, Object]]:
         """Watch a path, yielding (event type, object) until the server ends the watch. Raises ApiError."""
@@ -265,20 +265,20 @@ class Session:
     # ---- discovery ----
 
     @cached_property
-    def served(self) -> list[Served]:
+    def served(self) -> list[ServedResource]:
         found, failures = self.finish(discover(self.http))
         for failure in failures:
             self.warn(f"Warning: {failure}")
         return found
 
-    def kind(self, word: str) -> Served:
+    def kind(self, word: str) -> ServedResource:
         """Resolve a name such as `pods`, `po`, `Deployment` or `deployments.v1.apps`. Raises CommandError."""
         found = find_by_name(self.served, word)
         if found is None:
             raise CommandError(f'the server doesn\'t have a resource type "{word.partition(".")[0]}"')
         return found
 
-    def kind_of(self, item: Object, source: str = "") -> Served:
+    def kind_of(self, item: Object, source: str = "") -> ServedResource:
         """The resource of an object. Raises CommandError."""
         version, kind = item.get("apiVersion") or "", item.get("kind") or ""
         found = find_by_name(self.served, f"{version}/{kind}")

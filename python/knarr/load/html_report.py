@@ -31,7 +31,7 @@ def render_page(result: Result) -> str:
     ]
     parts = [
         _render_verdict(result),
-        *(f"<p>{escape(line)}</p>" for line in report.remarks(result)[1 + len(report.miss_reasons(result)) :]),
+        *(f"<p>{escape(line)}</p>" for line in report.summary_lines(result)[1 + len(report.miss_reasons(result)) :]),
         _render_table(calls),
         f"<h2>Steps</h2>{_render_table([('No.', 'Step', 'Done', 'Began at', 'Took'), *steps])}",
         _render_plots(_LATENCY, [result], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
@@ -48,7 +48,7 @@ def render_page(result: Result) -> str:
             "<h2>By the server's own metrics</h2>",
             _render_table([calls[0], *map(report.call_cells, result["served"])]),
         ]
-    return _document(f"knarr load {result['scenario']}", parts)
+    return _render_document(f"knarr load {result['scenario']}", parts)
 
 
 def comparison_page(one: Result, other: Result) -> str:
@@ -59,10 +59,10 @@ def comparison_page(one: Result, other: Result) -> str:
         _render_plots(_LATENCY, [one, other], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
         *_usage_plots([one, other]),
     ]
-    return _document("knarr load compare", parts)
+    return _render_document("knarr load compare", parts)
 
 
-def _document(title: str, parts: Iterable[str]) -> str:
+def _render_document(title: str, parts: Iterable[str]) -> str:
     head = f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{escape(title)}</title><style>{_STYLE}</style>'
     return f"{head}<h1>{escape(title)}</h1>{''.join(parts)}</html>\n"
 
@@ -89,14 +89,14 @@ def _render_table(rows: Sequence[Sequence[str]]) -> str:
 
 def _call_series(result: Result, column: int, *, limits: bool = False) -> list[Series]:
     return [
-        Series(report.call_name(row), _points(row, column), row["limit_ms"] if limits else None)
+        Series(report.call_name(row), _column_points(row, column), row["limit_ms"] if limits else None)
         for row in result["calls"]
     ]
 
 
 def _usage_plots(results: Sequence[Result]) -> list[str]:
     def series(column: int, result: Result) -> list[Series]:
-        return [Series(row["process"], _points(row, column)) for row in result["processes"]]
+        return [Series(row["process"], _column_points(row, column)) for row in result["processes"]]
 
     return [
         _render_plots(f"{what} of each process", results, partial(series, column), unit)
@@ -120,5 +120,5 @@ def _render_plots(
     return f"<h2>{title}</h2>" + "".join(side + each for side, each in zip(sides, plots, strict=True))
 
 
-def _points(row: dict[str, Any], column: int) -> list[tuple[float, float | None]]:
+def _column_points(row: dict[str, Any], column: int) -> list[tuple[float, float | None]]:
     return [(sample[0], sample[column]) for sample in row["seconds"]]

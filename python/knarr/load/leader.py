@@ -10,7 +10,7 @@ from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import did_you_mean
 from knarr.cluster.refusal import Refusal
-from knarr.load.processes import KNOWN_ROLES, RoleProcess, address_of, find_control_plane, listener_pid, role_of
+from knarr.load.processes import KNOWN_ROLES, RoleProcess, find_control_plane, listener_pid, resolve_url, role_of
 
 LEADER: Final = "leader"
 _LOCAL_HINT: Final = "run this on the servers' machine, as their user"
@@ -28,7 +28,7 @@ async def list_members(client: HttpClient) -> list[dict[str, Any]]:
 
 async def control_plane_addresses(client: HttpClient) -> list[tuple[str, int]]:
     """The control plane's addresses: those of its servers, and those for replication between masters."""
-    found = [address_of(server) for server in client.connection.servers]
+    found = [resolve_url(server) for server in client.connection.servers]
     for member in await list_members(client):
         host, _, port = member["address"].rpartition(":")
         if host:
@@ -42,7 +42,9 @@ async def find_process(client: HttpClient, word: str) -> RoleProcess:
     leading = next((each["address"] for each in members if each["leads"]), "")
     if word == LEADER:
         host, _, port = leading.rpartition(":")
-        place = (host.strip("[]"), int(port)) if host and len(members) > 1 else address_of(client.connection.servers[0])
+        place = (
+            (host.strip("[]"), int(port)) if host and len(members) > 1 else resolve_url(client.connection.servers[0])
+        )
         pid = await asyncio.to_thread(listener_pid, *place)
         role = role_of(pid) if pid else ""
         if pid is None or role not in KNOWN_ROLES:

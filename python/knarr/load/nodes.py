@@ -103,8 +103,8 @@ class HollowNodes:
             listed=self._agent,
             **self._timing,
         )
-        if clock.ahead():
-            self._core.advance(clock.ahead())
+        if clock.offset_seconds():
+            self._core.advance(clock.offset_seconds())
 
     async def _watch_paths(self) -> AsyncIterator[str]:
         """The paths that a node watches besides its pods. Kinds that are not served are replaced by ConfigMaps."""

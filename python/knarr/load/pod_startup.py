@@ -6,9 +6,9 @@ import time
 from typing import Final
 
 from knarr import _core
-from knarr.load.slo import FAILED, Call, Recorder
+from knarr.load.slo import FAILED, CallKind, LatencyRecorder
 
-_START: Final = Call("start", "pods")
+_START: Final = CallKind("start", "pods")
 _LATE_SECONDS: Final = 5.0  # seconds; a pod that has waited for less than this when the run ends is not judged
 
 
@@ -16,7 +16,7 @@ class StartupTracker:
     """Measures the time until pods are Ready, minus the hollow nodes' `start_delay`. The time starts when the create
     request is sent or, for a controller's pod, when the watch first shows it."""
 
-    def __init__(self, track: _core.Track, recorder: Recorder, start_delay: float) -> None:
+    def __init__(self, track: _core.Track, recorder: LatencyRecorder, start_delay: float) -> None:
         self._track = track
         self._recorder = recorder
         self._start_delay = start_delay

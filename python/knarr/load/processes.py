@@ -78,7 +78,7 @@ def _parse_endpoint(text: str) -> Endpoint:
     return getattr(address, "ipv4_mapped", None) or address, int(port, 16)
 
 
-def _sockets(pid: int, port: int | None = None) -> list[_Socket]:
+def _tcp_sockets(pid: int, port: int | None = None) -> list[_Socket]:
     """The TCP sockets of a process's network namespace. port: only those with this local port. Raises OSError."""
     tables = (table for name in ("tcp", "tcp6") if (table := _PROC / str(pid) / "net" / name).exists())
     rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
@@ -119,7 +119,7 @@ def _pids_in_target_netns(address: str, port: int) -> list[int]:
         ends = (ip_address(address), port), (ip_address(host), own_port)
         for members in namespaces.values():
             with suppress(OSError):
-                if any((each.local, each.remote) == ends for each in _sockets(members[0], port)):
+                if any((each.local, each.remote) == ends for each in _tcp_sockets(members[0], port)):
                     return members
     return []
 
@@ -130,7 +130,7 @@ def listener_pid(address: str, port: int) -> int | None:
     members = _pids_in_target_netns(address, port)
     for member in members:
         try:
-            listening = [each for each in _sockets(member, port) if each.listens]
+            listening = [each for each in _tcp_sockets(member, port) if each.listens]
         except OSError:  # it has ended
             continue
         exact = {each.link for each in listening if each.local[0] == ip_address(address)}
@@ -139,7 +139,7 @@ def listener_pid(address: str, port: int) -> int | None:
     return None
 
 
-def address_of(url: str) -> tuple[str, int]:
+def resolve_url(url: str) -> tuple[str, int]:
     """Resolve a URL to an IP address and port. Raises OSError if the host has no address."""
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -156,13 +156,13 @@ def find_control_plane(addresses: Iterable[tuple[str, int]]) -> list[RoleProcess
         with suppress(OSError):
             found[pid] = role_of(pid) or (_PROC / str(pid) / "comm").read_text().strip()
             if found[pid] in KNOWN_ROLES:
-                found |= _siblings(pid, _KNARR if found[pid] in _KNARR else _KUBERNETES)
+                found |= _sibling_processes(pid, _KNARR if found[pid] in _KNARR else _KUBERNETES)
     return sorted(RoleProcess(role, pid) for pid, role in found.items())
 
 
-def _siblings(server: int, roles: Iterable[str]) -> dict[int, str]:
+def _sibling_processes(server: int, roles: Iterable[str]) -> dict[int, str]:
     """The processes with these roles that belong to a server. Raises OSError."""
-    sockets, files = _sockets(server), _open_files(server)
+    sockets, files = _tcp_sockets(server), _open_files(server)
     ends = {(each.remote, each.local) for each in sockets if each.link in files}
     peers = {each.link for each in sockets if (each.local, each.remote) in ends}
     parent = _parent_pid(server)

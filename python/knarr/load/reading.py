@@ -7,7 +7,7 @@ import re
 from typing import Any, Final
 
 from knarr.codec import YamlNode
-from knarr.files.own_files import Builder, FileError, is_null, syntax_trees
+from knarr.files.own_files import FileError, ValueBuilder, is_null, syntax_trees
 
 # The types of YAML 1.1, without numbers in base 60.
 _BOOLEAN: Final = "yes|Yes|YES|no|No|NO|true|True|TRUE|false|False|FALSE|on|On|ON|off|Off|OFF"
@@ -15,9 +15,9 @@ _INTEGER: Final = r"[-+]?(0b[01_]+|0[0-7_]*|[1-9][0-9_]*|0x[0-9a-fA-F_]+)"
 _FLOAT: Final = r"([-+]?[0-9][0-9_]*\.[0-9_]*|\.[0-9][0-9_]*)([eE][-+][0-9]+)?"
 
 
-def read(text: bytes) -> list[Any]:
+def parse_documents(text: bytes) -> list[Any]:
     """Parse a scenario's YAML documents, skipping empty ones. Raises FileError."""
-    builder = Builder(_parse_scalar, _reject_duplicate, last_merge_wins=True)
+    builder = ValueBuilder(_parse_scalar, _reject_duplicate, last_merge_wins=True)
     return [builder.build(root) for root in syntax_trees(text)]
 
 

@@ -15,7 +15,7 @@ from knarr.client.protocol import Resource
 from knarr.client.resources import LEASES, NAMESPACES, NODES, PODS
 from knarr.cluster.refusal import Refusal
 from knarr.load.nodes import HollowNodes
-from knarr.load.steps import Reporter, Steps
+from knarr.load.steps import Reporter, StepRunner
 
 _LEASE_NAMESPACE: Final = "kube-node-lease"
 _STALL_SECONDS_MAX: Final = 120.0  # the longest time without progress
@@ -27,7 +27,7 @@ _RATE: Final = 1e5  # deletions per second: as fast as the server responds
 
 
 async def remove_run_objects(
-    client: HttpClient, steps: Steps, nodes: HollowNodes | None, kinds: set[Resource], say: Reporter
+    client: HttpClient, steps: StepRunner, nodes: HollowNodes | None, kinds: set[Resource], say: Reporter
 ) -> None:
     """Delete the run's objects: namespaces first, because the nodes have to terminate their pods. `kinds` are the
     cluster-scoped kinds that the run created. Raises Refusal with the command to run later."""
@@ -56,7 +56,7 @@ async def _delete_numbered(client: HttpClient, path: str, count: int) -> None:
 
 
 async def _delete_until_gone(
-    client: HttpClient, steps: Steps, resource: Resource, namespace: str, say: Reporter
+    client: HttpClient, steps: StepRunner, resource: Resource, namespace: str, say: Reporter
 ) -> None:
     responded_at = progressed_at = reported_at = time.monotonic()
     pods = steps.track(PODS)

@@ -63,7 +63,7 @@ def format_result(result: Result) -> str:
     if result["processes"]:
         usage_head = ("PROCESS", "CPU", "CORES", "MOST CORES", "MOST MEMORY")
         parts.append(format_table([usage_head, *map(usage_cells, result["processes"])]))
-    return "\n".join(["\n\n".join(parts), "", *remarks(result)])
+    return "\n".join(["\n\n".join(parts), "", *summary_lines(result)])
 
 
 def usage_cells(row: dict[str, Any]) -> tuple[str, ...]:
@@ -98,7 +98,7 @@ def miss_reasons(result: Result) -> list[str]:
     return lines
 
 
-def remarks(result: Result) -> list[str]:
+def summary_lines(result: Result) -> list[str]:
     """The lines below the tables: the verdict, faults and caveats."""
     harness = result["harness"]
     lines = [
@@ -128,7 +128,7 @@ def remarks(result: Result) -> list[str]:
     return lines
 
 
-def load(path: str) -> Result:
+def load_result(path: str) -> Result:
     """Read the output of `-o json`. Raises Refusal, OSError."""
     try:
         result: Result = json.loads(Path(path).read_bytes())
@@ -140,8 +140,8 @@ def load(path: str) -> Result:
     return result
 
 
-def compare(one: Result, other: Result) -> str:
-    heads = [f"{side}: {remarks(result)[0]}" for side, result in zip("AB", (one, other), strict=True)]
+def format_comparison(one: Result, other: Result) -> str:
+    heads = [f"{side}: {summary_lines(result)[0]}" for side, result in zip("AB", (one, other), strict=True)]
     return "\n\n".join(["\n".join(heads), *map(format_table, comparison_tables(one, other))])
 
 

@@ -30,7 +30,7 @@ from knarr.load.remove import remove_run_objects
 from knarr.load.report import INTERRUPTED, Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch
 from knarr.load.script import Load
-from knarr.load.steps import LABEL, Progress, Reporter, Steps, WaitTimeout
+from knarr.load.steps import LABEL, Progress, Reporter, StepRunner, WaitTimeout
 from knarr.load.watcher import ServerMonitor
 from knarr.sdk.client import Client
 from knarr.sdk.objects import InputError
@@ -89,7 +89,7 @@ class _Run:
                 labels=self._labels,
                 agent=scenario.profile == "agent",
             )
-        self._steps = Steps(client, self._id, self._namespaces, self._nodes, scenario.pod_start, say)
+        self._steps = StepRunner(client, self._id, self._namespaces, self._nodes, scenario.pod_start, say)
 
     async def execute(self, show: Callable[[Result], None]) -> None:
         version = await self._fetch_version()

@@ -22,9 +22,9 @@ from typing import Any, ClassVar, Final, get_args
 from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
-from knarr.files.own_files import Fields, FileError
+from knarr.files.own_files import FileError, LocatedFields
 from knarr.load.nodes import AGENT_WATCHES
-from knarr.load.reading import read
+from knarr.load.reading import parse_documents
 from knarr.values import duration_seconds
 
 SHIPPED: Final = Path(__file__).with_name("scenarios")
@@ -185,7 +185,7 @@ def load_scenario(word: str, given: Mapping[str, float | str]) -> Scenario:
 def parse(text: bytes, name: str, given: Mapping[str, float | str]) -> Scenario:
     """Parse a YAML scenario. name: used in messages."""
     try:
-        documents = read(text)
+        documents = parse_documents(text)
     except FileError as error:
         raise Refusal(f"{name}, {error}", _MANUAL) from None
     if len(documents) != 1 or not isinstance(documents[0], dict):
@@ -217,7 +217,7 @@ def _locate_errors(fields: Mapping[str, Any], key: str) -> Iterator[None]:
     try:
         yield
     except Refusal as refusal:
-        if isinstance(fields, Fields) and not isinstance(refusal, _LocatedRefusal):
+        if isinstance(fields, LocatedFields) and not isinstance(refusal, _LocatedRefusal):
             raise _LocatedRefusal(refusal, fields.lines[key]) from None
         raise
 

@@ -16,14 +16,14 @@ from typing import Any
 
 from knarr.client.protocol import Object
 from knarr.load.scenario import StepParser
-from knarr.load.steps import Steps, with_run_label
+from knarr.load.steps import StepRunner, with_run_label
 from knarr.sdk.client import Client
 
 
 class Load:
     """A running load test."""
 
-    def __init__(self, steps: Steps, reader: StepParser, client: Client) -> None:
+    def __init__(self, steps: StepRunner, reader: StepParser, client: Client) -> None:
         self.client = client  # for anything that no step does; its requests are not measured
         self.namespaces = steps.namespaces  # removed with their contents when the run ends
         self._steps = steps

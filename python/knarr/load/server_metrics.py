@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
-from knarr.load.slo import Call, latency_limit
+from knarr.load.slo import CallKind, latency_limit
 
 _NAMES: Final = ("apiserver_request_sli_duration_seconds_bucket", "apiserver_request_duration_seconds_bucket")
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
@@ -20,11 +20,11 @@ _VERBS: Final = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": 
 _STREAMS: Final = ("log", "exec", "attach", "portforward", "proxy")
 _PROCESS: Final = ("process_cpu_seconds_total", "process_resident_memory_bytes")
 
-Histograms = dict[Call, dict[float, float]]
+Histograms = dict[CallKind, dict[float, float]]
 """For each call, how many requests took at most this many seconds."""
 
 
-class Metrics:
+class MetricsScrape:
     """One scrape of /metrics."""
 
     def __init__(self, text: str) -> None:
@@ -47,13 +47,13 @@ class Metrics:
         if labels["subresource"]:
             resource += f"/{labels['subresource']}"
         scope = labels["scope"] if verb == "list" else "resource"
-        self.histograms[Call(verb, resource, scope)][float(labels["le"])] += value
+        self.histograms[CallKind(verb, resource, scope)][float(labels["le"])] += value
 
 
-async def scrape(client: HttpClient) -> Metrics | None:
+async def scrape(client: HttpClient) -> MetricsScrape | None:
     """Fetch /metrics. Returns None if the server has none, or refuses access."""
     try:
-        return Metrics((await client.request("GET", "/metrics", timeout_seconds=10)).decode())
+        return MetricsScrape((await client.request("GET", "/metrics", timeout_seconds=10)).decode())
     except ApiError:
         return None
 
@@ -69,7 +69,7 @@ def quantile(share: float, buckets: dict[float, float]) -> float:
     return low
 
 
-def rows(before: Metrics, after: Metrics) -> list[dict[str, Any]]:
+def latency_rows(before: MetricsScrape, after: MetricsScrape) -> list[dict[str, Any]]:
     """One row of latencies per kind of call between two scrapes. If the server was restarted, its counters began at
     zero."""
     found = []

@@ -20,7 +20,7 @@ _MUTATIONS: Final = ("create", "update", "patch", "delete")
 FAILED: Final = math.inf
 
 
-class Call(NamedTuple):
+class CallKind(NamedTuple):
     """A kind of request, by which latencies are grouped."""
 
     verb: str  # create, update, patch, delete, get, list, watch, or start (a pod, from its creation until Ready)
@@ -28,7 +28,7 @@ class Call(NamedTuple):
     scope: str = "resource"  # one object (resource), a namespace, or the cluster
 
 
-def latency_limit(call: Call) -> float | None:
+def latency_limit(call: CallKind) -> float | None:
     """The limit in seconds for the 99th percentile, or None if Kubernetes defines no limit."""
     if call.verb == "start":
         return _POD_START
@@ -42,17 +42,17 @@ def percentile(ordered: Sequence[float], percent: float) -> float:
     return ordered[max(0, math.ceil(len(ordered) * percent / 100) - 1)]
 
 
-class Recorder:
+class LatencyRecorder:
     """All latencies of a run, with the second in which each request began."""
 
     def __init__(self) -> None:
         self.began = time.monotonic()
         self.errors: Counter[str] = Counter()
-        self._samples: defaultdict[Call, tuple[array[float], array[float]]] = defaultdict(
+        self._samples: defaultdict[CallKind, tuple[array[float], array[float]]] = defaultdict(
             lambda: (array("d"), array("d"))
         )
 
-    def add(self, call: Call, began: float, seconds: float) -> None:
+    def add(self, call: CallKind, began: float, seconds: float) -> None:
         """Record a latency, or FAILED, for a request that began at the monotonic time `began`."""
         times, latencies = self._samples[call]
         times.append(began - self.began)
@@ -74,7 +74,7 @@ class Recorder:
         """One row per call: latencies in ms, None for failures."""
         return [self._row(call) for call in sorted(self._samples)]
 
-    def _row(self, call: Call) -> dict[str, Any]:
+    def _row(self, call: CallKind) -> dict[str, Any]:
         times, latencies = self._samples[call]
         ordered = sorted(latencies)
         limit_seconds = latency_limit(call)
@@ -85,14 +85,16 @@ class Recorder:
             **call._asdict(),
             "count": len(ordered),
             "failed": sum(seconds == FAILED for seconds in ordered),
-            "p50_ms": _ms(percentile(ordered, 50)),
-            "p99_ms": _ms(percentile(ordered, 99)),
-            "limit_ms": _ms(limit_seconds) if limit_seconds is not None else None,
+            "p50_ms": _to_milliseconds(percentile(ordered, 50)),
+            "p99_ms": _to_milliseconds(percentile(ordered, 99)),
+            "limit_ms": _to_milliseconds(limit_seconds) if limit_seconds is not None else None,
             "held": limit_seconds is None or percentile(ordered, 99) <= limit_seconds,
             # second of the run, how many requests began in it, their 99th percentile
-            "seconds": [[at, len(some), _ms(percentile(sorted(some), 99))] for at, some in sorted(buckets.items())],
+            "seconds": [
+                [at, len(some), _to_milliseconds(percentile(sorted(some), 99))] for at, some in sorted(buckets.items())
+            ],
         }
 
 
-def _ms(seconds: float) -> float | None:
+def _to_milliseconds(seconds: float) -> float | None:
     return None if seconds == FAILED else round(seconds * 1000, 2)

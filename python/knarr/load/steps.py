@@ -25,7 +25,7 @@ from knarr.load import scenario
 from knarr.load.leader import find_process
 from knarr.load.nodes import HollowNodes
 from knarr.load.pod_startup import StartupTracker
-from knarr.load.slo import FAILED, Call, Recorder
+from knarr.load.slo import FAILED, CallKind, LatencyRecorder
 from knarr.sdk.kinds import Kinds
 
 LABEL: Final = "knarr.dev/load"
@@ -37,7 +37,7 @@ _MERGE: Final = "application/merge-patch+json"
 _SCENARIO_ERRORS: Final = (AlreadyExists, BadRequest, Forbidden, Invalid, NotFound, Unauthorized)
 """Errors that require a change of the scenario, not of the server."""
 _DELETE: Final = json.dumps({"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"})
-_RENEWAL: Final = Call("update", "leases")
+_RENEWAL: Final = CallKind("update", "leases")
 
 Reporter = Callable[[str], None]
 
@@ -70,7 +70,7 @@ class ObjectSet:
     revisions: dict[int, int] = field(default_factory=dict)  # The last written revision, by object number.
 
 
-class Steps:
+class StepRunner:
     """Runs steps. Objects get the label value `run`, and are spread over `namespaces` in turn."""
 
     def __init__(
@@ -82,7 +82,7 @@ class Steps:
         pod_start: float,
         say: Reporter,
     ) -> None:
-        self.recorder = Recorder()
+        self.recorder = LatencyRecorder()
         self.run = run
         self.namespaces = namespaces
         self.hollow = nodes is not None
@@ -98,7 +98,7 @@ class Steps:
         self._say = say
         self.object_sets: dict[str, ObjectSet] = {}
         self._tracks: dict[Resource, _core.Track] = {}
-        self._watches: list[tuple[_core.HeldWatches, Call]] = []
+        self._watches: list[tuple[_core.HeldWatches, CallKind]] = []
         self._starts: StartupTracker | None = None
         self._collector: asyncio.Task[None] | None = None
 
@@ -211,7 +211,7 @@ class Steps:
                 return await self._patch(step, {"spec": {"template": {"metadata": {"annotations": at}}}})
             case scenario.Delete():
                 objects = self.object_sets[step.of]
-                call, paths = Call("delete", objects.resource.plural), self._paths(objects)
+                call, paths = CallKind("delete", objects.resource.plural), self._object_paths(objects)
                 numbers = list(objects.revisions)
                 return await self._send_requests(
                     f"delete {step.of}", [call], "DELETE", paths, numbers, step.rate, body=_DELETE
@@ -225,7 +225,9 @@ class Steps:
                 return await self._watch(step)
             case scenario.Wait():
                 objects = self.object_sets[step.of]
-                wanted = [(self._key(objects, number), revision) for number, revision in objects.revisions.items()]
+                wanted = [
+                    (self._object_key(objects, number), revision) for number, revision in objects.revisions.items()
+                ]
                 return await self._wait(objects.resource, wanted, step)
             case scenario.Kill():
                 return await self._kill(step)
@@ -245,44 +247,44 @@ class Steps:
         body = json.dumps(with_run_label(item, self.run, hollow=self.hollow))
         spaces = self.namespaces if resource.namespaced else [""]
         paths = [resource.path(space) for space in spaces]
-        calls = [Call("create", resource.plural), Call("delete", resource.plural)]
-        delete = None if lifetime is None else (lifetime, self._paths(objects), _DELETE)
+        calls = [CallKind("create", resource.plural), CallKind("delete", resource.plural)]
+        delete = None if lifetime is None else (lifetime, self._object_paths(objects), _DELETE)
         return await self._send_requests(
             f"{step.word} {name}", calls, "POST", paths, range(count), step.rate, objects, body=body, delete=delete
         )
 
     async def _patch(self, step: scenario.Scale | scenario.Rollout, patch: Object, subresource: str = "") -> Progress:
         objects = self.object_sets[step.of]
-        call = Call("patch", f"{objects.resource.plural}/{subresource}" if subresource else objects.resource.plural)
-        paths = self._paths(objects, f"/{subresource}" if subresource else "")
+        call = CallKind("patch", f"{objects.resource.plural}/{subresource}" if subresource else objects.resource.plural)
+        paths = self._object_paths(objects, f"/{subresource}" if subresource else "")
         numbers, body = list(objects.revisions), json.dumps(patch)
         what = f"{step.word} {step.of}"
         return await self._send_requests(
             what, [call], "PATCH", paths, numbers, step.rate, objects, body=body, content_type=_MERGE
         )
 
-    def _paths(self, objects: ObjectSet, rest: str = "") -> list[str]:
+    def _object_paths(self, objects: ObjectSet, rest: str = "") -> list[str]:
         """The paths of the objects by number, with the namespaces in turn."""
         spaces = self.namespaces if objects.resource.namespaced else [""]
         return [f"{objects.resource.path(space)}/{objects.name}-$N{rest}" for space in spaces]
 
-    def _key(self, objects: ObjectSet, number: int) -> str:
+    def _object_key(self, objects: ObjectSet, number: int) -> str:
         space = self.namespaces[number % len(self.namespaces)] if objects.resource.namespaced else ""
         return f"{space}/{objects.name}-{number}"
 
-    async def _list_targets(self, step: scenario.List | scenario.Watch) -> tuple[Call, list[str]]:
+    async def _list_targets(self, step: scenario.List | scenario.Watch) -> tuple[CallKind, list[str]]:
         """The label and the paths for the requests of a `list` or `watch` step."""
         resource = await self.resource(step.kind)
         scope = step.scope if resource.namespaced else "cluster"
         spaces = self.namespaces if scope == "namespace" else [""]
-        return Call(step.word, resource.plural, scope), [resource.path(space) for space in spaces]
+        return CallKind(step.word, resource.plural, scope), [resource.path(space) for space in spaces]
 
     # ---- requests ----
 
     async def _send_requests(
         self,
         what: str,
-        calls: Sequence[Call],
+        calls: Sequence[CallKind],
         method: str,
         paths: Sequence[str],
         numbers: Sequence[int],
@@ -310,7 +312,9 @@ class Steps:
             self.progress.remove(progress)
         return progress
 
-    def _record_responses(self, responses: list[_core._Told], calls: Sequence[Call], objects: ObjectSet | None) -> None:
+    def _record_responses(
+        self, responses: list[_core._Told], calls: Sequence[CallKind], objects: ObjectSet | None
+    ) -> None:
         now = time.monotonic()
         for number, is_deletion, age, took, revision, failed in responses:
             call = calls[is_deletion]
@@ -326,7 +330,7 @@ class Steps:
             elif objects is not None and not is_deletion:
                 objects.revisions[number] = revision
                 if call.verb == "create" and objects.resource == PODS and self._starts is not None:
-                    self._starts.record_creation(self._key(objects, number), now - age)
+                    self._starts.record_creation(self._object_key(objects, number), now - age)
 
     async def _watch(self, step: scenario.Watch) -> Progress:
         call, paths = await self._list_targets(step)

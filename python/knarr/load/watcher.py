@@ -12,7 +12,7 @@ from knarr.load import server_metrics
 from knarr.load.leader import control_plane_addresses
 from knarr.load.processes import ProcessMeter, RoleProcess, find_control_plane
 from knarr.load.report import HARNESS
-from knarr.load.slo import Recorder
+from knarr.load.slo import LatencyRecorder
 
 _SAMPLE_SECONDS: Final = 1.0
 _SCRAPE_SECONDS: Final = 5.0  # used if the processes are not on this machine
@@ -21,12 +21,12 @@ _REMOTE: Final = RoleProcess("server, by its /metrics", 0)
 
 
 class ServerMonitor:
-    def __init__(self, client: HttpClient, recorder: Recorder) -> None:
+    def __init__(self, client: HttpClient, recorder: LatencyRecorder) -> None:
         self._client = client
         self._recorder = recorder
         self._meter: ProcessMeter | None = None
-        self._before: server_metrics.Metrics | None = None
-        self._after: server_metrics.Metrics | None = None
+        self._before: server_metrics.MetricsScrape | None = None
+        self._after: server_metrics.MetricsScrape | None = None
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -52,7 +52,7 @@ class ServerMonitor:
 
     def served(self) -> list[dict[str, Any]]:
         """Latencies as counted by the server."""
-        return server_metrics.rows(self._before, self._after) if self._before and self._after else []
+        return server_metrics.latency_rows(self._before, self._after) if self._before and self._after else []
 
     def processes(self) -> list[dict[str, Any]]:
         return self._meter.rows() if self._meter is not None else []

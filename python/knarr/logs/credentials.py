@@ -35,7 +35,7 @@ def tls_context(endpoint: LogEndpoint) -> ssl.SSLContext | None:
     return context
 
 
-def headers(endpoint: LogEndpoint) -> dict[str, str]:
+def read_headers(endpoint: LogEndpoint) -> dict[str, str]:
     """The headers of each request, with names in lower case. Raises CredentialsError."""
     found = {}
     for number, line in read_lines("headers-file", endpoint.headers_file):

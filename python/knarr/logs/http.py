@@ -18,7 +18,7 @@ def open_session(endpoint: LogEndpoint, timeout_seconds: float) -> aiohttp.Clien
     """Open a session with the endpoint's current credentials and a timeout per request. Raises CredentialsError."""
     import aiohttp
 
-    context, headers = log_credentials.tls_context(endpoint), log_credentials.headers(endpoint)
+    context, headers = log_credentials.tls_context(endpoint), log_credentials.read_headers(endpoint)
     return aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(ssl=context or True),
         headers={"user-agent": "knarr", **headers},

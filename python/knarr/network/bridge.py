@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 
 from knarr.network.attachments import Attachment
-from knarr.network.linux.links import ip, ip_json, links, run_batch
+from knarr.network.linux.links import ip, ip_json, list_links, run_batch
 
 log = logging.getLogger("knarr.network")
 
@@ -15,7 +15,7 @@ def repair(name: str, attachments: Sequence[Attachment]) -> None:
     """Restore the link, its ports, its address and its route. Raises OSError."""
     if not attachments:
         return
-    existing = {link["ifname"]: link for link in links("show")}
+    existing = {link["ifname"]: link for link in list_links("show")}
     attached = [each for each in attachments if each.link in existing]
     if not attached:
         return

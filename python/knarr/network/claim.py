@@ -31,12 +31,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from knarr.network.linux.links import LINK, ip, links
+from knarr.network.linux.links import LINK, ip, list_links
 
 SOCKET = "knarr-node"
 ALIAS_BYTES_MAX = 255
 """The kernel's limit for a link alias. Longer marks are truncated. The node's id alone identifies the owner."""
-HOLD_SECONDS_MAX = 2.0
+LOCK_WAIT_SECONDS_MAX = 2.0
 """How long to wait for the socket of an agent that is just ending."""
 
 
@@ -103,20 +103,20 @@ def check_ownership(found: NamespaceState, node: str, bridge: str) -> bool:
     return mark.node == node and found.data
 
 
-def read_mark() -> OwnerMark | None:
+def read_owner_mark() -> OwnerMark | None:
     """Read which node owns the current thread's network namespace, from the DNS link's alias."""
-    return next((OwnerMark.parse(str(link.get("ifalias", ""))) for link in links("show", "dev", LINK)), None)
+    return next((OwnerMark.parse(str(link.get("ifalias", ""))) for link in list_links("show", "dev", LINK)), None)
 
 
 def read_state(bridge: str, holds_cluster: Callable[[str], bool]) -> NamespaceState:
     """The state of the current thread's namespace."""
-    mark = read_mark()
+    mark = read_owner_mark()
     return NamespaceState(
         mark,
         bound=is_agent_socket_bound(),
         data=mark is not None and holds_cluster(mark.directory),
-        used=bool(links("show", "master", bridge)),
-        empty=not links("show", "dev", LINK) and not links("show", "dev", bridge),
+        used=bool(list_links("show", "master", bridge)),
+        empty=not list_links("show", "dev", LINK) and not list_links("show", "dev", bridge),
     )
 
 
@@ -134,7 +134,7 @@ def check_available(node: str, bridge: str, holds_cluster: Callable[[str], bool]
     """
     found = read_state(bridge, holds_cluster)
     if not check_ownership(found, node, bridge) and not found.empty:
-        with hold_socket():
+        with lock_namespace():
             clear()
 
 
@@ -143,7 +143,7 @@ def claim_namespace(
     mark: OwnerMark, bridge: str, holds_cluster: Callable[[str], bool], clear: Callable[[], None]
 ) -> Iterator[None]:
     """Mark this thread's namespace as the node's. The mark outlives the process. Raises ClaimError, OSError."""
-    with hold_socket():
+    with lock_namespace():
         # the bound socket is this process's own
         found = replace(read_state(bridge, holds_cluster), bound=False)
         if not check_ownership(found, mark.node, bridge):
@@ -155,9 +155,9 @@ def claim_namespace(
 
 
 @contextmanager
-def hold_socket() -> Iterator[None]:
+def lock_namespace() -> Iterator[None]:
     """Bind the abstract socket, as a lock on the namespace. Raises ClaimError."""
-    end = time.monotonic() + HOLD_SECONDS_MAX
+    end = time.monotonic() + LOCK_WAIT_SECONDS_MAX
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as holder:
         while True:
             try:
@@ -167,6 +167,6 @@ def hold_socket() -> Iterator[None]:
                 if error.errno != errno.EADDRINUSE:
                     raise
             if time.monotonic() > end:
-                check_ownership(NamespaceState(read_mark(), bound=True), "", "")
+                check_ownership(NamespaceState(read_owner_mark(), bound=True), "", "")
             time.sleep(0.05)
         yield

@@ -28,7 +28,7 @@ from knarr.network.elements import DesiredState, Elements
 from knarr.network.linux import conntrack, kernel
 from knarr.network.nft import HINT, LOCK, Nft, NftError, Table
 from knarr.network.reconcile import reconcile
-from knarr.network.watches import Record, pod_warning
+from knarr.network.watches import RecordEvent, pod_warning
 
 log = logging.getLogger("knarr.network")
 
@@ -139,7 +139,7 @@ class ConnectionTable(Table):
             self._run([f"flush set {lease}", f"add element {lease} {{ ipv4 {timeout}, ipv6 {timeout} }}"])
 
 
-class Usage:
+class ConnectionUsage:
     """The entries of each account, estimated from a sample. namespaces: by pod address.
 
     An evictable entry that no local pod has opened counts only against its client. Otherwise a flood to a closed port,
@@ -189,7 +189,12 @@ class ConnectionShares:
     """Adjusts the connection rate limits. pods: returns this node's pods that have an address of their own."""
 
     def __init__(
-        self, nft: Nft, bridge: str, pods: Callable[[], Iterable[LocalPod]], record: Record, exempt_ports: Sequence[int]
+        self,
+        nft: Nft,
+        bridge: str,
+        pods: Callable[[], Iterable[LocalPod]],
+        record: RecordEvent,
+        exempt_ports: Sequence[int],
     ) -> None:
         self._bridge, self._pods, self._record = bridge, pods, record
         self._table = ConnectionTable(nft, exempt_ports)
@@ -217,7 +222,7 @@ class ConnectionShares:
         is_busy, is_sampled = used > size * BUSY_FRACTION > 0, used > size * SAMPLED_FRACTION > 0
         sample = await asyncio.to_thread(conntrack.sample, SAMPLE_ENTRIES) if is_sampled else []
         used, _ = kernel.connection_usage()  # Read it again: sampling takes time, and removes expired entries.
-        usage = Usage(sample, used, size, self._namespaces)
+        usage = ConnectionUsage(sample, used, size, self._namespaces)
         # After `jump`, a packet goes on to its server's limit. After `goto`, it does not.
         limits = [("bridges", f'"{self._bridge}"', "jump", UNKNOWN_SENDERS), ("host", "ipv4", "goto", HOST)]
         for address, namespace in current.items():
@@ -233,9 +238,9 @@ class ConnectionShares:
         await self._table.follow(self._desired)
         if is_busy:
             await asyncio.to_thread(self._table.renew_lease)
-        self._report(pods, usage, size)
+        self._report_throttled(pods, usage, size)
 
-    def _report(self, pods: Mapping[str, Object], usage: Usage, size: int) -> None:
+    def _report_throttled(self, pods: Mapping[str, Object], usage: ConnectionUsage, size: int) -> None:
         """Report each account that has just come close to its share: by an Event for a pod, or else in the log."""
         margin, by_namespace = SHARE_MIN * size, {pod["metadata"]["namespace"]: pod for pod in pods.values()}
         full = {a for a in usage.heavy_accounts() if usage.remaining_share(a) < 2 * margin < 2 * usage.entries(a)}

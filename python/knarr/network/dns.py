@@ -21,7 +21,7 @@ from pathlib import Path
 from knarr import _core
 from knarr.network.elements import Difference, Elements
 from knarr.network.linux.conntrack import is_stale_flow
-from knarr.network.linux.links import LINK, ip, ip_json, links
+from knarr.network.linux.links import LINK, ip, ip_json, list_links
 from knarr.network.nft import Nft, Table
 from knarr.network.pod_routes.link_monitor import LinkMonitor
 from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, LINK_GROUP
@@ -76,7 +76,7 @@ class ClusterDns:
 
     def configure(self, pod_cidrs: Iterable[str] = ()) -> None:
         """Read the upstream servers again, and set up whatever is missing. Raises OSError, NftError."""
-        upstreams = [(each, PORT) for each in nameservers(self._resolv_conf) if each != self._address]
+        upstreams = [(each, PORT) for each in read_nameservers(self._resolv_conf) if each != self._address]
         self._server.set_upstreams(upstreams, self._stub_domains)
         self._links.check_if_changed(self._configure_link)
         self._port = self._port or self._listen()
@@ -101,7 +101,7 @@ class ClusterDns:
             ip("link", "add", LINK, "type", "bridge")
             ip("link", "set", LINK, "alias", self._alias or "")
         elif self._alias is None:
-            self._alias = next((each.get("ifalias", "") for each in links("show", "dev", LINK)), "")
+            self._alias = next((each.get("ifalias", "") for each in list_links("show", "dev", LINK)), "")
         if not any(each.get("local") == self._address for each in link.get("addr_info", ())):
             ip("address", "replace", f"{self._address}/32", "dev", LINK)
         if "UP" not in link.get("flags", ()):
@@ -144,7 +144,7 @@ def named_endpoints(service: Service, backends: Backends) -> list[tuple[str, str
     ]
 
 
-def nameservers(resolv_conf: Path) -> list[str]:
+def read_nameservers(resolv_conf: Path) -> list[str]:
     """The usable DNS servers in a resolv.conf. The zone of a link-local address becomes the index of its link."""
     try:
         text = resolv_conf.read_text(errors="replace")

@@ -15,7 +15,7 @@ CHAIN = "DOCKER-USER"
 COMMENT = "knarr pods"
 
 
-def rules(cluster_cidr: str) -> list[list[str]]:
+def accept_rules(cluster_cidr: str) -> list[list[str]]:
     """The iptables rules that allow packets from and to pods."""
     accept = ["-m", "comment", "--comment", COMMENT, "-j", "ACCEPT"]
     return [[end, each, *accept] for each in cluster_cidr.split(",") for end in ("-s", "-d")]
@@ -23,7 +23,7 @@ def rules(cluster_cidr: str) -> list[list[str]]:
 
 def allow_pod_traffic(cluster_cidr: str) -> None:
     """Insert the rules at the top of Docker's chain. Does nothing if there is no such chain. Raises OSError."""
-    wanted = rules(cluster_cidr)
+    wanted = accept_rules(cluster_cidr)
     installed = installed_rules()
     if installed is None or all(["-A", CHAIN, *rule] in installed for rule in wanted):
         return

@@ -33,7 +33,7 @@ from ipaddress import IPv4Network, collapse_addresses
 from typing import NamedTuple, Protocol
 from zlib import crc32
 
-from knarr.network.merging import Change, MergedMaps, Owner, compare
+from knarr.network.merging import Change, MergedMaps, Owner, diff_maps
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, usable_endpoints
 
 # nftables has no variables, so the endpoint's number travels in a field of the connection's first packet. It is the
@@ -342,9 +342,9 @@ def split_by_port(changes: Difference, size: int) -> list[Difference]:
     return parts
 
 
-def difference(current: Mapping[str, Mapping[str, str]], chains: set[Chain], wanted: Elements) -> Difference:
+def diff_elements(current: Mapping[str, Mapping[str, str]], chains: set[Chain], wanted: Elements) -> Difference:
     """The difference between the current and the wanted maps. Unused chains are kept."""
-    return Difference.of(compare(current, wanted.maps), wanted.chains - chains, list(wanted.maps))
+    return Difference.of(diff_maps(current, wanted.maps), wanted.chains - chains, list(wanted.maps))
 
 
 class DesiredState:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 
 from knarr.network.attachments import POD_LINK, Attachment
-from knarr.network.linux.links import iptables, links, run
+from knarr.network.linux.links import iptables, list_links, run
 
 log = logging.getLogger("knarr.network")
 
@@ -60,7 +60,7 @@ class HostPorts:
         if missing:
             time.sleep(TEARDOWN_SECONDS)
         for each in missing:
-            if links("show", "dev", each.link):
+            if list_links("show", "dev", each.link):
                 self._restored[each.sandbox_id] = each
                 self._run_portmap("ADD", each)
                 log.warning("host ports restored: sandbox=%s", each.sandbox_id)

@@ -27,7 +27,7 @@ class Change(NamedTuple, Generic[Value]):
     after: Value | None
 
 
-def merge(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
+def merge_maps(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
     """Merge maps in one pass, without tracking changes. The first part that has a key decides its value."""
     whole: dict[str, dict[str, Value]] = {}
     for part in parts:
@@ -38,7 +38,7 @@ def merge(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
     return whole
 
 
-def compare(before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]]:
+def diff_maps(before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]]:
     for name in sorted({*before, *after}):
         old, new = before.get(name, {}), after.get(name, {})
         yield from (Change(name, key, value, new.get(key)) for key, value in old.items() if new.get(key) != value)
@@ -72,12 +72,12 @@ class MergedMaps(Generic[Value]):
         return {name for part in self._parts.values() for name in part}
 
     def whole(self) -> dict[str, dict[str, Value]]:
-        return merge(self._parts[owner] for owner in sorted(self._parts))
+        return merge_maps(self._parts[owner] for owner in sorted(self._parts))
 
     def put(self, owner: Owner, part: Maps[Value]) -> int:
         """Replace an owner's entries; an empty part removes it. The caller must not modify the part afterwards.
         Returns how many have changed."""
-        changes = list(compare(self._parts.get(owner, {}), part))
+        changes = list(diff_maps(self._parts.get(owner, {}), part))
         if self._before is not None:
             for name, key, _, _ in changes:
                 self._before.setdefault((name, key), self.get(name, key))

@@ -29,11 +29,11 @@ from knarr.network.elements import (
     DesiredState,
     Difference,
     Elements,
-    difference,
+    diff_elements,
     split_by_port,
 )
 from knarr.network.linux import conntrack, netlink
-from knarr.network.linux.nft_monitor import Monitor
+from knarr.network.linux.nft_monitor import NftMonitor
 from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT
 from knarr.network.policy.policies import NAMED_PORT_KEY
 from knarr.network.services import AFFINITY_SECONDS
@@ -91,8 +91,8 @@ class Nft:
         self._context = ctypes.c_void_p()
 
     @cached_property
-    def monitor(self) -> Monitor:
-        return Monitor()
+    def monitor(self) -> NftMonitor:
+        return NftMonitor()
 
     def run(self, commands: str, dry_run: bool = False) -> str:
         """Run commands as one transaction and return their output. Raises NftError."""
@@ -141,7 +141,7 @@ class Nft:
                 self._context = ctypes.c_void_p()
 
 
-def probe() -> None:
+def check_nftables_support() -> None:
     """Check that library and kernel accept the table of Services, without changing anything. Raises NftError."""
     run_once("\n".join(base("192.0.2.0/24")), dry_run=True)
 
@@ -188,7 +188,7 @@ class Table(ABC):
         """Change the table to `wanted`, by comparing all elements; returns the number of changed ones. Raises NftError,
         and then the next call loads the whole table. So does the first call after another program has changed it."""
         with LOCK:
-            count = self._update(difference(self.maps, self.chains, wanted), lambda: wanted)
+            count = self._update(diff_elements(self.maps, self.chains, wanted), lambda: wanted)
             self.maps = {name: dict(entries) for name, entries in wanted.maps.items()}
             return count
 
@@ -233,7 +233,7 @@ class Table(ABC):
             if changes is not None and self.loaded:
                 return self._write(replace(changes, chains=[c for c in changes.chains if c not in self.chains]))
             self.loaded, self.chains, self._declared = False, set(), set()
-            return self._write(difference({}, set(), whole()))
+            return self._write(diff_elements({}, set(), whole()))
 
     def _write(self, changes: Difference) -> int:
         if self.loaded and not changes:

@@ -30,7 +30,7 @@ from knarr.network.service_proxy.host_scanner import HostScanner
 from knarr.network.service_proxy.proxy import Proxy
 from knarr.network.service_proxy.service_routes import ServiceRoutes
 from knarr.network.values import Warn
-from knarr.network.watches import Record, Watch
+from knarr.network.watches import RecordEvent, Watch
 
 __all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
 
@@ -63,7 +63,7 @@ class NodeNetwork:
         config: NetworkConfig,
         client: Client,
         *,
-        record: Record,
+        record: RecordEvent,
         pod_cidrs: Callable[[], Sequence[str]],  # returns this node's ranges
         pods: Callable[[], Iterable[LocalPod]],  # returns the pods with a running sandbox
         own_node: Callable[[], Mapping[str, Any]] = dict,

@@ -13,7 +13,7 @@ from knarr.kits.objects import Object
 from knarr.network.values import (
     CANONICAL_IPV4,
     Warn,
-    ignore,
+    ignore_warning,
     parse_address,
     parse_each,
     parse_network,
@@ -142,7 +142,7 @@ class Backends:
         return [(endpoint, number) for (_, number), endpoint in sorted(found.items())]
 
 
-def parse_service(item: Object, warn: Warn = ignore) -> Service:
+def parse_service(item: Object, warn: Warn = ignore_warning) -> Service:
     meta, spec = item["metadata"], item.get("spec", {})
     kind = spec.get("type", "ClusterIP")
     cluster = spec.get("clusterIPs") or ([spec["clusterIP"]] if spec.get("clusterIP") else [])
@@ -153,9 +153,9 @@ def parse_service(item: Object, warn: Warn = ignore) -> Service:
     # Skip addresses with ipMode Proxy, whose traffic must pass through the load balancer.
     direct = [each["ip"] for each in ingress if each.get("ip") and each.get("ipMode") != "Proxy"]
     balancers = parse_addresses(direct, warn)
-    external_ips = truncate(EXTERNAL_IPS_MAX, spec.get("externalIPs") or [], "externalIPs", warn)
+    external_ips = truncate_with_warning(EXTERNAL_IPS_MAX, spec.get("externalIPs") or [], "externalIPs", warn)
     external = [*parse_addresses(external_ips, warn), *balancers]
-    sources = truncate(SOURCE_RANGES_MAX, source_ranges(item), "source ranges", warn)
+    sources = truncate_with_warning(SOURCE_RANGES_MAX, source_ranges(item), "source ranges", warn)
     local = spec.get("externalTrafficPolicy") == "Local" and (kind in ("NodePort", "LoadBalancer") or bool(external))
     affinity = 0
     if spec.get("sessionAffinity") == "ClientIP":
@@ -191,7 +191,7 @@ def granted_ports(ingress: list[Object]) -> frozenset[tuple[str, int]] | None:
     return frozenset(((port.get("protocol") or "TCP").lower(), port.get("port")) for port in ports) or None
 
 
-def truncate(count: int, values: list[str], what: str, warn: Warn) -> list[str]:
+def truncate_with_warning(count: int, values: list[str], what: str, warn: Warn) -> list[str]:
     if len(values) > count:
         warn(f"only the first {count} {what} are used")
     return values[:count]
@@ -214,7 +214,7 @@ def parse_service_port(port: Object) -> ServicePort:
     return ServicePort(port.get("name") or "", protocol, number, node_port)
 
 
-def parse_slice(item: Object, node: str, warn: Warn = ignore) -> Slice:
+def parse_slice(item: Object, node: str, warn: Warn = ignore_warning) -> Slice:
     """Parse an EndpointSlice for the given node. An endpoint without conditions is ready and serving."""
     meta = item["metadata"]
     service = (meta.get("labels") or {}).get(SERVICE_NAME, "")

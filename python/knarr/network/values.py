@@ -26,7 +26,7 @@ MAPPED_PREFIX_BITS = 96
 PORT_MAX = 65535
 
 
-def ignore(_message: str) -> None:
+def ignore_warning(_message: str) -> None:
     """The `Warn` of callers that have no use for the messages."""
 
 

@@ -28,7 +28,7 @@ WARNINGS_PER_EVENT = 3
 REJECTED_SECONDS_MAX = 10.0
 """How long a watch may be rejected before it counts as lost. A restarted master may reject it briefly."""
 
-Record = Callable[[Event], None]
+RecordEvent = Callable[[Event], None]
 
 
 def pod_warning(pod: Object, reason: str, message: str) -> Event:
@@ -43,7 +43,7 @@ class Watch:
         self,
         client: Client,
         resource: Resource,
-        record: Record,
+        record: RecordEvent,
         changed: Latch,  # set after each call of `put` or `remove` that does not return False
         put: Callable[[Object, Warn], object],
         remove: Callable[[Key], object],

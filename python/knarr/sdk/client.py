@@ -29,7 +29,7 @@ from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import PatchBody, PatchType
 from knarr.client.resources import PODS
-from knarr.client.watch import changes, states
+from knarr.client.watch import watch_changes, watch_object
 from knarr.client.wire import Wire
 from knarr.sdk.kinds import Kinds, Target, format_selector
 from knarr.sdk.log_search import LogSearch
@@ -201,7 +201,7 @@ class Client(LogSearch):
                 for item in items:
                     yield Event("ADDED", item)
         labels, fields = format_selector(labels), format_selector(fields)
-        events = changes(self._http, resource, scope, revision, labels=labels, fields=fields, deadline=deadline)
+        events = watch_changes(self._http, resource, scope, revision, labels=labels, fields=fields, deadline=deadline)
         try:
             async for event in events:
                 yield Event(*event)
@@ -225,7 +225,7 @@ class Client(LogSearch):
         test = parse(condition) if condition not in ("create", "delete") else lambda _: must_exist
         found = await self._kinds.target(target, "", namespace)
         last = None
-        async for state in states(self._http, found.resource, found.namespace, found.name, timeout):
+        async for state in watch_object(self._http, found.resource, found.namespace, found.name, timeout):
             if state is not None:
                 last = state
                 if test(state):
@@ -348,7 +348,7 @@ class Client(LogSearch):
     async def evict(self, pod: Any, *, namespace: str | None = None, grace_period: int | None = None) -> None:
         """Evict a pod, like draining a node does. Raises TooManyRequests if a disruption budget forbids it now."""
         found = await self._kinds.target(pod, "", namespace, "pod")
-        await drain.evict(self._http, found.namespace, found.name, drain.Options(grace_period=grace_period))
+        await drain.evict(self._http, found.namespace, found.name, drain.DrainOptions(grace_period=grace_period))
 
     def _write_params(self, dry_run: bool) -> dict[str, str]:
         params = {"fieldManager": self._manager, "fieldValidation": "Strict"}
@@ -408,7 +408,7 @@ class Client(LogSearch):
     # ---- pods ----
 
     async def _resolve_pod(
-        self, target: Any, namespace: str | None, order: workloads.Order = workloads.exec_sort_key
+        self, target: Any, namespace: str | None, order: workloads.PodSortKey = workloads.exec_sort_key
     ) -> tuple[Target, Any, Any]:
         """Resolve a target to a pod. For a workload or Service, also returns that object and the chosen pod."""
         found = await self._kinds.target(target, "", namespace, "pod")

@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from knarr.client.discovery import Served, discover, find_by_name
+from knarr.client.discovery import ServedResource, discover, find_by_name
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Resource
@@ -34,10 +34,10 @@ class Kinds:
     def __init__(self, client: HttpClient, namespace: str) -> None:
         self._client = client
         self._namespace = namespace
-        self._served: list[Served] = []
-        self._found: dict[str, Served] = {}
+        self._served: list[ServedResource] = []
+        self._found: dict[str, ServedResource] = {}
 
-    async def find(self, kind: Any) -> Served:
+    async def find(self, kind: Any) -> ServedResource:
         """Resolve a kind. kind: a word as in kubectl, an object, or a class of knarr.types. Raises InputError."""
         if isinstance(kind, Resource):
             word = f"{kind.api_version}/{kind.kind}"

@@ -9,7 +9,7 @@ from typing import Any
 
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
-from knarr.client.log_search import LogLine, LogNotice, Moment, nanoseconds, pod_or_workload, search
+from knarr.client.log_search import LogLine, LogNotice, Moment, pod_or_workload, search, to_unix_nanoseconds
 from knarr.logs.query import LogQuery
 from knarr.sdk.kinds import ALL, Kinds, format_selector
 
@@ -68,8 +68,8 @@ class LogSearch:
             component=component,
             grep=grep,
             where=_where_conditions(where),
-            since=nanoseconds("since", since),
-            until=nanoseconds("until", until),
+            since=to_unix_nanoseconds("since", since),
+            until=to_unix_nanoseconds("until", until),
             tail=tail,
             limit=limit,
             follow=follow,

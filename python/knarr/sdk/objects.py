@@ -12,7 +12,7 @@ from yaml.representer import Representer, SafeRepresenter
 from knarr.client.errors import ApiError
 from knarr.client.errors import InputError as InputError
 from knarr.client.kubeconfig import did_you_mean
-from knarr.files.documents import SUFFIXES, documents, flatten, manifest_files
+from knarr.files.documents import SUFFIXES, documents, flatten_lists, manifest_files
 
 
 class Object(dict[str, Any]):
@@ -100,7 +100,7 @@ def _parse_documents(text: str | bytes, where: str) -> list[Object]:
 
 
 def _unpack_lists(document: Any, where: str) -> list[Object]:
-    items = list(flatten(document))
+    items = list(flatten_lists(document))
     for item in items:
         if not isinstance(item, Mapping):
             raise InputError(f"{where}: an object has fields, this is {type(item).__name__}")

@@ -14,7 +14,7 @@ from knarr.client.containers.remote import STDIN as STDIN
 from knarr.client.containers.remote import STDOUT as STDOUT
 from knarr.client.containers.remote import CommandFailed as CommandFailed
 from knarr.client.containers.remote import Session as Session
-from knarr.client.wire import lines
+from knarr.client.wire import split_lines
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ class Logs:
         return b"".join([chunk async for chunk in self._chunks()]).decode(errors="replace")
 
     async def __aiter__(self) -> AsyncIterator[str]:
-        async for line in lines(self._chunks()):
+        async for line in split_lines(self._chunks()):
             yield line.decode(errors="replace")
 
 

@@ -11,7 +11,7 @@ from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, overl
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Params
-from knarr.client.wire import Blocking, Wire, each, finish
+from knarr.client.wire import Blocking, Wire, finish, iterate_blocking
 from knarr.sdk.client import PAGE, Client, Event, K, Selector
 from knarr.sdk.informer import Index, SyncInformer
 from knarr.sdk.streams import Ended, Session
@@ -86,7 +86,7 @@ class SyncHttp:
         return finish(self._http.call(method, path, params, body, content_type))
 
     def stream(self, path: str, **options: Any) -> Iterator[bytes]:
-        return each(self._http.stream(path, **options))
+        return iterate_blocking(self._http.stream(path, **options))
 
 
 def _blocking(
@@ -108,7 +108,7 @@ def _blocking_iterator(
 
     @wraps(method)
     def iterate(self: SyncClient, /, *arguments: P.args, **options: P.kwargs) -> Iterator[T]:
-        return each(method(self._client, *arguments, **options))
+        return iterate_blocking(method(self._client, *arguments, **options))
 
     return iterate
 
@@ -150,7 +150,7 @@ class SyncClient:
         return finish(self._client.get(kind, name, namespace))
 
     def watch(self, kind: Any, namespace: str | None = None, **options: Any) -> Iterator[Event]:
-        return each(self._client.watch(kind, namespace, **options))
+        return iterate_blocking(self._client.watch(kind, namespace, **options))
 
     def informer(
         self,
@@ -178,7 +178,7 @@ class SyncClient:
     def logs(self, pod: Any, container: str = "", *, follow: bool = False, **options: Any) -> str | Iterator[str]:
         """The text, or with `follow` the lines as they arrive."""
         logs = self._client.logs(pod, container, follow=follow, **options)
-        return each(aiter(logs)) if follow else finish(logs._all())
+        return iterate_blocking(aiter(logs)) if follow else finish(logs._all())
 
     wait = _blocking(Client.wait)
     why = _blocking(Client.why)

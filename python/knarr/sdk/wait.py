@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from knarr.client.conditions import Test, parse_condition
+from knarr.client.conditions import Predicate, parse_condition
 from knarr.client.errors import InputError
 from knarr.client.kubeconfig import did_you_mean
 
@@ -25,7 +25,7 @@ class WaitTimeout(TimeoutError):
         return type(self), (str(self), self.last)
 
 
-def parse(condition: Condition) -> Test:
+def parse(condition: Condition) -> Predicate:
     """The test for `condition=TYPE[=STATUS]`, `jsonpath={.a.b}[=VALUE]` or a function. The caller handles `delete` and
     `create`. Raises InputError."""
     if callable(condition):

@@ -244,7 +244,7 @@ class _Loop(asyncio.SelectorEventLoop):
     """A loop whose timers follow a clock that can jump."""
 
     def time(self) -> float:
-        return super().time() + clock.ahead()
+        return super().time() + clock.offset_seconds()
 
 
 async def _until_next_timer() -> float:

@@ -22,7 +22,7 @@ FAULTS = {
         "unmount-volumes", {}, ("agent/local_volumes.py", "path is None and (is_recorded or was_created)", "False")
     ),
     "no-majority-check": Fault("remove-wrong-master", {"apiserver/membership.py": ("require_majority_without",)}),
-    "no-record": Fault("delete", {"cluster/store_guard.py": ("local_problem", "required_checkpoint")}),
+    "no-record": Fault("delete", {"cluster/store_guard.py": ("local_file_problem", "required_checkpoint")}),
     "old-masters-serve": Fault(
         "lose-two-masters",
         {

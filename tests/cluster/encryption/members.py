@@ -89,7 +89,7 @@ def main(directory: Path, change: str, previous_key: str) -> None:
     def write_and_die(path: Path, data: bytes, mode: int) -> None:
         write(path, data, mode)
         # Only the first key counts: a rotation that dies before it has begun adds another one at its next attempt.
-        content = encryption_file.read(path)[0].id if path.name == encryption_file.NAME else data
+        content = encryption_file.read_keys(path)[0].id if path.name == encryption_file.NAME else data
         die_once(steps, f"{path.name} {content!r}")
 
     encryption_file.write_atomic, manager._GRACE_SECONDS = write_and_die, 0

@@ -7,7 +7,7 @@ import stat
 from pathlib import Path
 
 import pytest
-from knarr.files.encryption_file import Key, KeyFile, read, render
+from knarr.files.encryption_file import Key, KeyFile, read_keys, render
 from knarr.files.kube_file import KubeFileError
 
 OLD, NEW = Key(bytes(range(32))), Key(bytes(range(1, 33)))
@@ -44,7 +44,7 @@ def test_a_wrong_file_is_rejected_with_its_line(old: str, new: str, line: int, p
     path = tmp_path / "keys.yaml"
     path.write_text(FILE.replace(old, new))
     with pytest.raises(KubeFileError) as raised:
-        read(path)
+        read_keys(path)
     message = str(raised.value)
     assert message.startswith(f"{path}, line {line}: ") and problem in message and SECRET[:20] not in message
 
@@ -60,7 +60,7 @@ def test_a_new_key_goes_first_and_a_link_is_followed(tmp_path: Path) -> None:
     file.make_current(OLD)
     assert target.read_text() == FILE  # so it may be read-only
     file.make_current(NEW)
-    assert [(key.name, key) for key in read(target)] == [(NEW.id, NEW), ("key1", OLD)]
+    assert [(key.name, key) for key in read_keys(target)] == [(NEW.id, NEW), ("key1", OLD)]
     assert stat.S_IMODE(target.stat().st_mode) == 0o600
 
 

@@ -105,7 +105,7 @@ class VictoriaLogs(Server):
     def get(self, path: str, endpoint: LogEndpoint | None = None) -> bytes:
         endpoint = endpoint or self.endpoint
         https = urllib.request.HTTPSHandler(context=log_credentials.tls_context(endpoint))
-        request = urllib.request.Request(endpoint.url + path, headers=log_credentials.headers(endpoint))
+        request = urllib.request.Request(endpoint.url + path, headers=log_credentials.read_headers(endpoint))
         with urllib.request.build_opener(https, urllib.request.ProxyHandler({})).open(request) as response:
             return response.read()
 

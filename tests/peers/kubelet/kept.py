@@ -7,7 +7,7 @@ from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from knarr.kits.text.quantity import milli, quantity, whole
+from knarr.kits.text.quantity import milli_value, quantity, whole_value
 
 from tests.peers.kubelet.cases import all_cases
 
@@ -47,7 +47,7 @@ def _same_quantity(kubelet: str | None, knarr: str | None) -> bool:
     """After rounding up to thousandths of a core, or to bytes."""
     if not (kubelet and knarr):
         return False
-    rounded = whole if quantity(kubelet) > 1 << 20 else milli
+    rounded = whole_value if quantity(kubelet) > 1 << 20 else milli_value
     return rounded(quantity(kubelet)) == rounded(quantity(knarr))
 
 

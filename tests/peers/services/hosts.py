@@ -64,7 +64,7 @@ def create() -> None:
 def open_sockets(host: str, protocols: list[str], port: int = 0) -> list[socket.socket]:
     """Non-blocking sockets of `node`, `outside` or a pod."""
     path = netns.OWN if host == "node" else f"/run/netns/{'far' if host.startswith('far') else host}"
-    with open(path, "rb") as namespace, netns.entered(namespace.fileno()):
+    with open(path, "rb") as namespace, netns.inside_namespace(namespace.fileno()):
         made = [socket.socket(type=SOCKET_TYPES[protocol] | socket.SOCK_NONBLOCK) for protocol in protocols]
     for each in made if port else ():
         each.bind((ADDRESSES[host], port))

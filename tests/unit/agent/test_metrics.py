@@ -39,7 +39,7 @@ NODE = NodeUsage("n", 10 * SECOND, SECOND, 2, 20 * SECOND, 1000, 600, 50, 20, 5,
 
 
 def test_resource_metrics_are_those_of_metrics_server() -> None:
-    text = prometheus.text(metrics.resource(NODE, [USAGE]))
+    text = prometheus.render_text(metrics.resource(NODE, [USAGE]))
     for line in (
         "# TYPE container_cpu_usage_seconds_total counter",
         'container_cpu_usage_seconds_total{container="c",namespace="ns",pod="p"} 2.0 9000',
@@ -54,7 +54,7 @@ def test_resource_metrics_are_those_of_metrics_server() -> None:
 
 def test_cadvisor_s_names_carry_containers_and_networks() -> None:
     disks = {"/dev/sda": DiskIo("8:0", 10, 5120, 20, 10240)}
-    lines = prometheus.text(metrics.cadvisor(NODE, [USAGE], disks)).splitlines()
+    lines = prometheus.render_text(metrics.cadvisor(NODE, [USAGE], disks)).splitlines()
 
     def value(metric: str, **labels: str) -> str:
         wanted = [f'{key}="{text}"' for key, text in labels.items()]

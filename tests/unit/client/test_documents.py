@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from knarr.client.kubeconfig import ConfigError, load_kubeconfig
 from knarr.codec import YamlError
-from knarr.files.documents import documents, flatten
+from knarr.files.documents import documents, flatten_lists
 
 KUBECONFIG = """current-context: c
 contexts:
@@ -56,7 +56,9 @@ def test_a_syntax_error_names_its_line_after_the_earlier_documents() -> None:
 
 def test_items_of_a_typed_list_get_its_kind() -> None:
     typed = {"apiVersion": "v1", "kind": "ConfigMapList", "items": [{"data": {}}]}
-    assert list(flatten({"kind": "List", "items": [typed]})) == [{"apiVersion": "v1", "kind": "ConfigMap", "data": {}}]
+    assert list(flatten_lists({"kind": "List", "items": [typed]})) == [
+        {"apiVersion": "v1", "kind": "ConfigMap", "data": {}}
+    ]
 
 
 def test_a_kubeconfig_may_be_utf16(tmp_path: Path) -> None:

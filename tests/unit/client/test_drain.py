@@ -19,5 +19,7 @@ async def test_a_pod_that_leaves_with_its_namespace_is_waited_for():
         async with HttpClient(load_kubeconfig(cluster.kubeconfig)) as http:
             pod = await http.get(drain.PODS, "p", "old")
             client.patch("pod/p", {"metadata": {"finalizers": None}}, namespace="old")
-            errors = [error async for error in drain.remove(http, [pod], drain.Options(), said.append, said.append)]
+            errors = [
+                error async for error in drain.remove(http, [pod], drain.DrainOptions(), said.append, said.append)
+            ]
     assert (errors, said) == ([], ["evicting pod old/p", "pod/p evicted"])

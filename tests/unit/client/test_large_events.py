@@ -14,7 +14,7 @@ from knarr.client.informer import ObjectSink
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.large_events import LARGE_BYTES, decode_header
 from knarr.client.resources import PODS
-from knarr.client.wire import lines
+from knarr.client.wire import split_lines
 
 from tests.support.polling import until
 
@@ -78,7 +78,9 @@ async def test_the_server_writes_fields_in_the_order_that_the_sink_expects() -> 
             pod = {"spec": {"containers": [{"name": "c", "image": "i"}]}, "metadata": metadata}
             created = await client.create(PODS, pod, "default")
             assert informer._ITEMS_START.match((await client.request("GET", PODS.path("default"))).decode())
-            header = decode_header(await anext(lines(client.stream(PODS.path("default"), params={"watch": "true"}))))
+            header = decode_header(
+                await anext(split_lines(client.stream(PODS.path("default"), params={"watch": "true"})))
+            )
     assert header and header["object"]["metadata"]["name"] == created["metadata"]["name"]
 
 

@@ -14,7 +14,7 @@ from knarr.client.errors import InputError
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import config_file
 from knarr.files.scheduler_file import create_with_config
-from knarr.load.reading import read as read_scenario
+from knarr.load.reading import parse_documents as read_scenario
 from knarr.scheduler import Snapshot
 
 WORDS = "no on y n Off yes ~ null True 0644 0x1F 0b11 0o7 08 1_000 1.0 1e3 1.5e+3 +.5 .5 -0 007 '5' !!str"

@@ -8,12 +8,12 @@ from pathlib import Path
 from tarfile import CHRTYPE, DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
 
 import pytest
-from knarr.client.containers.unpack import Skip, UnsafeArchiveError, unpack
+from knarr.client.containers.unpack import OnSkip, UnsafeArchiveError, unpack
 
 Entry = tuple[str, bytes, str]
 
 
-def unpack_entries(entries: list[Entry], target: Path, skip: Skip | None = None) -> None:
+def unpack_entries(entries: list[Entry], target: Path, skip: OnSkip | None = None) -> None:
     """An entry is a name, a type, and the content or the target of a link."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as archive:

@@ -10,7 +10,7 @@ import pytest
 from knarr.client.errors import Expired
 from knarr.client.protocol import WatchEvent
 from knarr.client.resources import PODS
-from knarr.client.watch import states
+from knarr.client.watch import watch_object
 
 
 def pod(revision: int, uid: str = "first") -> dict[str, Any]:
@@ -43,6 +43,6 @@ class Server:
 )
 async def test_an_expired_watch_continues_from_a_list(listed: list[Any], between: list[Any]) -> None:
     server: Any = Server(listed)
-    seen, expected = states(server, PODS, "default", "web"), [pod(1), *between, pod(101)]
+    seen, expected = watch_object(server, PODS, "default", "web"), [pod(1), *between, pod(101)]
     assert [await anext(seen) for _ in expected] == expected
     assert server.watched == ["1", "100"]

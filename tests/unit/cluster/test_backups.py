@@ -260,5 +260,5 @@ def test_age_notices_a_missing_last_chunk(size: int) -> None:
     writer.finish()
     assert age.Reader(io.BytesIO(file.getvalue()), [IDENTITY]).read() == bytes(size)
     last = (size - 1) % age.CHUNK_BYTES + 17 if size else 16
-    with pytest.raises(age.Damaged):
+    with pytest.raises(age.DamagedFile):
         age.Reader(io.BytesIO(file.getvalue()[:-last]), [IDENTITY]).read()

@@ -42,7 +42,7 @@ def shell(command: str) -> None:
 def namespace() -> Iterator[None]:
     if os.geteuid() != 0:
         pytest.skip("only root can make a network namespace")
-    with netns.empty():
+    with netns.inside_new_namespace():
         shell("ip address add 192.168.1.10/24 dev lo")
         yield
 

@@ -10,7 +10,7 @@ import pytest
 from knarr.cluster import pod_ranges
 from knarr.cluster.checks import network
 from knarr.cluster.refusal import Refusal
-from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS, added_ranges, combine_ranges
+from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS_RANGES_ANNOTATION, added_ranges, combine_ranges
 
 CONFIG: Any = SimpleNamespace(
     cluster_cidr="10.244.0.0/22", service_cidr="10.96.0.0/16", node_prefix=24, real=True, cri=None
@@ -93,7 +93,10 @@ def test_a_range_that_a_node_uses_is_added_only_as_a_lost_one(monkeypatch):
 
 
 def test_the_warning_begins_at_four_fifths_and_ends_with_a_new_range(monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes = [node(f"n{n}", f"10.244.{n}.0/24", "192.168.1.10", pod_ranges.KNARR_NODE, FOLLOWS) for n in range(3)]
+    nodes = [
+        node(f"n{n}", f"10.244.{n}.0/24", "192.168.1.10", pod_ranges.KNARR_NODE, FOLLOWS_RANGES_ANNOTATION)
+        for n in range(3)
+    ]
     server = Server(monkeypatch, [*nodes, node("hollow")])
     assert pod_ranges.range_shortage(CONFIG) is None
     server.nodes.append(node("kubelet", "10.250.0.0/24"))

@@ -15,7 +15,7 @@ from knarr import Cluster
 from knarr.client.errors import Expired
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
-from knarr.client.looping import Looping
+from knarr.client.looping import AsyncioWire
 from knarr.dashboard import mirror, overview, sources
 from knarr.dashboard.server import serve
 
@@ -40,7 +40,7 @@ def cluster():
         yield made
 
 
-class Recording(Looping):
+class Recording(AsyncioWire):
     """requests: the method and path of all that the dashboard sends to the API server."""
 
     def __init__(self):
@@ -286,7 +286,7 @@ class PanicError(BaseException):
     ("broken", "route", "parts"),
     [
         ("api.diagnose_all", "problems", [None]),
-        ("tables.Rows.page", "table", [None]),
+        ("tables.RowStore.page", "table", [None]),
         ("overview._Projection.page", "overview", ["nodes", "pods"]),
         ("logs.search", "search", [None]),
     ],
@@ -310,7 +310,7 @@ async def test_a_table_shows_that_its_first_list_has_expired_and_recovers(dashbo
         return ((await dashboard.get("table", resource="pods"))["error"] or {}).get("code")
 
     monkeypatch.setattr(mirror, "_RETRY_SECONDS", 0.05)
-    with patch("knarr.dashboard.tables.Rows.page", side_effect=Expired(410, "Expired", "too old")):
+    with patch("knarr.dashboard.tables.RowStore.page", side_effect=Expired(410, "Expired", "too old")):
         assert await until(code) == 410
     await until(lambda: dashboard.names("pods"))
     assert await code() is None
@@ -331,7 +331,7 @@ async def test_sources_stop_when_they_are_idle_or_too_many():
             finally:
                 running.remove(self)
 
-    pool = sources.Sources()
+    pool = sources.SourceCache()
     await pool.get("idle", Source, idle_seconds=0.01)
     await until(lambda: not running)
     made = [await pool.get(key, Source, idle_seconds=900) for key in range(sources.SOURCES_MAX + 1)]

@@ -4,7 +4,7 @@ import json
 
 import pytest
 from knarr.client.errors import Expired
-from knarr.dashboard.tables import Ordering, Rows
+from knarr.dashboard.tables import FilterAndSort, RowStore
 
 
 def table(cells, column="Value", revision="1", **definition):
@@ -16,14 +16,14 @@ def table(cells, column="Value", revision="1", **definition):
 
 
 def listed(response, rows=None):
-    rows = Rows() if rows is None else rows
+    rows = RowStore() if rows is None else rows
     rows.begin()
     rows.finish(rows.page(json.dumps(response).encode())[0])
     return rows
 
 
 def names(rows, *words, **ordering):
-    return [row["name"] for row in rows.window(Ordering(words, **ordering), 0, 100)["rows"]]
+    return [row["name"] for row in rows.window(FilterAndSort(words, **ordering), 0, 100)["rows"]]
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test_a_filter_requires_all_words_and_excludes_those_with_an_exclamation_mark
 
 
 def test_a_window_has_the_counts_of_the_whole_table():
-    window = listed(table(dict.fromkeys("abcde", "x") | {"f": "y"})).window(Ordering(("x",)), 3, 10)
+    window = listed(table(dict.fromkeys("abcde", "x") | {"f": "y"})).window(FilterAndSort(("x",)), 3, 10)
     assert (window["total"], window["matching"], [row["name"] for row in window["rows"]]) == (6, 5, ["d", "e"])
 
 
@@ -64,12 +64,12 @@ def test_events_apply_wherever_the_stream_is_split():
         rows = listed(table({"a": 1, "b": 1}))
         rows.chunk(stream[:cut])
         assert rows.chunk(stream[cut:]) == "5"
-        assert [row["cells"] for row in rows.window(Ordering(), 0, 9)["rows"]] == [("a", "2"), ("c", "1")]
+        assert [row["cells"] for row in rows.window(FilterAndSort(), 0, 9)["rows"]] == [("a", "2"), ("c", "1")]
 
 
 def test_an_error_event_is_raised():
     with pytest.raises(Expired):
-        Rows().chunk(b'{"type":"ERROR","object":{"kind":"Status","code":410}}\n')
+        RowStore().chunk(b'{"type":"ERROR","object":{"kind":"Status","code":410}}\n')
 
 
 def test_a_new_list_removes_what_it_lacks():

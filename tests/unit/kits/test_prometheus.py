@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from knarr.kits.process_metrics import certificate_expiry
-from knarr.kits.prometheus import SERIES_MAX, Counter, Histogram, exponential_buckets, text
+from knarr.kits.prometheus import SERIES_MAX, Counter, Histogram, exponential_buckets, render_text
 
 from tests.support.scrapes import Scrape
 
@@ -14,7 +14,7 @@ def test_a_bucket_includes_its_bound_and_all_lower_buckets() -> None:
     histogram = Histogram("t", "Help.", exponential_buckets(0.5, 2, 2), "a")
     for value in (0.25, 0.5, 0.75, 8):
         histogram.observe(value, '"\n')
-    assert text([histogram.family()]).splitlines()[2:] == [
+    assert render_text([histogram.family()]).splitlines()[2:] == [
         r't_bucket{a="\"\n",le="0.5"} 2',
         r't_bucket{a="\"\n",le="1"} 3',
         r't_bucket{a="\"\n",le="+Inf"} 4',
@@ -27,7 +27,7 @@ def test_values_beyond_the_limit_of_series_are_counted_together() -> None:
     counter = Counter("t", "Help.", "a")
     for number in range(3 * SERIES_MAX):
         counter.increment(str(number))
-    scrape = Scrape(text([counter.family()]))
+    scrape = Scrape(render_text([counter.family()]))
     assert len(scrape.samples) == SERIES_MAX + 1 and scrape.total("t", a="") == 2 * SERIES_MAX
 
 

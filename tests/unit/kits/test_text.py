@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from knarr.kits.text.gofmt import quoted
-from knarr.kits.text.quantity import milli, quantity, whole
+from knarr.kits.text.quantity import milli_value, quantity, whole_value
 
 
 @pytest.mark.parametrize(
@@ -16,7 +16,7 @@ def test_quantities(text: str, value: float) -> None:
 
 
 def test_quantities_round_up() -> None:
-    assert (milli(quantity("1.0001")), whole(quantity("1.1"))) == (1001, 2)
+    assert (milli_value(quantity("1.0001")), whole_value(quantity("1.1"))) == (1001, 2)
     with pytest.raises(ValueError, match="not a quantity"):
         quantity("1x")
 

@@ -20,7 +20,7 @@ def root(tmp_path: Path) -> Path:
 
 
 def test_a_tree_deeper_than_the_limits_of_paths_and_recursion_is_measured_and_removed(root: Path) -> None:
-    with tree.directory(root, ["level"] * 1200, 0o755) as deepest:
+    with tree.open_directory(root, ["level"] * 1200, 0o755) as deepest:
         empty = tree.disk_usage(root)
         tree.create_file("file", os.urandom(8192), 0o644, deepest)
         os.link("file", "again", src_dir_fd=deepest, dst_dir_fd=deepest)

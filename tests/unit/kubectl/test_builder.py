@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kubectl.flags import parse
-from knarr.kubectl.resource.builder import FILES, SELECTOR, documents
+from knarr.kubectl.resource.builder import FILES, SELECTOR, read_raw_objects
 from knarr.kubectl.session import GLOBAL, Session
 
 
@@ -14,7 +14,7 @@ def read(path: Path, text: str, *words: str) -> tuple[list[Any], list[str]]:
     path.write_text(text)
     line = parse([*GLOBAL, *FILES, SELECTOR], ["-f", str(path), *words], command="kubectl apply")
     errors: list[Exception] = []
-    found = [item for _, item in documents(Session(line.flags, "kubectl"), line.flags, errors)]
+    found = [item for _, item in read_raw_objects(Session(line.flags, "kubectl"), line.flags, errors)]
     return found, [str(error).replace(str(path), "FILE") for error in errors]
 
 

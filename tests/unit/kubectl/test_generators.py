@@ -11,8 +11,8 @@ from knarr.kubectl.commands.create.deployment import container_name
 from knarr.kubectl.commands.create.ingress import parse_rules, parse_tls_entries
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.generators import sources
-from knarr.kubectl.generators.objects import metadata, parse_int_or_string, parse_labels, parse_quantities
-from knarr.kubectl.generators.selectors import label_selector
+from knarr.kubectl.generators.objects import build_metadata, parse_int_or_string, parse_labels, parse_quantities
+from knarr.kubectl.generators.selectors import parse_label_selector
 from knarr.values import config_key, label_value, port_name, qualified_name, subdomain, variable
 
 
@@ -49,14 +49,14 @@ def test_unusual_container_names_end_with_random_letters() -> None:
     ],
 )
 def test_label_selector(text: str, selector: dict[str, Any]) -> None:
-    assert label_selector(text) == selector
+    assert parse_label_selector(text) == selector
 
 
 def test_a_selector_that_makes_no_sense() -> None:
     with pytest.raises(CommandError, match="couldn't parse the selector"):
-        label_selector("a=b=c")
+        parse_label_selector("a=b=c")
     with pytest.raises(CommandError, match='"gt" isn\'t supported'):
-        label_selector("a>1")
+        parse_label_selector("a>1")
 
 
 def test_pairs_and_amounts() -> None:
@@ -75,7 +75,7 @@ def test_number_or_name() -> None:
 
 
 def test_metadata_is_in_the_order_of_kubernetes() -> None:
-    assert list(metadata("a", labels={"b": "c"}, annotations={})) == ["name", "labels"]
+    assert list(build_metadata("a", labels={"b": "c"}, annotations={})) == ["name", "labels"]
 
 
 @pytest.mark.parametrize(

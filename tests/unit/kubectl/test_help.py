@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from knarr.kubectl.flags import parse
 from knarr.kubectl.help import EXAMPLES, KUBECTL_ORDER
-from knarr.kubectl.main import _pop_command, names
+from knarr.kubectl.main import _pop_command, command_names
 from knarr.kubectl.session import GLOBAL
 
 BIN = Path(sys.executable).parent
@@ -46,7 +46,7 @@ def test_a_typo_gets_a_suggestion(typed: str, meant: str) -> None:
 
 
 def test_every_command_has_a_place_among_the_suggestions() -> None:
-    assert sorted(KUBECTL_ORDER) == names()
+    assert sorted(KUBECTL_ORDER) == command_names()
 
 
 @pytest.mark.parametrize(

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.client.drain import Options, Verdict, drain_verdict
+from knarr.client.drain import DrainOptions, DrainVerdict, drain_verdict
 from knarr.client.errors import NotFound
-from knarr.kits.text.gofmt import duration
+from knarr.kits.text.gofmt import format_go_duration
 from knarr.kubectl.commands.taint import apply_taints, parse_taints
 from knarr.kubectl.errors import CommandError
 
@@ -45,23 +45,25 @@ def pod(*, owner: str = "", phase: str = "Running", volumes: Any = (), annotatio
 
 
 def test_pods_that_must_leave() -> None:
-    assert drain_verdict(pod(owner="ReplicaSet"), Options()) == Verdict()
-    assert drain_verdict(pod(phase="Failed"), Options()) == Verdict()
-    assert not drain_verdict(pod(annotations={"kubernetes.io/config.mirror": "x"}), Options(force=True)).remove
+    assert drain_verdict(pod(owner="ReplicaSet"), DrainOptions()) == DrainVerdict()
+    assert drain_verdict(pod(phase="Failed"), DrainOptions()) == DrainVerdict()
+    assert not drain_verdict(pod(annotations={"kubernetes.io/config.mirror": "x"}), DrainOptions(force=True)).remove
     local = pod(owner="ReplicaSet", volumes=[{"name": "v", "emptyDir": {}}])
-    assert "--delete-emptydir-data" in drain_verdict(local, Options()).error
-    assert drain_verdict(local, Options(delete_emptydir_data=True)).remove
-    assert "--force" in drain_verdict(pod(), Options()).error
-    assert drain_verdict(pod(), Options(force=True)).warning == "deleting Pods that declare no controller"
+    assert "--delete-emptydir-data" in drain_verdict(local, DrainOptions()).error
+    assert drain_verdict(local, DrainOptions(delete_emptydir_data=True)).remove
+    assert "--force" in drain_verdict(pod(), DrainOptions()).error
+    assert drain_verdict(pod(), DrainOptions(force=True)).warning == "deleting Pods that declare no controller"
 
 
 def test_the_pod_of_a_daemon_set_stays_unless_it_is_an_orphan() -> None:
     item, missing = pod(owner="DaemonSet"), NotFound(404, "NotFound", "no such DaemonSet")
-    assert "--ignore-daemonsets" in drain_verdict(item, Options()).error
-    assert drain_verdict(item, Options(ignore_daemonsets=True)) == Verdict(False, "ignoring DaemonSet-managed Pods")
-    assert drain_verdict(item, Options(ignore_daemonsets=True), missing).error == "no such DaemonSet"
-    assert drain_verdict(item, Options(force=True), missing).remove
+    assert "--ignore-daemonsets" in drain_verdict(item, DrainOptions()).error
+    assert drain_verdict(item, DrainOptions(ignore_daemonsets=True)) == DrainVerdict(
+        False, "ignoring DaemonSet-managed Pods"
+    )
+    assert drain_verdict(item, DrainOptions(ignore_daemonsets=True), missing).error == "no such DaemonSet"
+    assert drain_verdict(item, DrainOptions(force=True), missing).remove
 
 
 def test_durations() -> None:
-    assert [duration(seconds) for seconds in (0.5, 5, 90, 3600)] == ["500ms", "5s", "1m30s", "1h0m0s"]
+    assert [format_go_duration(seconds) for seconds in (0.5, 5, 90, 3600)] == ["500ms", "5s", "1m30s", "1h0m0s"]

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from knarr import _core
 from knarr.api._names import complete_kind
 from knarr.api.apps.v1.deployment import KIND
-from knarr.client.discovery import Served
+from knarr.client.discovery import ServedResource
 from knarr.client.protocol import Resource
 from knarr.kubectl.apply import create_patch as patches
 from knarr.kubectl.apply.patch_schema import Schema, find_schema
@@ -229,7 +229,9 @@ def test_custom_kinds_have_no_schema() -> None:
 
 def test_a_field_of_a_newer_server_needs_a_merge_patch() -> None:
     """Nobody knows how its lists are merged, so they are replaced."""
-    place = Place(Served(Resource("", "v1", "pods", "Pod"), frozenset(), frozenset(), frozenset(), preferred=True))
+    place = Place(
+        ServedResource(Resource("", "v1", "pods", "Pod"), frozenset(), frozenset(), frozenset(), preferred=True)
+    )
     old, new = ({"spec": {"future": {"list": [{"name": name}]}}} for name in "ab")
     assert two_way_patch(place, old, new) == ("merge", new)
     assert three_way_patch(place, new, old) == ("merge", new)
@@ -254,7 +256,7 @@ def pod(images: dict[str, str], **labels: str) -> Object:
 def test_apply_without_overwrite_fails_only_for_fields_that_others_changed(desired, live, field):
     applied = with_last_applied(pod({"a": "1", "b": "1"}, k="1"))["metadata"]["annotations"]
     live["metadata"] |= {"annotations": applied, "resourceVersion": "7"}
-    place = Place(Served(Resource("", "v1", "pods", "Pod"), (), frozenset(), frozenset(), True), "here", "web")
+    place = Place(ServedResource(Resource("", "v1", "pods", "Pod"), (), frozenset(), frozenset(), True), "here", "web")
     session = Mock()
     update = Patcher(session, place, with_last_applied(desired), {}, overwrite=False)
     if field:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from knarr.client.errors import InputError
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.remote.ports import Port, parse_listen_addresses, parse_ports
+from knarr.kubectl.remote.ports import PortMapping, parse_listen_addresses, parse_ports
 
 POD = {
     "kind": "Pod",
@@ -29,23 +29,28 @@ SERVICE = {
 @pytest.mark.parametrize(
     ("word", "port"),
     [
-        ("8080", Port(8080, 8080)),
-        ("8888:5000", Port(8888, 5000)),
-        (":5000", Port(0, 5000)),
-        ("http", Port(8080, 8080)),
-        ("8888:http", Port(8888, 8080)),
-        (":http", Port(0, 8080)),
+        ("8080", PortMapping(8080, 8080)),
+        ("8888:5000", PortMapping(8888, 5000)),
+        (":5000", PortMapping(0, 5000)),
+        ("http", PortMapping(8080, 8080)),
+        ("8888:http", PortMapping(8888, 8080)),
+        (":http", PortMapping(0, 8080)),
     ],
 )
-def test_ports_of_a_pod(word: str, port: Port) -> None:
+def test_ports_of_a_pod(word: str, port: PortMapping) -> None:
     assert parse_ports([word], POD, POD) == [port]
 
 
 @pytest.mark.parametrize(
     ("word", "port"),
-    [("80", Port(80, 8080)), ("front", Port(80, 8080)), (":front", Port(0, 8080)), ("8888:90", Port(8888, 90))],
+    [
+        ("80", PortMapping(80, 8080)),
+        ("front", PortMapping(80, 8080)),
+        (":front", PortMapping(0, 8080)),
+        ("8888:90", PortMapping(8888, 90)),
+    ],
 )
-def test_ports_of_a_service_mean_those_behind_it(word: str, port: Port) -> None:
+def test_ports_of_a_service_mean_those_behind_it(word: str, port: PortMapping) -> None:
     assert parse_ports([word], SERVICE, POD) == [port]
 
 

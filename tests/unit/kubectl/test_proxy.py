@@ -11,9 +11,9 @@ import pytest
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.tunnel import Tunnel
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.proxy.server import Filter, Server, compile_patterns
+from knarr.kubectl.proxy.server import ProxyServer, RequestFilter, compile_patterns
 
-FILTER = Filter(
+FILTER = RequestFilter(
     compile_patterns("^.*"),
     compile_patterns("^localhost$"),
     compile_patterns("^/api/.*/exec,^/secret"),
@@ -39,7 +39,7 @@ async def ask(request: bytes, headers: tuple[tuple[str, str], ...] = ()) -> tupl
     server = await asyncio.start_server(api, "127.0.0.1", 0)
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     upstream = Tunnel(Connection((url,), token="t", headers=headers))
-    proxy = Server(upstream, FILTER, api_prefix="/", server_path="", files=None, static_prefix="/static/")
+    proxy = ProxyServer(upstream, FILTER, api_prefix="/", server_path="", files=None, static_prefix="/static/")
     listener = await asyncio.start_server(proxy.serve, "127.0.0.1", 0)
     reader, writer = await asyncio.open_connection(*listener.sockets[0].getsockname())
     writer.write(request)

@@ -11,27 +11,27 @@ from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
 from knarr.load.host import connection_budget, is_local
 from knarr.load.html_report import comparison_page, render_page
-from knarr.load.report import compare, format_result
-from knarr.load.server_metrics import Metrics
-from knarr.load.server_metrics import rows as served
-from knarr.load.slo import FAILED, Call, Recorder, percentile
+from knarr.load.report import format_comparison, format_result
+from knarr.load.server_metrics import MetricsScrape
+from knarr.load.server_metrics import latency_rows as served
+from knarr.load.slo import FAILED, CallKind, LatencyRecorder, percentile
 
 
 @pytest.mark.parametrize(
     ("call", "latencies", "held"),
     [
-        (Call("create", "pods"), [0.1] * 99 + [9.0], True),
-        (Call("create", "pods"), [0.1] * 98 + [1.1] * 2, False),
-        (Call("create", "pods"), [0.1] * 98 + [FAILED] * 2, False),
-        (Call("list", "pods", "namespace"), [4.9], True),
-        (Call("list", "pods", "namespace"), [5.1], False),
-        (Call("list", "pods", "cluster"), [29.0], True),
-        (Call("start", "pods"), [5.1], False),
-        (Call("watch", "pods", "cluster"), [FAILED], True),
+        (CallKind("create", "pods"), [0.1] * 99 + [9.0], True),
+        (CallKind("create", "pods"), [0.1] * 98 + [1.1] * 2, False),
+        (CallKind("create", "pods"), [0.1] * 98 + [FAILED] * 2, False),
+        (CallKind("list", "pods", "namespace"), [4.9], True),
+        (CallKind("list", "pods", "namespace"), [5.1], False),
+        (CallKind("list", "pods", "cluster"), [29.0], True),
+        (CallKind("start", "pods"), [5.1], False),
+        (CallKind("watch", "pods", "cluster"), [FAILED], True),
     ],
 )
-def test_levels(call: Call, latencies: list[float], held: bool) -> None:
-    recorder = Recorder()
+def test_levels(call: CallKind, latencies: list[float], held: bool) -> None:
+    recorder = LatencyRecorder()
     for seconds in latencies:
         recorder.add(call, recorder.began, seconds)
     [row] = recorder.rows()
@@ -46,9 +46,9 @@ def test_percentiles_are_nearest_ranks() -> None:
 
 
 def test_a_result_is_shown_as_text_page_and_comparison() -> None:
-    recorder = Recorder()
+    recorder = LatencyRecorder()
     for at, seconds in enumerate([0.01, 0.02, FAILED]):
-        recorder.add(Call("create", "pods"), recorder.began + at, seconds)
+        recorder.add(CallKind("create", "pods"), recorder.began + at, seconds)
     result = {
         "scenario": "<b>", "server": "https://x", "version": "v1", "nodes": 2, "seconds": 3.0, "held": False,
         "began": "now", "calls": recorder.rows(),
@@ -77,8 +77,8 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
     assert len(plots) == 4
     for plot in plots:
         assert xml.dom.minidom.parseString(f"<svg{plot}</svg>").getElementsByTagName("circle")
-    assert "create pods  20.0 ms  20.0 ms  failed  failed  -    MISSED   MISSED" in compare(result, result)
-    assert "control plane  1.0 s  1.0 s  1.00  9 MiB     9 MiB     1.00" in compare(result, result)
+    assert "create pods  20.0 ms  20.0 ms  failed  failed  -    MISSED   MISSED" in format_comparison(result, result)
+    assert "control plane  1.0 s  1.0 s  1.00  9 MiB     9 MiB     1.00" in format_comparison(result, result)
     assert "control plane" in comparison_page(result, result)
     assert shown.index("service levels are MISSED") < shown.index("missed: create pods") < shown.index("<table>")
     assert ">limit 1 s<" in plots[0] and ">killed etcd<" in plots[0]
@@ -102,9 +102,9 @@ process_resident_memory_bytes 1.048576e+06
 
 
 def test_the_servers_own_histograms_are_judged_by_what_a_run_added() -> None:
-    def metrics(half: int, one: int, all: int) -> Metrics:
+    def metrics(half: int, one: int, all: int) -> MetricsScrape:
         text = METRICS.replace("RESOURCE", 'group="",resource="pods"').replace("HALF", str(half))
-        return Metrics(text.replace("ONE", str(one)).replace("ALL", str(all)))
+        return MetricsScrape(text.replace("ONE", str(one)).replace("ALL", str(all)))
 
     before = metrics(10, 10, 20)
     assert (before.cpu, before.memory) == (12.5, 1 << 20)
@@ -119,10 +119,10 @@ def test_the_servers_own_histograms_are_judged_by_what_a_run_added() -> None:
 
 
 def test_a_gap_ends_with_the_first_change_that_began_after_the_fault() -> None:
-    recorder = Recorder()
+    recorder = LatencyRecorder()
     for at, seconds in ((0.9, 0.3), (1.1, FAILED), (1.5, 0.2), (1.6, 0.05)):
-        recorder.add(Call("create", "pods"), recorder.began + at, seconds)
-    recorder.add(Call("list", "pods"), recorder.began + 1.01, 0.01)
+        recorder.add(CallKind("create", "pods"), recorder.began + at, seconds)
+    recorder.add(CallKind("list", "pods"), recorder.began + 1.01, 0.01)
     assert recorder.gap(1.0) == pytest.approx(0.65)
     assert recorder.gap(2.0) is None
 

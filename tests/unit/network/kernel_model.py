@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from knarr.network.elements import Chain, DesiredState, Elements, difference
-from knarr.network.merging import merge
+from knarr.network.elements import Chain, DesiredState, Elements, diff_elements
+from knarr.network.merging import merge_maps
 
 
 def merge_elements(parts: list[Elements]) -> Elements:
     """The elements of all parts, from scratch. If two claim the same key, the first gets it."""
-    return Elements(merge(part.maps for part in parts), {chain for part in parts for chain in part.chains})
+    return Elements(merge_maps(part.maps for part in parts), {chain for part in parts for chain in part.chains})
 
 
 class KernelModel:
@@ -20,7 +20,7 @@ class KernelModel:
         """Returns the number of changed elements. Fails where the kernel would reject the change."""
         changes = desired.take()
         if changes is None:
-            self.maps, self.chains, changes = {}, set(), difference({}, set(), desired.whole())
+            self.maps, self.chains, changes = {}, set(), diff_elements({}, set(), desired.whole())
         self.chains.update(changes.chains)
         self.maps = {name: {} for name in changes.maps} | self.maps
         for name, key in changes.delete:

@@ -18,12 +18,12 @@ from knarr.network.elements import (
     Elements,
     affinity_ids,
     assign_numbers,
-    difference,
+    diff_elements,
     service_elements,
 )
 from knarr.network.linux import conntrack
 from knarr.network.nft import base, render_commands
-from knarr.network.service_proxy.service_state import State
+from knarr.network.service_proxy.service_state import ServiceState
 from knarr.network.services import (
     Backends,
     Endpoint,
@@ -185,7 +185,7 @@ def test_hints_prefer_this_node_then_its_zone(hints: tuple[str, ...], zone: str,
     unready = {"addresses": ["10.0.0.9"], "conditions": {"ready": False}}
     metadata = {"namespace": "d", "name": "web", "labels": {"kubernetes.io/service-name": "web"}}
     item = {"metadata": metadata, "ports": [{"port": 80}]}
-    state = State("here")
+    state = ServiceState("here")
     state.put_service(item | {"spec": {"clusterIP": "10.96.0.5", "ports": item["ports"]}}, print)
     state.put_slice(item | {"endpoints": [*map(endpoint, range(2), hints), unready]}, print)
     state.sync_all(None)
@@ -202,7 +202,7 @@ def test_a_udp_flow_stays_with_a_terminating_endpoint_as_long_as_that_serves(ser
     made = service_elements(service(ports=(ServicePort("", "udp", 53),)), behind, {})
     assert made.chains == {BalancingChain(1)}, "new flows go to the ready one"
     flow = conntrack.Flow(("10.96.0.5", 53), (ending.address, 53))
-    targets = conntrack.UdpTargets().update([], difference({}, set(), made).add)
+    targets = conntrack.UdpTargets().update([], diff_elements({}, set(), made).add)
     assert conntrack.is_stale_flow(flow, targets) != serving
 
 
@@ -282,7 +282,7 @@ maps = st.dictionaries(
 def test_a_difference_leads_from_one_to_the_other(
     before: dict[str, dict[str, str]], after: dict[str, dict[str, str]]
 ) -> None:
-    changes = difference(before, set(), Elements(after))
+    changes = diff_elements(before, set(), Elements(after))
     state = {name: dict(entries) for name, entries in before.items()}
     for name, key in changes.delete:
         del state[name][key]
@@ -290,7 +290,7 @@ def test_a_difference_leads_from_one_to_the_other(
         assert key not in state.setdefault(name, {})
         state[name][key] = value
     assert {n: e for n, e in state.items() if e} == {n: e for n, e in after.items() if e}
-    assert not difference(after, set(), Elements(after))
+    assert not diff_elements(after, set(), Elements(after))
 
 
 def test_the_first_service_keeps_an_address_that_two_claim() -> None:
@@ -299,7 +299,7 @@ def test_the_first_service_keeps_an_address_that_two_claim() -> None:
 
 
 def test_commands_delete_before_they_add() -> None:
-    changes = difference(
+    changes = diff_elements(
         {"services": {"a": "goto of_1"}},
         {BalancingChain(1)},
         Elements({"services": {"a": "goto of_2"}}, {BalancingChain(2)}),

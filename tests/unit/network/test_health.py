@@ -8,7 +8,7 @@ import json
 import socket
 
 import pytest
-from knarr.network.service_proxy.health import UPDATE_SECONDS_MAX, HealthPorts, count_local_endpoints, is_eligible
+from knarr.network.service_proxy.health import UPDATE_SECONDS_MAX, HealthPorts, count_local_endpoints, is_node_eligible
 from knarr.network.service_proxy.metrics import SYNC
 from knarr.network.services import Backends, Endpoint, Slice
 
@@ -60,16 +60,16 @@ async def test_the_proxys_port_fails_when_updates_do_and_drains_a_node_that_will
 
     async with HealthPorts(port, lambda: now) as health:
         await health.apply({})
-        health.begin_update(is_eligible({}))
+        health.begin_update(is_node_eligible({}))
         assert await codes() == [200, 200, 404]
         now = UPDATE_SECONDS_MAX
-        health.begin_update(is_eligible({}))
+        health.begin_update(is_node_eligible({}))
         assert await codes() == [503, 503, 404]
         for node in (
             {"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}},
             {"spec": {"taints": [{"key": "ToBeDeletedByClusterAutoscaler"}]}},
         ):
-            health.begin_update(is_eligible(node))
+            health.begin_update(is_node_eligible(node))
             await health.apply({})
             assert await codes() == [503, 200, 404]
 

@@ -10,7 +10,7 @@ import pytest
 from knarr.agent.host import cni
 from knarr.kits.tasks import TaskHealth, supervise
 from knarr.network import reconcile
-from knarr.network.dns import nameservers
+from knarr.network.dns import read_nameservers
 from knarr.network.linux import kernel
 
 
@@ -42,7 +42,7 @@ def test_upstream_servers_keep_their_zone_and_bad_lines_are_skipped(tmp_path: Pa
     path = tmp_path / "resolv.conf"
     servers = (b"fe80::1%lo", b"fe80::2%gone", b"router", b"\xff", b"192.0.2.1# office")
     path.write_bytes(b"#nameserver 192.0.2.9\n" + b"".join(b"nameserver %s\n" % each for each in servers))
-    assert nameservers(path) == ["fe80::1%1", "192.0.2.1"]
+    assert read_nameservers(path) == ["fe80::1%1", "192.0.2.1"]
 
 
 @pytest.mark.parametrize("content", [b"", bytes(40), b'{"plugins": ['])

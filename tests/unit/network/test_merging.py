@@ -7,8 +7,8 @@ from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.merging import MergedMaps, merge
-from knarr.network.service_proxy.service_state import State
+from knarr.network.merging import MergedMaps, merge_maps
+from knarr.network.service_proxy.service_state import ServiceState
 
 from tests.unit.network.kernel_model import KernelModel
 
@@ -26,7 +26,7 @@ def test_the_changes_lead_to_the_merge_of_all_parts(rounds: list[list[tuple[str,
         for name, key, before, after in merged.take():
             assert entries.pop((name, key), None) == before != after
             entries |= {} if after is None else {(name, key): after}
-        expected = merge(parts[owner] for owner in sorted(parts))
+        expected = merge_maps(parts[owner] for owner in sorted(parts))
         assert merged.whole() == expected
         assert entries == {(name, key): value for name, part in expected.items() for key, value in part.items()}
         assert [merged.has_entries(name) for name in "mn"] == [bool(expected.get(name)) for name in "mn"]
@@ -49,7 +49,7 @@ CHANGES = st.one_of(
 )
 
 
-def change(state: State, kind: str, name: str, content: Any) -> None:
+def change(state: ServiceState, kind: str, name: str, content: Any) -> None:
     metadata = {"namespace": "d", "name": name}
     if content is None:
         (state.remove_service if kind == "service" else state.remove_slice)(("d", name))
@@ -64,14 +64,14 @@ def change(state: State, kind: str, name: str, content: Any) -> None:
 @given(st.lists(st.lists(CHANGES, max_size=4), max_size=10))
 def test_services_that_changed_in_any_order_have_the_elements_of_a_fresh_start(rounds: list[list[Any]]) -> None:
     dns = frozenset({"10.96.0.10"})
-    state, kernel, final = State("n0", dns), KernelModel(), dict[tuple[str, str], Any]()
+    state, kernel, final = ServiceState("n0", dns), KernelModel(), dict[tuple[str, str], Any]()
     for changes in rounds:
         for kind, name, content in changes:
             change(state, kind, name, content)
             final[kind, name] = content
         kernel.follow(state.sync_all(None))
         # Only the order of the endpoints depends on the history.
-        fresh = State("n0", dns, numbering={key: dict(ports) for key, ports in state.numbering.items()})
+        fresh = ServiceState("n0", dns, numbering={key: dict(ports) for key, ports in state.numbering.items()})
         for (kind, name), content in sorted(final.items()):
             change(fresh, kind, name, content)
         kernel.check(fresh.sync_all(None).whole())

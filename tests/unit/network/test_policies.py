@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.elements import Elements
 from knarr.network.policy.policies import RULES_MAX, PolicyChain, merge_ranges, parse_pod, parse_pod_at
-from knarr.network.policy.policy_state import State
+from knarr.network.policy.policy_state import PolicyState
 
 NODE = "here"
 
@@ -29,7 +29,7 @@ def policy(name: str = "p", namespace: str = "d", **spec: Any) -> dict[str, Any]
 
 
 def settled(policies: list[dict[str, Any]], pods: list[dict[str, Any]], **namespaces: dict[str, str]) -> Elements:
-    state = State(NODE)
+    state = PolicyState(NODE)
     for name, labels in namespaces.items():
         state.put_namespace({"metadata": {"name": name, "labels": labels}})
     for each in policies:
@@ -171,9 +171,9 @@ CHANGES = st.one_of(
 
 @given(st.lists(CHANGES, max_size=30))
 def test_the_order_of_changes_does_not_matter(changes: list[tuple[str, int, bool, dict[str, Any]]]) -> None:
-    state, final = State(NODE), dict[tuple[str, int], tuple[bool, dict[str, Any]]]()
+    state, final = PolicyState(NODE), dict[tuple[str, int], tuple[bool, dict[str, Any]]]()
 
-    def change(state: State, what: str, number: int, there: bool, given: dict[str, Any]) -> None:
+    def change(state: PolicyState, what: str, number: int, there: bool, given: dict[str, Any]) -> None:
         namespace = f"n{number % 2}"
         if what == "pod":
             item = pod(f"p{number}", f"10.244.0.{number}", namespace=namespace, labels=given)
@@ -190,7 +190,7 @@ def test_the_order_of_changes_does_not_matter(changes: list[tuple[str, int, bool
         change(state, what, number, there, given_)
         final[what, number] = (there, given_)
         state.sync_all()
-    fresh = State(NODE)
+    fresh = PolicyState(NODE)
     for (what, number), (there, given_) in final.items():
         if there:
             change(fresh, what, number, there, given_)
@@ -215,7 +215,7 @@ def test_pods_with_the_same_rules_share_a_chain() -> None:
     ],
 )
 def test_a_policy_that_cannot_be_used_isolates_its_pods(rule: dict[str, Any]) -> None:
-    state, warnings = State(NODE), list[str]()
+    state, warnings = PolicyState(NODE), list[str]()
     state.put_pod(pod("web", "10.244.0.2"))
     state.put_policy(policy(ingress=[rule]), warnings.append)
     assert rules_of(state.sync_all().whole(), "ingress", "10.244.0.2") == ["drop"]
@@ -223,7 +223,7 @@ def test_a_policy_that_cannot_be_used_isolates_its_pods(rule: dict[str, Any]) ->
 
 
 def test_a_new_sandbox_does_not_inherit_the_rights_of_its_address() -> None:
-    state = State(NODE)
+    state = PolicyState(NODE)
     state.put_policy(policy("closed", policyTypes=["Egress"]))
     state.put_policy(policy("open", policyTypes=["Egress"], podSelector={"matchLabels": {"app": "old"}}, egress=[{}]))
     state.put_pod(pod("old", "10.244.0.2"))

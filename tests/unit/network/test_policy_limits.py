@@ -14,7 +14,7 @@ from knarr.kits.tasks import Latch
 from knarr.network.copy_limits import CopyLimit, deny_all, policy_fields
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
 from knarr.network.policy.peer_watches import COPIES_MAX, PeerWatches
-from knarr.network.policy.policy_state import State
+from knarr.network.policy.policy_state import PolicyState
 from knarr.network.policy.scopes import SCOPES_MAX, Scope
 from knarr.network.watches import Watch
 
@@ -30,8 +30,8 @@ def allowing(name: str, namespace: str, selectors: int) -> dict[str, Any]:
     return policy(name, namespace, ingress=[{"from": [{"podSelector": {"matchExpressions": [t]}} for t in terms]}])
 
 
-def two_tenants(*policies: dict[str, Any]) -> State:
-    state = State(NODE)
+def two_tenants(*policies: dict[str, Any]) -> PolicyState:
+    state = PolicyState(NODE)
     state.put_pod(pod("web", A, namespace="a"))
     state.put_pod(pod("web", B, namespace="b"))
     for each in policies:
@@ -40,7 +40,7 @@ def two_tenants(*policies: dict[str, Any]) -> State:
     return state
 
 
-def allowed_counts(state: State) -> list[int]:
+def allowed_counts(state: PolicyState) -> list[int]:
     return [len(rules_of(state.desired.whole(), "ingress", address)) - 1 for address in (A, B)]
 
 

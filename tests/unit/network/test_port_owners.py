@@ -10,11 +10,11 @@ import pytest
 from knarr.kits.objects import Object
 from knarr.network.linux.listeners import Socket
 from knarr.network.service_proxy.host_scanner import reserved_ports
-from knarr.network.service_proxy.port_owners import Host
-from knarr.network.service_proxy.service_state import State
+from knarr.network.service_proxy.port_owners import HostScan
+from knarr.network.service_proxy.service_state import ServiceState
 
 HERE, THERE, SECOND_LINK, ETCD, ELSEWHERE = (f"192.0.2.{n}" for n in range(1, 6))
-HOST = Host(
+HOST = HostScan(
     addresses=frozenset({HERE, SECOND_LINK}),
     listeners=frozenset({Socket("", "tcp", 22), Socket(HERE, "udp", 51820), Socket("127.0.0.1", "tcp", 5432)}),
     host_ports=frozenset({Socket("", "tcp", 8480)}),
@@ -32,8 +32,8 @@ def service(name: str, port: int, protocol: str = "TCP", ingress: Any = (), node
     }
 
 
-def node_with(*services: Object) -> State:
-    state = State("here", reserved=reserved_ports([7443]), pod_ranges=[IPv4Network("10.244.0.0/16")])
+def node_with(*services: Object) -> ServiceState:
+    state = ServiceState("here", reserved=reserved_ports([7443]), pod_ranges=[IPv4Network("10.244.0.0/16")])
     state.set_node("here", [HERE])
     state.set_node("there", [THERE])
     state.set_host(HOST)
@@ -43,7 +43,7 @@ def node_with(*services: Object) -> State:
     return state
 
 
-def taken(state: State) -> set[str]:
+def taken(state: ServiceState) -> set[str]:
     maps = state.sync_all(None).whole().maps
     return {key for name in ("refused", "refused_node_ports", "guarded") for key in maps.get(name, ())}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.kits.prometheus import Histogram, text
+from knarr.kits.prometheus import Histogram, render_text
 from knarr.network.service_proxy import metrics
 
 from tests.support.scrapes import Scrape
@@ -31,5 +31,5 @@ def test_only_new_changes_count_and_only_once_they_are_applied(monkeypatch: pyte
         with timer.sync():
             now[0] += 2
         timer.put(new)
-    scrape = Scrape(text([delays.family()]))
+    scrape = Scrape(render_text([delays.family()]))
     assert (scrape.total("delay_count"), scrape.total("delay_sum")) == (1, 7)

@@ -11,7 +11,7 @@ from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.merging import compare, merge
+from knarr.network.merging import diff_maps, merge_maps
 from knarr.network.pod_routes.routes import TUNNEL, LocalNode, Peer, order_changes, parse_peer, route_entries
 
 HERE = LocalNode(IPv4Address("192.168.1.10"), (IPv4Network("10.244.0.0/24"),), IPv4Network("192.168.1.0/24"), 1500)
@@ -22,7 +22,7 @@ def peer(name: str, address: str, *ranges: str) -> Peer:
 
 
 def wanted(here: LocalNode, peers: list[Peer]) -> dict[str, dict[str, str]]:
-    return merge(route_entries(here, each) for each in sorted(peers))
+    return merge_maps(route_entries(here, each) for each in sorted(peers))
 
 
 def test_neighbours_are_routed_to_and_others_tunnelled_to() -> None:
@@ -62,7 +62,7 @@ peers = st.dictionaries(st.integers(1, 6), st.sampled_from(["192.168.1.", "192.1
 def test_changes_lead_from_one_state_to_the_other(before: list[Peer], after: list[Peer]) -> None:
     old, new = wanted(HERE, before), wanted(HERE, after)
     state = {name: dict(old.get(name, {})) for name in ("routes", "neighbours", "forwards")}
-    for name, key, _, value in order_changes(compare(old, new)):
+    for name, key, _, value in order_changes(diff_maps(old, new)):
         if value is None:
             del state[name][key]
         else:
@@ -70,4 +70,4 @@ def test_changes_lead_from_one_state_to_the_other(before: list[Peer], after: lis
         gateways = {via.split()[0] for via in state["routes"].values() if via.endswith(TUNNEL)}
         assert gateways <= state["neighbours"].keys(), "a gateway is known as long as it is used"
     assert {name: entries for name, entries in state.items() if entries} == new
-    assert not order_changes(compare(new, new))
+    assert not order_changes(diff_maps(new, new))

@@ -13,7 +13,7 @@ from knarr import _core
 from knarr.network.policy.enforcer import POD_FIELDS
 from knarr.network.policy.label_selector import LabelSelector
 from knarr.network.policy.policies import parse_pod
-from knarr.network.policy.policy_state import State
+from knarr.network.policy.policy_state import PolicyState
 from knarr.network.policy.scopes import NAMESPACES_MAX, SCOPES_MAX, Scope, reduce_scopes, selector_text
 from knarr.pods import selects
 
@@ -41,7 +41,7 @@ BLOCK = {"ipBlock": {"cidr": "10.0.0.0/8"}}
     ],
 )
 def test_only_the_peers_of_this_nodes_pods_are_watched(spec: dict[str, Any], scopes: set[Scope]) -> None:
-    state = State(NODE)
+    state = PolicyState(NODE)
     for number in range(NAMESPACES_MAX + 1):
         state.put_namespace({"metadata": {"name": f"n{number}", "labels": {"n": str(number), "app": "web"}}})
     state.put_policy(policy(policyTypes=["Ingress", "Egress"], **spec))
@@ -112,7 +112,7 @@ class Node:
     """A State with the watches that it asks for. Pods 0 and 1 run on it."""
 
     def __init__(self) -> None:
-        self.state, self.pods = State(NODE), dict[int, Any]()
+        self.state, self.pods = PolicyState(NODE), dict[int, Any]()
 
     def change(self, kind: str, number: int, content: Any) -> None:
         state, namespace = self.state, f"n{number % 2}"

@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.elements import Elements, difference, service_elements, split_by_port
+from knarr.network.elements import Elements, diff_elements, service_elements, split_by_port
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
 from knarr.network.service_proxy import service_state
 from knarr.network.service_proxy.service_limits import trim_to_limit
-from knarr.network.service_proxy.service_state import State
+from knarr.network.service_proxy.service_state import ServiceState
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
 
-def put(state: State, namespace: str, number: int, ports: int = 1, **spec: Any) -> None:
+def put(state: ServiceState, namespace: str, number: int, ports: int = 1, **spec: Any) -> None:
     spec = {"clusterIP": f"10.96.{ord(namespace)}.{number}", **spec}
     spec["ports"] = [{"name": f"p{n}", "port": n + 1} for n in range(ports)]
     state.put_service({"metadata": {"namespace": namespace, "name": str(number)}, "spec": spec}, pytest.fail)
@@ -41,7 +41,7 @@ def test_a_service_never_has_more_elements_than_its_limit(
 
 def test_a_namespace_beyond_its_share_loses_only_its_newest_services(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_state, "NAMESPACE_ENTRIES_MAX", 100)
-    state = State("here")
+    state = ServiceState("here")
     for namespace, number, ports in (("a", 9, 45), ("a", 1, 20), ("a", 2, 20), ("b", 1, 45)):
         put(state, namespace, number, ports)
         state.sync_all(None)
@@ -54,7 +54,7 @@ def test_a_namespace_beyond_its_share_loses_only_its_newest_services(monkeypatch
 
 def test_a_full_node_gives_each_namespace_its_minimum_until_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_state, "NAMESPACE_ENTRIES_MIN", 20)
-    state = State("here", entries_max=120)
+    state = ServiceState("here", entries_max=120)
     for namespace, ports in (("a", 55), ("b", 45), ("c", 5)):
         put(state, namespace, 1, ports)
         state.sync_all(None)
@@ -66,7 +66,7 @@ def test_a_full_node_gives_each_namespace_its_minimum_until_there_is_room(monkey
 
 def test_a_namespace_has_a_share_of_the_health_check_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_state, "NAMESPACE_HEALTH_PORTS_MAX", 1)
-    state = State("here")
+    state = ServiceState("here")
     for n, namespace in enumerate("aab"):
         put(state, namespace, n, type="LoadBalancer", externalTrafficPolicy="Local", healthCheckNodePort=30000 + n)
     state.sync_all(None)
@@ -78,7 +78,7 @@ def test_a_namespace_has_a_share_of_the_health_check_ports(monkeypatch: pytest.M
 
 def test_a_namespace_that_has_used_up_its_time_delays_only_its_own_services() -> None:
     now = 0.0
-    state, pacer = State("here"), Pacer(lambda: now, lambda: 0.0)
+    state, pacer = ServiceState("here"), Pacer(lambda: now, lambda: 0.0)
     pacer.charge("a", 2 * BURST_CPU_SECONDS)
     for ports in (1, 2, 3):
         put(state, "a", 1, ports)
@@ -101,7 +101,7 @@ def test_a_large_change_is_split_between_ports() -> None:
         part = Slice("d", "a", "s", 4, tuple((each.name, "tcp", each.port) for each in ports), endpoints)
         return service_elements(Service("d", "s", ("10.96.0.5",), ports=ports), Backends({"a": part}), {})
 
-    changes = difference(with_endpoints(1, 2, 3).maps, set(), with_endpoints(4, 5))
+    changes = diff_elements(with_endpoints(1, 2, 3).maps, set(), with_endpoints(4, 5))
     parts = split_by_port(changes, 2)
     assert parts[0].chains == changes.chains and len(parts) > 3
     assert sorted(each for part in parts for each in part.add) == sorted(changes.add)

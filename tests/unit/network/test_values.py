@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from knarr.network.services import SOURCE_RANGES_ANNOTATION, parse_service
-from knarr.network.values import CANONICAL_IPV4, ignore, parse_address, parse_each, parse_network
+from knarr.network.values import CANONICAL_IPV4, ignore_warning, parse_address, parse_each, parse_network
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,10 @@ def test_ranges_are_read_as_the_api_reads_them(text: str, expected: str) -> None
 @given(st.builds("{}{}".format, st.ip_addresses(), st.text("%/.:0a ;}\n\u0663", max_size=4)))
 @example("fe80::1% }; flush ruleset")
 def test_parsed_values_contain_no_syntax(text: str) -> None:
-    for parsed in (*parse_each(parse_address, [text], ignore), *parse_each(parse_network, [text], ignore)):
+    for parsed in (
+        *parse_each(parse_address, [text], ignore_warning),
+        *parse_each(parse_network, [text], ignore_warning),
+    ):
         assert re.fullmatch(r"[0-9a-f.:/]+", str(parsed))
 
 
@@ -59,5 +62,5 @@ def test_the_source_ranges_annotation_restricts_a_load_balancer(
 def test_exactly_the_canonical_ipv4_addresses_skip_the_parser() -> None:
     octets = [*map(str, range(300)), "00", "01", "", "1\n", "\N{ARABIC-INDIC DIGIT ONE}", "1.1"]
     for text in (form.format(octet) for form in ("{}.0.0.1", "10.0.0.{}") for octet in octets):
-        canonical = [str(each) for each in parse_each(parse_address, [text], ignore)] == [text]
+        canonical = [str(each) for each in parse_each(parse_address, [text], ignore_warning)] == [text]
         assert bool(CANONICAL_IPV4.fullmatch(text)) == canonical, text

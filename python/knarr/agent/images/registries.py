@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from knarr.files.own_files import Builder, Fields, FileError, syntax_trees
+from knarr.files.own_files import FileError, LocatedFields, ValueBuilder, syntax_trees
 from knarr.kits.system.paths import write_atomic
 
 from ..config import AgentConfig
@@ -76,15 +76,17 @@ def read(path: Path) -> dict[str, Registry]:
 
 def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str, Registry]:
     roots = syntax_trees(data)
-    builder = Builder(on_duplicate=lambda key, line: warn(line, f"{key} occurs twice, and only the last one counts"))
-    document = (builder.build(roots[0]) if roots else None) or Fields()
-    if not isinstance(document, Fields):
+    builder = ValueBuilder(
+        on_duplicate=lambda key, line: warn(line, f"{key} occurs twice, and only the last one counts")
+    )
+    document = (builder.build(roots[0]) if roots else None) or LocatedFields()
+    if not isinstance(document, LocatedFields):
         raise FileError(roots[0].line, "the file must map the names of registries to their settings")
     if len(roots) > 1:
         warn(roots[1].line, "only the first YAML document counts")
     for name, fields in document.items():
         line = document.lines[name]
-        if not isinstance(fields, Fields):
+        if not isinstance(fields, LocatedFields):
             raise FileError(line, f"{name}: has no fields")
         for field, value in fields.items():
             if problem := _field_error(field, value):

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from knarr.kits.shares import TENANT
-from knarr.kits.text.quantity import quantity, whole
+from knarr.kits.text.quantity import quantity, whole_value
 from knarr.kits.tree import disk_usage, walk
 
 from ..host.cgroups import Cgroups
@@ -142,7 +142,7 @@ class DiskAccounting:
                 usage.used[namespace] += used
                 by_claim[record.claim] += used
                 usage.persistent[namespace] += used
-                usage.requested[namespace] += 0 if inodes else min(used, whole(quantity(record.size or "0")))
+                usage.requested[namespace] += 0 if inodes else min(used, whole_value(quantity(record.size or "0")))
 
         names = await in_disk_thread(self._volumes.names)
         await asyncio.gather(*map(add_volume, names))

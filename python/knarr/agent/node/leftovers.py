@@ -16,7 +16,7 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from knarr.network.linux.links import links
+from knarr.network.linux.links import list_links
 from knarr.network.nft import NftError
 from knarr.network.pod_routes import masquerade
 
@@ -57,9 +57,9 @@ def remove(config: AgentConfig) -> None:
 
 def remove_bridge(name: str) -> bool:
     """Remove the bridge of our CNI network; returns False if pods are still attached to it."""
-    if not links("show", "dev", name):
+    if not list_links("show", "dev", name):
         return True
-    if links("show", "master", name):
+    if list_links("show", "master", name):
         return False
     done = run("ip", "link", "delete", name)
     if done.returncode != 0:

@@ -13,7 +13,7 @@ import time
 
 from knarr.kits import tree
 from knarr.kits.system.process import find_by_arguments
-from knarr.network.linux.links import ip, ip_json, links
+from knarr.network.linux.links import ip, ip_json, list_links
 
 from ..config import AgentConfig
 from ..daemons.containerd import Containerd
@@ -46,7 +46,7 @@ def remove_lost_node(config: AgentConfig, node: str) -> None:
     for name in namespaces_on_bridge(config.bridge):
         ip("netns", "delete", name, tolerate="No such file")
     end_at = time.monotonic() + LINK_REMOVAL_SECONDS_MAX
-    while links("show", "master", config.bridge) and time.monotonic() < end_at:
+    while list_links("show", "master", config.bridge) and time.monotonic() < end_at:
         time.sleep(0.05)
     leftovers.remove(config)
     remove_folders(config)
@@ -58,5 +58,5 @@ def remove_lost_node(config: AgentConfig, node: str) -> None:
 
 def namespaces_on_bridge(bridge: str) -> set[str]:
     """Return the names of the network namespaces that are attached to the bridge."""
-    numbers = {link.get("link_netnsid") for link in links("show", "master", bridge)}
+    numbers = {link.get("link_netnsid") for link in list_links("show", "master", bridge)}
     return {known["name"] for known in ip_json("netns", "list-id") if known["nsid"] in numbers and "name" in known}

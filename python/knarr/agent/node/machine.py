@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.text.quantity import amount, milli, whole
+from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 
 from ..config import AgentConfig
 from ..errors import AgentError
@@ -107,10 +107,11 @@ def unreserved_resources(machine: Machine, config: AgentConfig) -> dict[str, int
     process ids is reserved."""
     reserved = config.system_reserved
     return {
-        "cpu": machine.cpus * 1000 - milli(amount(reserved, "cpu")),
-        "memory": machine.memory - whole(amount(reserved, "memory")),
-        "ephemeral-storage": machine.disk - whole(amount(reserved, "ephemeral-storage")),
-        "pid": machine.pids_max - (whole(amount(reserved, "pid")) if "pid" in reserved else machine.pids_max // 10),
+        "cpu": machine.cpus * 1000 - milli_value(resource_amount(reserved, "cpu")),
+        "memory": machine.memory - whole_value(resource_amount(reserved, "memory")),
+        "ephemeral-storage": machine.disk - whole_value(resource_amount(reserved, "ephemeral-storage")),
+        "pid": machine.pids_max
+        - (whole_value(resource_amount(reserved, "pid")) if "pid" in reserved else machine.pids_max // 10),
     }
 
 

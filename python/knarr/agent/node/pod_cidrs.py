@@ -53,7 +53,7 @@ class PodCidrs:
         elif config.proxy_kubeconfig is None or not masquerade.exists(config.bridge):
             # Keep an existing table, which may have CIDRs that were added later. The network task will replace it.
             masquerade.load(config.bridge, cidrs, config.cluster_cidr)
-        mtu = links.mtu(config.node_ip)
+        mtu = links.mtu_of_address(config.node_ip)
         cni.write(config.cni_dir / "net.d", cidrs, config.bridge, config.cni_dir / "ipam", mtu)
         self.configured = cidrs
         node.request_update()

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from knarr.kits.text.quantity import amount, quantity, whole
+from knarr.kits.text.quantity import quantity, resource_amount, whole_value
 from knarr.pods import Placement, qos_class
 
 from ..pods.observed import Rejection
@@ -51,7 +51,7 @@ def threshold_value(threshold: str, capacity: int) -> int:
     """The threshold as a number. It is a quantity or a percentage of the capacity."""
     if threshold.endswith("%"):
         return int(capacity * float(threshold[:-1]) / 100)
-    return whole(quantity(threshold))
+    return whole_value(quantity(threshold))
 
 
 def signals_below_threshold(thresholds: Mapping[str, str], seen: Mapping[str, Observation]) -> list[str]:
@@ -204,7 +204,7 @@ def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[s
     used = {"memory": usage.memory, "ephemeral-storage": usage.disk}.get(name, {})
     for container in (*usage.pod["spec"]["containers"], *(usage.pod["spec"].get("initContainers") or ())):
         requests = (container.get("resources") or {}).get("requests") or {}
-        if (has := used.get(container["name"], 0)) > whole(amount(requests, name)):
+        if (has := used.get(container["name"], 0)) > whole_value(resource_amount(requests, name)):
             asked = requests.get(name, "0")
             text += f"Container {container['name']} was using {format_bytes(has)}, request is {asked}, "
             text += f"has larger consumption of {name}. "
@@ -225,7 +225,7 @@ def exceeded_limit(usage: Usage) -> tuple[str, str] | None:
             f"Pod ephemeral local storage usage exceeds the total limit of containers {format_bytes(total)}. ",
         )
     for name, limit in limits.items():
-        if 0 < whole(quantity(limit)) < usage.disk.get(name, 0):
+        if 0 < whole_value(quantity(limit)) < usage.disk.get(name, 0):
             return CONTAINER_LIMIT, f'Container {name} exceeded its local ephemeral storage limit "{limit}". '
     return None
 

@@ -18,7 +18,7 @@ from knarr.client.protocol import Client
 from knarr.client.resources import LEASES, NODES
 from knarr.kits.tasks import Latch, TaskFailure, TaskHealth, report_healthy
 from knarr.kits.text.quantity import quantity
-from knarr.network.pod_routes.pod_ranges import FOLLOWS
+from knarr.network.pod_routes.pod_ranges import FOLLOWS_RANGES_ANNOTATION
 
 from ..config import LEVEL, AgentConfig
 from ..errors import AgentError
@@ -359,7 +359,7 @@ class NodeStatus:
 
     async def _register(self) -> None:
         config = self._config
-        annotations = {VOLUMES_ANNOTATION: str(config.volumes_dir.resolve()), FOLLOWS: "true"}
+        annotations = {VOLUMES_ANNOTATION: str(config.volumes_dir.resolve()), FOLLOWS_RANGES_ANNOTATION: "true"}
         try:
             self.node = await self._client.get(NODES, config.node_name)
         except NotFound:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from knarr.kits.text.quantity import amount, milli, whole
+from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 from knarr.pods import Placement, host_ports
 
 from .observed import Rejection
@@ -68,16 +68,16 @@ def check_os(request: Request) -> Rejection | None:
 
 def check_resources(request: Request) -> Rejection | None:
     allocatable = request.node["status"].get("allocatable") or {}
-    if len(request.others) >= (capacity := whole(amount(allocatable, "pods"))):
+    if len(request.others) >= (capacity := whole_value(resource_amount(allocatable, "pods"))):
         return _resource_rejection("pods", 1, len(request.others), capacity)
     for index, name in enumerate(RESOURCES):
         if wanted := request.own.requests[index]:
             used = sum(other.requests[index] for other in request.others)
-            capacity = (milli if name == "cpu" else whole)(amount(allocatable, name))
+            capacity = (milli_value if name == "cpu" else whole_value)(resource_amount(allocatable, name))
             if wanted + used > capacity:
                 return _resource_rejection(name, wanted, used, capacity)
     for name, wanted in pod_total(request.pod["spec"], "requests").items():
-        if name.startswith("hugepages-") and wanted > (capacity := whole(amount(allocatable, name))):
+        if name.startswith("hugepages-") and wanted > (capacity := whole_value(resource_amount(allocatable, name))):
             return _resource_rejection(name, wanted, 0, capacity)
     return None
 

@@ -17,7 +17,7 @@ from itertools import chain
 from typing import Any
 
 from knarr.kits.text.gofmt import quoted
-from knarr.kits.text.quantity import amount, quantity
+from knarr.kits.text.quantity import quantity, resource_amount
 
 from ..runtime import RuntimeCallError
 
@@ -132,11 +132,11 @@ def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mappin
     if which not in ("limits", "requests") or not resource:
         raise ConfigError(f"unsupported container resource : {selector['resource']}")
     resources = container.get("resources") or {}
-    value = amount(resources.get(which), resource)
+    value = resource_amount(resources.get(which), resource)
     if which == "limits" and not value and resource in _POD_LEVEL:
-        value = amount((spec.get("resources") or {}).get("limits"), resource)
+        value = resource_amount((spec.get("resources") or {}).get("limits"), resource)
     if which == "limits" and not value:
-        value = amount(sources.allocatable, resource)
+        value = resource_amount(sources.allocatable, resource)
     divisor = quantity(selector.get("divisor") or "1") or Fraction(1)
     return str(math.ceil(value / divisor))
 

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from fractions import Fraction
 from typing import Any, NamedTuple
 
-from knarr.kits.text.quantity import amount, milli, whole
+from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 
 from ..runtime import Limits
 from .admission import FIT_HANDLERS, PodRequirements, admit, demands
@@ -45,7 +45,7 @@ def resizable_containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
 def request_and_limit(resources: Resources | None, name: str) -> tuple[Fraction, Fraction]:
     """Return the request and the limit of one resource, each 0 if it is not set."""
     resources = resources or {}
-    return amount(resources.get("requests"), name), amount(resources.get("limits"), name)
+    return resource_amount(resources.get("requests"), name), resource_amount(resources.get("limits"), name)
 
 
 def same_resources(one: Resources | None, other: Resources | None) -> bool:
@@ -95,7 +95,7 @@ def check_resize(
     """Why the node cannot provide what the spec asks for, or None. others: demands of the other pods."""
     own = demands(pod)
     allocatable = (node.get("status") or {}).get("allocatable") or {}
-    cpu, memory = milli(amount(allocatable, "cpu")), whole(amount(allocatable, "memory"))
+    cpu, memory = milli_value(resource_amount(allocatable, "cpu")), whole_value(resource_amount(allocatable, "memory"))
     lacking = ""
     if own.requests[1] > memory:
         lacking = f"memory, requested: {own.requests[1]}, capacity: {memory}"
@@ -120,7 +120,7 @@ def needs_restart(container: Mapping[str, Any], applied: Resources | None) -> bo
 def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None) -> int:
     """The new memory limit in bytes, if it is lower than the one in effect and is set without a restart; else 0."""
     (_, new), (_, old) = request_and_limit(container.get("resources"), "memory"), request_and_limit(applied, "memory")
-    return whole(new) if (new < old or not old) and not needs_restart(container, applied) else 0
+    return whole_value(new) if (new < old or not old) and not needs_restart(container, applied) else 0
 
 
 def max_limits(one: Limits, other: Limits) -> Limits:

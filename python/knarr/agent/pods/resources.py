@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any
 
 from knarr import pods
-from knarr.kits.text.quantity import amount, milli, whole
+from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 
 from ..runtime import Limits
 
@@ -69,7 +69,7 @@ def quota(millicores: int) -> int:
 
 def _amount(owner: Mapping[str, Any], part: str, name: str) -> Fraction:
     """Return a resource's request or limit in a container or pod spec, or 0 if it is not set."""
-    return amount((owner.get("resources") or {}).get(part), name)
+    return resource_amount((owner.get("resources") or {}).get(part), name)
 
 
 def container_limits(
@@ -78,9 +78,9 @@ def container_limits(
     """Return the container's cgroup values. `memory_capacity` is the node's, and `unified` has cgroup v2 files."""
     requests = (container.get("resources") or {}).get("requests") or {}
     # Fall back to the pod-level limits, because programs such as the JVM read only their container's cgroup.
-    cpu_limit = milli(_amount(container, "limits", "cpu") or _amount(pod["spec"], "limits", "cpu"))
-    memory = whole(_amount(container, "limits", "memory") or _amount(pod["spec"], "limits", "memory"))
-    cpu_request = milli(amount(requests, "cpu")) if "cpu" in requests else cpu_limit
+    cpu_limit = milli_value(_amount(container, "limits", "cpu") or _amount(pod["spec"], "limits", "cpu"))
+    memory = whole_value(_amount(container, "limits", "memory") or _amount(pod["spec"], "limits", "memory"))
+    cpu_request = milli_value(resource_amount(requests, "cpu")) if "cpu" in requests else cpu_limit
     return Limits(
         cpu_shares=shares(cpu_request),
         cpu_quota=quota(cpu_limit),
@@ -116,8 +116,8 @@ def overhead_limits(pod: Mapping[str, Any]) -> Limits:
     """What the pod's RuntimeClass adds for the sandbox itself."""
     if not (overhead := pod["spec"].get("overhead")):
         return Limits()
-    cpu = milli(amount(overhead, "cpu"))
-    return _cgroup_limits(cpu, cpu, whole(amount(overhead, "memory")))
+    cpu = milli_value(resource_amount(overhead, "cpu"))
+    return _cgroup_limits(cpu, cpu, whole_value(resource_amount(overhead, "memory")))
 
 
 def _cgroup_limits(request_millicores: int, limit_millicores: int, memory: int) -> Limits:
@@ -136,7 +136,7 @@ def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capac
     share = _unclaimed_memory_per_container(spec)
 
     def score(one: Mapping[str, Any]) -> int:
-        value = 1000 - 1000 * (whole(_amount(one, "requests", "memory")) + share) // memory_capacity
+        value = 1000 - 1000 * (whole_value(_amount(one, "requests", "memory")) + share) // memory_capacity
         if value < 1000 + GUARANTEED_OOM_SCORE:
             return 1000 + GUARANTEED_OOM_SCORE
         return BESTEFFORT_OOM_SCORE - 1 if value == BESTEFFORT_OOM_SCORE else value
@@ -149,7 +149,7 @@ def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capac
 
 def _unclaimed_memory_per_container(spec: Mapping[str, Any]) -> int:
     """Return each container's equal share of the pod-level memory request that no container claims, in bytes."""
-    request = whole(_amount(spec, "requests", "memory"))
+    request = whole_value(_amount(spec, "requests", "memory"))
     if not request:
         return 0
     containers = {field: spec.get(field) or [] for field in ("containers", "initContainers")}

@@ -23,7 +23,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from knarr.kits.text.gofmt import duration
+from knarr.kits.text.gofmt import format_go_duration
 from knarr.kits.text.timestamps import seconds_or_zero
 
 from ..runtime import Container, ContainerState, Sandbox
@@ -356,7 +356,7 @@ def _plan_start(
     if held is None or finished - held.updated > CRASH_BACKOFF_RESET:
         backoff = CrashBackoff(CRASH_BACKOFF_FIRST, now)
     elif now < finished + held.delay:
-        text = f"back-off {duration(int(held.delay))} restarting failed container={name} pod={log_name(pod)}"
+        text = f"back-off {format_go_duration(int(held.delay))} restarting failed container={name} pod={log_name(pod)}"
         until = finished + held.delay
         plan.waiting[name] = Failure("CrashLoopBackOff", text, until)
         plan.wake_at = min(plan.wake_at, until)

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from knarr.kits.response_stream import CLIENT_CHECK_SECONDS, pump
+from knarr.kits.response_stream import CLIENT_CHECK_SECONDS, write_stream
 from knarr.kits.shares import TENANT
 from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
 
@@ -84,7 +84,7 @@ class Bridge:
                 TENANT.set(tenant_of(call.request.path, call.request.query))
                 call.begin(200, content_type)
                 try:
-                    await pump(call, response.chunks)
+                    await write_stream(call, response.chunks)
                 except OSError as error:
                     log.info("a log ended early", extra={"error": error})
                 finally:

@@ -152,17 +152,17 @@ class Handlers:
                 return _pod_list(await self._running_pods())
             case ["metrics"]:
                 volumes = metrics.volumes(await self._volume_usage())
-                return _metrics_response(self._own_metrics() + prometheus.text(volumes))
+                return _metrics_response(self._own_metrics() + prometheus.render_text(volumes))
             case ["metrics", "slis"]:
-                return _metrics_response(prometheus.text(metrics.slis(self._health_checks)) + process_metrics())
+                return _metrics_response(prometheus.render_text(metrics.slis(self._health_checks)) + process_metrics())
             case ["metrics", "resource"]:
-                return _metrics_response(prometheus.text(await self._resource_metrics()))
+                return _metrics_response(prometheus.render_text(await self._resource_metrics()))
             case ["metrics", "cadvisor"]:
                 pods = await self._pod_usages(details=True)
                 disks = disk_io.read_machine_io() if self._facts().real else {}
-                return _metrics_response(prometheus.text(metrics.cadvisor(self._node_usage(pods), pods, disks)))
+                return _metrics_response(prometheus.render_text(metrics.cadvisor(self._node_usage(pods), pods, disks)))
             case ["metrics", "probes"]:
-                return _metrics_response(prometheus.text(metrics.probes(self._probe_counts())))
+                return _metrics_response(prometheus.render_text(metrics.probes(self._probe_counts())))
             case ["stats", "summary"]:
                 pods = await self._pod_usages(details=True)
                 usage = await self._volume_usage()

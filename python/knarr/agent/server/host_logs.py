@@ -23,10 +23,10 @@ def open_entry(root: Path, parts: Sequence[str]) -> bytes | BinaryIO:
     """The listing of a directory as HTML, or the opened file. Raises LookupError."""
     try:
         try:
-            with tree.directory(root, parts) as descriptor:
+            with tree.open_directory(root, parts) as descriptor:
                 return _render_listing(descriptor)
         except NotADirectoryError:
-            with tree.directory(root, parts[:-1]) as parent:
+            with tree.open_directory(root, parts[:-1]) as parent:
                 return tree.open_file(parts[-1], parent)
     except (OSError, ValueError):
         raise LookupError("404 page not found\n") from None

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from knarr.kits.prometheus import Family, Labels, Sample, gauge
-from knarr.kits.text.quantity import amount, milli, whole
+from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 
 from ..host.cgroups import CgroupCounters, InterfaceCounters
 from ..host.disk_io import DiskIo
@@ -172,9 +172,9 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
                 for disk in cgroup.disks:
                     add_disk(labels, disk, at)
             limits = (specs.get(container.name, {}).get("resources") or {}).get("limits") or {}
-            memory = whole(amount(limits, "memory"))
+            memory = whole_value(resource_amount(limits, "memory"))
             add("container_spec_memory_limit_bytes", "gauge", "Memory limit, 0 for none", labels, memory, at)
-            if cores := milli(amount(limits, "cpu")):
+            if cores := milli_value(resource_amount(limits, "cpu")):
                 add("container_spec_cpu_period", "gauge", "CPU period in microseconds", labels, 100_000, at)
                 add("container_spec_cpu_quota", "gauge", "CPU quota in microseconds", labels, cores * 100, at)
         sandbox_labels = {"container": "", "id": f"{pod.cgroup}/{pod.sandbox}", "image": pod.sandbox_image}

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr.kits import process_metrics
-from knarr.kits.prometheus import Family, Sample, gauge, text
+from knarr.kits.prometheus import Family, Sample, gauge, render_text
 from knarr.network.service_proxy import metrics as network
 
 from .. import metrics as recorded
@@ -37,7 +37,7 @@ def render(config: AgentConfig, table: PodTable, events_dropped: int, logs: Mapp
         *(each.family() for each in (*recorded.ALL, *network.ALL)),
     ]
     return (
-        text(families)
+        render_text(families)
         + _render_log_store_metrics(logs)
         + process_metrics.client_metrics()
         + process_metrics.process_metrics()

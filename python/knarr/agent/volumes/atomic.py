@@ -70,7 +70,7 @@ def _current_version(folder: Path) -> str:
 def _has_contents(version: Path, files: Mapping[PurePosixPath, File]) -> bool:
     try:
         for path, file in files.items():
-            with tree.directory(version, path.parent.parts) as parent, tree.open_file(path.name, parent) as found:
+            with tree.open_directory(version, path.parent.parts) as parent, tree.open_file(path.name, parent) as found:
                 # An fsGroup may have added bits, so only check that the requested ones are set.
                 if os.fstat(found.fileno()).st_mode & file.mode != file.mode:
                     return False
@@ -90,7 +90,7 @@ def _publish_version(folder: Path, files: Mapping[PurePosixPath, File], prepare:
     try:
         tree.make_directories(folder, [name], DIRECTORY_MODE)
         for path, file in files.items():
-            with tree.directory(version, path.parent.parts, DIRECTORY_MODE) as parent:
+            with tree.open_directory(version, path.parent.parts, DIRECTORY_MODE) as parent:
                 tree.create_file(path.name, file.data, file.mode, parent, -1 if file.uid is None else file.uid)
         prepare(version)
         tree.remove(link)
@@ -115,7 +115,7 @@ def _sync_links(folder: Path, paths: Iterable[PurePosixPath]) -> None:
         if stat.S_ISLNK(status.st_mode) and name != DATA and (name, os.readlink(name, dir_fd=parent)) not in desired:
             os.unlink(name, dir_fd=parent)
     for link, target in targets.items():
-        with tree.directory(folder, link.parent.parts) as parent, suppress(FileExistsError):
+        with tree.open_directory(folder, link.parent.parts) as parent, suppress(FileExistsError):
             os.symlink(target, link.name, dir_fd=parent)
 
 
@@ -123,7 +123,7 @@ def _link_path(folder: Path, path: PurePosixPath) -> PurePosixPath:
     """Return the shortest prefix of a file's path that is not a real directory in the volume."""
     for length in range(1, len(path.parts)):
         try:
-            with tree.directory(folder, path.parts[:length]):
+            with tree.open_directory(folder, path.parts[:length]):
                 continue
         except (FileNotFoundError, NotADirectoryError):
             return PurePosixPath(*path.parts[:length])

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.text.quantity import amount, quantity, whole
+from knarr.kits.text.quantity import quantity, resource_amount, whole_value
 
 from ..host import mounts
 from ..pods.resources import pod_limits
@@ -44,13 +44,13 @@ class EmptyDir(Volume):
 
     def _tmpfs_size(self) -> int:
         """Return the least of the sizeLimit and the pod's and the node's memory. 0 leaves the kernel's default."""
-        limits = [whole(amount(self._context.sources().allocatable, "memory"))]
+        limits = [whole_value(resource_amount(self._context.sources().allocatable, "memory"))]
         limits.append(pod_limits(self._context.pod).memory)
         if self._spec.get("sizeLimit"):
-            limits.append(whole(quantity(self._spec["sizeLimit"])))
+            limits.append(whole_value(quantity(self._spec["sizeLimit"])))
         return min((limit for limit in limits if limit > 0), default=0)
 
     def usage_limit(self) -> int | None:
         """Return the sizeLimit that eviction enforces. It is None for a tmpfs, which the kernel limits."""
         limit = self._spec.get("sizeLimit")
-        return None if limit is None or self._is_memory_backed else whole(quantity(limit)) or None
+        return None if limit is None or self._is_memory_backed else whole_value(quantity(limit)) or None

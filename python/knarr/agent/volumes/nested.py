@@ -61,7 +61,7 @@ def create_mount_point(outer: Mount, relative: Parts, source: Path | None) -> No
     volume = Path(outer.host_path).resolve()
     is_file = source is None or (source.exists() and not source.is_dir())
     target = subpath.resolve(volume, "/".join(relative)).relative_to(volume)
-    with tree.directory(volume, target.parent.parts if is_file else target.parts, DIRECTORY_MODE) as parent:
+    with tree.open_directory(volume, target.parent.parts if is_file else target.parts, DIRECTORY_MODE) as parent:
         if is_file:
             with suppress(FileExistsError):
                 tree.create_file(target.name, b"", MOUNT_POINT_MODE, parent)

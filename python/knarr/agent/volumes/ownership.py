@@ -39,7 +39,7 @@ def has_fs_group(path: Path, gid: int | None) -> bool:
 
 
 def _apply_to_entry(name: str | Path, parent: int | None, gid: int, read_only: bool) -> None:
-    with tree.opened(name, parent) as descriptor:
+    with tree.open_nofollow(name, parent) as descriptor:
         mode = os.fstat(descriptor).st_mode
         os.chown(name, -1, gid, dir_fd=parent, follow_symlinks=False)
         if not stat.S_ISLNK(mode):

@@ -50,7 +50,7 @@ def resolve(volume: Path, path: str) -> Path:
 
 
 def _read_link(base: Path, parents: list[str], name: str) -> PurePosixPath | None:
-    with suppress(FileNotFoundError), tree.directory(base, parents) as parent:
+    with suppress(FileNotFoundError), tree.open_directory(base, parents) as parent:
         if stat.S_ISLNK(os.lstat(name, dir_fd=parent).st_mode):
             return PurePosixPath(os.readlink(name, dir_fd=parent))
     return None
@@ -59,7 +59,10 @@ def _read_link(base: Path, parents: list[str], name: str) -> PurePosixPath | Non
 def open_below(base: Path, target: Path) -> int:
     """A descriptor (O_PATH) of target, opened without following links below base. Raises OSError."""
     relative = target.relative_to(base)
-    with tree.directory(base, relative.parent.parts) as parent, tree.opened(relative.name or ".", parent) as found:
+    with (
+        tree.open_directory(base, relative.parent.parts) as parent,
+        tree.open_nofollow(relative.name or ".", parent) as found,
+    ):
         if stat.S_ISLNK(os.fstat(found).st_mode):
             raise OSError(f"{target} contains a link")
         return os.dup(found)

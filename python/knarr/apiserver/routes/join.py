@@ -243,13 +243,13 @@ def sign_certificates(
     from cryptography.hazmat.primitives.asymmetric import ec
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-    from knarr.kits.crypto.certificates import authority_of, pem_of, sign
+    from knarr.kits.crypto.certificates import find_ca_for_key, pem_of, sign
 
     folder = pki_dir(context)
     key = load_pem_private_key((folder / "ca.key").read_bytes(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise StatusError.internal("the certificate authority's key is not an ECDSA key")
-    authority = authority_of((folder / "ca.crt").read_text(), key)
+    authority = find_ca_for_key((folder / "ca.crt").read_text(), key)
     specs = node_certificate_specs(name, address, joined)
     return {spec.file: pem_of(sign(spec, keys[spec.file], authority, key)) for spec in specs}
 

@@ -50,8 +50,8 @@ def command(
         flags = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
         if len(scenario) != 3 or not {*flags} <= {"scenario", "html"}:
             raise click.UsageError("compare takes two files, and no option but --html")
-        results = report.load(scenario[1]), report.load(scenario[2])
-        click.echo(report.compare(*results))
+        results = report.load_result(scenario[1]), report.load_result(scenario[2])
+        click.echo(report.format_comparison(*results))
         if html is not None:
             Path(html).write_text(html_report.comparison_page(*results), encoding="utf-8")
         return

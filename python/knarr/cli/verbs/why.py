@@ -30,7 +30,7 @@ def command(
     import gc
     import json
 
-    from knarr.cli.client_setup import local_kubeconfig, write_utf8
+    from knarr.cli.client_setup import local_kubeconfig, use_utf8_output
     from knarr.cli.role import GC_THRESHOLDS
     from knarr.client.errors import ApiError, InputError
     from knarr.client.kubeconfig import ConfigError
@@ -53,7 +53,7 @@ def command(
         diagnosis = _diagnose(Session(line.flags, "knarr", local_kubeconfig), words, all_namespaces)
     except (ApiError, CommandError, ConfigError, InputError) as error:
         raise Refusal(printable(format_for_user(error).removeprefix("error: "))) from None
-    write_utf8()
+    use_utf8_output()
     click.echo(json.dumps(diagnosis.to_dict(), indent=2) if output == "json" else str(diagnosis))
     context.exit(0 if diagnosis.status == "healthy" else 1)
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO, Final, cast
 
 from knarr.client.containers.remote import STDOUT, CommandFailed, Session
-from knarr.client.containers.unpack import Skip, unpack
+from knarr.client.containers.unpack import OnSkip, unpack
 from knarr.client.errors import ApiError
 from knarr.client.wire import finish
 
@@ -55,7 +55,7 @@ def upload(container: Container, source: Path, path: str, *, preserve: bool = Tr
     path = posixpath.normpath(path)
     options = [] if preserve else ["--no-same-permissions", "--no-same-owner"]
     session = container.start(["tar", *options, "-xmf", "-", "-C", posixpath.dirname(path) or "."], True)
-    packer = _Packer(session, source, posixpath.basename(path))
+    packer = _ArchiveSender(session, source, posixpath.basename(path))
     packer.start()
     for message in _read_messages(session):
         container.output(*message)
@@ -65,7 +65,7 @@ def upload(container: Container, source: Path, path: str, *, preserve: bool = Tr
     return session
 
 
-class _Packer(threading.Thread):
+class _ArchiveSender(threading.Thread):
     """Sends an archive to a command, while another thread reads what it prints."""
 
     def __init__(self, session: Session, source: Path, name: str) -> None:
@@ -109,12 +109,12 @@ def download(
     path: str,
     target: Path,
     *,
-    skip: Skip | None = None,  # see `unpack`
+    skip: OnSkip | None = None,  # see `unpack`
     retries: int = 0,  # how often to resume after a failure; -1 for no limit
     report: Callable[[str], None] = lambda _: None,  # gets a message for each retry
 ) -> Session:
     """Write `path` as `target`, and return tar's ended session. Raises OSError, ApiError."""
-    archive = _Archive(container, path, retries, report)
+    archive = _RemoteArchive(container, path, retries, report)
     try:
         with tarfile.open(fileobj=cast(IO[bytes], archive), mode="r|", bufsize=_BLOCK_BYTES) as opened:
             unpack(opened, packed_name(path), target, skip)
@@ -132,7 +132,7 @@ def packed_name(path: str) -> str:
     return "/".join(step for step in steps if step not in ("", "."))
 
 
-class _Archive:
+class _RemoteArchive:
     """What tar writes in the container, as a file. After a failure, it continues at the same byte."""
 
     def __init__(self, container: Container, path: str, retries_max: int, report: Callable[[str], None]) -> None:

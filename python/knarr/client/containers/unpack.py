@@ -11,7 +11,7 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 
-Skip = Callable[[tarfile.TarInfo, str], None]
+OnSkip = Callable[[tarfile.TarInfo, str], None]
 """Called with each skipped entry and its local path."""
 
 
@@ -19,7 +19,7 @@ class UnsafeArchiveError(OSError, tarfile.TarError):
     """An entry that would lead out of the destination, or is a device or pipe."""
 
 
-def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: Skip | None = None) -> None:
+def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: OnSkip | None = None) -> None:
     """Write the entry `top` as `target`, and the others below it. Raises OSError.
 
     With `skip` it works like kubectl: only contents are copied, and symbolic links and unsafe entries are left out.

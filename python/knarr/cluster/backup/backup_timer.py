@@ -114,4 +114,4 @@ def format_metrics(state: BackupState, failing: bool, overdue: bool) -> str:
         ("failing", "Whether the last backup failed.", int(failing)),
         ("overdue", "Whether a scheduled backup is more than an hour late.", int(overdue)),
     )
-    return prometheus.text(prometheus.gauge(f"knarr_backup_{name}", text, value) for name, text, value in gauges)
+    return prometheus.render_text(prometheus.gauge(f"knarr_backup_{name}", text, value) for name, text, value in gauges)

@@ -78,7 +78,7 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
                         digests[member.name] = hashlib.sha256(files[member.name]).hexdigest()
             while plain.read(1 << 20):
                 pass
-    except age.Damaged as cause:
+    except age.DamagedFile as cause:
         raise damaged_snapshot_error(file, str(cause)) from None
     except (tarfile.TarError, zlib.error, EOFError) as cause:
         raise damaged_snapshot_error(file, str(cause)) if digests else _format_error(file, "") from None

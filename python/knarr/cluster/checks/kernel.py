@@ -11,7 +11,7 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
 from knarr.cluster.settings import node_settings
-from knarr.kits.text.quantity import amount
+from knarr.kits.text.quantity import resource_amount
 from knarr.network.linux.kernel import BRIDGE_FILTER, MODULES, SYSCTLS, sysctl_path
 
 CGROUP_ROOT = "/sys/fs/cgroup"
@@ -23,7 +23,7 @@ def check_system(config: Config, host: Host) -> Iterator[Result]:
     yield ok(f"{name}, kernel {host.kernel}, {os.uname().machine}, page size {page_bytes >> 10} KiB")
     reserved = node_settings.parse_reserved(config.system_reserved)
     for resource, capacity in (("cpu", os.cpu_count() or 1), ("memory", page_bytes * os.sysconf("SC_PHYS_PAGES"))):
-        if amount(reserved, resource) > capacity:
+        if resource_amount(reserved, resource) > capacity:
             yield error(f"--system-reserved {resource}={reserved[resource]} is more than this host has", "reserve less")
 
 

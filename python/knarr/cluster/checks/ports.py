@@ -16,7 +16,7 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, ok, warning
 from knarr.cluster.config import Config, bracket_ipv6
 from knarr.cluster.supervision.processes import role_process
-from knarr.network.linux.links import links
+from knarr.network.linux.links import list_links
 from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT
 
 SSH_PORT = 22
@@ -68,7 +68,7 @@ def check_node_ports(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def check_tunnel_port(config: Config, _host: Host) -> Iterator[Result]:
-    if config.cri is not None or links("show", TUNNEL):
+    if config.cri is not None or list_links("show", TUNNEL):
         return
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:

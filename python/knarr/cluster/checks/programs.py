@@ -103,7 +103,7 @@ def check_nftables(_config: Config, host: Host) -> Iterator[Result]:
         yield error(str(cause), host.install_command("libnftables1"))
         return
     try:
-        nft.probe()
+        nft.check_nftables_support()
     except nft.NftError as cause:
         yield error(
             f"nftables rejects the rules for Services: {str(cause).splitlines()[0]}",

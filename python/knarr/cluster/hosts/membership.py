@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
-from knarr.client.drain import Options, cordon, drain_verdict, evict, has_ended
+from knarr.client.drain import DrainOptions, cordon, drain_verdict, evict, has_ended
 from knarr.client.errors import ApiError, NotFound
 from knarr.cluster import address, lifecycle, startup, store_guard
 from knarr.cluster.api import group_record
@@ -28,7 +28,7 @@ NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
 NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
 DRAIN_SECONDS_MAX = 180.0  # Give up if no pod terminates for this long, plus the longest grace period.
-DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
+DRAIN = DrainOptions(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
 
 
 def expects_heartbeats(standing: dict[str, Any], member: dict[str, Any]) -> bool:

@@ -14,7 +14,7 @@ from knarr.cluster.pki import keyring, rotation_state
 from knarr.cluster.pki.authorities import read_certificate, read_key
 from knarr.cluster.pki.repair_hints import RENEW, repair_hint
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal, os_error_refusal
-from knarr.kits.crypto.certificates import authority_of, is_issued_by
+from knarr.kits.crypto.certificates import find_ca_for_key, is_issued_by
 
 NODE_FILES = ("agent", "kubelet", "proxy")
 MASTER_FILES = ("apiserver", "admin", "controllers", "kubelet-client", "raft", "front-proxy-client", *NODE_FILES)
@@ -45,7 +45,7 @@ def signing_authority(pki: Path) -> tuple[x509.Certificate, ec.EllipticCurvePriv
     """A master's CA and its key. Raises Refusal, OSError."""
     trusted, key = read_ca_bundle(pki), read_key(pki / "ca.key")
     try:
-        return authority_of(trusted, key), key
+        return find_ca_for_key(trusted, key), key
     except ValueError:
         raise Refusal(f"{pki / 'ca.key'} is not the key of {pki / 'ca.crt'}", repair_hint(pki / "ca.key")) from None
 

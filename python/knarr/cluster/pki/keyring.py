@@ -41,7 +41,7 @@ from knarr.cluster.pki.rotation_state import (
 )
 from knarr.kits.crypto.certificates import (
     CLOCK_SKEW,
-    authority_of,
+    find_ca_for_key,
     is_issued_by,
     make_key,
     parse_certificate,
@@ -86,7 +86,7 @@ def first_stage(pki: Path, keys: Sequence[str], before: Rotation | None) -> Rota
         state = replace(state, token_keys=[*state.token_keys, pem_of_public_key(secrets["sa.key"])])
     if CA in keys:
         secrets["ca.key"] = make_key()
-        state = _with_new_authority(state, authority_of(bundle, old_key), old_key, secrets["ca.key"])
+        state = _with_new_authority(state, find_ca_for_key(bundle, old_key), old_key, secrets["ca.key"])
     plain = json.dumps({name: pem_of_key(key).decode() for name, key in secrets.items()}).encode()
     nonce = os.urandom(NONCE_BYTES)
     return replace(state, sealed=base64.b64encode(nonce + _cipher(old_key).encrypt(nonce, plain, None)).decode())

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from knarr.cluster.config import Config
 from knarr.kits import process_metrics
-from knarr.kits.prometheus import Family, gauge, text
+from knarr.kits.prometheus import Family, gauge, render_text
 from knarr.kits.system.paths import short_socket_path
 
 CONTROLLERS_SECONDS = 3.0
@@ -24,7 +24,7 @@ def master_metrics(config: Config) -> str:
         process_metrics.certificates(process_metrics.certificate_expiry(paths.pki)),
         *([] if config.store else store_disk_metrics(paths.store)),
     ]
-    return text(families) + (controllers or "")
+    return render_text(families) + (controllers or "")
 
 
 def read_controller_metrics(path: Path) -> str | None:

@@ -11,7 +11,7 @@ from typing import Any, Final
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
 from knarr.files import kube_file
-from knarr.files.kube_file import KubeFile, OneOf, Required, Steps
+from knarr.files.kube_file import FieldSteps, KubeFile, OneOf, Required
 
 POD_SECURITY: Final = "PodSecurity"
 # Admission plugins that always run, because they are built into the server.
@@ -61,7 +61,7 @@ def read_file(path: str) -> str:
     return json.dumps(file.value | {"plugins": plugins}, sort_keys=True)
 
 
-def _validate_pod_security(file: KubeFile, steps: Steps, configuration: dict[str, Any]) -> dict[str, Any]:
+def _validate_pod_security(file: KubeFile, steps: FieldSteps, configuration: dict[str, Any]) -> dict[str, Any]:
     for key, value in configuration.get("defaults", {}).items():
         if key.endswith("-version") and not re.fullmatch(r"latest|v1\.(0|[1-9][0-9]{0,8})", value):
             raise file.error((*steps, "defaults", key), f"must be latest or a version such as v1.34, not {value!r}")

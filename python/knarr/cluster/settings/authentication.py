@@ -15,10 +15,10 @@ from knarr import _core
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import SECURITY, Config
 from knarr.files import kube_file
-from knarr.files.kube_file import OneOf, Required, Steps, Unsupported
+from knarr.files.kube_file import FieldSteps, OneOf, Required, Unsupported
 from knarr.kits.objects import Object
 
-Problems = Iterator[tuple[Steps, str]]
+Problems = Iterator[tuple[FieldSteps, str]]
 
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384")
 OWN_ISSUER: Final = "https://kubernetes.default.svc.cluster.local"
@@ -68,7 +68,7 @@ def read_file(path: str) -> str:
 
 def read_ca(path: str) -> str:
     """The certificates of --oidc-ca-file. Raises ValueError."""
-    text = kube_file.content_of(path).decode("ascii", errors="ignore").replace("\r\n", "\n")
+    text = kube_file.read_small_file(path).decode("ascii", errors="ignore").replace("\r\n", "\n")
     # Anything else in the file, such as a private key, must not reach other masters.
     blocks = re.findall(r"(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", text)
     if not blocks:
@@ -153,7 +153,7 @@ def _check_configuration(file: Object) -> Problems:
             yield ("anonymous", "conditions"), f"must include the path {PROBED_PATH}: {why}"
 
 
-def _check_unique(steps: Steps, values: Sequence[Hashable], *field: str) -> Problems:
+def _check_unique(steps: FieldSteps, values: Sequence[Hashable], *field: str) -> Problems:
     for index, value in enumerate(values):
         if value and value in values[:index]:
             yield (*steps, index, *field), f"{json.dumps(value)} is given twice"
@@ -176,7 +176,7 @@ def _issuer_problem(url: str) -> str:
     return "is the issuer of the cluster's own tokens" if url == OWN_ISSUER else _url_problem(url)
 
 
-def _check_issuer(steps: Steps, issuer: Object) -> Problems:
+def _check_issuer(steps: FieldSteps, issuer: Object) -> Problems:
     if problem := _issuer_problem(issuer["url"]):
         yield (*steps, "url"), problem
     if discovery := issuer.get("discoveryURL"):
@@ -191,14 +191,14 @@ def _check_issuer(steps: Steps, issuer: Object) -> Problems:
         yield (*steps, "audienceMatchPolicy"), "must be MatchAny for several audiences"
 
 
-def _check_claim_or_expression(steps: Steps, given: Object, *, required: bool) -> Problems:
+def _check_claim_or_expression(steps: FieldSteps, given: Object, *, required: bool) -> Problems:
     if given.get("claim") and given.get("expression"):
         yield steps, "claim and expression cannot both be set"
     if required and not given.get("claim") and not given.get("expression"):
         yield steps, "claim or expression is required"
 
 
-def _check_rules(steps: Steps, provider: Object) -> Problems:
+def _check_rules(steps: FieldSteps, provider: Object) -> Problems:
     for index, rule in enumerate(provider.get("claimValidationRules", [])):
         rule_path = (*steps, "claimValidationRules", index)
         yield from _check_claim_or_expression(rule_path, rule, required=True)
@@ -210,7 +210,7 @@ def _check_rules(steps: Steps, provider: Object) -> Problems:
             yield from _check_unique((*steps, rules), [rule.get(field) for rule in provider.get(rules, [])], field)
 
 
-def _check_mappings(steps: Steps, provider: Object) -> Problems:
+def _check_mappings(steps: FieldSteps, provider: Object) -> Problems:
     mappings = provider["claimMappings"]
     for part in ("username", "groups", "uid"):
         given = mappings.get(part, {})

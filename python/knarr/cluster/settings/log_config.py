@@ -75,6 +75,6 @@ def check_files(config: Config, before: Config | None) -> None:
 
             try:
                 log_credentials.tls_context(each)
-                log_credentials.headers(each)
+                log_credentials.read_headers(each)
             except log_credentials.CredentialsError as cause:
                 raise Refusal(f"{flag}: {cause}", "every host of the cluster needs these files") from None

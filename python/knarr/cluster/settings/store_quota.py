@@ -21,9 +21,9 @@ NEARLY_FULL: Final = 0.8  # as in the alert KnarrStoreNearQuota
 def quota_bytes(config: Config) -> int:
     """The quota that this master allows. Call it in the server's process, whose limits count."""
     from knarr.kits.system.memory_limit import memory_limit
-    from knarr.kits.text.quantity import quantity, whole
+    from knarr.kits.text.quantity import quantity, whole_value
 
-    return whole(quantity(config.store_quota)) if config.store_quota else default_bytes(memory_limit())
+    return whole_value(quantity(config.store_quota)) if config.store_quota else default_bytes(memory_limit())
 
 
 def default_bytes(memory_bytes: int) -> int:

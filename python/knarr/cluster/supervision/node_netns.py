@@ -67,8 +67,8 @@ def find(config: Config) -> int | None:
     descriptor = netns.find(inode) if inode is not None else None
     if descriptor is None:
         return None
-    with netns.entered(descriptor):
-        mark = claim.read_mark()
+    with netns.inside_namespace(descriptor):
+        mark = claim.read_owner_mark()
     if mark is not None and mark.node == node_id_of(config):
         return descriptor
     os.close(descriptor)
@@ -78,12 +78,12 @@ def find(config: Config) -> int | None:
 def enter(descriptor: int | None) -> AbstractContextManager[None]:
     """Enter the node's network namespace, or an empty one if it is gone. CNI plugins need a namespace to delete a pod's
     network, and must not see another node's rules."""
-    return netns.empty() if descriptor is None else netns.entered(descriptor)
+    return netns.inside_new_namespace() if descriptor is None else netns.inside_namespace(descriptor)
 
 
 def orphaned_node_id(directory: str) -> str:
     """The id of this network namespace's node, if its data was in `directory` and has been deleted; otherwise ""."""
-    mark = claim.read_mark()
+    mark = claim.read_owner_mark()
     named = mark is not None and claim.OwnerMark(mark.node, directory).text() == mark.text()
     return mark.node if mark is not None and named and not holds_cluster(directory) else ""
 

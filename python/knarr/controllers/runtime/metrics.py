@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.kits.process_metrics import client_metrics, process_metrics
-from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, Sample, Type, exponential_buckets, text
+from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, MetricType, Sample, exponential_buckets, render_text
 from knarr.kits.system.paths import short_socket_path
 
 _log = logging.getLogger(__name__)
@@ -28,7 +28,7 @@ _HELP: Final = {
     "writes": "Writes of plans.",
     "seconds": "Time spent in reconcile.",
 }
-_QUEUES: Final[tuple[tuple[str, str, Type, str], ...]] = (
+_QUEUES: Final[tuple[tuple[str, str, MetricType, str], ...]] = (
     ("adds", "workqueue_adds_total", "counter", "Keys added to a controller's queue."),
     ("retries", "workqueue_retries_total", "counter", "Keys added again after a failure."),
     ("depth", "workqueue_depth", "gauge", "Keys that wait in a controller's queue."),
@@ -76,7 +76,7 @@ class Metrics:
         for key, metric, kind, help_text in _QUEUES:
             samples = [Sample({"name": name}, getattr(each, key)) for name, each in self._queues.items()]
             families.append(Family(metric, kind, help_text, samples))
-        return text([*families, self._waits.family()]) + client_metrics()
+        return render_text([*families, self._waits.family()]) + client_metrics()
 
 
 async def serve_port(metrics: Metrics, port: int) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 from knarr.controllers.runtime.declare import Identity, Views
 from knarr.controllers.storage._rows import SELECTED_NODE, Claim, Node, StorageClass, Volume, volumes_with_claim_ref
-from knarr.kits.text.quantity import amount
+from knarr.kits.text.quantity import resource_amount
 
 NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 
@@ -101,11 +101,11 @@ def _incompatibility_reason(volume: Volume, claim: Claim) -> str:
 
 
 def _is_too_small(volume: Volume, claim: Claim) -> bool:
-    return amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
+    return resource_amount(volume.get("capacity"), "storage") < resource_amount(claim.requests, "storage")
 
 
 def _volume_sort_key(volume: Volume) -> tuple[int, Fraction, str]:
-    return len(set(volume.get("accessModes") or ())), amount(volume.get("capacity"), "storage"), volume.name
+    return len(set(volume.get("accessModes") or ())), resource_amount(volume.get("capacity"), "storage"), volume.name
 
 
 def _is_accessible_from(volume: Volume, node: Node) -> bool:

@@ -32,7 +32,7 @@ from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
 from knarr.controllers.storage._rows import Volume
-from knarr.kits.text.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_name
+from knarr.kits.text.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_volume_name
 
 VOLUME_KEY: Final = "knarr.dev/volume"
 """Key of a VolumeAttachment's annotation (the volume's unique name) and label (a digest of that name)."""
@@ -84,7 +84,7 @@ class DesiredAttachment:
 
     @property
     def unique_name(self) -> str:
-        return unique_name(self.volume.get("csi")["driver"], self.volume.get("csi")["volumeHandle"])
+        return unique_volume_name(self.volume.get("csi")["driver"], self.volume.get("csi")["volumeHandle"])
 
     def events(self, reason: str, text: str, kind: Any = "Warning") -> list[Event]:
         return [Event(reference_to(PODS, pod), reason, text, kind) for pod in self.pods]

@@ -40,7 +40,7 @@ from knarr.controllers.storage._rows import (
     require_claim_gone,
     require_claim_unchanged,
 )
-from knarr.kits.text.quantity import amount
+from knarr.kits.text.quantity import resource_amount
 
 NAME: Final = "knarr.dev/local-path"
 FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
@@ -205,7 +205,7 @@ def _provision(views: Views, plan: Plan, claim: Claim) -> None:
 def _expand_volume(plan: Plan, claim: Claim, volume: Volume) -> None:
     """Raise the volume's capacity to the request. A folder has no size limit, so only the number changes."""
     is_bound = claim.phase == "Bound" and claim.volume_name == volume.name and volume.is_for(claim)
-    is_too_small = amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
+    is_too_small = resource_amount(volume.get("capacity"), "storage") < resource_amount(claim.requests, "storage")
     if is_bound and is_too_small and volume.annotation(PROVISIONED_BY) == NAME:
         plan.writes.append(patch_volume(volume, {"spec": {"capacity": {"storage": claim.requests["storage"]}}}))
 

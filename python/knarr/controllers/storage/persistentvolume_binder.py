@@ -46,7 +46,7 @@ from knarr.controllers.storage._rows import (
     require_claim_unchanged,
     volumes_with_claim_ref,
 )
-from knarr.kits.text.quantity import amount, quantity
+from knarr.kits.text.quantity import quantity, resource_amount
 from knarr.kits.text.timestamps import format_time
 
 _PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
@@ -232,7 +232,7 @@ class _Binder:
         if status := _status_changes(claim, volume):
             revision = 0 if is_completed_now else claim.revision
             writes.append(replace(_claim_status_patch(claim, status), group=4, revision=revision))
-        elif amount(claim.requests, "storage") > amount(volume.get("capacity"), "storage"):
+        elif resource_amount(claim.requests, "storage") > resource_amount(volume.get("capacity"), "storage"):
             text = "waiting for an external controller to expand this PVC"
             self.plan.events.append(_event(claim, "ExternalExpanding", text))
 
@@ -295,7 +295,7 @@ def _status_changes(claim: Claim, volume: Volume) -> Object:
     changes: Object = {}
     if claim.access_modes != volume.get("accessModes"):
         changes["accessModes"] = volume.get("accessModes")
-    size = amount(claim.capacity, "storage")
+    size = resource_amount(claim.capacity, "storage")
     if claim.phase != "Bound":
         changes |= {"phase": "Bound", "capacity": volume.get("capacity")}
         with suppress(ValueError):  # the annotation may have any text
@@ -303,7 +303,7 @@ def _status_changes(claim: Claim, volume: Volume) -> Object:
                 changes["capacity"] = {"storage": volume.annotation(_PRE_RESIZE_CAPACITY)}
     # A CSI volume grows before its file system does, so its resizer or its node reports the claim's new capacity.
     elif not volume.get("csi") and size < min(
-        amount(each, "storage") for each in (claim.requests, volume.get("capacity"))
+        resource_amount(each, "storage") for each in (claim.requests, volume.get("capacity"))
     ):
         changes["capacity"] = volume.get("capacity")
     if claim.phase == "Pending" and volume.get("volumeAttributesClassName"):

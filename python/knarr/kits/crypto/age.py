@@ -31,7 +31,7 @@ _STANZA: Final = rb"->((?: [!-~]+)+)\n((?:[A-Za-z0-9+/]{64}\n)*[A-Za-z0-9+/]{0,6
 _HEADER: Final = re.escape(MAGIC) + rb"(?:%s)+--- [A-Za-z0-9+/]{43}\n" % _STANZA
 
 
-class Damaged(ValueError):
+class DamagedFile(ValueError):
     """The file is incomplete or was changed."""
 
 
@@ -107,13 +107,13 @@ def _unwrap_file_key(file: IO[bytes], identities: Sequence[bytes]) -> bytes:
     while not line.startswith(b"---") and (line := file.readline(_HEADER_BYTES_MAX - len(header))):
         header += line
     if not re.fullmatch(_HEADER, header):
-        raise Damaged("the header is invalid")
+        raise DamagedFile("the header is invalid")
     for arguments, body in re.findall(_STANZA, header):
         kind, *shares = arguments.split()
         if kind != b"X25519":
             continue
         if [len(each) for each in (*shares, body)] != [43, 43]:
-            raise Damaged("the header is invalid")
+            raise DamagedFile("the header is invalid")
         share, wrapped = _decode_base64(shares[0]), _decode_base64(body)
         for identity in identities:
             try:
@@ -122,9 +122,9 @@ def _unwrap_file_key(file: IO[bytes], identities: Sequence[bytes]) -> bytes:
             except InvalidTag:
                 continue
             except ValueError:
-                raise Damaged("the header has an invalid key") from None
+                raise DamagedFile("the header has an invalid key") from None
             if not hmac.compare_digest(_mac(key, bytes(header[: -len(line)]) + b"---"), _decode_base64(line[4:-1])):
-                raise Damaged("the header was changed")
+                raise DamagedFile("the header was changed")
             return key
     raise NoMatchingKey
 
@@ -137,9 +137,9 @@ def _decrypt_chunks(file: IO[bytes], file_key: bytes) -> Iterator[bytes]:
         try:
             plain = cipher.decrypt(_nonce(count, last=not following), chunk, None)
         except InvalidTag:
-            raise Damaged(f"chunk {count} is incomplete or was changed") from None
+            raise DamagedFile(f"chunk {count} is incomplete or was changed") from None
         if count > 0 and not plain:
-            raise Damaged("the last chunk is empty")
+            raise DamagedFile("the last chunk is empty")
         yield plain
         if not following:
             return
@@ -171,5 +171,5 @@ def _decode_base64(text: bytes) -> bytes:
     """Decode 43 characters of unpadded base64 into 32 bytes."""
     data = base64.b64decode(text + b"=") if re.fullmatch(rb"[A-Za-z0-9+/]{43}", text) else b""
     if _encode_base64(data) != text:
-        raise Damaged("the header is invalid")
+        raise DamagedFile("the header is invalid")
     return data

@@ -124,7 +124,7 @@ def pem_of(certificate: x509.Certificate) -> str:
     return certificate.public_bytes(PEM).decode()
 
 
-def authority_of(bundle: str, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
+def find_ca_for_key(bundle: str, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
     """Find the CA certificate for this key in a PEM bundle. Raises ValueError."""
     for certificate in x509.load_pem_x509_certificates(bundle.encode()):
         if certificate.public_key() == key.public_key():

@@ -20,8 +20,8 @@ def memory_limit(process: Path = Path("/proc/self")) -> int:
 def cgroup_limits(process: Path) -> Iterator[int]:
     """The limits of the process's memory cgroup and of its visible ancestors. process: its directory in /proc."""
     try:
-        groups = [line.split(":", 2) for line in _lines(process / "cgroup")]
-        mounts = [line.split(" ") for line in _lines(process / "mountinfo")]
+        groups = [line.split(":", 2) for line in _read_lines(process / "cgroup")]
+        mounts = [line.split(" ") for line in _read_lines(process / "mountinfo")]
     except OSError:  # a kernel without cgroups
         return
     for fields in mounts:
@@ -39,7 +39,7 @@ def cgroup_limits(process: Path) -> Iterator[int]:
                 yield from _read_limits([mounted_at / group / file for group in (own, *own.parents) for file in files])
 
 
-def _lines(file: Path) -> list[str]:
+def _read_lines(file: Path) -> list[str]:
     return os.fsdecode(file.read_bytes()).split("\n")[:-1]
 
 

@@ -62,7 +62,7 @@ def mount_points(inode: int) -> list[str]:
 
 
 @contextmanager
-def entered(descriptor: int) -> Iterator[None]:
+def inside_namespace(descriptor: int) -> Iterator[None]:
     """Move this thread to that namespace; threads and processes that it starts inherit it. Raises OSError."""
     with restore_on_exit():
         _call_libc("setns", descriptor, CLONE_NEWNET)
@@ -70,7 +70,7 @@ def entered(descriptor: int) -> Iterator[None]:
 
 
 @contextmanager
-def empty() -> Iterator[None]:
+def inside_new_namespace() -> Iterator[None]:
     """Move this thread to a new namespace that has only a loopback link, and that disappears with its last process."""
     with restore_on_exit():
         _call_libc("unshare", CLONE_NEWNET)

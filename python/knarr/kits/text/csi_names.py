@@ -13,7 +13,7 @@ def digest(*parts: str) -> str:
     return sha256("".join(parts).encode()).hexdigest()
 
 
-def unique_name(driver: str, handle: str) -> str:
+def unique_volume_name(driver: str, handle: str) -> str:
     """The name of a volume in a Node's `volumesInUse` and `volumesAttached`."""
     return f"{UNIQUE_PREFIX}{driver}^{handle}"
 

@@ -69,7 +69,7 @@ def format_float(value: float) -> str:
     return f"{value:.{max(0, digits - power)}f}" if -4 <= power < 6 else f"{mantissa}e{power:+03}"
 
 
-def duration(seconds: float) -> str:
+def format_go_duration(seconds: float) -> str:
     """Format seconds like Go's time.Duration: `1m30s`, `2h0m0s`, `500ms`."""
     if 0 < seconds < 1:
         return f"{seconds * 1000:g}ms"

@@ -27,17 +27,17 @@ def quantity(text: str | int | float) -> Fraction:
     return parsed.value + Fraction(rest, _NANO)
 
 
-def amount(resources: Mapping[str, str] | None, name: str) -> Fraction:
+def resource_amount(resources: Mapping[str, str] | None, name: str) -> Fraction:
     """The quantity of the named resource, or 0 if it is missing."""
     value = (resources or {}).get(name)
     return _NONE if value is None else quantity(value)
 
 
-def milli(value: Fraction) -> int:
+def milli_value(value: Fraction) -> int:
     """Thousandths, rounded up, like Quantity.MilliValue."""
     return math.ceil(value * 1000)
 
 
-def whole(value: Fraction) -> int:
+def whole_value(value: Fraction) -> int:
     """Units, rounded up, like Quantity.Value."""
     return math.ceil(value)

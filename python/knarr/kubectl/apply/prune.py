@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from knarr.client.discovery import Served, find_by_name
+from knarr.client.discovery import ServedResource, find_by_name
 from knarr.client.errors import ApiError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag
-from knarr.kubectl.resource.builder import Item, fetch
+from knarr.kubectl.resource.builder import Item, fetch_items
 from knarr.kubectl.resource.mutation import last_applied
 from knarr.kubectl.session import Place, Session
 
@@ -29,7 +29,7 @@ _KINDS: Final = (
 )
 
 
-def prunable_kinds(session: Session, words: Sequence[str]) -> list[Served]:
+def prunable_kinds(session: Session, words: Sequence[str]) -> list[ServedResource]:
     """The kinds that may be pruned; kubectl's defaults if `words` is empty. Raises CommandError."""
     found = []
     for word in words or _KINDS:
@@ -43,13 +43,15 @@ def prunable_kinds(session: Session, words: Sequence[str]) -> list[Served]:
     return found
 
 
-def find_stale(session: Session, kinds: Sequence[Served], namespaces: Iterable[str], uids: set[str]) -> Iterator[Item]:
+def find_stale(
+    session: Session, kinds: Sequence[ServedResource], namespaces: Iterable[str], uids: set[str]
+) -> Iterator[Item]:
     """The applied objects whose uids are not among those of the files. Raises CommandError."""
     places = [Place(kind, namespace) for namespace in namespaces for kind in kinds if kind.resource.namespaced]
     places += [Place(kind) for kind in kinds if not kind.resource.namespaced]
     for place in places:
         try:
-            found = fetch(session, place, session.flags)
+            found = fetch_items(session, place, session.flags)
         except ApiError as error:
             resource = place.served.resource
             scope = "namespaced" if resource.namespaced else "nonNamespaced"

@@ -14,7 +14,7 @@ from knarr.kits.text.timestamps import format_time
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, printer
+from knarr.kubectl.printers.output import PRINT, result_printer
 from knarr.kubectl.resource.builder import FILES, read_manifests
 from knarr.kubectl.session import Object, Place, Session
 
@@ -35,7 +35,7 @@ def decision_command(verb: str, condition: str) -> Command:
 def _approve_or_deny(session: Session, line: Line, verb: str, condition: str) -> None:
     if not line.words and not line.flags.filename:
         raise CommandError("one or more CSRs must be specified as <name> or -f <filename>")
-    show = printer(session, condition.lower())
+    show = result_printer(session, condition.lower())
     errors: list[Exception] = []
     for place in _find_requests(session, line):
         with collect_errors(errors):

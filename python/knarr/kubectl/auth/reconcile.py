@@ -15,7 +15,7 @@ _SELECTORS: Final = "clusterRoleSelectors"
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class RbacChange:
     """The change to a role or binding."""
 
     object: Object
@@ -25,17 +25,17 @@ class Change:
     protected: bool = False  # the object has opted out of reconciliation
 
 
-def plan_change(existing: Object | None, expected: Object, *, remove_extra: bool) -> Change:
+def plan_change(existing: Object | None, expected: Object, *, remove_extra: bool) -> RbacChange:
     """The change that makes `existing` cover `expected`. With `remove_extra`, everything else is removed."""
     is_role = "roleRef" not in expected
     name = "rules" if is_role else "subjects"
     wanted = expected.get(name) or []
     if existing is None:
-        return Change(expected, "create", wanted)
+        return RbacChange(expected, "create", wanted)
     meta = existing["metadata"]
     protected = (meta.get("annotations") or {}).get(_OPT_OUT) == "false"
     if not is_role and existing["roleRef"] != expected["roleRef"]:
-        return Change(expected, "recreate", protected=protected)
+        return RbacChange(expected, "recreate", protected=protected)
     merged = dict(meta)
     for each in ("annotations", "labels"):
         given = expected["metadata"].get(each) or {}
@@ -53,7 +53,7 @@ def plan_change(existing: Object | None, expected: Object, *, remove_extra: bool
         changed[name] = wanted if remove_extra else current + missing
     if is_role:
         changed = _merge_aggregation(changed, expected, remove_extra=remove_extra)
-    return Change(changed, "none" if changed == existing else "update", missing, extra, protected)
+    return RbacChange(changed, "none" if changed == existing else "update", missing, extra, protected)
 
 
 def _merge_aggregation(role: Object, expected: Object, *, remove_extra: bool) -> Object:
@@ -81,7 +81,7 @@ def _list_difference(items: Sequence[Object], others: Sequence[Object]) -> list[
 def uncovered_rules(owned: Sequence[Object], wanted: Sequence[Object]) -> list[Object]:
     """The parts of the wanted rules that the owned ones do not allow; each has one verb, and one resource or URL."""
     parts = (part for rule in wanted for part in _split_rule(rule))
-    return [part for part in parts if not any(_covers(rule, part) for rule in owned)]
+    return [part for part in parts if not any(_rule_covers(rule, part) for rule in owned)]
 
 
 def _split_rule(rule: Object) -> Iterator[Object]:
@@ -95,7 +95,7 @@ def _split_rule(rule: Object) -> Iterator[Object]:
         yield from ({"verbs": [verb], "nonResourceURLs": [url]} for verb in rule["verbs"])
 
 
-def _covers(rule: Object, part: Object) -> bool:
+def _rule_covers(rule: Object, part: Object) -> bool:
     """Whether a rule allows one result of `_split_rule`."""
     for name in ("verbs", "apiGroups"):
         owned = rule.get(name) or []

@@ -38,7 +38,7 @@ _RESTRICTED_VERBS: Final = {
 }
 
 
-class Target(NamedTuple):
+class RuleResource(NamedTuple):
     """A resource that an RBAC rule applies to."""
 
     resource: str
@@ -51,22 +51,22 @@ def verbs_from_flags(flags: Flags) -> list[str]:
     return ["*"] if "*" in flags.verb else list(dict.fromkeys(flags.verb))
 
 
-def targets_from_flags(session: Session, flags: Flags) -> list[Target]:
+def targets_from_flags(session: Session, flags: Flags) -> list[RuleResource]:
     """The resources of --resource, resolved to the server's plural names and groups."""
-    found: list[Target] = []
+    found: list[RuleResource] = []
     for word in flags.resource:
         if word == "*":
-            return [Target("*", "", "", known=False)]
+            return [RuleResource("*", "", "", known=False)]
         name, _, subresource = word.partition("/")
         served = find_by_name(session.served, name) if not name.startswith("*") else None
         resource, _, group = name.partition(".")
         if served is not None:
             resource, group = served.resource.plural, served.resource.group
-        found.append(Target(resource, group, subresource, served is not None))
+        found.append(RuleResource(resource, group, subresource, served is not None))
     return found
 
 
-def validate_verbs(session: Session, allowed: Sequence[str], wanted: Iterable[Target]) -> None:
+def validate_verbs(session: Session, allowed: Sequence[str], wanted: Iterable[RuleResource]) -> None:
     """Raises CommandError for verbs and resources that do not go together."""
     for verb in allowed:
         if verb not in VERBS:
@@ -85,7 +85,7 @@ def validate_verbs(session: Session, allowed: Sequence[str], wanted: Iterable[Ta
             raise UnprefixedError(f'the server doesn\'t have a resource type "{target.resource}"{where}')
 
 
-def build_policy_rules(allowed: Sequence[str], wanted: Iterable[Target], names: Sequence[str]) -> list[Object]:
+def build_policy_rules(allowed: Sequence[str], wanted: Iterable[RuleResource], names: Sequence[str]) -> list[Object]:
     """Build one RBAC rule for each API group of the targets."""
     groups: dict[str, list[str]] = {}
     for target in wanted:

@@ -8,18 +8,18 @@ from knarr.kubectl.apply.create_patch import two_way_merge_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.printers.output import printer
+from knarr.kubectl.printers.output import result_printer
 from knarr.kubectl.resource.builder import Item
 from knarr.kubectl.resource.label_annotate import (
     METADATA_FLAGS,
-    Changes,
+    MetadataChanges,
     change_objects,
     show_list,
     split_arguments,
     validate_arguments,
     without_version,
 )
-from knarr.kubectl.resource.mutation import field_manager, record_cause
+from knarr.kubectl.resource.mutation import field_manager_flag, record_cause
 from knarr.kubectl.session import Object, Params, Session
 
 #: This annotation may always be overwritten, because it records the cause of the latest change.
@@ -28,9 +28,9 @@ _CAUSE: Final = "kubernetes.io/change-cause"
 
 def _annotate(session: Session, line: Line) -> None:
     flags = line.flags
-    show = printer(session, "annotated")
+    show = result_printer(session, "annotated")
     resources, words = split_arguments(line.words, "annotation")
-    changes = Changes(
+    changes = MetadataChanges(
         dict((name, value) for name, equals, value in (word.partition("=") for word in words) if equals),
         [word[:-1] for word in words if "=" not in word],
     )
@@ -76,5 +76,5 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE -l SELECTOR | -f FILE) KEY=VALUE... KEY-... [flags]",
     help="Set annotations; KEY- removes one.",
     run=_annotate,
-    flags=(*METADATA_FLAGS, field_manager("kubectl-annotate")),
+    flags=(*METADATA_FLAGS, field_manager_flag("kubectl-annotate")),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.client.discovery import Served
+from knarr.client.discovery import ServedResource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -39,7 +39,7 @@ def _list_api_resources(session: Session, line: Line) -> None:
     session.say(Table().lines(rows + [_table_row(each, wide=wide) for each in found]), end="")
 
 
-def _matches_filters(each: Served, flags: Flags) -> bool:
+def _matches_filters(each: ServedResource, flags: Flags) -> bool:
     resource = each.resource
     return (
         (not flags.is_given("api-group") or flags.api_group == resource.group)
@@ -49,11 +49,11 @@ def _matches_filters(each: Served, flags: Flags) -> bool:
     )
 
 
-def _primary_sort_key(each: Served, sort_by: str) -> str:
+def _primary_sort_key(each: ServedResource, sort_by: str) -> str:
     return {"name": each.resource.plural, "kind": each.resource.kind}.get(sort_by, each.resource.group)
 
 
-def _to_api_resource(each: Served) -> dict[str, object]:
+def _to_api_resource(each: ServedResource) -> dict[str, object]:
     resource = each.resource
     names = {"name": resource.plural, "singularName": each.singular, "namespaced": resource.namespaced}
     group = {"group": resource.group} if resource.group else {}
@@ -62,7 +62,7 @@ def _to_api_resource(each: Served) -> dict[str, object]:
     return {**names, **group, **kind, **{name: list(values) for name, values in lists.items() if values}}
 
 
-def _table_row(each: Served, *, wide: bool) -> list[str]:
+def _table_row(each: ServedResource, *, wide: bool) -> list[str]:
     resource = each.resource
     scope = str(resource.namespaced).lower()
     cells = [resource.plural, ",".join(each.short_names), resource.api_version, scope, resource.kind]

@@ -9,10 +9,10 @@ from knarr.codec import Quantity, QuantityError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import create, metadata, new_object
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
-from knarr.kubectl.resource.builder import FILES, Item, for_each
-from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
+from knarr.kubectl.generators.objects import build_metadata, create_and_print, new_object
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode
+from knarr.kubectl.resource.builder import FILES, Item, for_each_object
+from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager_flag
 from knarr.kubectl.session import Object, Session
 
 
@@ -43,12 +43,17 @@ def _autoscale(session: Session, line: Line) -> None:
         spec |= {"minReplicas": flags.min} if flags.min > 0 else {}
         spec |= {"maxReplicas": flags.max} | ({"metrics": metrics} if metrics else {})
         status = {"desiredReplicas": 0, "currentMetrics": None}
-        scaler = new_object(session, HORIZONTAL_POD_AUTOSCALERS, metadata(flags.name or name), spec=spec, status=status)
-        create(
-            session, HORIZONTAL_POD_AUTOSCALERS, scaler, done="created" if dry_run(flags) == "client" else "autoscaled"
+        scaler = new_object(
+            session, HORIZONTAL_POD_AUTOSCALERS, build_metadata(flags.name or name), spec=spec, status=status
+        )
+        create_and_print(
+            session,
+            HORIZONTAL_POD_AUTOSCALERS,
+            scaler,
+            done="created" if dry_run_mode(flags) == "client" else "autoscaled",
         )
 
-    if not for_each(session, line, autoscale):
+    if not for_each_object(session, line, autoscale):
         raise CommandError("no objects passed to autoscale")
 
 
@@ -88,7 +93,7 @@ COMMAND = Command(
         DRY_RUN,
         SAVE_CONFIG,
         RECORD,
-        field_manager("kubectl-autoscale"),
+        field_manager_flag("kubectl-autoscale"),
         Flag("min", "The least number of pods. Negative: the server decides.", default=-1),
         Flag("max", "The greatest number of pods.", default=-1, required=True),
         Flag("cpu", "The load to aim for: a percentage of the pods' requests, or an amount such as 500m."),

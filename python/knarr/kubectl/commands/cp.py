@@ -20,7 +20,7 @@ from knarr.client.containers.remote import Session as Remote
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.remote.streams import check_exit_code, connect, write_unbuffered
+from knarr.kubectl.remote.streams import check_exit_code, connect_to_container, write_unbuffered
 from knarr.kubectl.session import Place, Session
 from knarr.kubectl.workloads.pods import CONTAINER, container_to_use
 
@@ -68,7 +68,7 @@ def _start_remote_command(
 ) -> Remote:
     place = Place(session.kind("pods"), spec.namespace or session.namespace, spec.pod)
     container = container_to_use(session.get(place.path()), session.flags.container, notify)
-    return connect(session, place, container, command, stdin=stdin)
+    return connect_to_container(session, place, container, command, stdin=stdin)
 
 
 def _upload(session: Session, source: str, target: FileSpec) -> Remote:

@@ -128,7 +128,7 @@ def _validate_flags(session: Session, line: Line, options: DebugOptions) -> None
     if flags.target:
         if flags.copy_to:
             raise CommandError("--target is incompatible with --copy-to. Use --share-processes instead.")
-        _notify(
+        _say_unless_quiet(
             session,
             f'Targeting container "{flags.target}". If you don\'t see processes from this container it may be because '
             "the container runtime doesn't support this feature.",
@@ -183,7 +183,7 @@ def _debug_copy(session: Session, options: DebugOptions, item: Item) -> tuple[Pl
 def _debug_node(session: Session, options: DebugOptions, node: str) -> tuple[Place, str]:
     name = session.flags.container or "debugger"
     place = Place(session.kind("pods"), session.namespace, f"node-debugger-{node}-{random_suffix()}")
-    _notify(session, f"Creating debugging pod {place.name} with container {name} on node {node}.")
+    _say_unless_quiet(session, f"Creating debugging pod {place.name} with container {name} on node {node}.")
     session.ask("POST", Place(place.served, place.namespace).path(), body=node_pod(options, node, place.name, name))
     return place, name
 
@@ -192,11 +192,11 @@ def _new_container_name(session: Session, pod: Object) -> str:
     name = f"debugger-{random_suffix()}"
     while container_named(pod, name) is not None:
         name = f"debugger-{random_suffix()}"
-    _notify(session, f"Defaulting debug container name to {name}.")
+    _say_unless_quiet(session, f"Defaulting debug container name to {name}.")
     return name
 
 
-def _notify(session: Session, text: str) -> None:
+def _say_unless_quiet(session: Session, text: str) -> None:
     if not session.flags.quiet:
         session.say(text)
 

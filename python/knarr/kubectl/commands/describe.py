@@ -13,7 +13,7 @@ from knarr.kubectl.describe.describing import describe, readable
 from knarr.kubectl.describe.pods import describe_deleted_pod
 from knarr.kubectl.errors import CommandError, format_for_user, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.resource.builder import ALL_NAMESPACES, FILES, SELECTOR, Item, fetch, find_targets
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, FILES, SELECTOR, Item, fetch_items, find_targets
 from knarr.kubectl.session import Place, Session
 
 _PAGE: Final = 500
@@ -27,7 +27,7 @@ def _describe(session: Session, line: Line) -> None:
     errors: dict[str, Exception] = {}  # by their text, so that each is shown once
     printed = False
     for target in find_targets(session, line, lists=True):
-        for render in _descriptions(session, line, target):
+        for render in _description_renderers(session, line, target):
             try:
                 message = render()
             except (ApiError, CommandError) as error:
@@ -41,11 +41,11 @@ def _describe(session: Session, line: Line) -> None:
     raise_all(list(errors.values()))
 
 
-def _descriptions(session: Session, line: Line, target: Place | Item) -> list[Callable[[], str]]:
+def _description_renderers(session: Session, line: Line, target: Place | Item) -> list[Callable[[], str]]:
     """One function per object that returns its description, or raises that object's error."""
     place = readable(session, target.place if isinstance(target, Item) else target)
     try:
-        return [partial(_describe_item, session, item) for item in fetch(session, place, line.flags)]
+        return [partial(_describe_item, session, item) for item in fetch_items(session, place, line.flags)]
     except NotFound as error:
         if len(line.words) == 2 and not any(char in word for word in line.words for char in "/,"):
             return [partial(_describe_by_prefix, session, place, error)]
@@ -61,7 +61,7 @@ def _describe_item(session: Session, item: Item) -> str:
 
 def _describe_by_prefix(session: Session, place: Place, error: NotFound) -> str:
     """`describe pods web`: the pods whose names begin with `web`, if none has that name."""
-    items = fetch(session, replace(place, name=""), session.flags)
+    items = fetch_items(session, replace(place, name=""), session.flags)
     found = [_describe_item(session, item) for item in items if item.place.name.startswith(place.name)]
     if not found:
         raise error

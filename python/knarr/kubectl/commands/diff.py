@@ -27,7 +27,7 @@ from knarr.kubectl.errors import CommandError, Exit, as_command_error, format_fo
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import hide_managed_fields
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, read_manifests, require_only_files
-from knarr.kubectl.resource.mutation import field_manager, require_name, warn_if_deleting, without_last_applied
+from knarr.kubectl.resource.mutation import field_manager_flag, require_name, warn_if_deleting, without_last_applied
 from knarr.kubectl.session import Object, Place, Session
 
 _ATTEMPTS: Final = 4
@@ -136,7 +136,7 @@ COMMAND = Command(
     flags=(
         *FILES,
         SELECTOR,
-        field_manager(CLIENT_SIDE),
+        field_manager_flag(CLIENT_SIDE),
         Flag("server-side", "Show what `apply --server-side` would change.", default=False),
         Flag("force-conflicts", "With --server-side: take fields from their owners.", default=False),
         Flag("show-managed-fields", "Also compare managedFields.", default=False),

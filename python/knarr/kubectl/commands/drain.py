@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from knarr.client.drain import Options, check_pod, is_overdue, remove
+from knarr.client.drain import DrainOptions, check_pod, is_overdue, remove
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.drain.nodes import print_result, select_nodes, set_schedulability
 from knarr.kubectl.errors import AggregateError, CommandError, join_messages
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, dry_run
+from knarr.kubectl.printers.output import DRY_RUN, dry_run_mode
 from knarr.kubectl.resource.builder import SELECTOR, list_pages
 from knarr.kubectl.session import Object, Place, Session
 from knarr.values import selector_requirements
@@ -47,7 +47,7 @@ def _drain_node(session: Session, node: str, flags: Flags) -> list[Exception]:
         return [CommandError(f"cannot delete {each}") for each in errors]
     if warnings:
         session.warn(f"Warning: {'; '.join(warnings)}")
-    if dry_run(flags) == "client":
+    if dry_run_mode(flags) == "client":
         for pod in pods:
             session.say(f"evicting pod {_namespaced_name(pod)} (dry run)")
         return []
@@ -82,8 +82,8 @@ def _select_pods(session: Session, node: str, flags: Flags) -> tuple[list[Object
     return chosen, _format_messages(warnings), _format_messages(errors)
 
 
-def _drain_options(flags: Flags) -> Options:
-    return Options(
+def _drain_options(flags: Flags) -> DrainOptions:
+    return DrainOptions(
         force=flags.force,
         ignore_daemonsets=flags.ignore_daemonsets,
         delete_emptydir_data=flags.delete_emptydir_data,
@@ -91,7 +91,7 @@ def _drain_options(flags: Flags) -> Options:
         grace_period=flags.grace_period if flags.grace_period >= 0 else None,
         timeout=flags.timeout,
         skip_wait_for_delete_timeout=flags.skip_wait_for_delete_timeout,
-        dry_run=dry_run(flags) == "server",
+        dry_run=dry_run_mode(flags) == "server",
     )
 
 

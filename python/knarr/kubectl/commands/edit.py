@@ -7,8 +7,8 @@ from knarr.kubectl.apply.patcher import two_way_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, printer, without_metadata
-from knarr.kubectl.resource.builder import FILES, Item, for_each
+from knarr.kubectl.printers.output import PRINT, result_printer, without_metadata
+from knarr.kubectl.resource.builder import FILES, Item, for_each_object
 from knarr.kubectl.resource.editor import IDENTITY_CHANGED, LINE_ENDINGS, edit
 from knarr.kubectl.resource.mutation import (
     RECORD,
@@ -16,17 +16,17 @@ from knarr.kubectl.resource.mutation import (
     SUBRESOURCE,
     VALIDATE,
     compact_json,
-    field_manager,
+    field_manager_flag,
+    mutation_params,
     record_cause,
     with_last_applied,
-    write_params,
 )
 from knarr.kubectl.session import Object, Session
 
 
 def _edit(session: Session, line: Line) -> None:
     flags = line.flags
-    params = write_params(flags)
+    params = mutation_params(flags)
     items: list[Item] = []
 
     def submit(item: Item, new: Object) -> None:
@@ -34,15 +34,15 @@ def _edit(session: Session, line: Line) -> None:
         if flags.save_config:
             new = with_last_applied(new)
         if json_equal(old, new):
-            return printer(session, "skipped")(new)
+            return result_printer(session, "skipped")(new)
         how, patch = two_way_patch(item.place, old, record_cause(session, new))
         if "apiVersion" in patch or "kind" in patch or "name" in (patch.get("metadata") or {}):
             raise CommandError(IDENTITY_CHANGED)
         if flags.output_patch:
             session.say(f"Patch: {compact_json(patch)}")
-        printer(session, "edited")(session.patch(item.place.path(flags.subresource), how, patch, params))
+        result_printer(session, "edited")(session.patch(item.place.path(flags.subresource), how, patch, params))
 
-    for_each(session, line, items.append, lists=True)
+    for_each_object(session, line, items.append, lists=True)
     if not items:
         raise CommandError("edit cancelled, no objects found")
     edit(session, items, submit)
@@ -60,7 +60,7 @@ COMMAND = Command(
         RECORD,
         SAVE_CONFIG,
         SUBRESOURCE,
-        field_manager("kubectl-edit"),
+        field_manager_flag("kubectl-edit"),
         Flag("output-patch", "Print the patch that is sent.", default=False),
     ),
 )

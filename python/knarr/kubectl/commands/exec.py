@@ -5,10 +5,10 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, execute
+from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, exec_in_container
 from knarr.kubectl.resource.builder import FILENAME
 from knarr.kubectl.session import Session
-from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, fetch_targets, pod_of, running_timeout
+from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, fetch_targets, pod_of, running_timeout_flag
 
 
 def _exec(session: Session, line: Line) -> None:
@@ -26,12 +26,12 @@ def _exec(session: Session, line: Line) -> None:
         raise CommandError("cannot exec into multiple objects at a time" if items else "the file has no objects")
     pod = pod_of(session, items[0], flags.pod_running_timeout)
     container = container_to_use(pod.object, flags.container, None if flags.quiet else session.warn)
-    execute(session, pod.place, container, line.after_dash)
+    exec_in_container(session, pod.place, container, line.after_dash)
 
 
 COMMAND = Command(
     usage="(POD | TYPE/NAME) [-c CONTAINER] [flags] -- COMMAND [ARGUMENT...]",
     help="Run a command in a container. Its exit code becomes that of this command.",
     run=_exec,
-    flags=(CONTAINER, FILENAME, STDIN, TTY, QUIET, running_timeout(60.0)),
+    flags=(CONTAINER, FILENAME, STDIN, TTY, QUIET, running_timeout_flag(60.0)),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.client.discovery import Served
+from knarr.client.discovery import ServedResource
 from knarr.client.errors import NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
@@ -49,7 +49,7 @@ def _explain(session: Session, line: Line) -> None:
     session.say(text)
 
 
-def _parse_field_path(session: Session, text: str) -> tuple[Served, list[str]]:
+def _parse_field_path(session: Session, text: str) -> tuple[ServedResource, list[str]]:
     """Split `pods.spec` or `deployments.apps.spec` into the resource and the field path."""
     word, *path = text.split(".")
     found = [each for each in session.served if word.lower() in each.names and each.preferred]

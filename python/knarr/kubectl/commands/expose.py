@@ -12,16 +12,16 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import (
     OVERRIDES,
     apply_overrides,
-    create,
-    metadata,
+    build_metadata,
+    create_and_print,
     new_object,
     non_empty,
     parse_int_or_string,
     parse_labels,
 )
 from knarr.kubectl.printers.output import DRY_RUN, PRINT
-from knarr.kubectl.resource.builder import FILES, Item, for_each
-from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
+from knarr.kubectl.resource.builder import FILES, Item, for_each_object
+from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager_flag
 from knarr.kubectl.session import Object, Session
 
 _EXPOSABLE_KINDS: Final = ("ReplicationController", "Service", "Pod", "Deployment.apps", "ReplicaSet.apps")
@@ -37,10 +37,10 @@ def _expose(session: Session, line: Line) -> None:
         if kind not in _EXPOSABLE_KINDS:
             raise CommandError(f"cannot expose a {kind}")
         service = apply_overrides(_build_service(session, flags, item.object), flags)
-        create(session, SERVICES, service, done="exposed")
+        create_and_print(session, SERVICES, service, done="exposed")
 
     # --selector sets the new Service's selector, so it must not filter the objects.
-    for_each(session, replace(line, flags=flags.without("selector")), expose)
+    for_each_object(session, replace(line, flags=flags.without("selector")), expose)
 
 
 def _build_service(session: Session, flags: Flags, item: Object) -> Object:
@@ -61,7 +61,7 @@ def _build_service(session: Session, flags: Flags, item: Object) -> Object:
         raise CommandError(f"unknown session affinity: {flags.session_affinity}")
     meta = item["metadata"]
     labels = parse_labels(flags.labels) if flags.labels else meta.get("labels")
-    service_meta = metadata(flags.name or meta["name"][:_NAME_LENGTH], labels=labels)
+    service_meta = build_metadata(flags.name or meta["name"][:_NAME_LENGTH], labels=labels)
     return new_object(session, SERVICES, service_meta, spec=spec, status={"loadBalancer": {}})
 
 
@@ -131,7 +131,7 @@ COMMAND = Command(
         DRY_RUN,
         SAVE_CONFIG,
         RECORD,
-        field_manager("kubectl-expose"),
+        field_manager_flag("kubectl-expose"),
         Flag("port", "The service's port. By default those of the containers."),
         Flag("target-port", "The number or name of the containers' port. By default the same."),
         Flag("protocol", "TCP, UDP or SCTP. By default that of the containers."),

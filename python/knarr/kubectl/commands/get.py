@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.client.errors import ApiError, NotFound
-from knarr.client.wire import each
+from knarr.client.wire import iterate_blocking
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, raise_all
 from knarr.kubectl.flags import Flag, Line
@@ -52,11 +52,11 @@ def _get(session: Session, line: Line) -> None:
     targets = list(find_places(session, line, lists=True))
     if flags.subresource and not all(target.name for target in targets):
         raise CommandError("subresource cannot be used when bulk resources are specified")
-    show = _printer(session)
+    show = _select_printer(session)
     if flags.watch or flags.watch_only:
-        from knarr.kubectl.printers.watch import watch
+        from knarr.kubectl.printers.watch import print_and_watch
 
-        watch(session, flags, targets, show)
+        print_and_watch(session, flags, targets, show)
     elif show is None:
         _print_tables(session, targets)
     else:
@@ -67,7 +67,7 @@ def _get(session: Session, line: Line) -> None:
         )
 
 
-def _printer(session: Session) -> Printer | None:
+def _select_printer(session: Session) -> Printer | None:
     """The printer for -o, or None to print the server's table."""
     flags = session.flags
     if flags.output in ("", "wide") and not flags.template:
@@ -91,7 +91,7 @@ def _get_raw(session: Session, line: Line) -> None:
         raise CommandError("--raw and --output are mutually exclusive")
     if not flags.raw.startswith("/"):
         raise CommandError(f'--raw must be a valid URL path: parse "{flags.raw}": invalid URI for request')
-    for chunk in each(session.http.stream(flags.raw, accept="application/json, */*")):
+    for chunk in iterate_blocking(session.http.stream(flags.raw, accept="application/json, */*")):
         sys.stdout.buffer.write(chunk)
 
 

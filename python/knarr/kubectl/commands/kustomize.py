@@ -7,7 +7,7 @@ import sys
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.resource.kustomize import build
+from knarr.kubectl.resource.kustomize import build_kustomization
 from knarr.kubectl.session import Session
 
 _FLAGS = (
@@ -32,7 +32,7 @@ def _kustomize(_session: Session, line: Line) -> None:
         raise CommandError("specify one path to kustomization.yaml")
     names = {flag.name for flag in _FLAGS}
     options = [f"--{name}={value}" for name, value in line.flags.typed if name in names]
-    sys.stdout.buffer.write(build(line.words[0] if line.words else ".", options))
+    sys.stdout.buffer.write(build_kustomization(line.words[0] if line.words else ".", options))
 
 
 COMMAND = Command(

@@ -9,18 +9,18 @@ from knarr.kubectl.apply.create_patch import two_way_merge_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.printers.output import printer
+from knarr.kubectl.printers.output import result_printer
 from knarr.kubectl.resource.builder import Item
 from knarr.kubectl.resource.label_annotate import (
     METADATA_FLAGS,
-    Changes,
+    MetadataChanges,
     change_objects,
     show_list,
     split_arguments,
     validate_arguments,
     without_version,
 )
-from knarr.kubectl.resource.mutation import compact_json, field_manager, record_cause
+from knarr.kubectl.resource.mutation import compact_json, field_manager_flag, record_cause
 from knarr.kubectl.session import Object, Params, Session
 
 _VALUE_PATTERN: Final = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?"
@@ -41,14 +41,14 @@ def _label(session: Session, line: Line) -> None:
             if name not in labels:
                 session.say(f'label "{name}" not found.')
         session.patch(item.place.path(), "merge", two_way_merge_patch(old, new), params)
-        printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
+        result_printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
 
     def show_changed(item: Object) -> None:
         old, new = changed(item)
         if flags.list:
             show_list(session, line, new, "labels")
         else:
-            printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
+            result_printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
 
     def changed(item: Object) -> tuple[Object, Object]:
         if not flags.overwrite:
@@ -60,9 +60,9 @@ def _label(session: Session, line: Line) -> None:
     change_objects(session, line, patch_object, show_changed)
 
 
-def _parse_changes(words: list[str]) -> Changes:
+def _parse_changes(words: list[str]) -> MetadataChanges:
     """Parse `key=value` and `key-` arguments. Raises CommandError."""
-    changes = Changes({}, [])
+    changes = MetadataChanges({}, [])
     for word in words:
         if "=" not in word:
             changes.remove.append(word[:-1])
@@ -112,5 +112,5 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE -l SELECTOR | -f FILE) KEY=VALUE... KEY-... [flags]",
     help="Set labels; KEY- removes one.",
     run=_label,
-    flags=(*METADATA_FLAGS, field_manager("kubectl-label")),
+    flags=(*METADATA_FLAGS, field_manager_flag("kubectl-label")),
 )

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
-from knarr.client.wire import each
+from knarr.client.wire import iterate_blocking
 from knarr.client.workloads import DEFAULT_CONTAINER, container_named, first_container, logs_sort_key
 from knarr.kits.text.timestamps import format_time, parse_time
 from knarr.kubectl.command import Command
@@ -19,7 +19,7 @@ from knarr.kubectl.log_search import SEARCH_FLAGS, is_search, run_search
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.resource.builder import SELECTOR, Item
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import CONTAINER, fetch_by_name, pods_of, running_timeout
+from knarr.kubectl.workloads.pods import CONTAINER, fetch_by_name, pods_of, running_timeout_flag
 
 _USAGE: Final = "logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]"
 _SELECTOR_TAIL: Final = 10  # the default of --tail with a selector
@@ -51,7 +51,7 @@ def _logs(session: Session, line: Line) -> None:
     container = words[1] if len(words) == 2 else flags.container
     _validate_flags(flags, words, container)
     found = _select_pods(session, flags.selector) if item is None else _resolve_pods(session, item, flags)
-    logs = [log for pod in found for log in _pod_logs(session, pod, container, params)]
+    logs = [log for pod in found for log in _log_requests(session, pod, container, params)]
     together = flags.follow and len(logs) > 1
     if together and len(logs) > flags.max_log_requests:
         raise CommandError(
@@ -138,7 +138,7 @@ def _resolve_pods(session: Session, item: Item, flags: Flags) -> list[Object]:
     return found[:1]
 
 
-def _pod_logs(session: Session, pod: Object, container: str, params: dict[str, str]) -> Iterator[LogRequest]:
+def _log_requests(session: Session, pod: Object, container: str, params: dict[str, str]) -> Iterator[LogRequest]:
     flags, name = session.flags, pod["metadata"]["name"]
     if flags.all_containers:
         names = [found["name"] for kind in _CONTAINER_FIELDS for found in pod["spec"].get(kind) or []]
@@ -164,7 +164,7 @@ def _default_container(session: Session, pod: Object) -> str:
 # ---- printing ----
 
 
-class _Printer(AbstractContextManager["_Printer"]):
+class _LinePrinter(AbstractContextManager["_LinePrinter"]):
     """Prints a log by whole lines, so that several logs can be mixed."""
 
     def __init__(self, log: LogRequest, *, ignore_errors: bool) -> None:
@@ -188,8 +188,8 @@ class _Printer(AbstractContextManager["_Printer"]):
 
 def _print_sequentially(session: Session, logs: list[LogRequest], ignore_errors: bool) -> None:
     for log in logs:
-        with _Printer(log, ignore_errors=ignore_errors) as printer:
-            for chunk in each(session.http.stream(log.path, params=log.params, accept="*/*")):
+        with _LinePrinter(log, ignore_errors=ignore_errors) as printer:
+            for chunk in iterate_blocking(session.http.stream(log.path, params=log.params, accept="*/*")):
                 printer.add(chunk)
 
 
@@ -197,7 +197,7 @@ async def _print_concurrently(session: Session, logs: list[LogRequest], ignore_e
     import asyncio
 
     async def follow(http: HttpClient, log: LogRequest) -> None:
-        with _Printer(log, ignore_errors=ignore_errors) as printer:
+        with _LinePrinter(log, ignore_errors=ignore_errors) as printer:
             async for chunk in http.stream(log.path, params=log.params, accept="*/*"):
                 printer.add(chunk)
 
@@ -225,7 +225,7 @@ COMMAND = Command(
         Flag("limit-bytes", "Print no more than this many bytes of each log.", default=0),
         Flag("ignore-errors", "Print an error and go on with the other logs.", default=False),
         Flag("insecure-skip-tls-verify-backend", "Do not check the node's certificate.", default=False),
-        running_timeout(20.0),
+        running_timeout_flag(20.0),
         *SEARCH_FLAGS,
     ),
 )

@@ -13,10 +13,10 @@ from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error, collect_errors, format_open_error, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
-from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, read_manifests
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, name_of, result_printer
+from knarr.kubectl.resource.builder import FILES, Item, for_each_object, read_manifests, read_raw_objects
 from knarr.kubectl.resource.local_patch import patch_locally
-from knarr.kubectl.resource.mutation import RECORD, SUBRESOURCE, field_manager, patch_cause, write_params
+from knarr.kubectl.resource.mutation import RECORD, SUBRESOURCE, field_manager_flag, mutation_params, patch_cause
 from knarr.kubectl.session import Object, Session
 
 _TYPES = ("json", "merge", "strategic")
@@ -28,7 +28,7 @@ def _patch(session: Session, line: Line) -> None:
     how = flags.type.lower()
     _validate_flags(line, how)
     body = _read_patch(session, flags)
-    params = write_params(flags)
+    params = mutation_params(flags)
 
     def patch_on_server(item: Item) -> None:
         try:
@@ -48,17 +48,17 @@ def _patch(session: Session, line: Line) -> None:
 
     def show(old: Object, new: Object) -> None:
         if flags.output or flags.template:
-            printer(session, "")(new)
+            result_printer(session, "")(new)
         else:  # unlike other commands, this one does not mention a dry run
             session.say(f"{name_of(new)} patched" + (" (no change)" if json_equal(old, new) else ""))
 
     if flags.local:
-        for _, item in documents(session, flags):
+        for _, item in read_raw_objects(session, flags):
             show_patched(item)
         return
-    change = patch_on_server if dry_run(flags) != "client" else lambda item: show_patched(item.object)
+    change = patch_on_server if dry_run_mode(flags) != "client" else lambda item: show_patched(item.object)
     if not flags.filename:
-        for_each(session, line, change)
+        for_each_object(session, line, change)
         return
     errors: list[Exception] = []
     for found in read_manifests(session, flags, errors):
@@ -75,7 +75,7 @@ def _validate_flags(line: Line, how: str) -> None:
         raise CommandError("must specify --patch or --patch-file containing the contents of the patch")
     if flags.local and line.words:
         raise CommandError("cannot specify --local and server resources")
-    if flags.local and dry_run(flags) == "server":
+    if flags.local and dry_run_mode(flags) == "server":
         raise CommandError("cannot specify --local and --dry-run=server - did you mean --dry-run=client?")
     if how not in _TYPES:
         raise CommandError(f'--type must be one of [{" ".join(_TYPES)}], not "{flags.type}"')
@@ -110,7 +110,7 @@ COMMAND = Command(
         SUBRESOURCE,
         DRY_RUN,
         RECORD,
-        field_manager("kubectl-patch"),
+        field_manager_flag("kubectl-patch"),
         Flag("local", "Patch the objects in the files and print them, without a server.", default=False),
     ),
 )

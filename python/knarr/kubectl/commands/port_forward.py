@@ -13,12 +13,12 @@ from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.remote.ports import Port, parse_listen_addresses, parse_ports
+from knarr.kubectl.remote.ports import PortMapping, parse_listen_addresses, parse_ports
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.session import Session
-from knarr.kubectl.workloads.pods import fetch_by_name, pod_of, running_timeout
+from knarr.kubectl.workloads.pods import fetch_by_name, pod_of, running_timeout_flag
 
-_Listener = tuple[socket.socket, Port]
+_Listener = tuple[socket.socket, PortMapping]
 
 
 def _port_forward(session: Session, line: Line) -> None:
@@ -39,7 +39,7 @@ def _port_forward(session: Session, line: Line) -> None:
         session.finish(check_access(session.http, path))
     errors = SimpleQueue[str]()
 
-    def fail(port: Port, reason: str) -> None:
+    def fail(port: PortMapping, reason: str) -> None:
         errors.put(f"an error occurred forwarding {port.local} -> {port.remote}: {reason}")
 
     with suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to stop
@@ -50,7 +50,7 @@ def _port_forward(session: Session, line: Line) -> None:
         raise CommandError("lost connection to pod")
 
 
-def _listen_on_all(session: Session, ports: list[Port], where: dict[str, bool]) -> list[_Listener]:
+def _listen_on_all(session: Session, ports: list[PortMapping], where: dict[str, bool]) -> list[_Listener]:
     """Listen on all addresses. `where` says which of them are required; of the others, one is enough."""
     listeners: list[_Listener] = []
     for wanted in ports:
@@ -65,7 +65,7 @@ def _listen_on_all(session: Session, ports: list[Port], where: dict[str, bool]) 
                     f"unable to create listener: Error listen {family} {_join_host_port(address, port.local)}: {why}"
                 )
                 continue
-            port = Port(listener.getsockname()[1], port.remote)
+            port = PortMapping(listener.getsockname()[1], port.remote)
             write_unbuffered(f"Forwarding from {_join_host_port(address, port.local)} -> {port.remote}\n".encode())
             found.append((listener, port))
         if any(where[address] for address in errors) or (errors and not found):
@@ -89,6 +89,6 @@ COMMAND = Command(
     run=_port_forward,
     flags=(
         Flag("address", "The addresses to listen on: IP addresses, or localhost.", ("localhost",), commas=True),
-        running_timeout(60.0),
+        running_timeout_flag(60.0),
     ),
 )

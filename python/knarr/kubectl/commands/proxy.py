@@ -17,7 +17,7 @@ def _proxy(session: Session, line: Line) -> None:
     import asyncio
 
     from knarr.client.tunnel import Tunnel
-    from knarr.kubectl.proxy.server import Filter, Server, compile_patterns, run
+    from knarr.kubectl.proxy.server import ProxyServer, RequestFilter, compile_patterns, run
 
     flags = line.flags
     if flags.unix_socket and flags.is_given("port"):
@@ -27,7 +27,7 @@ def _proxy(session: Session, line: Line) -> None:
         raise CommandError(f"--www: {files} is not a folder")
     if flags.disable_filter:
         session.warn("Warning: without the filter, every page in a browser on this machine can use your cluster")
-    accepted = Filter(
+    accepted = RequestFilter(
         compile_patterns(flags.accept_paths),
         compile_patterns(flags.accept_hosts),
         compile_patterns(flags.reject_paths),
@@ -40,7 +40,7 @@ def _proxy(session: Session, line: Line) -> None:
 
     async def serve() -> None:
         upstream = Tunnel(session.connection, keepalive_seconds=flags.keepalive or _KEEPALIVE_SECONDS)
-        server = Server(
+        server = ProxyServer(
             upstream,
             None if flags.disable_filter else accepted,
             api_prefix=_normalize_prefix(flags.api_prefix),

@@ -8,7 +8,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer, without_metadata
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer, without_metadata
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import FILES, Item, read_manifests
 from knarr.kubectl.resource.delete import DELETE_FLAGS, DeleteOptions, delete_objects, wait_for_deletions
@@ -17,11 +17,11 @@ from knarr.kubectl.resource.mutation import (
     SAVE_CONFIG,
     SUBRESOURCE,
     VALIDATE,
-    field_manager,
+    field_manager_flag,
+    mutation_params,
     require_name,
     with_saved_config,
     with_source,
-    write_params,
 )
 from knarr.kubectl.session import Object, Place, Session
 
@@ -38,8 +38,8 @@ def _replace(session: Session, line: Line) -> None:
         items = list(read_manifests(session, flags, errors))
         raise_all(errors)
         return _recreate(session, items)
-    show = printer(session, "replaced")
-    params, dry = write_params(flags), dry_run(flags)
+    show = result_printer(session, "replaced")
+    params, dry = mutation_params(flags), dry_run_mode(flags)
     for item in read_manifests(session, flags, errors):
         wanted = with_saved_config(item.object, flags)
         try:
@@ -56,7 +56,7 @@ def _validate_flags(flags: Flags) -> None:
         raise CommandError("--grace-period must have --force specified")
     if flags.timeout and not flags.force:
         raise CommandError("--timeout must have --force specified")
-    if flags.force and dry_run(flags) != "none":
+    if flags.force and dry_run_mode(flags) != "none":
         raise CommandError("--dry-run can not be used when --force is set")
 
 
@@ -80,8 +80,8 @@ def _recreate(session: Session, items: list[Item]) -> None:
     deleted = delete_objects(session, [(item.place, item.source) for item in items], how, errors)
     raise_all([error for error in errors if not isinstance(error, NotFound)])
     wait_for_deletions(session, deleted, flags.timeout or _DELETE_TIMEOUT_SECONDS)
-    show = printer(session, "replaced")
-    params = write_params(flags)
+    show = result_printer(session, "replaced")
+    params = mutation_params(flags)
     errors.clear()
     for item in items:
         wanted = with_saved_config(item.object, flags)
@@ -105,7 +105,7 @@ COMMAND = Command(
         SAVE_CONFIG,
         RECORD,
         SUBRESOURCE,
-        field_manager("kubectl-replace"),
+        field_manager_flag("kubectl-replace"),
         Flag("force", "Delete the objects and create them anew.", default=False),
         *DELETE_FLAGS,
         Flag("wait", "Has no effect: --force always waits until the objects are gone.", default=False),

@@ -13,21 +13,21 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import (
     OVERRIDES,
     apply_overrides,
+    build_metadata,
     env_variable,
-    metadata,
     new_object,
     non_empty,
     parse_labels,
     post_object,
     typed_printer,
 )
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
 from knarr.kubectl.resource.builder import FILES
 from knarr.kubectl.resource.delete import CASCADE, DELETE_FLAGS, parse_cascade
-from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
+from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager_flag
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.workloads.pods import running_timeout
+from knarr.kubectl.workloads.pods import running_timeout_flag
 from knarr.values import variable
 
 _PART: Final = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*"
@@ -85,7 +85,7 @@ def _validate_attach_flags(line: Line, *, attached: bool) -> None:
         raise line.usage_error("-i/--stdin is required for containers with -t/--tty=true")
     if flags.rm and not attached:
         raise line.usage_error("--rm should only be used for attached containers")
-    if attached and dry_run(flags) != "none":
+    if attached and dry_run_mode(flags) != "none":
         options = "attached containers options (--attach, --stdin, or --tty)"
         raise line.usage_error(f"--dry-run=[server|client] can't be used with {options}")
 
@@ -108,23 +108,23 @@ def _build_pod(session: Session, line: Line) -> Object:
         tty=flags.tty,
     )
     spec = {"containers": [container], "restartPolicy": flags.restart or "Always", "dnsPolicy": "ClusterFirst"}
-    meta = metadata(name, labels=_labels(flags, name), annotations=_annotations(flags))
+    meta = build_metadata(name, labels=_pod_labels(flags, name), annotations=_parse_annotations(flags))
     return new_object(session, PODS, meta, spec=spec, status={})
 
 
 def _build_service(session: Session, line: Line) -> Object:
     name, flags = line.words[0], line.flags
     port = _parse_port(flags)
-    spec = {"ports": [{"protocol": "TCP", "port": port, "targetPort": port}], "selector": _labels(flags, name)}
-    meta = metadata(name, labels=parse_labels(flags.labels) if flags.labels else {})
+    spec = {"ports": [{"protocol": "TCP", "port": port, "targetPort": port}], "selector": _pod_labels(flags, name)}
+    meta = build_metadata(name, labels=parse_labels(flags.labels) if flags.labels else {})
     return new_object(session, SERVICES, meta, spec=spec, status={"loadBalancer": {}})
 
 
-def _labels(flags: Flags, name: str) -> dict[str, str]:
+def _pod_labels(flags: Flags, name: str) -> dict[str, str]:
     return parse_labels(flags.labels) if flags.labels else {"run": name}
 
 
-def _annotations(flags: Flags) -> dict[str, str]:
+def _parse_annotations(flags: Flags) -> dict[str, str]:
     if invalid := [text for text in flags.annotations if "=" not in text[1:]]:
         raise CommandError(f"invalid annotations format: {', '.join(invalid)}")
     return dict(text.split("=", 1) for text in flags.annotations)
@@ -151,7 +151,7 @@ COMMAND = Command(
         *PRINT,
         DRY_RUN,
         SAVE_CONFIG,
-        field_manager("kubectl-run"),
+        field_manager_flag("kubectl-run"),
         Flag("image", "The image to run.", required=True),
         Flag("image-pull-policy", "Always, IfNotPresent or Never."),
         Flag("env", "An environment variable: NAME=VALUE. May be repeated.", ()),
@@ -169,7 +169,7 @@ COMMAND = Command(
         Flag("attach", "Connect to the container, as `attach` does. -i does so, too.", default=False),
         Flag("leave-stdin-open", "The container may read again after the session has ended.", default=False),
         Flag("rm", "Delete the pod after the session.", default=False),
-        running_timeout(60.0),
+        running_timeout_flag(60.0),
         RECORD,
         CASCADE,
         *(replace(flag, help="Has no effect, as in kubectl.") for flag in _IGNORED),

@@ -9,9 +9,9 @@ from knarr.client.errors import Conflict
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR
-from knarr.kubectl.resource.mutation import RECORD, patch_cause, write_params
+from knarr.kubectl.resource.mutation import RECORD, mutation_params, patch_cause
 from knarr.kubectl.resource.update import fetch_all
 from knarr.kubectl.session import Object, Place, Session
 
@@ -24,8 +24,8 @@ def _scale(session: Session, line: Line) -> None:
         raise CommandError("The --replicas=COUNT flag is required, and COUNT must be greater than or equal to 0")
     if flags.current_replicas < -1:
         raise CommandError("The --current-replicas must specify an integer of -1 or greater")
-    show = printer(session, "scaled")
-    how = dry_run(flags)
+    show = result_printer(session, "scaled")
+    how = dry_run_mode(flags)
     items, errors = fetch_all(session, line)
     if flags.resource_version and len(items) > 1:
         raise CommandError("cannot use --resource-version with multiple resources")
@@ -33,8 +33,8 @@ def _scale(session: Session, line: Line) -> None:
         raise CommandError(" ".join(["no objects passed to scale", *(str(error) for error in errors)]))
     for place, item, _ in items:
         if how != "client":
-            _set_replicas(session, place, flags, write_params(flags))
-            patch_cause(session, place, write_params(flags))
+            _set_replicas(session, place, flags, mutation_params(flags))
+            patch_cause(session, place, mutation_params(flags))
         if flags.timeout and how == "none":
             _wait_for_replicas(session, place, flags)
         show(item)

@@ -10,9 +10,9 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import non_empty, typed_printer
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
-from knarr.kubectl.resource.builder import ALL, SELECTOR, Item, for_each
-from knarr.kubectl.resource.mutation import VALIDATE, field_manager, write_params
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, name_of, result_printer
+from knarr.kubectl.resource.builder import ALL, SELECTOR, Item, for_each_object
+from knarr.kubectl.resource.mutation import VALIDATE, field_manager_flag, mutation_params
 from knarr.kubectl.resource.update import strategic_diff
 from knarr.kubectl.session import Object, Session
 from knarr.values import label_value, qualified_name
@@ -31,7 +31,7 @@ def _taint(session: Session, line: Line) -> None:
     if kind.resource.kind != "Node":
         raise CommandError(f"invalid resource type {resources[0].lower()}, only node types are supported")
     _validate_arguments(flags, resources, wanted, removed)
-    how = dry_run(flags)
+    how = dry_run_mode(flags)
 
     def taint(item: Item) -> None:
         before, name = item.object, item.place.name
@@ -42,18 +42,18 @@ def _taint(session: Session, line: Line) -> None:
         after = deepcopy(before)
         done, after["spec"]["taints"] = apply_taints(known, wanted, removed, overwrite=flags.overwrite)
         if how != "client":
-            after = session.patch(item.place.path(), "strategic", strategic_diff(before, after), write_params(flags))
+            after = session.patch(item.place.path(), "strategic", strategic_diff(before, after), mutation_params(flags))
         _print_result(session, after, done)
 
     names = [] if flags.all or flags.selector else resources[1:]
-    for_each(session, replace(line, words=["node", *names]), taint)
+    for_each_object(session, replace(line, words=["node", *names]), taint)
 
 
 def _print_result(session: Session, node: Object, done: str) -> None:
     """Print the result. Unlike other commands, `taint` does not mention a dry run."""
     flags = session.flags
     if flags.output or flags.template:
-        show = printer if dry_run(flags) == "client" else typed_printer
+        show = result_printer if dry_run_mode(flags) == "client" else typed_printer
         show(session, done)(node)
     else:
         session.say(f"{name_of(node)} {done}")
@@ -132,7 +132,7 @@ def apply_taints(
     errors: list[Exception] = []
     deleted = False
     for each in removed:
-        kept = [taint for taint in taints if not _matches(each, taint)]
+        kept = [taint for taint in taints if not _taint_matches(each, taint)]
         deleted = len(kept) != len(taints)
         if not deleted:
             name = ":".join(filter(None, (each["key"], each.get("effect"))))
@@ -145,10 +145,10 @@ def apply_taints(
 
 
 def _has_matching_taint(taints: list[Object], wanted: Object) -> bool:
-    return any(_matches(wanted, taint) for taint in taints)
+    return any(_taint_matches(wanted, taint) for taint in taints)
 
 
-def _matches(wanted: Object, taint: Object) -> bool:
+def _taint_matches(wanted: Object, taint: Object) -> bool:
     """Whether a taint has the wanted key and effect. A missing effect matches any."""
     return bool(taint["key"] == wanted["key"] and taint["effect"] == wanted.get("effect", taint["effect"]))
 
@@ -163,7 +163,7 @@ COMMAND = Command(
         SELECTOR,
         DRY_RUN,
         VALIDATE,
-        field_manager("kubectl-taint"),
+        field_manager_flag("kubectl-taint"),
         Flag("overwrite", "Taints that exist may get another value.", default=False),
     ),
 )

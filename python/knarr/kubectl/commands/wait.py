@@ -9,12 +9,12 @@ import time
 from dataclasses import replace
 from typing import Final
 
-from knarr.client.conditions import VALUE_SEPARATOR, Test, parse_condition
+from knarr.client.conditions import VALUE_SEPARATOR, Predicate, parse_condition
 from knarr.client.errors import ApiError, InputError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, Printer, name_of, printer
+from knarr.kubectl.printers.output import PRINT, Printer, name_of, result_printer
 from knarr.kubectl.resource.builder import (
     ALL,
     ALL_NAMESPACES,
@@ -24,9 +24,9 @@ from knarr.kubectl.resource.builder import (
     RECURSIVE,
     SELECTOR,
     Item,
-    documents,
-    fetch,
+    fetch_items,
     find_places,
+    read_raw_objects,
 )
 from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, wait_until_gone, watch_object
 from knarr.kubectl.session import Object, Place, Session
@@ -37,7 +37,7 @@ _FORMAT: Final = "--for=jsonpath='{.status.readyReplicas}'=3"
 
 def _wait(session: Session, line: Line) -> None:
     flags = line.flags
-    show = printer(session, "condition met")
+    show = result_printer(session, "condition met")
     word = flags.for_.lower()
     test = None if word in ("create", "delete") else parse_for_flag(flags.for_)
     if flags.local:
@@ -49,7 +49,7 @@ def _wait(session: Session, line: Line) -> None:
     count = 0
     for place in find_places(session, line):
         try:
-            for item in fetch(session, place, flags):
+            for item in fetch_items(session, place, flags):
                 count += 1
                 if word == "delete":
                     if not wait_until_gone(session, item.place, item.object["metadata"]["uid"], seconds_left(end)):
@@ -65,11 +65,11 @@ def _wait(session: Session, line: Line) -> None:
     raise_all(errors)
 
 
-def _check_condition_locally(session: Session, line: Line, test: Test | None, show: Printer) -> None:
+def _check_condition_locally(session: Session, line: Line, test: Predicate | None, show: Printer) -> None:
     if line.words or not line.flags.filename or test is None:
         raise CommandError("--local needs --filename, and a condition or a jsonpath in --for")
     errors: list[Exception] = []
-    for _, item in documents(session, line.flags):
+    for _, item in read_raw_objects(session, line.flags):
         if test(item):
             show(item)
         else:
@@ -77,7 +77,7 @@ def _check_condition_locally(session: Session, line: Line, test: Test | None, sh
     raise_all(errors)
 
 
-def parse_for_flag(text: str) -> Test:
+def parse_for_flag(text: str) -> Predicate:
     """The test for the value of --for. Raises CommandError, InputError."""
     if text.startswith("jsonpath="):
         _, *values = VALUE_SEPARATOR.split(text.removeprefix("jsonpath="))
@@ -97,7 +97,7 @@ def parse_for_flag(text: str) -> Test:
 def _wait_until_created(session: Session, line: Line, end: float) -> None:
     while True:
         try:
-            if any([bool(fetch(session, place, line.flags)) for place in find_places(session, line)]):
+            if any([bool(fetch_items(session, place, line.flags)) for place in find_places(session, line)]):
                 return
         except NotFound:
             pass
@@ -106,7 +106,7 @@ def _wait_until_created(session: Session, line: Line, end: float) -> None:
         time.sleep(_POLL_SECONDS)
 
 
-def _wait_for(session: Session, item: Item, test: Test, end: float) -> Object:
+def _wait_for(session: Session, item: Item, test: Predicate, end: float) -> Object:
     """Wait until the object passes the test, and return it. Raises NotFound, CommandError."""
     for found in watch_object(session, item.place, seconds_left(end)):
         if found is None:

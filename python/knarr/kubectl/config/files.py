@@ -127,11 +127,11 @@ def _with_required_fields(section: str, content: Object) -> Object:
     """The fields in kubectl's order, with those that it always writes."""
     full = _REQUIRED_FIELDS[section] | {key: value for key, value in content.items() if value}
     if "exec" in full:
-        full["exec"] = _in_order(_EXEC | full["exec"], EXEC_FIELDS)
-    return _in_order(full, FIELDS[section])
+        full["exec"] = _order_fields(_EXEC | full["exec"], EXEC_FIELDS)
+    return _order_fields(full, FIELDS[section])
 
 
-def _in_order(content: Object, fields: Mapping[str, Any]) -> Object:
+def _order_fields(content: Object, fields: Mapping[str, Any]) -> Object:
     return {key: content[key] for key in [*fields, *content] if key in content}
 
 
@@ -180,7 +180,7 @@ def certificate_fields(field: str, file: str, *, embed: bool) -> Object:
     return {field: "" if data else str(Path(file).absolute()), f"{field}-data": data}
 
 
-def delete_entry(section: str) -> Callable[[Session, Line], None]:
+def make_delete_command(section: str) -> Callable[[Session, Line], None]:
     singular = SECTIONS[section]
 
     def run(session: Session, line: Line) -> None:
@@ -198,7 +198,7 @@ def delete_entry(section: str) -> Callable[[Session, Line], None]:
     return run
 
 
-def list_entries(section: str) -> Callable[[Session, Line], None]:
+def make_list_command(section: str) -> Callable[[Session, Line], None]:
     def run(session: Session, _line: Line) -> None:
         session.say("\n".join(["NAME", *sorted(Kubeconfigs(session).sections[section])]))
 

@@ -26,7 +26,7 @@ class Property(NamedTuple):
     type: Any  # a Mapping if the field has fields itself
 
 
-def parse(text: str) -> Property:
+def parse_property(text: str) -> Property:
     """Parse a dotted property path. Raises CommandError."""
     if not text:
         raise CommandError("you must specify a property")

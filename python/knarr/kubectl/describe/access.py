@@ -30,13 +30,13 @@ def describe_service_account(subject: Subject, text: Text) -> None:
     except ApiError:  # without access to Secrets, show only their names
         pass
     else:
-        tokens = [each["metadata"]["name"] for each in secrets if _is_token(each, subject)]
+        tokens = [each["metadata"]["name"] for each in secrets if _is_token_of_account(each, subject)]
         missing = {*pulling, *mountable} - {each["metadata"]["name"] for each in secrets}
     for title, names in {"Image pull secrets": pulling, "Mountable secrets": mountable, "Tokens": tokens}.items():
         text.field(title, *(f"{name} (not found)" if name in missing else name for name in names))
 
 
-def _is_token(secret: Object, account: Subject) -> bool:
+def _is_token_of_account(secret: Object, account: Subject) -> bool:
     found = secret["metadata"].get("annotations") or {}
     known = (found.get(f"{_ACCOUNT}.name"), found.get(f"{_ACCOUNT}.uid"))
     return secret.get("type") == f"{_ACCOUNT}-token" and known == (account.name, account.meta["uid"])

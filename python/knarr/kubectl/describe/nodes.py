@@ -11,7 +11,7 @@ from knarr.kubectl.describe.containers import describe_resources
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events_about, find_events, write_labels, write_probed_conditions
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, field_name, format_local_time, join_values
+from knarr.kubectl.describe.values import field_name, format_age, format_local_time, join_values
 from knarr.kubectl.session import Object
 
 _ROLE = "node-role.kubernetes.io/"
@@ -42,7 +42,7 @@ def _node_events(subject: Subject) -> list[Object]:
 def describe_node(subject: Subject, text: Text) -> None:
     meta, spec, status = subject.meta, subject.spec, subject.status
     text.field("Name", subject.name)
-    text.field("Roles", join_values(sorted(_roles(meta.get("labels") or {})), ",") or "<none>")
+    text.field("Roles", join_values(sorted(_roles_from_labels(meta.get("labels") or {})), ",") or "<none>")
     write_labels(subject, text)
     text.field("CreationTimestamp", format_local_time(meta["creationTimestamp"]))
     taints = sorted(spec.get("taints") or [], key=lambda taint: f"{taint['effect']},{taint['key']}")
@@ -69,7 +69,7 @@ def describe_node(subject: Subject, text: Text) -> None:
         _describe_allocated_resources(text, pods, status.get("allocatable") or status.get("capacity") or {})
 
 
-def _roles(labels: dict[str, str]) -> set[str]:
+def _roles_from_labels(labels: dict[str, str]) -> set[str]:
     found = {key.removeprefix(_ROLE) for key in labels if key.startswith(_ROLE)}
     return (found | {labels.get(_OLD_ROLE, "")}) - {""}
 
@@ -109,7 +109,7 @@ def _describe_allocated_resources(text: Text, pods: Sequence[Object], allocatabl
             pod["metadata"]["name"],
             "",
             *(_format_with_percent(each, name, capacity) for name in ("cpu", "memory") for each in amounts),
-            age(pod["metadata"].get("creationTimestamp")),
+            format_age(pod["metadata"].get("creationTimestamp")),
         )
         for pod, amounts in zip(pods, wanted, strict=True)
     )

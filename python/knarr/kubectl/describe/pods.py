@@ -10,7 +10,7 @@ from knarr.kubectl.describe.containers import describe_containers, describe_reso
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events_about, write_events, write_labels, write_names
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, field_name, format_local_time, label_lines
+from knarr.kubectl.describe.values import annotation_lines, field_name, format_age, format_local_time, label_lines
 from knarr.kubectl.describe.volumes import describe_volumes
 from knarr.kubectl.session import Object, Session
 from knarr.pods import qos_class
@@ -78,7 +78,7 @@ def _describe_phase(subject: Subject, text: Text) -> None:
     meta, status = subject.meta, subject.status
     phase = status.get("phase", "")
     if meta.get("deletionTimestamp") and phase not in ("Failed", "Succeeded"):
-        text.field("Status", f"Terminating (lasts {age(meta['deletionTimestamp'])})")
+        text.field("Status", f"Terminating (lasts {format_age(meta['deletionTimestamp'])})")
         text.field("Termination Grace Period", f"{meta.get('deletionGracePeriodSeconds', 0)}s")
     else:
         text.field("Status", phase)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from knarr.kits.text.gofmt import format_value
-from knarr.kubectl.printers.tabwriter import align, escape_controls
+from knarr.kubectl.printers.tabwriter import align_columns, escape_controls
 
 
 class Text:
@@ -65,4 +65,4 @@ class Text:
 
     def __str__(self) -> str:
         blocks = ("".join(f"{line}\n" for line in block) for block in self._blocks)
-        return "".join(align(escape_controls(block)) for block in blocks)
+        return "".join(align_columns(escape_controls(block)) for block in blocks)

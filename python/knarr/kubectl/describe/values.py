@@ -39,19 +39,19 @@ def format_local_time(time: str | None) -> str:
     return f"{parse_timestamp(time):%a, %d %b %Y %H:%M:%S %z}" if time else "Mon, 01 Jan 0001 00:00:00 +0000"
 
 
-def age(time: str | None) -> str:
+def format_age(time: str | None) -> str:
     """The time that has passed since a timestamp."""
     return duration((datetime.now(UTC) - parse_timestamp(time)).total_seconds()) if time else "<unknown>"
 
 
 def event_age(event: Object) -> str:
     """Format an event's age: `5s`, or `5s (x3 over 2m)` for an event that happened several times."""
-    first = age(event.get("eventTime") or event.get("firstTimestamp"))
+    first = format_age(event.get("eventTime") or event.get("firstTimestamp"))
     series = event.get("series")
     if series:
-        return f"{age(series.get('lastObservedTime'))} (x{series.get('count', 0)} over {first})"
+        return f"{format_age(series.get('lastObservedTime'))} (x{series.get('count', 0)} over {first})"
     if (event.get("count") or 0) > 1:
-        return f"{age(event.get('lastTimestamp'))} (x{event['count']} over {first})"
+        return f"{format_age(event.get('lastTimestamp'))} (x{event['count']} over {first})"
     return first
 
 

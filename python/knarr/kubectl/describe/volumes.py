@@ -8,7 +8,7 @@ from typing import Final
 from knarr.codec import Quantity
 from knarr.kubectl.describe.subject import write_reference
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, field_name, join_values, label_lines, shorten
+from knarr.kubectl.describe.values import annotation_lines, field_name, format_age, join_values, label_lines, shorten
 from knarr.kubectl.session import Object
 
 #: The fields whose names do not follow from their titles.
@@ -297,6 +297,6 @@ def format_phase(volume: Object) -> str:
     """The phase of a PersistentVolume or claim."""
     deleted = volume["metadata"].get("deletionTimestamp")
     if deleted:
-        return f"Terminating (lasts {age(deleted)})"
+        return f"Terminating (lasts {format_age(deleted)})"
     found: str = (volume.get("status") or {}).get("phase", "")
     return found

@@ -80,13 +80,13 @@ def describe_deployment(subject: Subject, text: Text) -> None:
         text.field("RollingUpdateStrategy", limits)
     describe_pod_template(text, spec["template"])
     _describe_conditions(subject, text)
-    new, old = _replica_sets(subject)
+    new, old = _new_and_old_replica_sets(subject)
     if new or old:
         text.field("OldReplicaSets", _format_replica_sets(old))
         text.field("NewReplicaSet", _format_replica_sets(new))
 
 
-def _replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
+def _new_and_old_replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
     """The ReplicaSet with the current pod template, if any, and the old ones, oldest first."""
     try:
         found = subject.search("replicasets", "/apis/apps/v1", labelSelector=selector_text(subject.spec["selector"]))

@@ -6,8 +6,8 @@ from knarr.client.drain import cordon
 from knarr.client.errors import ApiError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run
-from knarr.kubectl.resource.builder import Item, fetch
+from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run_mode
+from knarr.kubectl.resource.builder import Item, fetch_items
 from knarr.kubectl.session import Object, Place, Session
 
 
@@ -21,26 +21,26 @@ def select_nodes(session: Session, line: Line) -> list[Item]:
         raise line.usage_error("error: cannot specify both a node name and a --selector option")
     kind = session.kind("nodes")
     if flags.selector:
-        return fetch(session, Place(kind), flags)
+        return fetch_items(session, Place(kind), flags)
     found = []
     for word in words:
         type_, slash, name = word.rpartition("/")
         if slash and session.kind(type_) != kind:
             raise CommandError(f'expected resource of type node, got "{type_}"')
-        found += fetch(session, Place(kind, name=name), flags)
+        found += fetch_items(session, Place(kind, name=name), flags)
     return found
 
 
 def print_result(session: Session, item: Object, operation: str) -> None:
     """Print a line such as `node/a cordoned`."""
     name = f"{item['kind'].lower()}/{item['metadata']['name']}"
-    session.say(f"{name} {operation}{DRY_RUN_SUFFIXES[dry_run(session.flags)]}")
+    session.say(f"{name} {operation}{DRY_RUN_SUFFIXES[dry_run_mode(session.flags)]}")
 
 
 def set_schedulability(session: Session, found: list[Item], *, unschedulable: bool) -> None:
     """Cordon or uncordon nodes. An error is printed, and the remaining nodes are still processed."""
     verb = "cordon" if unschedulable else "uncordon"
-    how = dry_run(session.flags)
+    how = dry_run_mode(session.flags)
     for place, node, _ in found:
         if bool(node["spec"].get("unschedulable")) is unschedulable:
             print_result(session, node, f"already {verb}ed")

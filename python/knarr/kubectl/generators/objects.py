@@ -14,15 +14,15 @@ from knarr.client.protocol import Resource
 from knarr.codec import JsonError, Quantity, QuantityError, json_dumps, json_loads
 from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, format_printer, printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run_mode, format_printer, result_printer
 from knarr.kubectl.resource.local_patch import patch_locally
 from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
     SAVE_CONFIG,
     VALIDATE,
-    field_manager,
+    field_manager_flag,
+    mutation_params,
     record_cause,
-    write_params,
 )
 from knarr.kubectl.session import Object, Session
 
@@ -32,7 +32,7 @@ CREATE: Final = (
     DRY_RUN,
     VALIDATE,
     SAVE_CONFIG,
-    field_manager("kubectl-create"),
+    field_manager_flag("kubectl-create"),
 )
 
 
@@ -44,7 +44,7 @@ def name_argument(line: Line) -> str:
     return words[0]
 
 
-def metadata(
+def build_metadata(
     name: str = "", *, labels: Mapping[str, str] | None = None, annotations: Mapping[str, str] | None = None
 ) -> Object:
     meta: Object = {"name": name} if name else {}
@@ -61,7 +61,9 @@ def new_object(session: Session, resource: Resource, meta: Object, **fields: Any
     return {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": meta} | fields
 
 
-def create(session: Session, resource: Resource, item: Object, failure: str = "", done: str = "created") -> None:
+def create_and_print(
+    session: Session, resource: Resource, item: Object, failure: str = "", done: str = "created"
+) -> None:
     """Create the object and print the result. If the server rejects it, raises CommandError with the prefix `failure`,
     or ApiError if there is no prefix."""
     show = typed_printer(session, done)
@@ -70,25 +72,25 @@ def create(session: Session, resource: Resource, item: Object, failure: str = ""
 
 def create_new(session: Session, resource: Resource, meta: Object, failure: str = "", **fields: Any) -> None:
     """Build an object from its metadata and top-level fields, then create and print it."""
-    create(session, resource, new_object(session, resource, meta, **fields), failure)
+    create_and_print(session, resource, new_object(session, resource, meta, **fields), failure)
 
 
 def typed_printer(session: Session, done: str) -> Printer:
     """Like `result_printer`, but JSON keeps the field order of Kubernetes' types instead of being sorted."""
     if session.flags.output == "json":
         return format_printer(session, "json", sort=False)
-    return printer(session, done)
+    return result_printer(session, done)
 
 
 def post_object(session: Session, resource: Resource, item: Object, failure: str = "") -> Object:
     """Create the object and return the server's version, or `item` itself with --dry-run=client."""
     flags = session.flags
-    parameters = write_params(flags)
+    parameters = mutation_params(flags)
     record_cause(session, item)
     if flags.save_config:
         configuration = json_dumps(item).decode() + "\n"
         item["metadata"].setdefault("annotations", {})[LAST_APPLIED] = configuration
-    if dry_run(flags) == "client":
+    if dry_run_mode(flags) == "client":
         return item
     try:
         stored: Object = session.ask("POST", resource.path(session.namespace), parameters, item)
@@ -102,13 +104,16 @@ def post_object(session: Session, resource: Resource, item: Object, failure: str
 # ---- parts of objects ----
 
 
-def container(name: str, image: str, command: Iterable[str] = (), *, port: int | None = None) -> Object:
+def build_container(name: str, image: str, command: Iterable[str] = (), *, port: int | None = None) -> Object:
     ports = [] if port is None else [{"containerPort": port}]
     return {"name": name, "image": image, **non_empty(command=list(command), ports=ports), "resources": {}}
 
 
 def pod_template(containers: list[Object], *, restart: str = "", labels: Mapping[str, str] | None = None) -> Object:
-    return {"metadata": metadata(labels=labels), "spec": {"containers": containers} | non_empty(restartPolicy=restart)}
+    return {
+        "metadata": build_metadata(labels=labels),
+        "spec": {"containers": containers} | non_empty(restartPolicy=restart),
+    }
 
 
 def env_variable(name: str, value: str) -> Object:

@@ -13,7 +13,7 @@ from knarr.values import selector_requirements
 _OPERATORS: Final = {"in": "In", "notin": "NotIn", "!=": "NotIn", "exists": "Exists", "!": "DoesNotExist"}
 
 
-def label_selector(text: str) -> dict[str, Any]:
+def parse_label_selector(text: str) -> dict[str, Any]:
     """Parse a selector's text into a LabelSelector object. Raises CommandError."""
     with as_command_error(ValueError, f'couldn\'t parse the selector string "{text}": '):
         requirements = selector_requirements(text)

@@ -55,7 +55,7 @@ class Template:
 
     def text(self, data: Any) -> str:
         """Render the template. Raises TemplateError."""
-        state = nodes.State(self._templates, self._allow_missing, [("$", data)])
+        state = nodes.ExecutionState(self._templates, self._allow_missing, [("$", data)])
         try:
             state.run(self._nodes, state.variables[0][1])
         except nodes.ExecutionError as error:
@@ -90,7 +90,7 @@ def _tokenize(source: str) -> list[Token]:
         while not (end := re.compile(r"(\s+-)?\}\}").match(source, at)):
             token = _TOKEN.match(source, at)
             if not token:
-                raise _error(source, at, _lex_error(source[at : at + 1]))
+                raise _parse_error(source, at, _lex_error(source[at : at + 1]))
             at = token.end()
             found.append(Token(token.lastgroup or "", token[0], token.start()))
         found.append(Token("end", "}}", at))
@@ -102,7 +102,7 @@ def _lex_error(sign: str) -> str:
     return known.get(sign, f"unrecognized character in action: U+{ord(sign or ' '):04X} '{sign}'")
 
 
-def _error(source: str, at: int, why: str) -> TemplateError:
+def _parse_error(source: str, at: int, why: str) -> TemplateError:
     return TemplateError(f"{source.count(chr(10), 0, at) + 1}: {why}")
 
 
@@ -116,7 +116,7 @@ class _Parser:
         self.templates: dict[str, Sequence[nodes.Node]] = {}
 
     def fail(self, why: str) -> TemplateError:
-        return _error(self._source, self._tokens[min(self._at, len(self._tokens) - 1)].at, why)
+        return _parse_error(self._source, self._tokens[min(self._at, len(self._tokens) - 1)].at, why)
 
     # tokens
 

@@ -23,7 +23,7 @@ class Continue(Exception):
 
 
 @dataclass(slots=True)
-class State:
+class ExecutionState:
     """The execution state of a template."""
 
     templates: Mapping[str, Sequence[Node]]
@@ -49,7 +49,7 @@ class State:
 
 class Node(ABC):
     @abstractmethod
-    def run(self, state: State, dot: Any) -> None: ...
+    def run(self, state: ExecutionState, dot: Any) -> None: ...
 
 
 class Operand(ABC):
@@ -59,7 +59,7 @@ class Operand(ABC):
     text: str  # the expression's source
 
     @abstractmethod
-    def value(self, state: State, dot: Any) -> Any: ...
+    def value(self, state: ExecutionState, dot: Any) -> Any: ...
 
     def fail(self, why: str) -> ExecutionError:
         return ExecutionError(why, self.at, self.text)
@@ -79,7 +79,7 @@ class Constant(Operand):
     at: int
     text: str
 
-    def value(self, state: State, dot: Any) -> Any:
+    def value(self, state: ExecutionState, dot: Any) -> Any:
         return self.constant
 
 
@@ -92,7 +92,7 @@ class FieldAccess(Operand):
     at: int
     text: str
 
-    def value(self, state: State, dot: Any) -> Any:
+    def value(self, state: ExecutionState, dot: Any) -> Any:
         found = dot if self.root is None else self.root.value(state, dot)
         for name in self.names:
             if found is MISSING:
@@ -115,7 +115,7 @@ class Variable(Operand):
     at: int
     text: str
 
-    def value(self, state: State, dot: Any) -> Any:
+    def value(self, state: ExecutionState, dot: Any) -> Any:
         return next(value for name, value in reversed(state.variables) if name == self.name)
 
 
@@ -128,10 +128,10 @@ class Call(Operand):
     at: int
     text: str
 
-    def value(self, state: State, dot: Any) -> Any:
+    def value(self, state: ExecutionState, dot: Any) -> Any:
         return self.call(state, dot, [])
 
-    def call(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
+    def call(self, state: ExecutionState, dot: Any, piped: Sequence[Any]) -> Any:
         """Evaluate the call. `piped` holds the previous command's value, which becomes the last argument."""
         if isinstance(self.function, Operand):
             if self.arguments or piped:
@@ -148,7 +148,7 @@ class Call(Operand):
         except TypeError:
             raise self.fail(f"wrong number of args for {self.function}: got {len(values)}") from None
 
-    def _short_circuit(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
+    def _short_circuit(self, state: ExecutionState, dot: Any, piped: Sequence[Any]) -> Any:
         """Evaluate `and` or `or`, stopping at the argument that decides the result."""
         value: Any = None
         for argument in self.arguments:
@@ -168,7 +168,7 @@ class Pipe(Operand):
     at: int
     text: str
 
-    def value(self, state: State, dot: Any) -> Any:
+    def value(self, state: ExecutionState, dot: Any) -> Any:
         piped: list[Any] = []
         for command in self.commands:
             piped = [command.call(state, dot, piped)]
@@ -182,7 +182,7 @@ class Pipe(Operand):
 class Text(Node):
     text: str
 
-    def run(self, state: State, dot: Any) -> None:
+    def run(self, state: ExecutionState, dot: Any) -> None:
         state.out.append(self.text)
 
 
@@ -190,7 +190,7 @@ class Text(Node):
 class Action(Node):
     pipe: Pipe
 
-    def run(self, state: State, dot: Any) -> None:
+    def run(self, state: ExecutionState, dot: Any) -> None:
         value = self.pipe.value(state, dot)
         if not self.pipe.declared:
             state.out.append("<no value>" if value is MISSING else format_value(value))
@@ -205,7 +205,7 @@ class Branch(Node):
     otherwise: Sequence[Node]
     moves_dot: bool  # true for `with`, which sets dot to the pipeline's value
 
-    def run(self, state: State, dot: Any) -> None:
+    def run(self, state: ExecutionState, dot: Any) -> None:
         size = len(state.variables)
         value = self.pipe.value(state, dot)
         if is_true(value):
@@ -222,9 +222,9 @@ class Range(Node):
     body: Sequence[Node]
     otherwise: Sequence[Node]
 
-    def run(self, state: State, dot: Any) -> None:
+    def run(self, state: ExecutionState, dot: Any) -> None:
         size = len(state.variables)
-        pairs = self._pairs(self.pipe.value(state, dot))
+        pairs = self._keys_and_items(self.pipe.value(state, dot))
         for key, item in pairs:
             values = [item] if len(self.names) == 1 else [key, item]
             for name, each in zip(self.names, values, strict=False):
@@ -240,7 +240,7 @@ class Range(Node):
         if not pairs:
             state.run(self.otherwise, dot)
 
-    def _pairs(self, value: Any) -> list[tuple[Any, Any]]:
+    def _keys_and_items(self, value: Any) -> list[tuple[Any, Any]]:
         match value:
             case dict():
                 return [(key, value[key]) for key in sorted(value)]
@@ -259,7 +259,7 @@ class Jump(Node):
 
     error: type[Exception]
 
-    def run(self, state: State, dot: Any) -> None:
+    def run(self, state: ExecutionState, dot: Any) -> None:
         raise self.error
 
 
@@ -272,7 +272,7 @@ class Include(Node):
     at: int
     text: str
 
-    def run(self, state: State, dot: Any) -> None:
+    def run(self, state: ExecutionState, dot: Any) -> None:
         if self.name not in state.templates:
             raise ExecutionError(f"template {quoted(self.name)} not defined", self.at, self.text)
         value = self.pipe.value(state, dot) if self.pipe else MISSING

@@ -34,7 +34,7 @@ FORMATS: Final = (*TEMPLATES[:2], "json", *JSONPATHS, "name", *TEMPLATES[2:], "y
 Printer = Callable[[Object], None]
 
 
-def dry_run(flags: Flags) -> str:
+def dry_run_mode(flags: Flags) -> str:
     """The dry-run mode: none, client or server. Raises CommandError."""
     text: str = flags.dry_run if "dry-run" in flags else "none"
     if text in ("none", "client", "server"):
@@ -52,10 +52,10 @@ def _warn_deprecated(flag: str, instead: str) -> None:
     print(f"Warning: {flag} is deprecated and can be replaced with {instead}.", file=sys.stderr)
 
 
-def printer(session: Session, operation: str) -> Printer:
+def result_printer(session: Session, operation: str) -> Printer:
     """The printer of a command that changes objects. Without -o, it prints `pod/web OPERATION`."""
     flags = session.flags
-    operation += DRY_RUN_SUFFIXES[dry_run(flags)]
+    operation += DRY_RUN_SUFFIXES[dry_run_mode(flags)]
     if flags.output in ("", "name"):
         if flags.template:
             return format_printer(session, "go-template")

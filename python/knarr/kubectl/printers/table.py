@@ -17,11 +17,11 @@ def as_table(response: Object) -> Object:
     """Return a Table response unchanged. For an object or list, build a table with name and age."""
     if "rows" in response or response.get("kind") == "Table":
         return response
-    from knarr.kubectl.describe.values import age
+    from knarr.kubectl.describe.values import format_age
 
     items = response["items"] or [] if "items" in response else [response]
     rows = [
-        {"cells": [item["metadata"]["name"], age(item["metadata"].get("creationTimestamp"))], "object": item}
+        {"cells": [item["metadata"]["name"], format_age(item["metadata"].get("creationTimestamp"))], "object": item}
         for item in items
     ]
     return {"columnDefinitions": [{"name": "Name", "format": "name"}, {"name": "Age"}], "rows": rows}

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 
-def align(text: str, minimum: int = 0, padding: int = 2) -> str:
+def align_columns(text: str, minimum: int = 0, padding: int = 2) -> str:
     """Align the columns. minimum: the least width of a cell, padding included."""
     lines = [line.split("\t") for line in text.split("\n")]
     for column in range(max(map(len, lines)) - 1):

@@ -19,10 +19,12 @@ from knarr.kubectl.resource.builder import list_pages, selector_params, with_typ
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
 #: Prints an object or a table. event: ADDED, MODIFIED or DELETED, or "" if it is not to be printed.
-Show = Callable[[Object, str], None]
+EventPrinter = Callable[[Object, str], None]
 
 
-def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Callable[[Object], None] | None) -> None:
+def print_and_watch(
+    session: Session, flags: Flags, targets: Sequence[Place], printer: Callable[[Object], None] | None
+) -> None:
     """Print objects until the server ends the watch. Without a `printer`, print tables."""
     if flags.sort_by:
         ignored = "--watch-only requested, --sort-by will be ignored"
@@ -77,12 +79,12 @@ def _watch_changes(session: Session, target: Place, last: Object, accept: str) -
     return session.changes(Place(target.served, target.namespace).path(), query, accept=accept)
 
 
-def _table_printer(session: Session, target: Place) -> Show:
+def _table_printer(session: Session, target: Place) -> EventPrinter:
     rows = TablePrinter(session, target, with_kind=session.flags.show_kind)
     return lambda table, event: session.say(rows.text(as_table(table), event), end="")
 
 
-def _event_printer(session: Session, printer: Callable[[Object], None]) -> Show:
+def _event_printer(session: Session, printer: Callable[[Object], None]) -> EventPrinter:
     """Build the printer for watch events: one line each in JSON, and like an object in other formats."""
     output = session.flags.output
 

@@ -35,7 +35,7 @@ _CHUNK_BYTES: Final = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
-class Filter:
+class RequestFilter:
     """A request filter. The path and host must each match an accept pattern, and no reject pattern may match."""
 
     accept_paths: Patterns
@@ -44,9 +44,9 @@ class Filter:
     reject_methods: Patterns
 
     def accepts(self, method: str, path: str, host: str) -> bool:
-        if _matches(self.reject_paths, path) or _matches(self.reject_methods, method):
+        if _matches_any(self.reject_paths, path) or _matches_any(self.reject_methods, method):
             return False
-        return _matches(self.accept_paths, path) and _matches(self.accept_hosts, host)
+        return _matches_any(self.accept_paths, path) and _matches_any(self.accept_hosts, host)
 
 
 def compile_patterns(text: str) -> Patterns:
@@ -57,16 +57,16 @@ def compile_patterns(text: str) -> Patterns:
         raise CommandError(f"{error.pattern!r} is no regular expression: {error}") from None
 
 
-def _matches(patterns: Patterns, text: str) -> bool:
+def _matches_any(patterns: Patterns, text: str) -> bool:
     return any(pattern.search(text) for pattern in patterns)
 
 
 @dataclass
-class Server:
+class ProxyServer:
     """The proxy server. Both prefixes begin and end with a slash."""
 
     upstream: Tunnel
-    filter: Filter | None  # None accepts every request
+    filter: RequestFilter | None  # None accepts every request
     api_prefix: str
     server_path: str  # prepended to the path of each forwarded request
     files: Path | None  # the folder that is served under `static_prefix`
@@ -130,9 +130,9 @@ class Server:
             async def follow_client() -> None:
                 """Forward the client's data after an upgrade. Otherwise only wait for EOF, to end abandoned watches."""
                 await sending
-                await _copy(reader, to_server if switched else None)
+                await _copy_stream(reader, to_server if switched else None)
 
-            ends = [asyncio.create_task(_copy(from_server, writer)), asyncio.create_task(follow_client())]
+            ends = [asyncio.create_task(_copy_stream(from_server, writer)), asyncio.create_task(follow_client())]
             tasks += ends
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -145,20 +145,22 @@ async def _send_body(head: HttpHead, reader: asyncio.StreamReader, writer: async
     """Forward exactly the request body. Any further bytes would be a second request that bypasses the filter."""
     with suppress(OSError, ValueError, asyncio.IncompleteReadError):  # the server answers, or closes the connection
         if "chunked" not in head.get("transfer-encoding").lower():
-            return await _copy(reader, writer, int(head.get("content-length") or 0))
+            return await _copy_stream(reader, writer, int(head.get("content-length") or 0))
         size = 1
         while size:
             line = await reader.readuntil(b"\n")
             size = int(line.partition(b";")[0], 16)
             writer.write(line)
             if size:
-                await _copy(reader, writer, size + 2)
+                await _copy_stream(reader, writer, size + 2)
         while line.strip():  # trailers, up to an empty line
             line = await reader.readuntil(b"\n")
             writer.write(line)
 
 
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter | None, size: int | None = None) -> None:
+async def _copy_stream(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter | None, size: int | None = None
+) -> None:
     """Copy `size` bytes, or until EOF. Without a writer, the data is discarded."""
     with suppress(OSError):
         while size is None or size > 0:
@@ -211,7 +213,9 @@ def _send_file(writer: asyncio.StreamWriter, method: str, folder: Path, name: st
     _respond(writer, HTTPStatus.OK, [("Content-Type", kind)], body, send_body=method != "HEAD")
 
 
-async def run(server: Server, address: str, port: int, started: Callable[[str], None], unix_socket: str = "") -> None:
+async def run(
+    server: ProxyServer, address: str, port: int, started: Callable[[str], None], unix_socket: str = ""
+) -> None:
     """Serve until cancelled. `started` is called with the bound address. Raises OSError."""
     if unix_socket:
         mask = os.umask(0o077)

@@ -16,14 +16,14 @@ from knarr.kubectl.session import Object
 _LOCALHOST = ("127.0.0.1", "::1")
 
 
-class Port(NamedTuple):
+class PortMapping(NamedTuple):
     """A forwarded port."""
 
     local: int  # 0 for any free port
     remote: int
 
 
-def parse_ports(words: Sequence[str], item: Object, pod: Object) -> list[Port]:
+def parse_ports(words: Sequence[str], item: Object, pod: Object) -> list[PortMapping]:
     """Parse port arguments. If `item` is a Service, they refer to its ports. Raises CommandError, InputError."""
     service = item if item["kind"] == "Service" else None
     return [_parse_port_mapping(word, service, pod) for word in words]
@@ -44,7 +44,7 @@ def parse_listen_addresses(words: Iterable[str]) -> dict[str, bool]:
     return dict(sorted(found.items()))
 
 
-def _parse_port_mapping(word: str, service: Object | None, pod: Object) -> Port:
+def _parse_port_mapping(word: str, service: Object | None, pod: Object) -> PortMapping:
     local, colon, remote = word.partition(":")
     if ":" in remote:
         raise CommandError(f"invalid port format '{word}'")
@@ -58,7 +58,7 @@ def _parse_port_mapping(word: str, service: Object | None, pod: Object) -> Port:
         raise CommandError(f"UDP protocol is not supported for {remote}")
     local_port = _parse_port("local", local or "0") if colon else number
     remote_port = target_port(service, number, pod) if service else number
-    return Port(local_port, _parse_port("remote", str(remote_port)))
+    return PortMapping(local_port, _parse_port("remote", str(remote_port)))
 
 
 def parse_port_number(text: str, error_prefix: str = "") -> int:

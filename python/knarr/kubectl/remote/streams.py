@@ -21,7 +21,7 @@ from typing import Final, TextIO
 from knarr.client.containers.remote import STDERR, STDOUT, CommandFailed, open_session
 from knarr.client.containers.remote import Session as Remote
 from knarr.client.errors import ApiError
-from knarr.client.wire import each, finish
+from knarr.client.wire import finish, iterate_blocking
 from knarr.client.workloads import container_named, default_container
 from knarr.kubectl.errors import CommandError, Exit, as_command_error
 from knarr.kubectl.flags import Flag
@@ -39,7 +39,7 @@ _STOP_SECONDS: Final = 1.0
 # ---- commands ----
 
 
-def execute(session: Session, place: Place, container: str, command: Sequence[str]) -> None:
+def exec_in_container(session: Session, place: Place, container: str, command: Sequence[str]) -> None:
     """Run a command in a container until it ends. Raises Exit if it fails, CommandError, ApiError."""
     tty = session.flags.stdin and session.flags.tty and _has_terminal(session)
     _run_session(session, place, container, command, stdin=session.flags.stdin, tty=tty)
@@ -91,7 +91,9 @@ def attach_or_log(session: Session, place: Place, container: str) -> None:
 
 def print_log(session: Session, place: Place, container: str) -> None:
     """Print the whole log of a container."""
-    for chunk in each(session.http.stream(place.path("log"), params={"container": container}, accept="*/*")):
+    for chunk in iterate_blocking(
+        session.http.stream(place.path("log"), params={"container": container}, accept="*/*")
+    ):
         write_unbuffered(chunk)
 
 
@@ -106,7 +108,7 @@ def write_unbuffered(data: bytes, stream: TextIO | None = None) -> None:
     stream.buffer.flush()
 
 
-def connect(
+def connect_to_container(
     session: Session, place: Place, container: str, command: Sequence[str] | None, *, stdin: bool, tty: bool = False
 ) -> Remote:
     """Start a command, or with None connect to the running process."""
@@ -133,7 +135,7 @@ def check_exit_code(session: Session, remote: Remote) -> None:
 def _run_session(
     session: Session, place: Place, container: str, command: Sequence[str] | None, *, stdin: bool, tty: bool
 ) -> None:
-    remote = connect(session, place, container, command, stdin=stdin, tty=tty)
+    remote = connect_to_container(session, place, container, command, stdin=stdin, tty=tty)
     with ExitStack() as stack:
         if tty:
             stack.enter_context(_raw_mode())

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from knarr.client.discovery import Served
+from knarr.client.discovery import ServedResource
 from knarr.client.errors import ApiError, BadRequest, NotFound
 from knarr.client.resources import NAMESPACES
 from knarr.codec import YamlError
-from knarr.files.documents import SUFFIXES, flatten, manifest_files
+from knarr.files.documents import SUFFIXES, flatten_lists, manifest_files
 from knarr.files.documents import documents as read_documents
 from knarr.kubectl.errors import CommandError, collect_errors, join_messages, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -140,21 +140,23 @@ def read_manifests(
 ) -> Iterator[Item]:
     """Yield the objects in the files of -f. Each CommandError is appended to `errors` if that is given, and raised
     otherwise. Objects without a namespace get the current namespace, unless `local` is set."""
-    for source, document in documents(session, flags, errors):
+    for source, document in read_raw_objects(session, flags, errors):
         try:
             yield _resolve_item(session, document, source, local=local)
         except CommandError as error:
             _collect_or_raise(error, errors)
 
 
-def documents(session: Session, flags: Flags, errors: list[Exception] | None = None) -> Iterator[tuple[str, Object]]:
+def read_raw_objects(
+    session: Session, flags: Flags, errors: list[Exception] | None = None
+) -> Iterator[tuple[str, Object]]:
     """The objects exactly as written in the files, each with its file name, filtered by the command's selector. This
     needs no server."""
     selector = flags.selector if "selector" in flags else ""
     if "kustomize" in flags and flags.kustomize:
-        from knarr.kubectl.resource.kustomize import build
+        from knarr.kubectl.resource.kustomize import build_kustomization
 
-        files = [(flags.kustomize, build(flags.kustomize))]
+        files = [(flags.kustomize, build_kustomization(flags.kustomize))]
     else:
         recursive = "recursive" in flags and flags.recursive
         files = [file for name in flags.filename for file in _read_files(session, name, recursive)]
@@ -163,7 +165,7 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
             for document in read_documents(data, lines_per_document=True):
                 if "validate" in flags and flags.validate not in ("false", "ignore"):
                     _check_type_meta(document, source)
-                for item in flatten(document):
+                for item in flatten_lists(document):
                     try:
                         _check_types(item, source)
                     except CommandError as error:
@@ -312,14 +314,14 @@ def find_places(
     )
 
 
-def for_each(session: Session, line: Line, work: Callable[[Item], None], *, lists: bool = False) -> int:
+def for_each_object(session: Session, line: Line, work: Callable[[Item], None], *, lists: bool = False) -> int:
     """Fetch each object that the command line names, and call `work` with it. An error does not stop the others.
     Returns the number of objects, or raises all errors at the end."""
     errors: list[Exception] = []
     count = 0
     for place in find_places(session, line, lists=lists, errors=errors):
         with collect_errors(errors):
-            for item in fetch(session, place, line.flags):
+            for item in fetch_items(session, place, line.flags):
                 count += 1
                 with collect_errors(errors):
                     work(item)
@@ -327,7 +329,7 @@ def for_each(session: Session, line: Line, work: Callable[[Item], None], *, list
     return count
 
 
-def fetch(session: Session, place: Place, flags: Flags) -> list[Item]:
+def fetch_items(session: Session, place: Place, flags: Flags) -> list[Item]:
     """The current state of an object, or of all selected objects. Raises ApiError."""
     if place.name:
         subresource = flags.subresource if "subresource" in flags else ""
@@ -389,7 +391,7 @@ def selector_params(flags: Flags) -> dict[str, str]:
     return {name: getattr(flags, flag) if flag in flags else "" for name, flag in query.items()}
 
 
-def _item_from_list(served: Served, item: Object, found: Object) -> Item:
+def _item_from_list(served: ServedResource, item: Object, found: Object) -> Item:
     meta = item["metadata"]
     return Item(Place(served, meta.get("namespace", ""), meta["name"]), with_type_meta(item, found))
 

@@ -14,8 +14,8 @@ from typing import Final
 from knarr.client.errors import ApiError, Forbidden
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run
-from knarr.kubectl.resource.builder import Item, fetch, find_targets
+from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run_mode
+from knarr.kubectl.resource.builder import Item, fetch_items, find_targets
 from knarr.kubectl.resource.mutation import require_name, with_source
 from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, wait_until_gone
 from knarr.kubectl.session import Object, Place, Session
@@ -44,7 +44,7 @@ class DeleteOptions:
 
     @classmethod
     def of(cls, session: Session, flags: Flags, grace: int | None = None) -> DeleteOptions:
-        dry = dry_run(flags)
+        dry = dry_run_mode(flags)
         short = flags.output == "name"
         return cls(parse_cascade(session, flags.cascade), flags.grace_period if grace is None else grace, dry, short)
 
@@ -75,7 +75,7 @@ def deletion_targets(session: Session, line: Line, errors: list[Exception]) -> I
             yield target, ""
         else:
             try:
-                yield from ((item.place, "") for item in fetch(session, target, line.flags))
+                yield from ((item.place, "") for item in fetch_items(session, target, line.flags))
             except ApiError as error:
                 errors.append(error)
 

@@ -15,7 +15,7 @@ _MISSING: Final = (
 )
 
 
-def build(directory: str, options: Sequence[str] = ()) -> bytes:
+def build_kustomization(directory: str, options: Sequence[str] = ()) -> bytes:
     """Run `kustomize build`, and return its YAML. Raises CommandError."""
     try:
         done = subprocess.run(["kustomize", "build", *options, "--", directory], capture_output=True, check=False)

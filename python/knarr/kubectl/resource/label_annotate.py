@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, without_metadata
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, without_metadata
 from knarr.kubectl.resource.builder import (
     ALL,
     ALL_NAMESPACES,
@@ -19,10 +19,10 @@ from knarr.kubectl.resource.builder import (
     FILES,
     SELECTOR,
     Item,
-    documents,
-    for_each,
+    for_each_object,
+    read_raw_objects,
 )
-from knarr.kubectl.resource.mutation import RECORD, write_params
+from knarr.kubectl.resource.mutation import RECORD, mutation_params
 from knarr.kubectl.session import Object, Params, Session
 
 METADATA_FLAGS: Final = (
@@ -41,7 +41,7 @@ METADATA_FLAGS: Final = (
 )
 
 
-class Changes(NamedTuple):
+class MetadataChanges(NamedTuple):
     """Changes to labels or annotations."""
 
     set: dict[str, str]  # new values by name
@@ -65,16 +65,16 @@ def change_objects(
 ) -> None:
     """Call `patch` with each object and the request's parameters, or `preview` if the flags ask not to write."""
     flags = line.flags
-    if flags.resource_version and not _is_single(line):
+    if flags.resource_version and not _names_single_object(line):
         raise CommandError("--resource-version may only be used with a single resource")
-    params = write_params(flags)
+    params = mutation_params(flags)
     if flags.local:
-        for _, item in documents(session, flags):
+        for _, item in read_raw_objects(session, flags):
             preview(item)
-    elif flags.list or dry_run(flags) == "client":
-        for_each(session, line, lambda item: preview(item.object))
+    elif flags.list or dry_run_mode(flags) == "client":
+        for_each_object(session, line, lambda item: preview(item.object))
     else:
-        for_each(session, line, lambda item: patch(item, params))
+        for_each_object(session, line, lambda item: patch(item, params))
 
 
 def split_arguments(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:
@@ -87,7 +87,7 @@ def split_arguments(words: Sequence[str], what: str) -> tuple[list[str], list[st
     return list(words[:first]), changes
 
 
-def validate_arguments(flags: Flags, resources: Sequence[str], changes: Changes, what: str, file: str) -> None:
+def validate_arguments(flags: Flags, resources: Sequence[str], changes: MetadataChanges, what: str, file: str) -> None:
     """Validate the arguments. `file` is the example name in error messages. Raises CommandError."""
     if flags.list and flags.output:
         raise CommandError("--list and --output may not be specified together")
@@ -96,7 +96,7 @@ def validate_arguments(flags: Flags, resources: Sequence[str], changes: Changes,
             raise CommandError(f"cannot set --all and --{other} at the same time")
     files = f"-f {file}.yaml or --filename={file}.json"
     if flags.local:
-        if dry_run(flags) == "server":
+        if dry_run_mode(flags) == "server":
             raise CommandError("cannot specify --local and --dry-run=server - did you mean --dry-run=client?")
         if resources:
             raise CommandError(f"can only use local files by {files} when --local=true is set")
@@ -108,7 +108,7 @@ def validate_arguments(flags: Flags, resources: Sequence[str], changes: Changes,
         raise CommandError(f"at least one {what} update is required")
 
 
-def _is_single(line: Line) -> bool:
+def _names_single_object(line: Line) -> bool:
     """Whether the command line can only mean one object."""
     flags, words = line.flags, line.words
     if flags.filename:
@@ -121,7 +121,7 @@ def _is_single(line: Line) -> bool:
 def show_list(session: Session, line: Line, item: Object, what: str) -> None:
     """Print the object's `labels` or `annotations` for --list."""
     indent = ""
-    if not _is_single(line):
+    if not _names_single_object(line):
         group = item["apiVersion"].rpartition("/")[0]
         session.say(f"Listing {what} for {item['kind']}.{group}/{item['metadata']['name']}:")
         indent = " "

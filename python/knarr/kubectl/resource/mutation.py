@@ -10,7 +10,7 @@ from knarr.codec import json_dumps
 from knarr.kits.text.gofmt import sort_keys
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import dry_run
+from knarr.kubectl.printers.output import dry_run_mode
 from knarr.kubectl.session import Object, Place, Session
 
 VALIDATE: Final = Flag(
@@ -28,11 +28,11 @@ LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 _VALIDATIONS: Final = {"strict": "Strict", "true": "Strict", "warn": "Warn", "ignore": "Ignore", "false": "Ignore"}
 
 
-def field_manager(name: str) -> Flag:
+def field_manager_flag(name: str) -> Flag:
     return Flag("field-manager", "The name that will own the changed fields.", name)
 
 
-def write_params(flags: Flags) -> dict[str, str]:
+def mutation_params(flags: Flags) -> dict[str, str]:
     """The parameters of a request that changes something. Raises CommandError."""
     found = {}
     if "field-manager" in flags:
@@ -42,7 +42,7 @@ def write_params(flags: Flags) -> dict[str, str]:
             known = "strict (or true), warn, ignore (or false)"
             raise CommandError(f'invalid - validate option "{flags.validate}"; must be one of: {known}')
         found["fieldValidation"] = _VALIDATIONS[flags.validate]
-    if dry_run(flags) == "server":
+    if dry_run_mode(flags) == "server":
         found["dryRun"] = "All"
     return found
 

@@ -15,9 +15,9 @@ from knarr.kubectl.apply.patch_schema import find_schema
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import typed_printer
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, name_of
-from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, documents, fetch, find_places
-from knarr.kubectl.resource.mutation import RECORD, field_manager, record_cause, write_params
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run_mode, name_of
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, fetch_items, find_places, read_raw_objects
+from knarr.kubectl.resource.mutation import RECORD, field_manager_flag, mutation_params, record_cause
 from knarr.kubectl.session import Object, Session
 
 #: Flags of every `set` command.
@@ -28,7 +28,7 @@ SET_FLAGS: Final = (
     SELECTOR,
     DRY_RUN,
     RECORD,
-    field_manager("kubectl-set"),
+    field_manager_flag("kubectl-set"),
     Flag("local", "Only change and print the objects in the files of -f, without a server.", default=False),
 )
 CONTAINERS: Final = Flag("containers", "The containers to change; * stands for any letters.", "*", short="c")
@@ -43,7 +43,7 @@ Example resource specifications include:
    '-f rsrc.yaml'
    '--filename=rsrc.json'"""
 
-Change = Callable[[Object], None]
+Mutator = Callable[[Object], None]
 
 
 def fetch_all(session: Session, line: Line, *, lists: bool = False) -> tuple[list[Item], list[Exception]]:
@@ -53,7 +53,7 @@ def fetch_all(session: Session, line: Line, *, lists: bool = False) -> tuple[lis
     errors: list[Exception] = []
     for place in find_places(session, line, lists=lists, errors=errors):
         try:
-            items += fetch(session, place, line.flags)
+            items += fetch_items(session, place, line.flags)
         except ApiError as error:
             errors.append(error)
     return items, errors
@@ -67,13 +67,20 @@ def strategic_diff(before: Object, after: Object) -> Object:
 
 
 def set_fields(
-    session: Session, line: Line, resources: list[str], change: Change, *, done: str, failure: str, always: bool = False
+    session: Session,
+    line: Line,
+    resources: list[str],
+    change: Mutator,
+    *,
+    done: str,
+    failure: str,
+    always: bool = False,
 ) -> None:
     """Run a `set` command: patch the objects that `resources` names with the edits that `change` makes in place. With
     `always`, an empty patch is sent too. Raises the errors of all objects."""
     flags = line.flags
     show = typed_printer(session, done)
-    how = dry_run(flags)
+    how = dry_run_mode(flags)
     if flags.local and how == "server":
         raise CommandError("cannot specify --local and --dry-run=server - did you mean --dry-run=client?")
     if flags.all and flags.selector:
@@ -96,7 +103,7 @@ def set_fields(
             continue
         if how != "client":
             try:
-                after = session.patch(place.path(), "strategic", patch, write_params(flags))
+                after = session.patch(place.path(), "strategic", patch, mutation_params(flags))
             except ApiError as error:
                 errors.append(CommandError(f"{failure}{error.message}") if failure else error)
                 continue
@@ -104,11 +111,11 @@ def set_fields(
     raise_all(errors)
 
 
-def _set_local(session: Session, flags: Flags, resources: list[str], change: Change, show: Printer) -> None:
+def _set_local(session: Session, flags: Flags, resources: list[str], change: Mutator, show: Printer) -> None:
     if resources or not flags.filename:
         raise CommandError(_LOCAL_NEEDS_FILES)
     errors: list[Exception] = []
-    for source, document in documents(session, flags):
+    for source, document in read_raw_objects(session, flags):
         try:
             item = _as_typed(document)
         except ProtobufError as error:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 
 from knarr.client import watch
-from knarr.client.wire import each
+from knarr.client.wire import iterate_blocking
 from knarr.kubectl.session import Object, Place, Session
 
 FOREVER_SECONDS = 7 * 24 * 3600.0
@@ -20,7 +20,9 @@ def seconds_left(deadline: float) -> float:
 
 def watch_object(session: Session, place: Place, seconds: float = 0.0) -> Iterator[Object | None]:
     """Yield the object now and after each change, or None when it is gone. Ends after `seconds` (0: never)."""
-    return each(watch.states(session.http, place.served.resource, place.namespace, place.name, seconds or math.inf))
+    return iterate_blocking(
+        watch.watch_object(session.http, place.served.resource, place.namespace, place.name, seconds or math.inf)
+    )
 
 
 def wait_until_gone(session: Session, place: Place, uid: str, seconds: float) -> bool:

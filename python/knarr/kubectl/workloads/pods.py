@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from knarr.client.workloads import Order, default_container, exec_sort_key, selected_pods, selector_of
+from knarr.client.workloads import PodSortKey, default_container, exec_sort_key, selected_pods, selector_of
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.builder import Item, fetch_one, read_manifests, resolve_arguments
@@ -17,7 +17,7 @@ from knarr.kubectl.session import Object, Place, Session
 CONTAINER: Final = Flag("container", "The container, if the pod has several.", short="c")
 
 
-def running_timeout(seconds: float) -> Flag:
+def running_timeout_flag(seconds: float) -> Flag:
     return Flag("pod-running-timeout", "How long to wait for a pod of a workload to exist.", default=seconds)
 
 
@@ -53,7 +53,7 @@ def pod_of(session: Session, item: Item, timeout: float) -> Item:
     return Item(Place(session.kind("pods"), item.place.namespace, found["metadata"]["name"]), found)
 
 
-def pods_of(session: Session, item: Item, purpose: str, timeout: float, order: Order) -> list[Object]:
+def pods_of(session: Session, item: Item, purpose: str, timeout: float, order: PodSortKey) -> list[Object]:
     """List the pods of a workload or Service in the given order, and wait until at least one exists. `purpose` appears
     in an error message. Raises CommandError, ApiError."""
     try:

@@ -15,7 +15,15 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
-from knarr.network.linux.netlink import ACK, DUMP, NESTED, connect, encode_attribute, parse_attributes, request
+from knarr.network.linux.netlink import (
+    ACK,
+    DUMP,
+    NESTED,
+    connect,
+    encode_attribute,
+    netfilter_request,
+    parse_attributes,
+)
 
 Address = tuple[str, int]
 Targets = Mapping[Address, Collection[Address]]
@@ -53,7 +61,7 @@ def sample(count: int) -> list[Connection]:
     """Read up to `count` connections. They are random, because the kernel lists them by a keyed hash."""
     found = []
     with connect() as kernel:
-        for entry in islice(request(kernel, GET, DUMP, family=socket.AF_UNSPEC), count):
+        for entry in islice(netfilter_request(kernel, GET, DUMP, family=socket.AF_UNSPEC), count):
             fields = dict(parse_attributes(entry))
             tuples = [dict(parse_attributes(fields[each])) for each in (ORIGINAL, REPLY)]
             client, server = (socket.inet_ntoa(dict(parse_attributes(t[IP])).get(SOURCE, bytes(4))) for t in tuples)
@@ -115,10 +123,10 @@ def is_stale_flow(flow: Flow, wanted: Targets) -> bool:
 def delete_flows(is_stale: Callable[[Flow], bool]) -> int:
     """Delete the stale flows in the kernel; returns their number. Raises OSError."""
     with connect() as kernel:
-        found = [flow for flow in parse_flows(request(kernel, GET, DUMP)) if is_stale(flow)]
+        found = [flow for flow in parse_flows(netfilter_request(kernel, GET, DUMP)) if is_stale(flow)]
         for flow in found:
             with suppress(FileNotFoundError):  # the flow has just timed out
-                list(request(kernel, DELETE, ACK, flow.original))
+                list(netfilter_request(kernel, DELETE, ACK, flow.original))
     return len(found)
 
 

@@ -49,7 +49,7 @@ def ip(*arguments: str, tolerate: str = "") -> None:
         raise OSError(f"ip {' '.join(arguments)}: {done.stderr.strip()}")
 
 
-def links(*arguments: str) -> list[dict[str, Any]]:
+def list_links(*arguments: str) -> list[dict[str, Any]]:
     """Links as in the output of `ip link`; empty if there is none with that name."""
     return ip_json("link", *arguments)
 
@@ -71,7 +71,7 @@ def ip_json(*arguments: str, tool: str = "ip") -> list[dict[str, Any]]:
     return [each for each in json.loads(done.stdout) if each]
 
 
-def mtu(address: str) -> int:
+def mtu_of_address(address: str) -> int:
     """The MTU of the link with the address; 0 if there is none, and for loopback, which accepts any size."""
     found = ip_json("address", "show", "to", f"{address}/{128 if ':' in address else 32}")
     return next((int(link["mtu"]) for link in found if "LOOPBACK" not in link["flags"]), 0)

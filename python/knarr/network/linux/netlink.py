@@ -62,7 +62,7 @@ def exchange(kernel: socket.socket, kind: int, flags: int, body: bytes) -> Itera
             yield received, message
 
 
-def request(
+def netfilter_request(
     kernel: socket.socket, kind: int, flags: int, payload: bytes = b"", family: int = socket.AF_INET
 ) -> Iterator[bytes]:
     """Send a netfilter request, and yield the attributes of each response message. Raises OSError."""

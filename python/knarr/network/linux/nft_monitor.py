@@ -22,7 +22,7 @@ QUEUE_BYTES = 4 << 20
 """The socket's buffer size, enough for some 30,000 changes. If any are lost, all tables count as changed."""
 
 
-class Monitor:
+class NftMonitor:
     """Watches the network namespace of the thread that creates it. Tables are named with their family: "ip knarr"."""
 
     def __init__(self) -> None:
@@ -56,7 +56,7 @@ class Monitor:
         self._intact = set() if changed is None else self._intact - changed.keys()
 
     def _read_generation(self) -> int:
-        (response,) = netlink.request(self._requests, GET_GENERATION, netlink.ACK)
+        (response,) = netlink.netfilter_request(self._requests, GET_GENERATION, netlink.ACK)
         return int.from_bytes(dict(netlink.parse_attributes(response))[GENERATION_ID])
 
     def _count_new_transactions(self) -> Counter[str] | None:

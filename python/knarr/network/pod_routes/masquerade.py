@@ -13,14 +13,14 @@ from collections.abc import Sequence
 
 from knarr.network.elements import Difference, Elements
 from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, run_once
-from knarr.network.pod_routes.pod_ranges import networks
+from knarr.network.pod_routes.pod_ranges import parse_cluster_cidr
 from knarr.network.pod_routes.routes import TUNNEL
 from knarr.network.stale_flows import delete_stale_flows
 
 MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
 
 
-def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
+def render_table(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
     """The nftables script that replaces the masquerading table. cluster_cidr: the ranges of all pods.
 
     Pods may send larger packets than the tunnel allows, so the rules set the maximum segment size when a TCP connection
@@ -61,11 +61,11 @@ class MasqueradeTable(ClusterTable):
         self._cidrs: Sequence[str] = ()
 
     def base(self) -> list[str]:
-        return [rules(self.name, self._cidrs, self.cluster_cidr)]
+        return [render_table(self.name, self._cidrs, self.cluster_cidr)]
 
     def changed(self, changes: Difference, replaced: bool) -> None:
         """Delete UDP flows that left the pod network while the table was missing: they would stay unmasqueraded."""
-        ranges = networks(self.cluster_cidr)
+        ranges = parse_cluster_cidr(self.cluster_cidr)
 
         def is_pod(address: str) -> bool:
             return any(ipaddress.ip_address(address) in each for each in ranges)
@@ -86,7 +86,7 @@ def exists(bridge: str) -> bool:
 
 def load(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> None:
     """Load the table into the kernel, in this network namespace. Raises NftError."""
-    run_once(rules(bridge, cidrs, cluster_cidr))
+    run_once(render_table(bridge, cidrs, cluster_cidr))
 
 
 def remove(bridge: str) -> None:

@@ -14,7 +14,7 @@ from knarr.network.pod_routes.routing import Router
 from knarr.network.reconcile import reconcile
 from knarr.network.services import Key
 from knarr.network.values import Warn
-from knarr.network.watches import Record, Watch
+from knarr.network.watches import RecordEvent, Watch
 
 FIELDS = ("spec.podCIDR", "spec.podCIDRs", "status.addresses")
 HINT = f"check the link with the node's address; tunnels need the module vxlan and UDP port {VXLAN_PORT}"
@@ -26,7 +26,7 @@ class PodRoutes:
     def __init__(
         self,
         client: Client,
-        record: Record,
+        record: RecordEvent,
         node: str,
         cluster_cidr: str,
         always_tunnel: bool,

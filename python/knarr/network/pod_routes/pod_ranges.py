@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from ipaddress import IPv4Network, collapse_addresses
 from typing import Any
 
-from knarr.network.values import Warn, ignore, parse_each
+from knarr.network.values import Warn, ignore_warning, parse_each
 
 NAMESPACE, ANNOTATION = "kube-system", "knarr.dev/pod-ranges"
-FOLLOWS = "knarr.dev/follows-pod-ranges"
+FOLLOWS_RANGES_ANNOTATION = "knarr.dev/follows-pod-ranges"
 """The annotation of a Node whose agent reads the added ranges."""
 PREFIX_MIN = 8
 
@@ -32,16 +32,16 @@ def parse_range(text: str) -> IPv4Network:
     return network
 
 
-def added_ranges(namespace: Mapping[str, Any], warn: Warn = ignore) -> tuple[IPv4Network, ...]:
+def added_ranges(namespace: Mapping[str, Any], warn: Warn = ignore_warning) -> tuple[IPv4Network, ...]:
     """Return the added pod ranges from the annotation of the Namespace kube-system."""
     text = (namespace["metadata"].get("annotations") or {}).get(ANNOTATION)
     return parse_each(parse_range, text.split(",") if text else (), warn)
 
 
-def networks(cluster_cidr: str) -> list[IPv4Network]:
+def parse_cluster_cidr(cluster_cidr: str) -> list[IPv4Network]:
     return [IPv4Network(each, strict=False) for each in cluster_cidr.split(",")]
 
 
 def combine_ranges(configured: str, added: tuple[IPv4Network, ...]) -> str:
     """The `cluster_cidr` with all ranges. They do not overlap, which nftables requires."""
-    return ",".join(map(str, collapse_addresses([*networks(configured), *added])))
+    return ",".join(map(str, collapse_addresses([*parse_cluster_cidr(configured), *added])))

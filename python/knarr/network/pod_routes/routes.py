@@ -24,7 +24,7 @@ from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple
 
 from knarr.network.merging import Change
-from knarr.network.values import Warn, ignore, parse_address, parse_each, parse_network
+from knarr.network.values import Warn, ignore_warning, parse_address, parse_each, parse_network
 
 TUNNEL = "knarr-vxlan"
 VXLAN_ID = 107
@@ -57,7 +57,7 @@ class LocalNode(NamedTuple):
     links: tuple[int, ...] = ()  # the indexes of all links in the subnet
 
 
-def parse_peer(node: Mapping[str, Any], warn: Warn = ignore) -> Peer | None:
+def parse_peer(node: Mapping[str, Any], warn: Warn = ignore_warning) -> Peer | None:
     """Parse a Node object; None if it has no IPv4 address or range."""
     spec, status = node.get("spec") or {}, node.get("status") or {}
     cidrs = spec.get("podCIDRs") or ([spec["podCIDR"]] if spec.get("podCIDR") else [])

@@ -17,9 +17,9 @@ from typing import Any
 
 from knarr.network.linux import netlink
 from knarr.network.linux.links import ip, ip_json, run_batch
-from knarr.network.merging import Maps, MergedMaps, compare
+from knarr.network.merging import Maps, MergedMaps, diff_maps
 from knarr.network.pod_routes import rtnetlink
-from knarr.network.pod_routes.pod_ranges import networks
+from knarr.network.pod_routes.pod_ranges import parse_cluster_cidr
 from knarr.network.pod_routes.routes import (
     FORWARDS,
     PROTOCOL,
@@ -70,7 +70,7 @@ class Router:
         with self._lock:
             in_sync, self._in_sync = self._in_sync, False
             in_sync &= self._kernel_matches_desired() and time.monotonic() < self._resync_at
-            own, cluster = self._peers.get(self._node), networks(cluster_cidr)
+            own, cluster = self._peers.get(self._node), parse_cluster_cidr(cluster_cidr)
             for name, peer in changed.items():
                 self._set_peer(name, peer)
             # Skip a lone node once its old routes are gone, so that its address need not be on any link.
@@ -113,7 +113,7 @@ class Router:
             for name in self._peers:
                 self._plan_routes_to(name)
         self._desired.take()
-        self._tunnel = resync(local_node, self._desired.whole())
+        self._tunnel = resync_routes(local_node, self._desired.whole())
         self._resync_at = time.monotonic() + RESYNC_SECONDS
 
     def _kernel_matches_desired(self) -> bool:
@@ -135,7 +135,7 @@ class Router:
         return all(self._desired.get(*key) == value for key, value in latest.items())
 
 
-def resync(local_node: LocalNode, desired: Maps[str]) -> int:
+def resync_routes(local_node: LocalNode, desired: Maps[str]) -> int:
     """Compare all of the kernel's entries with the desired ones, and correct them. Returns the index of the tunnel's
     link, or 0. Raises OSError."""
     needs_tunnel = bool(desired.get(FORWARDS))
@@ -149,10 +149,10 @@ def resync(local_node: LocalNode, desired: Maps[str]) -> int:
         except OSError:
             # Still write the direct routes, which need no tunnel.
             direct = {network: via for network, via in desired[ROUTES].items() if not via.endswith(TUNNEL)}
-            rtnetlink.write(order_changes(compare(rtnetlink.read(0), {ROUTES: direct})), 0)
+            rtnetlink.write(order_changes(diff_maps(rtnetlink.read(0), {ROUTES: direct})), 0)
             raise
     index = rtnetlink.link_index(TUNNEL)
-    if changes := order_changes(compare(rtnetlink.read(index), desired)):
+    if changes := order_changes(diff_maps(rtnetlink.read(index), desired)):
         rtnetlink.write(changes, index)
         log.info("routes to other nodes' pods compared with the kernel's: changed=%d", len(changes))
     return index

@@ -38,7 +38,7 @@ REQUESTS_PER_SEND = 64
 """The batch size. A batch's acknowledgements must fit into the socket's buffer."""
 
 
-class Entry(NamedTuple):
+class RoutingEntry(NamedTuple):
     """A route, neighbour or forwarding entry. `value` is None if the entry was deleted or is not ours."""
 
     map: str
@@ -66,7 +66,7 @@ def link_index(name: str) -> int:
         return 0
 
 
-def parse_entry(kind: int, body: bytes, tunnel: int) -> Entry | None:
+def parse_entry(kind: int, body: bytes, tunnel: int) -> RoutingEntry | None:
     """Parse a message; None unless it is about a route of the main table, or about a neighbour of the tunnel."""
     if kind in (NEW_ROUTE, DELETE_ROUTE):
         family, prefix, _, _, table, protocol, *_ = ROUTE.unpack_from(body)
@@ -75,9 +75,11 @@ def parse_entry(kind: int, body: bytes, tunnel: int) -> Entry | None:
         found = dict(parse_attributes(body[ROUTE.size :]))
         key = f"{socket.inet_ntoa(found.get(DESTINATION, bytes(4)))}/{prefix}"
         if kind == DELETE_ROUTE or protocol != PROTOCOL:
-            return Entry(ROUTES, key, None)
+            return RoutingEntry(ROUTES, key, None)
         gateway = socket.inet_ntoa(found.get(GATEWAY, bytes(4)))
-        return Entry(ROUTES, key, f"{gateway} {TUNNEL}" if found.get(LINK) == struct.pack("=i", tunnel) else gateway)
+        return RoutingEntry(
+            ROUTES, key, f"{gateway} {TUNNEL}" if found.get(LINK) == struct.pack("=i", tunnel) else gateway
+        )
     if kind not in (NEW_NEIGHBOUR, DELETE_NEIGHBOUR):
         return None
     family, link, state, *_ = NEIGHBOUR.unpack_from(body)
@@ -88,8 +90,8 @@ def parse_entry(kind: int, body: bytes, tunnel: int) -> Entry | None:
         return None
     address, hardware = socket.inet_ntoa(found[ADDRESS]), found.get(HARDWARE, b"").hex(":")
     if family == socket.AF_BRIDGE:
-        return Entry(FORWARDS, hardware, address if kind == NEW_NEIGHBOUR else None)
-    return Entry(NEIGHBOURS, address, hardware if kind == NEW_NEIGHBOUR and state & PERMANENT else None)
+        return RoutingEntry(FORWARDS, hardware, address if kind == NEW_NEIGHBOUR else None)
+    return RoutingEntry(NEIGHBOURS, address, hardware if kind == NEW_NEIGHBOUR and state & PERMANENT else None)
 
 
 def read(tunnel: int) -> dict[str, dict[str, str]]:

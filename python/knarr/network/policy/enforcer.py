@@ -24,13 +24,13 @@ from knarr.network.nft import HINT, Nft, PolicyTable
 from knarr.network.pacing import Pacer, ResumeTimer, run_cooperatively
 from knarr.network.policy.peer_watches import PeerWatches
 from knarr.network.policy.policies import Pod, parse_pod_at
-from knarr.network.policy.policy_state import State
+from knarr.network.policy.policy_state import PolicyState
 from knarr.network.policy.port_guard import PortGuardTable, port_elements
 from knarr.network.policy.scopes import Scope
 from knarr.network.reconcile import reconcile
 from knarr.network.services import Key
 from knarr.network.values import Warn
-from knarr.network.watches import Record, Watch
+from knarr.network.watches import RecordEvent, Watch
 
 log = logging.getLogger("knarr.network")
 
@@ -51,7 +51,7 @@ class Enforcer:
     def __init__(
         self,
         client: Client,
-        record: Record,
+        record: RecordEvent,
         node: str,
         nft: Nft,
         cluster_cidr: str,
@@ -59,7 +59,7 @@ class Enforcer:
         own_network: bool = True,
     ) -> None:
         self._table, self._ports, self._local = PolicyTable(nft, cluster_cidr), PortGuardTable(nft), local
-        self._state = state = State(node)
+        self._state = state = PolicyState(node)
         self._changed = changed = Latch()
         self._needs_pods = asyncio.Event()
         self._waiting: dict[asyncio.Event, str] = {}

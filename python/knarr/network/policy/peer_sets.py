@@ -52,7 +52,7 @@ class PeerSets:
 
     def put_pod(self, key: PodKey, pod: Pod | None) -> None:
         if before := self._pods.pop(key, None):
-            discard(self._pods_in, before.namespace, key)
+            discard_from_group(self._pods_in, before.namespace, key)
         old, new = self._sets_of.pop(key, set()), set[_PeerSet]()
         if pod:
             self._pods[key] = pod
@@ -94,14 +94,14 @@ class PeerSets:
 
     def use(self, user: str, source: PeerSelector | Port) -> int:
         """Add a user to a set, creating the set if needed. Returns its number of members."""
-        found = self._sets.get(source) or self._create(source)
+        found = self._sets.get(source) or self._create_set(source)
         if user not in found.users:
             found.users.add(user)
             self._used.setdefault(user, set()).add(source)
             self._member_counts[user] += len(found.members)
         return len(found.members)
 
-    def _create(self, source: PeerSelector | Port) -> _PeerSet:
+    def _create_set(self, source: PeerSelector | Port) -> _PeerSet:
         result = self._sets[source] = _PeerSet(source, source.set_name)
         self._sets_for.setdefault(_namespace_of(source), set()).add(result)
         result.members = {key for key in self._candidates(source) if self._selects_pod(source, self._pods[key])}
@@ -117,15 +117,15 @@ class PeerSets:
 
     def keep_only(self, user: str, sources: set[PeerSelector | Port]) -> None:
         for source in self._used.get(user, set()) - sources:
-            discard(self._used, user, source)
+            discard_from_group(self._used, user, source)
             found = self._sets[source]
             found.users.remove(user)
             self._member_counts[user] -= len(found.members)
             if not found.users:
                 del self._sets[source]
-                discard(self._sets_for, _namespace_of(source), found)
+                discard_from_group(self._sets_for, _namespace_of(source), found)
                 for key in found.members:
-                    discard(self._sets_of, key, found)
+                    discard_from_group(self._sets_of, key, found)
                 self.changed |= found.members
         if not sources:
             del self._member_counts[user]
@@ -147,7 +147,7 @@ def _namespace_of(source: PeerSelector | Port) -> str:
     return source.namespace if isinstance(source, PeerSelector) else ""
 
 
-def discard(index: dict[Group, set[Item]], group: Group, item: Item) -> None:
+def discard_from_group(index: dict[Group, set[Item]], group: Group, item: Item) -> None:
     """Remove an item from its group, and the group once it is empty."""
     index[group].discard(item)
     if not index[group]:

@@ -28,7 +28,7 @@ from knarr.kits.objects import Object
 from knarr.network.policy.label_selector import LabelSelector
 from knarr.network.values import (
     Warn,
-    ignore,
+    ignore_warning,
     parse_address,
     parse_each,
     parse_ipv4_range,
@@ -108,7 +108,7 @@ class AllowRule(NamedTuple):
     ports: tuple[Port, ...] | None  # None allows all ports and protocols
 
 
-class Rules(NamedTuple):
+class DirectionRules(NamedTuple):
     """The rules of one direction of a policy. size: the number of nftables rules."""
 
     allowed: tuple[AllowRule, ...] = ()
@@ -125,7 +125,7 @@ class Policy(NamedTuple):
     """A parsed NetworkPolicy. `rules` has an entry for each direction in its policyTypes."""
 
     pods: LabelSelector
-    rules: dict[str, Rules]
+    rules: dict[str, DirectionRules]
     created: str
 
 
@@ -133,7 +133,7 @@ def short_hash(value: object) -> str:
     return sha256(repr(value).encode()).hexdigest()[:16]
 
 
-def parse_policy(item: Object, warn: Warn = ignore) -> Policy:
+def parse_policy(item: Object, warn: Warn = ignore_warning) -> Policy:
     """Parse a NetworkPolicy. If its rules cannot be used, it still isolates its pods."""
     spec, namespace = item.get("spec") or {}, item["metadata"]["namespace"]
     types = spec.get("policyTypes") or ["Ingress"]
@@ -145,13 +145,13 @@ def parse_policy(item: Object, warn: Warn = ignore) -> Policy:
                 rules[direction] = parse_rules(spec.get(direction) or [], peers, namespace)
             except (ValueError, LookupError, TypeError) as error:
                 warn(f"this policy allows no {direction}: {error}")
-                rules[direction] = Rules()
+                rules[direction] = DirectionRules()
     return Policy(
         LabelSelector.of(spec.get("podSelector") or {}), rules, item["metadata"].get("creationTimestamp") or ""
     )
 
 
-def parse_rules(given: list[Object], peers: str, namespace: str) -> Rules:
+def parse_rules(given: list[Object], peers: str, namespace: str) -> DirectionRules:
     """Parse one direction's rules. Raises ValueError for an invalid rule, or as soon as RULES_MAX is exceeded."""
     allowed, size, too_many = [], 0, ValueError(f"it needs more than {RULES_MAX} rules")
     for rule in merge_by_ports(given, peers):
@@ -160,7 +160,7 @@ def parse_rules(given: list[Object], peers: str, namespace: str) -> Rules:
         allowed.append(parse_rule(rule, peers, namespace))
         if (size := size + rule_count(allowed[-1])) > RULES_MAX:
             raise too_many
-    return Rules(tuple(allowed), size)
+    return DirectionRules(tuple(allowed), size)
 
 
 def merge_by_ports(rules: list[Object] | None, peers: str) -> list[Object]:
@@ -221,7 +221,7 @@ def parse_policy_port(port: Object) -> Port:
     return Port(protocol, first, last)
 
 
-def parse_pod(item: Object, node: str, warn: Warn = ignore) -> Pod | None:
+def parse_pod(item: Object, node: str, warn: Warn = ignore_warning) -> Pod | None:
     """Parse a Pod; None if it has no address of its own (yet, or any more)."""
     spec, status = item.get("spec") or {}, item.get("status") or {}
     addresses = parse_each(parse_address, [each.get("ip", "") for each in status.get("podIPs") or ()], warn)
@@ -231,7 +231,7 @@ def parse_pod(item: Object, node: str, warn: Warn = ignore) -> Pod | None:
     return parse_pod_at(item, address, spec.get("nodeName") == node, warn)
 
 
-def parse_pod_at(item: Object, address: str, here: bool, warn: Warn = ignore) -> Pod:
+def parse_pod_at(item: Object, address: str, here: bool, warn: Warn = ignore_warning) -> Pod:
     """Parse a Pod that has this address, whatever its status says."""
     meta, spec = item["metadata"], item.get("spec") or {}
     containers = [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]

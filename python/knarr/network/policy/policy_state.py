@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from knarr.kits.objects import Object
 from knarr.network.elements import Chain, DesiredState, Elements
 from knarr.network.pacing import ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS, Pacer
-from knarr.network.policy.peer_sets import PeerSets, discard
+from knarr.network.policy.peer_sets import PeerSets, discard_from_group
 from knarr.network.policy.policies import (
     EGRESS,
     INGRESS,
@@ -29,7 +29,7 @@ from knarr.network.policy.policies import (
 )
 from knarr.network.policy.scopes import NAMESPACE_SCOPES_MAX, Scope, reduce_scopes, scopes_in
 from knarr.network.services import Key
-from knarr.network.values import Warn, ignore
+from knarr.network.values import Warn, ignore_warning
 
 NAMESPACE_RULES_MAX = 10_000
 """A namespace's rule limit. Each combination of policies has a chain, and a policy counts once per chain. Policies
@@ -40,7 +40,7 @@ NAMESPACE_SETS_MAX = 1_000
 WATCH_CPU_SECONDS = 0.02
 """What a namespace is charged for the list that begins a new watch."""
 
-Groups = dict[tuple[str, tuple[str, ...]], list[str]]
+PodGroups = dict[tuple[str, tuple[str, ...]], list[str]]
 """The addresses of pods, by direction and the names of the policies that apply to them. The first group of a
 direction has the policies common to all its pods. The other groups list only their additional policies."""
 
@@ -59,7 +59,7 @@ class _NamespaceState:
     problems: dict[str, str] = field(default_factory=dict)
 
 
-class State:
+class PolicyState:
     """The policy state of a node. A pod is stored once per watch, because the watches advance independently."""
 
     def __init__(self, node: str) -> None:
@@ -88,7 +88,7 @@ class State:
     def problems(self) -> dict[Key, str]:
         return {(space, name): why for space, each in self._applied.items() for name, why in each.problems.items()}
 
-    def put_policy(self, item: Object, warn: Warn = ignore) -> None:
+    def put_policy(self, item: Object, warn: Warn = ignore_warning) -> None:
         namespace, name, policy = item["metadata"]["namespace"], item["metadata"]["name"], parse_policy(item, warn)
         policies = self.policies.setdefault(namespace, {})
         if policies.get(name) != policy and namespace in self._local_pods:
@@ -127,7 +127,7 @@ class State:
             self._dirty_pods.update(key for key in self.pods if _watch_of(key) in changed)
         self._lost_watches = watches
 
-    def put_pod(self, item: Object, warn: Warn = ignore) -> bool:
+    def put_pod(self, item: Object, warn: Warn = ignore_warning) -> bool:
         """Add or update a pod of this node. Returns whether anything has changed."""
         meta = item["metadata"]
         return self._set_pod((meta["namespace"], meta["name"]), parse_pod(item, self.node, warn))
@@ -155,7 +155,7 @@ class State:
             del self.pods[key]
             self._mark_dirty(key, before, moved)
             if before.here:
-                discard(self._local_pods, before.namespace, key)
+                discard_from_group(self._local_pods, before.namespace, key)
         if pod:
             self.pods[key] = pod
             self._mark_dirty(key, pod, moved)
@@ -258,7 +258,7 @@ class State:
             self._applied[namespace] = applied
 
     def _admit_policies(
-        self, namespace: str, policies: dict[str, Policy], groups: Groups
+        self, namespace: str, policies: dict[str, Policy], groups: PodGroups
     ) -> Generator[None, None, _NamespaceState]:
         """Find out which policies fit into the namespace's share, and fill their sets."""
         uses = Counter((name, direction) for direction, names in groups for name in names)
@@ -310,8 +310,8 @@ class State:
         return reduce_scopes(scopes, NAMESPACE_SCOPES_MAX)
 
 
-def _group_pods(pods: list[Pod], policies: dict[str, Policy]) -> Generator[None, None, Groups]:
-    groups: Groups = {}
+def _group_pods(pods: list[Pod], policies: dict[str, Policy]) -> Generator[None, None, PodGroups]:
+    groups: PodGroups = {}
     for direction in (INGRESS, EGRESS):
         selectors = {name: policy.pods for name, policy in policies.items() if direction in policy.rules}
         selected: dict[tuple[str, ...], list[str]] = {}

@@ -37,7 +37,7 @@ UPDATE_SECONDS_MAX = 60.0
 DELETION_TAINT = "ToBeDeletedByClusterAutoscaler"
 
 
-def is_eligible(node: Mapping[str, Any]) -> bool:
+def is_node_eligible(node: Mapping[str, Any]) -> bool:
     """Whether the Node should get new connections: it is not about to be deleted."""
     taints = node.get("spec", {}).get("taints") or ()
     return not node.get("metadata", {}).get("deletionTimestamp") and all(t.get("key") != DELETION_TAINT for t in taints)
@@ -49,7 +49,7 @@ def count_local_endpoints(backends: Backends) -> int:
     return len({each.address for part in slices for each in part.endpoints if each.local and each.ready})
 
 
-class Connections:
+class ConnectionLimiter:
     """The open connections by client address. Above the limit, the busiest client's oldest connection is closed."""
 
     def __init__(self) -> None:
@@ -88,7 +88,7 @@ class HealthPorts:
     counts: dict[int, tuple[Key, int]] = field(default_factory=dict)  # the Service and its local endpoints, by port
     servers: dict[int, asyncio.Server] = field(default_factory=dict)
     refused: set[int] = field(default_factory=set)  # ports that could not be opened
-    connections: Connections = field(default_factory=Connections)
+    connections: ConnectionLimiter = field(default_factory=ConnectionLimiter)
     eligible: bool = True
     updating_since: float | None = None
     updated: str = ""
@@ -153,7 +153,7 @@ class HealthPorts:
 
 def _status_response(path: bytes) -> bytes:
     if path == b"/metrics":
-        text = prometheus.text(each.family() for each in metrics.ALL)
+        text = prometheus.render_text(each.family() for each in metrics.ALL)
         return _encode_text(HTTPStatus.OK, prometheus.CONTENT_TYPE, text)
     found = {b"/proxyMode": "nftables", b"/healthz": "ok"}.get(path)
     status = HTTPStatus.OK if found else HTTPStatus.NOT_FOUND

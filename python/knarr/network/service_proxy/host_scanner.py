@@ -12,9 +12,9 @@ from knarr.network.dns import LISTEN_PORTS
 from knarr.network.linux.listeners import Socket, listeners, local_addresses
 from knarr.network.pod_routes.routes import VXLAN_PORT
 from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT
-from knarr.network.service_proxy.port_owners import Host, Port
+from knarr.network.service_proxy.port_owners import HostScan, Port
 from knarr.network.values import CANONICAL_IPV4
-from knarr.network.watches import REASON, Record, pod_warning
+from knarr.network.watches import REASON, RecordEvent, pod_warning
 
 log = logging.getLogger("knarr.network")
 
@@ -53,20 +53,20 @@ class HostScanner:
                     log.warning("could not resolve a server's name: name=%s error=%s", name, error)
             await asyncio.sleep(RESOLVE_SECONDS)
 
-    async def scan(self, has_claims: bool) -> Host:
+    async def scan(self, has_claims: bool) -> HostScan:
         """Read the host's ports. has_claims: some Service has a node port or external address. Raises OSError."""
         self._pods = self._host_ports()
         servers = frozenset(
             Socket(address, "tcp", port) for host, port in self._servers for address in self._addresses.get(host, ())
         )
         if not has_claims and not self._pods:
-            return Host(servers=servers)
+            return HostScan(servers=servers)
         addresses, found = await asyncio.to_thread(lambda: (local_addresses(), listeners()))
         if not self._own_network:
             found -= self._pods.keys()  # such a runtime may itself listen on its pods' hostPorts, to reserve them
-        return Host(frozenset(addresses), frozenset(found), frozenset(self._pods), servers)
+        return HostScan(frozenset(addresses), frozenset(found), frozenset(self._pods), servers)
 
-    def report(self, problems: Mapping[Socket, str], record: Record) -> None:
+    def report(self, problems: Mapping[Socket, str], record: RecordEvent) -> None:
         """Record an Event for each pod with a new hostPort conflict. `problems` has all current conflicts."""
         pods = {self._pods[port]["metadata"]["uid"]: port for port in problems}
         for uid in pods.keys() - self._reported:

@@ -25,7 +25,7 @@ ASSIGNED, CHOSEN = "assigned", "chosen"
 CLUSTER, PROGRAM = "the cluster", "a program of the host"
 
 
-class Host(NamedTuple):
+class HostScan(NamedTuple):
     """The addresses of this host, and the ports that its programs and pods use."""
 
     addresses: frozenset[str] = frozenset()
@@ -39,7 +39,7 @@ class PortOwners:
 
     def __init__(self, node: str, reserved: frozenset[Port] = frozenset()) -> None:
         self._node, self._reserved = node, reserved
-        self._host = Host()
+        self._host = HostScan()
         self._public_ports: dict[Port, str] = {}
         self._nodes: dict[str, frozenset[str]] = {}
         self._node_addresses: Counter[str] = Counter()
@@ -61,7 +61,7 @@ class PortOwners:
         self._own = self._host.addresses.union(self._nodes.get(self._node, ()))
         return before ^ addresses
 
-    def set_host(self, host: Host) -> tuple[set[str], set[Key]]:
+    def set_host(self, host: HostScan) -> tuple[set[str], set[Key]]:
         """Store a new scan of the host. Returns the addresses and the Services that the change affects."""
         before, self._host = self._host, host
         self._own = host.addresses.union(self._nodes.get(self._node, ()))

@@ -22,16 +22,16 @@ from knarr.kits.tasks import Latch
 from knarr.network.copy_limits import CopyLimit, service_fields, slice_fields
 from knarr.network.nft import HINT, ServiceTable
 from knarr.network.pacing import Pacer, ResumeTimer, run_cooperatively
-from knarr.network.pod_routes.pod_ranges import networks
+from knarr.network.pod_routes.pod_ranges import parse_cluster_cidr
 from knarr.network.reconcile import reconcile
-from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT, HealthPorts, is_eligible
+from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT, HealthPorts, is_node_eligible
 from knarr.network.service_proxy.host_scanner import HostScanner
 from knarr.network.service_proxy.metrics import SyncTimer
 from knarr.network.service_proxy.service_limits import node_entries_max
-from knarr.network.service_proxy.service_state import DnsRecords, State
+from knarr.network.service_proxy.service_state import DnsRecords, ServiceState
 from knarr.network.services import Key, parse_addresses
-from knarr.network.values import Warn, ignore
-from knarr.network.watches import Record, Watch
+from knarr.network.values import Warn, ignore_warning
+from knarr.network.watches import RecordEvent, Watch
 
 log = logging.getLogger("knarr.network")
 
@@ -48,7 +48,7 @@ class Proxy:
     def __init__(
         self,
         client: Client,
-        record: Record,
+        record: RecordEvent,
         node: str,
         table: ServiceTable,
         names: DnsRecords | None = None,  # the cluster's DNS, if it runs here
@@ -60,7 +60,7 @@ class Proxy:
         self._own_node = own_node
         self.table = table
         self.names = names
-        self.state = state = State(node, answered_here, self._scanner.reserved, node_entries_max(memory_limit()))
+        self.state = state = ServiceState(node, answered_here, self._scanner.reserved, node_entries_max(memory_limit()))
         self._timer = SyncTimer()
         self.synced = asyncio.Event()
         self.changed = Latch()
@@ -90,7 +90,7 @@ class Proxy:
         """Update the addresses of any Node of the cluster. None means that it was deleted."""
         listed = ((node or {}).get("status") or {}).get("addresses") or ()
         addresses = [each.get("address", "") for each in listed if each.get("type") in ("InternalIP", "ExternalIP")]
-        self.state.set_node(name, parse_addresses(addresses, ignore))
+        self.state.set_node(name, parse_addresses(addresses, ignore_warning))
         if self.state.dirty:
             self.changed.set()
 
@@ -125,8 +125,8 @@ class Proxy:
         """Apply the changed Services to DNS, nftables and the health ports. Raises NftError, OSError."""
         node, state = self._own_node(), self.state
         state.set_zone((node.get("metadata", {}).get("labels") or {}).get(ZONE_LABEL, ""))
-        state.set_pod_ranges(networks(self.table.cluster_cidr))
-        health.begin_update(is_eligible(node))
+        state.set_pod_ranges(parse_cluster_cidr(self.table.cluster_cidr))
+        health.begin_update(is_node_eligible(node))
         is_first = not self.synced.is_set()
         if state.unscanned or time.monotonic() >= self._scan_at:
             self._scan_at = time.monotonic() + SCAN_SECONDS

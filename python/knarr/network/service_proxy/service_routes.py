@@ -16,11 +16,11 @@ from knarr.client import Client
 from knarr.client.resources import SERVICE_CIDRS
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch
-from knarr.network.linux.links import LINK, ip, links
+from knarr.network.linux.links import LINK, ip, list_links
 from knarr.network.reconcile import CHECK_SECONDS, reconcile
 from knarr.network.services import Key
 from knarr.network.values import Warn, parse_each, parse_network
-from knarr.network.watches import Record, Watch
+from knarr.network.watches import RecordEvent, Watch
 
 OUTSIDE_ADDRESS = "192.0.2.1"  # an address for documentation, which only a default route leads to
 METRIC = "65535"  # a route that the administrator adds wins
@@ -29,7 +29,7 @@ METRIC = "65535"  # a route that the administrator adds wins
 class ServiceRoutes:
     """Maintains the routes to the Service ranges. own_node: returns this node's Node object."""
 
-    def __init__(self, client: Client, record: Record, own_node: Callable[[], Mapping[str, Any]]) -> None:
+    def __init__(self, client: Client, record: RecordEvent, own_node: Callable[[], Mapping[str, Any]]) -> None:
         self._own_node, self._changed = own_node, Latch()
         self._ranges: dict[str, list[IPv4Network]] = {}
         self._watch = Watch(client, SERVICE_CIDRS, record, self._changed, self._put, self._remove)
@@ -64,6 +64,6 @@ def has_route(address: str) -> bool:
 
 def add_routes(ranges: list[IPv4Network], source: str) -> None:
     """Route the ranges to the DNS link, unless it is down or the host lacks `source`. Raises OSError."""
-    if any("UP" in link["flags"] for link in links("show", LINK)):
+    if any("UP" in link["flags"] for link in list_links("show", LINK)):
         for each in ranges:
             ip("route", "replace", str(each), "dev", LINK, "src", source, "metric", METRIC, tolerate="Invalid prefsrc")

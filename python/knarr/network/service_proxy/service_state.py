@@ -16,7 +16,7 @@ from knarr.network.elements import DesiredState, Elements, Numbering, service_el
 from knarr.network.linux.listeners import Socket
 from knarr.network.pacing import ELEMENT_CPU_SECONDS, Pacer
 from knarr.network.service_proxy.health import count_local_endpoints
-from knarr.network.service_proxy.port_owners import Host, Port, PortOwners, denial_message
+from knarr.network.service_proxy.port_owners import HostScan, Port, PortOwners, denial_message
 from knarr.network.service_proxy.service_limits import (
     ENTRIES_MAX,
     NAMESPACE_ENTRIES_MAX,
@@ -30,7 +30,7 @@ from knarr.network.values import Warn
 
 log = logging.getLogger("knarr.network")
 
-MASTERS = ("default", "kubernetes")
+MASTERS_SLICE = ("default", "kubernetes")
 """The EndpointSlice that has the masters' addresses, also of those without a Node."""
 ROUND_CPU_SECONDS = 0.2
 """A namespace's CPU budget per round. Its remaining Services wait for the next round."""
@@ -46,7 +46,7 @@ class DnsRecords(Protocol):
 
 
 @dataclass
-class State:
+class ServiceState:
     node: str
     answered_here: frozenset[str] = frozenset()
     reserved: frozenset[Port] = frozenset()
@@ -86,7 +86,7 @@ class State:
             self._owners.set_node(name, frozenset(each for each in addresses if ":" not in each))
         )
 
-    def set_host(self, host: Host) -> dict[Socket, str]:
+    def set_host(self, host: HostScan) -> dict[Socket, str]:
         """Store a new scan of the host. Returns a message for each hostPort that is denied."""
         addresses, services = self._owners.set_host(host)
         self._mark_address_users_dirty(addresses)
@@ -135,7 +135,7 @@ class State:
         if old is not None and old.service != new.service:
             self.remove_slice(key)
         self.slices[key] = new
-        if key == MASTERS:
+        if key == MASTERS_SLICE:
             self.set_node("", (each.address for each in new.endpoints))
         if new.service:
             owner = (new.namespace, new.service)

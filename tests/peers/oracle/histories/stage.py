@@ -26,7 +26,7 @@ from knarr.client.errors import Conflict, Invalid, NotFound, TooManyRequests
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.protocol import Preconditions, Resource
-from knarr.client.watch import changes
+from knarr.client.watch import watch_changes
 
 from tests.peers.oracle.histories import manifests
 from tests.peers.oracle.histories.state import LONG_AGO, OWN, RESOURCES, VOLUME, Objects, is_deleted, name_of, phase
@@ -152,7 +152,7 @@ class Stage:
                         )
 
     async def watch(self, resource: Resource, revision: str) -> None:
-        async for event in changes(self.http, resource, "", revision):
+        async for event in watch_changes(self.http, resource, "", revision):
             item, kind = event.object, resource.kind
             self._revisions[kind] = int(item["metadata"]["resourceVersion"])
             sequence = SEQUENCE.match(item["metadata"].get("namespace") or name_of(item))

@@ -471,7 +471,7 @@ def _socket_in_netns(pid: int) -> socket.socket:
     """Create a socket in a process's network namespace. The socket keeps that namespace in any thread."""
     descriptor = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
-        with netns.entered(descriptor):
+        with netns.inside_namespace(descriptor):
             made = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     finally:
         os.close(descriptor)

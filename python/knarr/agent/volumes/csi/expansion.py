@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
-from knarr.kits.text.quantity import amount, whole
+from knarr.kits.text.quantity import resource_amount, whole_value
 
 from ...pods.observed import timestamp
 from ..base import Context
@@ -40,12 +40,12 @@ class Expansion:
         client = self._manager.client
         claim = await client.get(PERSISTENT_VOLUME_CLAIMS, self._claim, self._context.pod["metadata"]["namespace"])
         status = claim["status"]
-        reported = whole(amount(status.get("capacity"), "storage"))
+        reported = whole_value(resource_amount(status.get("capacity"), "storage"))
         self._size_bytes = self._size_bytes or reported
         size = (
             status.get("allocatedResources") or (await client.get(PERSISTENT_VOLUMES, self._volume))["spec"]["capacity"]
         )
-        size_bytes = whole(amount(size, "storage"))
+        size_bytes = whole_value(resource_amount(size, "storage"))
         if (
             size_bytes <= self._size_bytes
             or self._online_expansion_rejected
@@ -80,7 +80,7 @@ class Expansion:
                 "message": f"failed to expand pvc with {error}",
             }
             # If the request has changed, mark this attempt infeasible, so that the resizer picks up the new size.
-            requested = whole(amount(claim["spec"]["resources"].get("requests"), "storage"))
+            requested = whole_value(resource_amount(claim["spec"]["resources"].get("requests"), "storage"))
             has_failed = any(each["type"] == "NodeResizeError" for each in claim["status"].get("conditions") or ())
             is_superseded = has_failed and requested != size_bytes
             stage = "NodeResizeInfeasible" if error.code in _INFEASIBLE or is_superseded else _resize_status(claim)
@@ -107,7 +107,7 @@ def _needs_node_expansion(claim: Mapping[str, Any], size_bytes: int) -> bool:
     status = claim["status"]
     if _resize_status(claim):
         return _resize_status(claim) in ("NodeResizePending", "NodeResizeInProgress")
-    if whole(amount(status.get("capacity"), "storage")) < size_bytes:
+    if whole_value(resource_amount(status.get("capacity"), "storage")) < size_bytes:
         return not status.get("allocatedResources")
     # Another node has finished first, but a shared volume is expanded on each of its nodes.
     annotations = claim["metadata"].get("annotations") or {}

@@ -38,7 +38,7 @@ async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: f
 
 def _open_socket(socket: Path) -> AbstractContextManager[int]:
     """Open the socket's file, to connect by descriptor. Its path may exceed the 107 bytes of a socket address."""
-    return tree.opened(socket.resolve())
+    return tree.open_nofollow(socket.resolve())
 
 
 def _to_driver_error(error: grpc.aio.AioRpcError) -> DriverError:

@@ -22,7 +22,7 @@ from knarr.client import ApiError
 from knarr.client.protocol import Client
 from knarr.client.resources import NODES, VOLUME_ATTACHMENTS
 from knarr.kits.tasks import Latch, TaskSet, report_healthy
-from knarr.kits.text.csi_names import attachment_name, unique_name
+from knarr.kits.text.csi_names import attachment_name, unique_volume_name
 
 from ...host import mounts
 from ..disk_queue import in_disk_thread
@@ -96,7 +96,7 @@ class CsiManager:
         return (self._node.get("status") or {}).get(field) or []
 
     def _volumes_in_use(self) -> list[str]:
-        recorded = {unique_name(*record.volume) for record in self._records.values() if record.attached}
+        recorded = {unique_volume_name(*record.volume) for record in self._records.values() if record.attached}
         return sorted(recorded.union(*self._pod_attachments.values()))
 
     async def _report_volumes_in_use(self) -> None:
@@ -119,7 +119,7 @@ class CsiManager:
     async def wait_for_attachment(self, record: Record) -> dict[str, str]:
         """Wait until the volume is attached, and return its publish context. It stays attached until `release`. Raises
         VolumeError."""
-        name = unique_name(*record.volume)
+        name = unique_volume_name(*record.volume)
         self._pod_attachments.setdefault(record.pod_uid, set()).add(name)
 
         def is_listed() -> bool:

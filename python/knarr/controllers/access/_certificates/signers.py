@@ -20,7 +20,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from knarr.client.protocol import Object
 from knarr.controllers.access._certificates import CLIENT, KUBELET_SERVING
-from knarr.kits.crypto.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, authority_of, load_single_request
+from knarr.kits.crypto.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, find_ca_for_key, load_single_request
 
 _RESERVED_GROUPS: Final = "knarr:"  # the prefix of the groups by which masters are recognized outside of the API
 _JOINING_MASTERS: Final = "system:bootstrappers:knarr:masters"  # whoever joins with this group gets the CA's key
@@ -64,7 +64,7 @@ def issue_certificate(spec: Object, authority_pem: str, key_pem: str, now: datet
     key = load_pem_private_key(key_pem.encode(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("the CA's key is not an ECDSA key")
-    authority = authority_of(authority_pem, key)
+    authority = find_ca_for_key(authority_pem, key)
     if authority.not_valid_after_utc <= now:
         raise ValueError(f"the CA expired at {authority.not_valid_after_utc}")
     purpose = ExtendedKeyUsageOID.CLIENT_AUTH if _CLIENT_AUTH in usages else ExtendedKeyUsageOID.SERVER_AUTH

@@ -18,7 +18,7 @@ from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer, without_metadata
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer, without_metadata
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, read_manifests, require_only_files
 from knarr.kubectl.resource.delete import DELETE_FLAGS, DeleteOptions, delete_object, wait_for_deletions
 from knarr.kubectl.resource.mutation import (
@@ -28,13 +28,13 @@ from knarr.kubectl.resource.mutation import (
     VALIDATE,
     compact_json,
     describe_place,
-    field_manager,
+    field_manager_flag,
     last_applied,
+    mutation_params,
     require_name,
     warn_if_deleting,
     with_last_applied,
     with_source,
-    write_params,
 )
 from knarr.kubectl.session import Object, Place, Session
 
@@ -63,7 +63,7 @@ def _run(session: Session, line: Line) -> None:
     items = list(read_manifests(session, flags, errors))
     if not items and not errors:
         raise CommandError("no objects passed to apply")
-    params = write_params(flags) | {"fieldManager": field_manager_name(flags)}
+    params = mutation_params(flags) | {"fieldManager": field_manager_name(flags)}
     results: list[Object] = []
     for item in items:
         with collect_errors(errors):
@@ -74,17 +74,17 @@ def _run(session: Session, line: Line) -> None:
             result, operation = apply(session, item, params)
             results.append(result)
             if flags.output in ("", "name"):
-                printer(session, operation)(result)
+                result_printer(session, operation)(result)
     raise_all(errors)
     if flags.output not in ("", "name"):
         whole = {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": results}
-        printer(session, "")(results[0] if len(results) == 1 else whole)
+        result_printer(session, "")(results[0] if len(results) == 1 else whole)
     if flags.prune:
         _prune(session, items, results, kinds)
 
 
 def _validate_flags(flags: Flags) -> None:
-    how = dry_run(flags)
+    how = dry_run_mode(flags)
     if flags.force_conflicts and not flags.server_side:
         raise CommandError("--force-conflicts only works with --server-side")
     if how == "client" and flags.server_side:
@@ -139,7 +139,7 @@ def _apply_server_side(session: Session, item: Item, params: Mapping[str, str]) 
 
 
 def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, str]:
-    place, dry = item.place, dry_run(session.flags)
+    place, dry = item.place, dry_run_mode(session.flags)
     wanted = with_last_applied(item.object)
     try:
         require_name(place)
@@ -208,7 +208,7 @@ def _prune(session: Session, items: list[Item], results: list[Object], kinds: li
     namespaces = {item.place.namespace for item in items if item.place.namespace}
     namespaces |= {flags.namespace} if flags.namespace else set()
     uids = {result["metadata"].get("uid", "") for result in results}
-    show = printer(session, "pruned")
+    show = result_printer(session, "pruned")
     pruned = []
     for item in find_stale(session, kinds, sorted(namespaces), uids):
         if how.dry != "client":
@@ -229,7 +229,7 @@ COMMAND = Command(
         ALL,
         DRY_RUN,
         VALIDATE,
-        field_manager(CLIENT_SIDE),
+        field_manager_flag(CLIENT_SIDE),
         Flag("server-side", "Let the server merge the changes, and track who owns which field.", default=False),
         Flag("force-conflicts", "With --server-side: take fields from their owners.", default=False),
         SUBRESOURCE,

@@ -9,16 +9,16 @@ from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.printers.output import PRINT, printer
-from knarr.kubectl.resource.builder import FILES, Item, for_each
+from knarr.kubectl.printers.output import PRINT, result_printer
+from knarr.kubectl.resource.builder import FILES, Item, for_each_object
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
 from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
     VALIDATE,
     compact_json,
-    field_manager,
+    field_manager_flag,
     last_applied,
-    write_params,
+    mutation_params,
 )
 from knarr.kubectl.session import Object, Session
 
@@ -30,7 +30,7 @@ _HEAD: Final = """\
 
 
 def _edit(session: Session, line: Line) -> None:
-    params = write_params(line.flags)
+    params = mutation_params(line.flags)
     items: list[Item] = []
 
     def collect(item: Item) -> None:
@@ -39,12 +39,12 @@ def _edit(session: Session, line: Line) -> None:
 
     def submit(item: Item, new: Object) -> None:
         if json_equal(item.object, new):
-            return printer(session, "skipped")(new)
+            return result_printer(session, "skipped")(new)
         patch = {"metadata": {"annotations": {LAST_APPLIED: compact_json(new) + "\n"}}}
         session.patch(item.place.path(), "merge", patch, params)
-        printer(session, "edited")(new)
+        result_printer(session, "edited")(new)
 
-    for_each(session, line, collect, lists=True)
+    for_each_object(session, line, collect, lists=True)
     if not items:
         raise CommandError(
             "no last-applied-configuration annotation found on resources, to create the annotation, use command "
@@ -57,5 +57,5 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [flags]",
     help="Change the remembered configuration in an editor.",
     run=_edit,
-    flags=(*PRINT, *FILES, VALIDATE, LINE_ENDINGS, field_manager("kubectl-client-side-apply")),
+    flags=(*PRINT, *FILES, VALIDATE, LINE_ENDINGS, field_manager_flag("kubectl-client-side-apply")),
 )

@@ -6,7 +6,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer
 from knarr.kubectl.resource.builder import FILES, NO_RESOURCES_MESSAGE, read_manifests
 from knarr.kubectl.resource.mutation import LAST_APPLIED, compact_json, describe_place, last_applied, with_source
 from knarr.kubectl.session import Object, Place, Session
@@ -14,8 +14,8 @@ from knarr.kubectl.session import Object, Place, Session
 
 def _set_last_applied(session: Session, line: Line) -> None:
     flags = line.flags
-    how = dry_run(flags)
-    show = printer(session, "configured")
+    how = dry_run_mode(flags)
+    show = result_printer(session, "configured")
     changes: list[tuple[Place, Object, str]] = []
     if not flags.filename:
         raise CommandError(NO_RESOURCES_MESSAGE)

@@ -6,7 +6,7 @@ from knarr.codec import json_dumps, json_loads, yaml_dump
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, for_each
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, for_each_object
 from knarr.kubectl.resource.mutation import last_applied
 from knarr.kubectl.session import Session
 
@@ -20,7 +20,7 @@ def _view_last_applied(session: Session, line: Line) -> None:
         elif line.flags.filename:  # kubectl reports a missing annotation only for objects from files
             raise CommandError(f"no last-applied-configuration annotation found on resource: {item.place.name}")
 
-    for_each(session, line, collect)
+    for_each_object(session, line, collect)
     output = line.flags.output
     if output not in ("json", "yaml"):
         raise line.usage_error(f"Unexpected -o output mode: {output}, the flag 'output' must be one of yaml|json")

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.errors import AlreadyExists, NotFound
-from knarr.kubectl.auth.reconcile import Change, plan_change
+from knarr.kubectl.auth.reconcile import RbacChange, plan_change
 from knarr.kubectl.auth.rules import GROUP
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer
 from knarr.kubectl.resource.builder import FILES, Item, read_manifests
 from knarr.kubectl.session import Object, Place, Session
 
@@ -25,10 +25,10 @@ def _reconcile(session: Session, line: Line) -> None:
         raise CommandError("must specify one of -f and -k")
     if line.words:
         raise CommandError("no arguments are allowed")
-    dry = dry_run(flags)
+    dry = dry_run_mode(flags)
     if dry == "server":
         raise CommandError("--dry-run=server for command reconcile is not supported yet")
-    show = printer(session, "reconciled")
+    show = result_printer(session, "reconciled")
 
     def reconcile(item: Item) -> None:
         resource = item.place.served.resource
@@ -50,7 +50,9 @@ def _reconcile(session: Session, line: Line) -> None:
     raise_all(errors)
 
 
-def _reconcile_object(session: Session, place: Place, expected: Object, *, write: bool, remove_extra: bool) -> Change:
+def _reconcile_object(
+    session: Session, place: Place, expected: Object, *, write: bool, remove_extra: bool
+) -> RbacChange:
     for _ in range(_ATTEMPTS):
         try:
             existing = session.get(place.path())
@@ -63,11 +65,11 @@ def _reconcile_object(session: Session, place: Place, expected: Object, *, write
             response = _write_change(session, place, change, existing)
         except (AlreadyExists, NotFound):
             continue
-        return Change(response, change.operation, change.missing, change.extra)
+        return RbacChange(response, change.operation, change.missing, change.extra)
     raise CommandError("exceeded maximum attempts")
 
 
-def _write_change(session: Session, place: Place, change: Change, existing: Object | None) -> Object:
+def _write_change(session: Session, place: Place, change: RbacChange, existing: Object | None) -> Object:
     if change.operation == "update":
         updated: Object = session.ask("PUT", place.path(), body=change.object)
         return updated
@@ -88,7 +90,7 @@ def _ensure_namespace(session: Session, name: str) -> None:
         session.ask("POST", "/api/v1/namespaces", body=namespace)
 
 
-def _print_change(session: Session, change: Change, *, remove_extra: bool) -> None:
+def _print_change(session: Session, change: RbacChange, *, remove_extra: bool) -> None:
     if change.operation == "none":
         return
     caveat = ", but object opted out (rbac.authorization.kubernetes.io/autoupdate: false)" if change.protected else ""

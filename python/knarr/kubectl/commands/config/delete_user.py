@@ -1,6 +1,6 @@
 """kubectl config delete-user"""
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.config.files import delete_entry
+from knarr.kubectl.config.files import make_delete_command
 
-COMMAND = Command(usage="NAME", help="Delete a user from the kubeconfig.", run=delete_entry("users"))
+COMMAND = Command(usage="NAME", help="Delete a user from the kubeconfig.", run=make_delete_command("users"))

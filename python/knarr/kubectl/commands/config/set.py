@@ -18,7 +18,7 @@ def _set(session: Session, line: Line) -> None:
     name, text = line.words
     if not text:
         raise CommandError("you cannot use set to unset a property")
-    wanted = properties.parse(name)
+    wanted = properties.parse_property(name)
     if isinstance(wanted.type, Mapping):
         raise CommandError(f"{name} is not a single value; name one of its fields")
     new = properties.parse_value(wanted.type, text, raw=line.flags.set_raw_bytes)

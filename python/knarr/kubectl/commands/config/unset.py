@@ -13,7 +13,7 @@ from knarr.kubectl.session import Session
 def _unset(session: Session, line: Line) -> None:
     if len(line.words) != 1:
         raise UsageError(f"Unexpected args: [{' '.join(line.words)}]")
-    properties.set_property(Kubeconfigs(session), properties.parse(line.words[0]), None)
+    properties.set_property(Kubeconfigs(session), properties.parse_property(line.words[0]), None)
     session.say(f'Property "{line.words[0]}" unset.')
 
 

@@ -7,11 +7,11 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE
-from knarr.kubectl.printers.output import dry_run, printer
+from knarr.kubectl.printers.output import dry_run_mode, result_printer
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, read_manifests, require_only_files
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
-from knarr.kubectl.resource.mutation import RECORD, with_saved_config, with_source, write_params
+from knarr.kubectl.resource.mutation import RECORD, mutation_params, with_saved_config, with_source
 from knarr.kubectl.session import Object, Place, Session
 
 
@@ -20,8 +20,8 @@ def _create(session: Session, line: Line) -> None:
     require_only_files(line)
     if flags.raw:
         return raw.send(session, "POST")
-    show = printer(session, "created")
-    how, parameters = dry_run(flags), write_params(flags)
+    show = result_printer(session, "created")
+    how, parameters = dry_run_mode(flags), mutation_params(flags)
     errors: list[Exception] = []
     count = 0
 

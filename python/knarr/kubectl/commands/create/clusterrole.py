@@ -14,14 +14,14 @@ from knarr.kubectl.auth.rules import (
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument
+from knarr.kubectl.generators.objects import CREATE, build_metadata, create_new, name_argument
 from knarr.kubectl.session import Object, Session
 
 
 def _create_cluster_role(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
     fields = _aggregation_fields(flags) if flags.aggregation_rule else {"rules": _rules_from_flags(session, flags)}
-    create_new(session, CLUSTER_ROLES, metadata(name), **fields)
+    create_new(session, CLUSTER_ROLES, build_metadata(name), **fields)
 
 
 def _aggregation_fields(flags: Flags) -> Object:

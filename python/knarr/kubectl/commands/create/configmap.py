@@ -9,7 +9,14 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.generators import sources
-from knarr.kubectl.generators.objects import CREATE, create, metadata, name_argument, new_object, non_empty
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    build_metadata,
+    create_and_print,
+    name_argument,
+    new_object,
+    non_empty,
+)
 from knarr.kubectl.session import Session
 from knarr.values import config_key
 
@@ -33,10 +40,10 @@ def _create_config_map(session: Session, line: Line) -> None:
             binary[key] = base64.b64encode(value).decode()
     data, binary = dict(sorted(data.items())), dict(sorted(binary.items()))
     fields = non_empty(data=data, binaryData=binary)
-    item = new_object(session, CONFIG_MAPS, metadata(name), **fields)
+    item = new_object(session, CONFIG_MAPS, build_metadata(name), **fields)
     if flags.append_hash:
         item["metadata"]["name"] = sources.name_with_hash(item, **{"data": data} | fields)
-    create(session, CONFIG_MAPS, item, "failed to create configmap: ")
+    create_and_print(session, CONFIG_MAPS, item, "failed to create configmap: ")
 
 
 COMMAND = Command(

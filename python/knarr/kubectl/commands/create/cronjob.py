@@ -5,15 +5,22 @@ from __future__ import annotations
 from knarr.client.resources import CRON_JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, container, create_new, metadata, name_argument, pod_template
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    build_container,
+    build_metadata,
+    create_new,
+    name_argument,
+    pod_template,
+)
 from knarr.kubectl.session import Session
 
 
 def _create_cronjob(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
-    pods = pod_template([container(name, flags.image, line.words[1:])], restart=flags.restart or "OnFailure")
-    spec = {"schedule": flags.schedule, "jobTemplate": {"metadata": metadata(name), "spec": {"template": pods}}}
-    create_new(session, CRON_JOBS, metadata(name), "failed to create cronjob: ", spec=spec, status={})
+    pods = pod_template([build_container(name, flags.image, line.words[1:])], restart=flags.restart or "OnFailure")
+    spec = {"schedule": flags.schedule, "jobTemplate": {"metadata": build_metadata(name), "spec": {"template": pods}}}
+    create_new(session, CRON_JOBS, build_metadata(name), "failed to create cronjob: ", spec=spec, status={})
 
 
 COMMAND = Command(

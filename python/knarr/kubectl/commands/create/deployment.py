@@ -8,9 +8,9 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import (
     CREATE,
-    container,
+    build_container,
+    build_metadata,
     create_new,
-    metadata,
     name_argument,
     pod_template,
     random_suffix,
@@ -24,7 +24,7 @@ def _create_deployment(session: Session, line: Line) -> None:
         raise CommandError("cannot specify multiple --image options and command")
     ports = [flags.port if flags.port >= 0 else None] + [None] * len(flags.image)  # --port applies to the first image
     containers = [
-        container(container_name(image), image, command, port=port)
+        build_container(container_name(image), image, command, port=port)
         for image, port in zip(flags.image, ports, strict=False)
     ]
     labels = {"app": name}
@@ -35,7 +35,7 @@ def _create_deployment(session: Session, line: Line) -> None:
         "strategy": {},
     }
     create_new(
-        session, DEPLOYMENTS, metadata(name, labels=labels), "failed to create deployment: ", spec=spec, status={}
+        session, DEPLOYMENTS, build_metadata(name, labels=labels), "failed to create deployment: ", spec=spec, status={}
     )
 
 

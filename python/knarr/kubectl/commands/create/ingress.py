@@ -9,7 +9,14 @@ from knarr.client.resources import INGRESSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, non_empty, parse_int_or_string
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    build_metadata,
+    create_new,
+    name_argument,
+    non_empty,
+    parse_int_or_string,
+)
 from knarr.kubectl.session import Object, Session
 
 _RULE: Final = re.compile(r"([\w*\-.]*)(/.*)=([\w\-]+):([\w\-]+)(,(tls)=?([\w\-]+)?)?", re.ASCII)
@@ -25,7 +32,7 @@ def _create_ingress(session: Session, line: Line) -> None:
         rules=parse_rules(flags.rule),
     )
     annotations = dict(each.split("=", 1) for each in flags.annotation)
-    meta = metadata(name, annotations=annotations)
+    meta = build_metadata(name, annotations=annotations)
     create_new(session, INGRESSES, meta, "failed to create ingress: ", spec=spec, status={"loadBalancer": {}})
 
 

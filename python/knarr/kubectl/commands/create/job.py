@@ -6,7 +6,14 @@ from knarr.client.resources import JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, container, create_new, metadata, name_argument, pod_template
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    build_container,
+    build_metadata,
+    create_new,
+    name_argument,
+    pod_template,
+)
 from knarr.kubectl.session import Object, Session
 
 
@@ -19,8 +26,8 @@ def _create_job(session: Session, line: Line) -> None:
     if flags.from_:
         meta, spec = _job_from_cronjob(session, name, flags.from_)
     else:
-        meta = metadata(name)
-        spec = {"template": pod_template([container(name, flags.image, command)], restart="Never")}
+        meta = build_metadata(name)
+        spec = {"template": pod_template([build_container(name, flags.image, command)], restart="Never")}
     create_new(session, JOBS, meta, "failed to create job: ", spec=spec, status={})
 
 
@@ -36,7 +43,7 @@ def _job_from_cronjob(session: Session, name: str, source: str) -> tuple[Object,
     job_template = found["spec"]["jobTemplate"]
     inherited = job_template.get("metadata") or {}
     annotations = {"cronjob.kubernetes.io/instantiate": "manual"} | (inherited.get("annotations") or {})
-    meta = metadata(name, labels=inherited.get("labels"), annotations=annotations)
+    meta = build_metadata(name, labels=inherited.get("labels"), annotations=annotations)
     identity = {field: found["metadata"][field] for field in ("name", "uid")}
     meta["ownerReferences"] = [{"apiVersion": "batch/v1", "kind": "CronJob", **identity, "controller": True}]
     return meta, job_template["spec"]

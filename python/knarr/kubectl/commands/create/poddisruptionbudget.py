@@ -8,8 +8,8 @@ from knarr.client.resources import POD_DISRUPTION_BUDGETS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, parse_int_or_string
-from knarr.kubectl.generators.selectors import label_selector
+from knarr.kubectl.generators.objects import CREATE, build_metadata, create_new, name_argument, parse_int_or_string
+from knarr.kubectl.generators.selectors import parse_label_selector
 from knarr.kubectl.session import Session
 
 
@@ -26,12 +26,12 @@ def _create_disruption_budget(session: Session, line: Line) -> None:
     if not re.fullmatch("[0-9]+%?", limits[given[0]]):
         raise CommandError(f"invalid format specified for {given[0]}")
     field = "minAvailable" if flags.min_available else "maxUnavailable"
-    spec = {field: parse_int_or_string(limits[given[0]]), "selector": label_selector(flags.selector)}
+    spec = {field: parse_int_or_string(limits[given[0]]), "selector": parse_label_selector(flags.selector)}
     status = {"disruptionsAllowed": 0, "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0}
     create_new(
         session,
         POD_DISRUPTION_BUDGETS,
-        metadata(name),
+        build_metadata(name),
         "failed to create poddisruptionbudgets: ",
         spec=spec,
         status=status,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from knarr.client.resources import PRIORITY_CLASSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, non_empty
+from knarr.kubectl.generators.objects import CREATE, build_metadata, create_new, name_argument, non_empty
 from knarr.kubectl.session import Session
 
 
@@ -13,7 +13,9 @@ def _create_priority_class(session: Session, line: Line) -> None:
     flags = line.flags
     fields = {"value": flags.value} | non_empty(globalDefault=flags.global_default, description=flags.description)
     fields["preemptionPolicy"] = flags.preemption_policy
-    create_new(session, PRIORITY_CLASSES, metadata(name_argument(line)), "failed to create priorityclass: ", **fields)
+    create_new(
+        session, PRIORITY_CLASSES, build_metadata(name_argument(line)), "failed to create priorityclass: ", **fields
+    )
 
 
 COMMAND = Command(

@@ -6,7 +6,14 @@ from knarr.client.resources import RESOURCE_QUOTAS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, non_empty, parse_quantities
+from knarr.kubectl.generators.objects import (
+    CREATE,
+    build_metadata,
+    create_new,
+    name_argument,
+    non_empty,
+    parse_quantities,
+)
 from knarr.kubectl.session import Session
 
 
@@ -17,7 +24,7 @@ def _create_quota(session: Session, line: Line) -> None:
         spec["scopes"] = flags.scopes.split(",")
         if "" in spec["scopes"]:
             raise CommandError('invalid resource quota scope ""')
-    create_new(session, RESOURCE_QUOTAS, metadata(name), "failed to create quota: ", spec=spec, status={})
+    create_new(session, RESOURCE_QUOTAS, build_metadata(name), "failed to create quota: ", spec=spec, status={})
 
 
 COMMAND = Command(

@@ -7,7 +7,7 @@ from knarr.kubectl.auth.rules import ROLE, build_policy_rules, targets_from_flag
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument
+from knarr.kubectl.generators.objects import CREATE, build_metadata, create_new, name_argument
 from knarr.kubectl.session import Session
 
 
@@ -20,7 +20,7 @@ def _create_role(session: Session, line: Line) -> None:
         raise CommandError("at least one resource must be specified")
     wanted = targets_from_flags(session, flags)
     validate_verbs(session, allowed, wanted)
-    create_new(session, ROLES, metadata(name), rules=build_policy_rules(allowed, wanted, flags.resource_name))
+    create_new(session, ROLES, build_metadata(name), rules=build_policy_rules(allowed, wanted, flags.resource_name))
 
 
 COMMAND = Command(

@@ -7,7 +7,7 @@ from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects_from_flags
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import CREATE, create_new, metadata, name_argument, non_empty
+from knarr.kubectl.generators.objects import CREATE, build_metadata, create_new, name_argument, non_empty
 from knarr.kubectl.session import Session
 
 
@@ -18,7 +18,7 @@ def _create_role_binding(session: Session, line: Line) -> None:
     kind, role = ("Role", flags.role) if flags.role else ("ClusterRole", flags.clusterrole)
     fields = non_empty(subjects=subjects_from_flags(flags))
     fields["roleRef"] = {"apiGroup": GROUP, "kind": kind, "name": role}
-    create_new(session, ROLE_BINDINGS, metadata(name), "failed to create rolebinding: ", **fields)
+    create_new(session, ROLE_BINDINGS, build_metadata(name), "failed to create rolebinding: ", **fields)
 
 
 COMMAND = Command(

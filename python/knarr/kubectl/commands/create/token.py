@@ -11,7 +11,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import name_argument
-from knarr.kubectl.printers.output import PRINT, printer
+from knarr.kubectl.printers.output import PRINT, result_printer
 from knarr.kubectl.session import Object, Session
 
 _BINDABLE_KINDS: Final = ("Node", "Pod", "Secret")
@@ -33,7 +33,7 @@ def _create_token(session: Session, line: Line) -> None:
     if not token:
         raise CommandError("failed to create token: no token in server response")
     if flags.output or flags.template:
-        printer(session, "created")(response)
+        result_printer(session, "created")(response)
     else:  # no trailing newline when a script reads the token
         session.say(token, end="\n" if sys.stdout.isatty() else "")
 

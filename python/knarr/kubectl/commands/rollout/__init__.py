@@ -11,16 +11,16 @@ from knarr.kubectl.flags import Line
 from knarr.kubectl.generators.objects import typed_printer
 from knarr.kubectl.printers.output import PRINT
 from knarr.kubectl.resource.builder import FILES, SELECTOR
-from knarr.kubectl.resource.mutation import field_manager, write_params
-from knarr.kubectl.resource.update import Change, fetch_all, strategic_diff
+from knarr.kubectl.resource.mutation import field_manager_flag, mutation_params
+from knarr.kubectl.resource.update import Mutator, fetch_all, strategic_diff
 from knarr.kubectl.session import Session
 from knarr.kubectl.workloads.rollouts import require_resource
 
 #: Flags of pause, resume and restart.
-FLAGS = (*PRINT, *FILES, SELECTOR, field_manager("kubectl-rollout"))
+FLAGS = (*PRINT, *FILES, SELECTOR, field_manager_flag("kubectl-rollout"))
 
 
-def patch_workloads(session: Session, line: Line, change: Change, done: str) -> None:
+def patch_workloads(session: Session, line: Line, change: Mutator, done: str) -> None:
     """Patch each workload with the edits that `change` makes in place. Raises the errors of all objects."""
     require_resource(line)
     show = typed_printer(session, done)
@@ -31,7 +31,7 @@ def patch_workloads(session: Session, line: Line, change: Change, done: str) -> 
         after = deepcopy(before)
         try:
             change(after)
-            show(session.patch(place.path(), "strategic", strategic_diff(before, after), write_params(line.flags)))
+            show(session.patch(place.path(), "strategic", strategic_diff(before, after), mutation_params(line.flags)))
         except CommandError as error:
             errors.append(CommandError(f'error: {place.served.resource.group_resource} "{place.name}" {error}'))
         except ApiError as error:

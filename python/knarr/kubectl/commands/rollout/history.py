@@ -6,9 +6,9 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import typed_printer
-from knarr.kubectl.printers.output import PRINT, printer
-from knarr.kubectl.printers.tabwriter import align
-from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
+from knarr.kubectl.printers.output import PRINT, result_printer
+from knarr.kubectl.printers.tabwriter import align_columns
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each_object
 from knarr.kubectl.session import Object, Session
 from knarr.kubectl.workloads.rollouts import (
     CAUSE,
@@ -37,9 +37,9 @@ def _history(session: Session, line: Line) -> None:
                 typed_printer(session, "")(_object_at_revision(item.object, each))
         else:
             suffix = f"with revision #{wanted}" if wanted else ""
-            printer(session, f"{suffix}\n{_format_history(chosen, detailed=bool(wanted))}")(item.object)
+            result_printer(session, f"{suffix}\n{_format_history(chosen, detailed=bool(wanted))}")(item.object)
 
-    for_each(session, line, show, lists=True)
+    for_each_object(session, line, show, lists=True)
 
 
 def _format_history(found: list[Revision], *, detailed: bool) -> str:
@@ -52,7 +52,7 @@ def _format_history(found: list[Revision], *, detailed: bool) -> str:
             template |= {"metadata": meta | {"annotations": (meta.get("annotations") or {}) | {CAUSE: cause}}}
         return describe_template(template)
     rows = [f"{each.number}\t{each.cause or '<none>'}" for each in found]
-    return align("\n".join(["REVISION\tCHANGE-CAUSE", *rows])) + "\n"
+    return align_columns("\n".join(["REVISION\tCHANGE-CAUSE", *rows])) + "\n"
 
 
 def _object_at_revision(item: Object, revision: Revision) -> Object:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.resource.builder import FILES, SELECTOR, for_each
+from knarr.kubectl.resource.builder import FILES, SELECTOR, for_each_object
 from knarr.kubectl.resource.watch import watch_object
 from knarr.kubectl.session import Place, Session
 from knarr.kubectl.workloads.rollouts import require_resource, rollout_status
@@ -16,7 +16,7 @@ def _status(session: Session, line: Line) -> None:
     if line.flags.revision < 0:
         raise CommandError(f"revision must be a positive integer: {line.flags.revision}")
 
-    if not for_each(session, line, lambda item: _watch_rollout(session, item.place, line.flags), lists=True):
+    if not for_each_object(session, line, lambda item: _watch_rollout(session, item.place, line.flags), lists=True):
         session.warn(f"No resources found in {session.namespace} namespace.")
 
 

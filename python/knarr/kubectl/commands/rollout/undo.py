@@ -8,8 +8,8 @@ from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
-from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each_object
 from knarr.kubectl.resource.mutation import LAST_APPLIED, without_template_hash
 from knarr.kubectl.session import Object, Place, Session
 from knarr.kubectl.workloads.rollouts import (
@@ -35,13 +35,13 @@ _KEPT_ANNOTATIONS: Final = (
 
 def _undo(session: Session, line: Line) -> None:
     require_resource(line)
-    how = dry_run(line.flags)
+    how = dry_run_mode(line.flags)
 
     def undo(item: Item) -> None:
         done = _roll_back(session, item.place, item.object, line.flags.to_revision, how)
-        printer(session, done)(item.object)
+        result_printer(session, done)(item.object)
 
-    for_each(session, line, undo, lists=True)
+    for_each_object(session, line, undo, lists=True)
 
 
 def _roll_back(session: Session, place: Place, item: Object, number: int, how: str) -> str:

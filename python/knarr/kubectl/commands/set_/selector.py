@@ -7,7 +7,7 @@ from dataclasses import replace
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.selectors import label_selector
+from knarr.kubectl.generators.selectors import parse_label_selector
 from knarr.kubectl.resource.builder import RECURSIVE
 from knarr.kubectl.resource.update import SET_FLAGS, set_fields
 from knarr.kubectl.session import Object, Session
@@ -17,7 +17,7 @@ def _set_selector(session: Session, line: Line) -> None:
     if not line.words:
         raise CommandError("one selector is required")
     *resources, text = line.words
-    selector, version = label_selector(text), line.flags.resource_version
+    selector, version = parse_label_selector(text), line.flags.resource_version
 
     def change(item: Object) -> None:
         if item["kind"] != "Service":

@@ -8,7 +8,7 @@ from knarr.client.resources import SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import create_new, metadata, name_argument, non_empty, parse_int_or_string
+from knarr.kubectl.generators.objects import build_metadata, create_new, name_argument, non_empty, parse_int_or_string
 from knarr.kubectl.remote.ports import parse_port_number
 from knarr.kubectl.session import Object, Session
 from knarr.values import port_name
@@ -25,7 +25,7 @@ def create_service(
         raise CommandError("at least one tcp port specifier must be provided")
     ports = [_parse_service_port(text, node_port) for text in line.flags.tcp]
     spec = non_empty(ports=ports, selector={"app": name}, clusterIP=cluster_ip, type=type_, externalName=external_name)
-    meta = metadata(name, labels={"app": name})
+    meta = build_metadata(name, labels={"app": name})
     create_new(session, SERVICES, meta, f"failed to create {type_} service: ", spec=spec, status={"loadBalancer": {}})
 
 
