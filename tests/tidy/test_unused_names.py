@@ -27,6 +27,7 @@ USED_IMPLICITLY = {
     "format_epilog",  # called by click
     "readinto",  # called by io
     "StoreReadError",  # registered by its base class
+    "Within",  # an alias for programs of earlier releases
 }
 
 

@@ -54,7 +54,7 @@ def not_ready_causes(inquiry: Inquiry, node: Object) -> list[Cause]:
 async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
     name, where = name_of(node), ref_of(node)
     causes = not_ready_causes(inquiry, node)
-    summary = "it is not ready" if causes else "it is ready"
+    is_ready = not causes
     for each in conditions_of(node):
         if each["type"] in _PROBLEMS and each["status"] == "True":
             text, hint = _PROBLEMS[each["type"]]
@@ -64,6 +64,7 @@ async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
     if (disk := condition(node, "DiskPressure", "False")).get("reason") == "NamespaceBeyondShare":
         text, evidence = f"node {name} starts no pods of a namespace that has filled its disk", reason_and_message(disk)
         causes.append(inquiry.cause("error", "NamespaceBeyondShare", text, where, evidence, hint=DISK_SHARE_HINT))
+    summary = "it is not ready" if not is_ready else "it is ready, but has a problem" if causes else "it is ready"
     if not at(node, "spec", "unschedulable"):
         return Verdict(summary, causes)
     blockers = [await _blocked_drain_causes(inquiry, node, pod) for pod in await inquiry.reader.pods_on(name) or ()]
@@ -71,7 +72,7 @@ async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
         text = f"node {name} is cordoned, so it gets no new pods"
         hint = "when it should: " + command("knarr uncordon {}", name)
         found = [inquiry.cause("warning", "Cordoned", text, where, hint=hint)]
-    return Verdict(f"{summary}, and cordoned", causes + found)
+    return Verdict(f"{summary}, and is cordoned", causes + found)
 
 
 async def _blocked_drain_causes(inquiry: Inquiry, node: Object, pod: Pod) -> list[Cause]:

@@ -27,7 +27,7 @@ pub fn set_poll_factor(reply: &mut Reply, anonymous_connections: usize) {
     }
 }
 
-/// Named checks, which parts of the server set.
+/// The named health checks. Each part of the server reports its own result.
 pub struct Health {
     checks: RwLock<Vec<Check>>,
     results: Family<CheckResults, 2>,

@@ -49,8 +49,9 @@ struct Inner {
     lying_sync: bool,
     /// Whether the disk is full, so that no file can grow.
     full: bool,
-    /// The duration of one sync, and the total since the last `take_spent_ms`, in milliseconds.
+    /// The simulated latency of one sync.
     sync_ms: u64,
+    /// The time spent in syncs since the last `take_spent_ms`.
     spent_ms: u64,
 }
 

@@ -327,7 +327,7 @@ def import_images(endpoint: str, archive: Path) -> None:
 
 
 async def load_images(endpoint: str, archive: Path, snapshotter_name: str = "overlayfs") -> None:
-    """Like `import_images`, for an event loop. Raises AgentError."""
+    """The async version of `import_images`. Raises AgentError."""
     async with Client(endpoint, NAMESPACE, snapshotter_name) as client:
         try:
             await client.load(archive)

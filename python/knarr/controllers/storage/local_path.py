@@ -239,9 +239,9 @@ def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
         text = f"the folder on node {node.name} cannot be removed: {{error}}"
         failed = Event(regarding, "VolumeFailedDelete", text, "Warning")
         route = f"proxy/volumes/{volume.name}/remove"
-        unmark = _mark_released(node, volume, None, group=3)
+        unmark = _release_annotation_patch(node, volume, None, group=3)
         plan.writes += [
-            _mark_released(node, volume, "true", group=1),
+            _release_annotation_patch(node, volume, "true", group=1),
             Write("create", NODES, "", node.name, {}, route, group=2, on_failure=failed),
             unmark,
         ]
@@ -260,7 +260,7 @@ def _cancel_removal(views: Views, plan: Plan, volume: Volume) -> None:
     because the volume's is busy with that removal."""
     is_retained = volume.phase == "Released" and volume.get("persistentVolumeReclaimPolicy") != "Delete"
     if is_retained and volume.annotation(PROVISIONED_BY) == NAME and (node := _node_of(views, volume)) is not None:
-        plan.writes.append(replace(_mark_released(node, volume, None, group=0), missing_ok=True))
+        plan.writes.append(replace(_release_annotation_patch(node, volume, None, group=0), missing_ok=True))
 
 
 def _host_name(node: Node) -> str:
@@ -285,7 +285,7 @@ def _volume_host_name(volume: Volume) -> str:
     return ""
 
 
-def _mark_released(node: Node, volume: Volume, value: str | None, group: int) -> Write:
+def _release_annotation_patch(node: Node, volume: Volume, value: str | None, group: int) -> Write:
     """Set or clear the Node annotation that permits a volume's removal. A node may not read unused volumes itself."""
     body = {"metadata": {"annotations": {_RELEASED + volume.name: value}}}
     return Write("patch", NODES, "", node.name, body, group=group)

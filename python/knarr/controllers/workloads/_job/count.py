@@ -94,13 +94,13 @@ class JobState:
         assert found is not None
         return found
 
-    def outcome(self, pod: Pod) -> PodFailure:
+    def failure_details(self, pod: Pod) -> PodFailure:
         found = self.outcomes.get(pod.namespace, pod.name)
         assert found is not None
         return found
 
     def ended_at(self, pod: Pod) -> datetime:
-        return backoff.ended_at(self.detail(pod), self.outcome(pod))
+        return backoff.ended_at(self.detail(pod), self.failure_details(pod))
 
     def index_failures(self, pod: Pod) -> tuple[int, int]:
         return index_failure_counts(self.detail(pod))
@@ -116,7 +116,9 @@ class JobState:
         known = self._verdicts.get(pod.uid)
         if known is None:
             rules = self.spec.get("podFailurePolicy")
-            known = policy.match_failure_policy(rules, self.outcome(pod)) if rules else policy.FailurePolicyResult()
+            known = (
+                policy.match_failure_policy(rules, self.failure_details(pod)) if rules else policy.FailurePolicyResult()
+            )
             self._verdicts[pod.uid] = known
         return known
 
