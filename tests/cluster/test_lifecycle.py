@@ -407,3 +407,6 @@ def test_the_log_level_changes_in_all_roles_until_the_next_start(tmp_path: Path)
         eventually(lambda: all_logged("has changed level=error"))
         made.down()
         assert made.up().code == 0 and loglevel() == "warning\n"
+        logged = (made.data_dir / "logs/supervisor.log").read_text()
+        assert "Z INFO knarr.supervisor stopping this host" in logged and "serving on" not in logged
+        assert all_logged("starting version=")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 
 from knarr import codec
 from knarr.errors import StatusError
@@ -81,6 +81,10 @@ class Response:
     content_type: str = JSON
     headers: Mapping[str, str] = field(default_factory=dict)
 
+    def __post_init__(self) -> None:
+        if isinstance(cast(object, self.body), str):
+            raise TypeError("the body of a Response must be bytes, not str; use .encode()")
+
 
 @dataclass(frozen=True, slots=True)
 class StreamedResponse:
@@ -113,6 +117,10 @@ class Route:
     handler: Callable[[Any, Request], Response | StreamedResponse]  # Its first argument is the `ApiServer`.
     authorizes: bool = False  # The handler checks permissions itself. This is not allowed on a resource's path.
     reads: Sequence[Reads] = ()  # The first that applies is authorized instead of the path.
+
+    def __post_init__(self) -> None:
+        if self.method != self.method.upper():
+            raise ValueError(f"the method of route {self.pattern} must be {self.method.upper()!r}, not {self.method!r}")
 
 
 def wants_table(request: Request) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from knarr.cluster.refusal import HINTS, Refusal, os_error_refusal
 from knarr.cluster.supervision import notify
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.log_format import log_to_stderr
 
 # GC settings: how many objects are created between two runs, and how rarely older ones are checked. The roles create
@@ -24,7 +25,7 @@ def run_role(name: str, start: Callable[[], None]) -> None:
     log = logging.getLogger(f"knarr.{name}")
     # The core also reports the exceptions of Python hooks through sys.excepthook.
     sys.excepthook = lambda _, error, __: log.error("uncaught exception", exc_info=error)
-    log.info("starting")
+    log.info("starting", extra={"version": BUILD})
     gc.set_threshold(*GC_THRESHOLDS)
     # Each connection needs a file descriptor. The soft limit exists only for users of select(2), so raise it, like Go
     # programs do. The node's containerd and its containers inherit it.

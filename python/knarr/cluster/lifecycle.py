@@ -32,9 +32,10 @@ from knarr.cluster.supervision.processes import (
     supervisor_of,
     try_lock,
 )
-from knarr.cluster.supervision.supervisor import Supervisor
+from knarr.cluster.supervision.supervisor import Supervisor, log, log_command
 from knarr.cluster.supervision.systemd_unit import save_proxies
 from knarr.cluster.waiting import Say
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 
 DOWN_SECONDS_MAX = 90.0
@@ -54,7 +55,9 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
         kill_supervisor(config)
 
     def report_serving() -> None:
-        if config.master:
+        if notify.is_supervised():  # If detached, standard error is the log file.
+            log.info("all roles are ready", extra={"version": BUILD})
+        elif config.master:
             say(f"serving on {config.server_url}")
             say(f"kubeconfig is {config.admin_kubeconfig}")
         else:
@@ -324,6 +327,7 @@ def down(config: Config, say: Say) -> None:
         node = node_netns.find(config)
         if node is not None:
             stack.callback(os.close, node)
+        log_command(config, "stopping this host on request")
         disable_units(config.data_dir, say)
         stop_servers(config, say)
         if config.real or node_netns.recorded_inode(config) is not None:

@@ -17,11 +17,10 @@ from knarr._released import accepts_legacy_signature
 if TYPE_CHECKING:
     from knarr.controllers.runtime.declare import Controller
 
-_PACKAGES = {
-    file.stem: file.parent.name
-    for file in Path(__file__).parent.glob("[a-z]*/[a-z]*.py")
-    if file.parent.name != "runtime"
-}
+_PACKAGES: dict[str, str] = {}
+for _file in Path(__file__).parent.glob("[a-z]*/[a-z]*.py"):
+    if _file.parent.name != "runtime" and _PACKAGES.setdefault(_file.stem, _file.parent.name) != _file.parent.name:
+        raise ValueError(f"both {_PACKAGES[_file.stem]}/ and {_file.parent.name}/ have a controller {_file.name}")
 NAMES = tuple(sorted(_PACKAGES))
 
 __all__ = ["NAMES", "load"]
@@ -34,13 +33,16 @@ def _load_names(names: Iterable[str] | None = None) -> list[Controller]:
 @accepts_legacy_signature(_load_names)
 def load(chosen: Iterable[str | Controller] | None = None) -> list[Controller]:
     """The declarations of these controllers (None: all). Controllers that are not knarr's own are given as
-    declarations. Raises ValueError for an unknown name."""
+    declarations. Raises ValueError for an unknown name, or if two built-in controllers declare the same name."""
     found: list[Controller] = []
+    modules_by_name: dict[str, str] = {}
     for each in NAMES if chosen is None else chosen:
         if not isinstance(each, str):
             found.append(each)
         elif each in NAMES:
             found.append(import_module(f"{__name__}.{_PACKAGES[each]}.{each}").CONTROLLER)
+            if (first := modules_by_name.setdefault(found[-1].name, each)) != each:
+                raise ValueError(f"both {first}.py and {each}.py declare the controller {found[-1].name}")
         else:
             raise ValueError(f"no such controller: {each}; the controllers are {', '.join(NAMES)}")
     return found

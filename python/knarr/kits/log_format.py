@@ -38,12 +38,16 @@ def quote_if_needed(value: object) -> str:
     return json.dumps(text, ensure_ascii=False) if not text or any(c.isspace() or c in '"=' for c in text) else text
 
 
+def line_formatter() -> FieldFormatter:
+    formatter = FieldFormatter("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S")
+    formatter.converter = time.gmtime
+    return formatter
+
+
 def log_to_stderr(level: str = "info") -> None:
     """Log in this format, unless the program has configured logging itself."""
     handler = logging.StreamHandler(sys.stderr)
-    formatter = FieldFormatter("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S")
-    formatter.converter = time.gmtime
-    handler.setFormatter(formatter)
+    handler.setFormatter(line_formatter())
     logging.basicConfig(level=LEVELS[level], handlers=[handler])
 
 

@@ -118,3 +118,13 @@ def test_built_in_routes_get_only_the_context(server: ApiServer) -> None:
 def test_built_in_routes_see_a_setting_that_is_assigned_to_the_server(server, monkeypatch) -> None:
     monkeypatch.setattr(server, "security_fingerprints", {"a": "b"})
     assert server.gateway.call(ADMIN, "GET", "/knarr/v1/security")[2] == b'{"fingerprints":{"a":"b"}}\n'
+
+
+def test_mistakes_in_a_route_are_reported_where_they_are_made(monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(ValueError, match="must be 'GET'"):
+        BuiltInRoute("get", "/ask", ask)
+    with pytest.raises(TypeError, match="must be bytes"):
+        Response(200, "text")
+    monkeypatch.setattr("knarr.apiserver.routes.security.ROUTES", routes.all_routes()[:1])
+    with pytest.raises(ValueError, match=r"security\.py repeats the route"):
+        routes.all_routes()

@@ -262,3 +262,10 @@ def test_age_notices_a_missing_last_chunk(size: int) -> None:
     last = (size - 1) % age.CHUNK_BYTES + 17 if size else 16
     with pytest.raises(age.DamagedFile):
         age.Reader(io.BytesIO(file.getvalue()[:-last]), [IDENTITY]).read()
+
+
+def test_a_restore_is_logged(config: Config, tmp_path: Path) -> None:
+    file = Path(backups.create_backup(config).path)
+    restore(file, tmp_path / "new").paths.logs.mkdir()
+    restore(file, tmp_path / "new")
+    assert f"restored a snapshot file={file}" in (tmp_path / "new/logs/supervisor.log").read_text()

@@ -79,3 +79,7 @@ def test_only_a_complete_list_makes_a_host_forget_masters(master: Config) -> Non
     masters.save_addresses(master, [one, two, three], is_complete=True)
     assert masters.save_addresses(master, [two]) == [two, one, three]
     assert masters.save_addresses(master, [one, two], is_complete=True) == [one, two]
+
+
+def test_a_master_is_not_remembered_with_the_leaders_port() -> None:
+    assert masters.with_member_ports(["a:2", "b:2", "c:2"], ["a:2", "a:4", "b:6"]) == ["a:2", "b:6", "c:2"]

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from knarr.agent import SHUTDOWN_SIGNAL
 from knarr.agent.node import status as node_status
-from knarr.cli.verbs import status
+from knarr.cli.verbs import loglevel, status
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates
@@ -171,3 +171,16 @@ def test_a_crash_is_reported_without_its_backtrace(tmp_path: Path, trace: str) -
 def test_a_wait_that_gives_up_names_its_cause() -> None:
     with pytest.raises(Refusal, match=r"gave up after \d+ s waiting for the node: no network"):
         wait_until("the node", lambda: "no network", Deadline(0), "see the log")
+
+
+def test_the_signal_that_ended_a_role_is_logged(running: Supervisor, caplog: pytest.LogCaptureFixture) -> None:
+    running.roles["agent"].child.kill()
+    running.handle_exit(running.roles["agent"])
+    assert [each.signal for each in caplog.records if "a role ended" in each.message] == [9]
+
+
+def test_loglevel_rejects_roles_that_report_no_version(running: Supervisor, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loglevel, "load", lambda _: running.config)
+    with pytest.raises(Refusal, match="fixed log level: server, controllers, agent"):
+        loglevel.command.callback(None, "debug")
+    assert not running.config.paths.log_level.exists()

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import runpy
+import shutil
 from pathlib import Path
 
 import knarr.controllers
 import pytest
 from knarr.client.resources import PODS
 from knarr.controllers import NAMES, load
-from knarr.controllers.runtime.declare import view_requirements
+from knarr.controllers.runtime.declare import Writes, view_requirements
 from knarr.controllers.runtime.rbac import roles, roles_json, rules
 
 from tests.unit.controllers.support import World
@@ -89,3 +91,19 @@ def test_only_the_pods_that_need_it_are_reconciled_one_by_one() -> None:
         if key.startswith("n/")
     }
     assert woken == {("ephemeral-volume", "n/ephemeral"), ("job-orphans", "n/tracked")}
+
+
+def test_a_string_of_verbs_is_rejected() -> None:
+    with pytest.raises(TypeError, match="must be a tuple"):
+        Writes(PODS, "create")
+
+
+def test_two_built_in_controllers_cannot_share_a_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("knarr.controllers.workloads.cronjob.CONTROLLER", load(["job"])[0])
+    with pytest.raises(ValueError, match=r"both cronjob\.py and job\.py"):
+        load()
+    for subject in "ab":
+        (tmp_path / subject).mkdir()
+        (tmp_path / subject / "job.py").touch()
+    with pytest.raises(ValueError, match=r"have a controller job\.py"):
+        runpy.run_path(shutil.copy(knarr.controllers.__file__, tmp_path))

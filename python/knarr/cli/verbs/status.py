@@ -107,7 +107,9 @@ def master_lines(found: dict[str, Any]) -> list[str]:
     lines = [f"masters     {len(members)}, term {standing['term']}, {size:.0f} MiB"]
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
-        behind = f", {each['lag']} entries behind" if each["lag"] else ""
+        # A new leader counts its whole log as a voter's lag until that voter responds.
+        lags = each["lag"] and each["heard"] and (not each["voter"] or each["lag"] < standing["applied"])
+        behind = f", {each['lag']} entries behind" if lags else ""
         silent = "" if each["heard"] or not expects_heartbeats(standing, each) else ", not responding"
         lines.append(f"            {each['name']} at {each['address']} ({role}{behind}{silent})")
     return lines

@@ -104,8 +104,9 @@ async def watch_masters(config: Config, on_change: Callable[[Sequence[str], Sequ
         masters = ready_addresses(item)
         if event == "DELETED" or not masters:
             return  # ignore an empty list: a cluster without masters could not have sent it
+        members = (item["metadata"].get("annotations") or {}).get(MEMBERS_ANNOTATION, "").split()
+        masters = with_member_ports(masters, members)
         try:
-            members = (item["metadata"].get("annotations") or {}).get(MEMBERS_ANNOTATION, "").split()
             on_change(save_addresses(config, [*masters, *members], is_complete=bool(members)), masters)
         except OSError as error:
             log.warning("the list of masters could not be saved", extra={"error": str(error)})
@@ -116,6 +117,12 @@ async def watch_masters(config: Config, on_change: Callable[[Sequence[str], Sequ
         await Informer(
             client, ENDPOINT_SLICES, ObjectSink(on_slice), namespace="default", label_selector=selector
         ).run()
+
+
+def with_member_ports(ready: Sequence[str], members: Sequence[str]) -> list[str]:
+    """Give each ready address its member's port. The EndpointSlice has only the leader's port."""
+    by_host = {each.rpartition(":")[0]: each for each in members}
+    return [each if each in members else by_host.get(each.rpartition(":")[0], each) for each in ready]
 
 
 def ready_addresses(item: dict[str, Any]) -> list[str]:

@@ -37,6 +37,7 @@ from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.status import master_status
 from knarr.cluster.supervision.processes import role_process, try_lock
+from knarr.cluster.supervision.supervisor import log_command
 from knarr.cluster.waiting import Say
 from knarr.kits.system.paths import make_directory
 from knarr.kits.text.timestamps import parse_time
@@ -95,6 +96,7 @@ def restore_snapshot(
             shutil.rmtree(scratch, ignore_errors=True)
             os.close(lock)
     taken = contents.about["taken"]
+    log_command(config, "restored a snapshot", file=file, taken=taken, group=group.id)
     if others := sorted(set(former) - {masters.own_address(config)}):
         say(f"the old masters at {', '.join(others)} stop when they meet this one")
     if known and masters.own_address(config) not in (*known, record.address if record else ""):

@@ -41,6 +41,8 @@ class GroupWatch:
         ]
         known, cluster = group_record.read(config), store.members()[0]
         record = known if known is not None and known.group.id == cluster else GroupRecord(Group(cluster))
+        if record.group.recoveries and record.member and not record.address:
+            log.info("first start after a restore or recovery", extra={"group": cluster})
         member = store.standing()["member"]
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: GroupRecord | None = None

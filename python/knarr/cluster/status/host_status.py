@@ -29,7 +29,7 @@ START_HINT = "start it with `knarr up`"
 
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
-    roles = _describe_roles(config)
+    roles = describe_roles(config)
     readyz, why = admin_client.probe(config, "/readyz")
     ready = readyz == b"ok"
     members = json.loads(admin_client.get(config, "/knarr/v1/members") or b"{}") if config.master else {}
@@ -208,7 +208,7 @@ def _silent_member_problem(found: dict[str, Any]) -> Refusal | None:
     return Refusal(f"{', '.join(lost)} does not respond", "run `knarr check` there") if lost else None
 
 
-def _describe_roles(config: Config) -> dict[str, dict[str, Any]]:
+def describe_roles(config: Config) -> dict[str, dict[str, Any]]:
     state = read_state(config)
     supervisor = Process.from_json(state.get("supervisor")) or next(
         iter(find_by_command_line("up", config.data_dir)), None

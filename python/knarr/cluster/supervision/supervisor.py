@@ -414,6 +414,7 @@ class Supervisor:
         """Schedule the restart of a role that has exited, with exponential back-off."""
         self.read_report(role)
         has_crashed = not role.ready and not role.refused
+        child = role.child  # None for an adopted role, whose exit status is unknown.
         self.reap(role)
         if self.stopping:
             return
@@ -429,7 +430,8 @@ class Supervisor:
         role.backoff = BACKOFF_SECONDS_MIN if ran >= STEADY_SECONDS else min(role.backoff * 2, BACKOFF_SECONDS_MAX)
         role.restart_at = time.monotonic() + (0.0 if ran >= STEADY_SECONDS else role.backoff)
         role.restarts += 1
-        log.warning("a role ended, restarting it", extra={"role": role.name, "log": log_file})
+        cause = {"signal" if child.returncode < 0 else "status": abs(child.returncode)} if child else {}
+        log.warning("a role ended, restarting it", extra={"role": role.name, **cause, "log": log_file})
 
     def reap(self, role: Role) -> None:
         for descriptor in (role.pidfd, role.notify):
@@ -504,6 +506,13 @@ class Supervisor:
                 raise
             # Keep running: processes that are missing from the file can be found by their command line.
             log.warning("state.json cannot be written", extra={"error": str(cause)})
+
+
+def log_command(config: Config, message: str, **fields: object) -> None:
+    """Append a command's action to the supervisor's log, unless the host has no logs yet or the write fails."""
+    record = log.makeRecord(log.name, logging.INFO, "", 0, message, (), None, extra=fields)
+    with suppress(OSError), open(config.paths.log("supervisor"), "a", encoding="utf-8", opener=open_private) as file:
+        file.write(log_format.line_formatter().format(record) + "\n")
 
 
 def open_private(path: str, flags: int) -> int:

@@ -80,6 +80,10 @@ class Writes:
     subresource: str = ""
     fields: tuple[str, ...] = ()  # The fields that only this controller writes, if others write the kind too.
 
+    def __post_init__(self) -> None:
+        if isinstance(cast(object, self.verbs), str):
+            raise TypeError(f"the verbs of Writes must be a tuple, not a string; write ({self.verbs!r},)")
+
 
 @dataclass(frozen=True, slots=True)
 class Controller:
