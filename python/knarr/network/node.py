@@ -132,7 +132,7 @@ class NodeNetwork:
                 start("pod-routes", self._routes.run)
                 start("masquerading", partial(reconcile, self._repair_masquerading, nft.HINT, self._masquerading_due))
                 start("pod-bridge", partial(reconcile, self._repair_bridge, "check the output of `ip address`"))
-                hint = "install iptables and the CNI plugins"
+                hint = "install iptables and the CNI plugins; if a table is incompatible, see docs/networking.md"
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
 
     async def secure_pod(self, uid: str, new: bool = False) -> None:

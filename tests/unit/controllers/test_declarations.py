@@ -93,9 +93,8 @@ def test_only_the_pods_that_need_it_are_reconciled_one_by_one() -> None:
     assert woken == {("ephemeral-volume", "n/ephemeral"), ("job-orphans", "n/tracked")}
 
 
-def test_a_string_of_verbs_is_rejected() -> None:
-    with pytest.raises(TypeError, match="must be a tuple"):
-        Writes(PODS, "create")
+def test_a_string_is_one_verb() -> None:
+    assert Writes(PODS, "create").verbs == ("create",)
 
 
 def test_two_built_in_controllers_cannot_share_a_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

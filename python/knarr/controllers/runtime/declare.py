@@ -82,7 +82,7 @@ class Writes:
 
     def __post_init__(self) -> None:
         if isinstance(cast(object, self.verbs), str):
-            raise TypeError(f"the verbs of Writes must be a tuple, not a string; write ({self.verbs!r},)")
+            object.__setattr__(self, "verbs", (self.verbs,))  # `("create")` lacks its comma, but means one verb.
 
 
 @dataclass(frozen=True, slots=True)
