@@ -2,7 +2,7 @@
 
 usage: python -m bench.build
 
-Both are built from nothing in a temporary directory, which takes about 35 minutes of CPU time. Records the section
+Both are built from nothing in a temporary directory, which takes about 45 minutes of CPU time. Records the section
 `build` of the results. Only the CPU times are meaningful on a busy machine.
 """
 

@@ -48,7 +48,7 @@ build() {
     need_rust
     need_python "$PWD/.cache/python"
     .venv/bin/pip --version >/dev/null 2>&1 || { say "making .venv"; "$PYTHON" -m venv .venv; }
-    say "building knarr (the first time takes about 15 minutes of CPU time)"
+    say "building knarr (the first time takes about 17 minutes of CPU time)"
     rm -f .venv/built
     echo "${UNOPTIMIZED:-}" >.venv/begun # Its timestamp makes the next build see edits made during this one.
     # cargo sees only the pipe, and would hide its progress bar
