@@ -354,3 +354,27 @@ async def test_pressure_ends_with_the_shortage_if_a_hog_was_evicted(tmp_path, si
         seen[signal] = Observation(50, 100)
         await keeper.check()
         assert bool(keeper.pressures.now) == lingers
+
+
+@pytest.mark.parametrize(("free_percent", "is_killed"), [(13, False), (9, True)])
+async def test_a_writer_is_killed_if_the_reserve_would_not_last_for_two_seconds_of_grace(disk, free_percent, is_killed):
+    agent = disk.node.agent
+    await start(disk.node, "db", 0)
+    disk.mount_volume("db/p1")
+    disk.write("db", 1500)
+    await disk.check(14)
+    disk.write("db", 80)
+    agent.runtime.stop_container = stop = AsyncMock(wraps=agent.runtime.stop_container)
+    disk.free_percent = free_percent
+    await agent.disk_monitor.check(disk.now + 1)
+    await disk.node.api.until(lambda: "low on resource" in disk.state("db", "p1"))
+    assert (0 in [call.args[1] for call in stop.call_args_list]) == is_killed
+    assert disk.state("modest", "p0") == "Running"
+
+
+async def test_a_disk_is_polled_more_often_only_while_it_is_about_to_fill(disk):
+    intervals = []
+    for seconds, free_percent in [(1, 49), (2, 40), (2.1, 40), (5, 40), (6, 12), (9, 12)]:
+        disk.free_percent = free_percent
+        intervals.append(await disk.node.agent.disk_monitor.check(disk.now + seconds))
+    assert intervals == [1.0, 0.1, 0.1, 1.0, 0.1, 1.0]

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 
 from knarr.kits.tasks import report_healthy
 
 from ..events import NodeRecorder
 from ..pods.worker import PodWorker
-from ..runtime import Runtime
+from ..runtime import ContainerState, Runtime
 from . import pressure
 from .disk_accounting import DiskAccounting
-from .disk_shares import GRACE_FRACTION, DiskShares
+from .disk_shares import FLOOR_FRACTION, FORECAST_SECONDS, GRACE_FRACTION, KILL_SECONDS, DiskShares, Forecast
 from .pressure import NamespaceUsage, Observation
 
-POLL_SECONDS = 1.0
+POLL_SECONDS, FAST_POLL_SECONDS = 1.0, 0.1
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,23 +32,27 @@ class DiskMonitor:
     recorder: NodeRecorder
     remove_garbage: Callable[[], Awaitable[object]]
     namespaces_changed: Callable[[], None]
+    _forecasts: defaultdict[str, Forecast] = field(default_factory=lambda: defaultdict(Forecast))  # by signal
 
     async def run(self) -> None:
         while True:
             began = time.monotonic()
-            await self.check(began)
+            interval = await self.check(began)
             report_healthy()
-            await asyncio.sleep(max(POLL_SECONDS, time.monotonic() - began))  # Scan at most half of the time.
+            await asyncio.sleep(max(interval, time.monotonic() - began))  # Scan at most half of the time.
 
-    async def check(self, now: float) -> None:
+    async def check(self, now: float) -> float:
+        """Measure the disks and enforce the shares. Returns the seconds until the next check."""
         shares, before = self.shares, self.shares.namespaces
-        short = await self._signals_below_threshold()
-        if short and not shares.shortages:
+        seen = await self.disk.measure_signals()
+        if pressure.signals_below_threshold(self.thresholds, seen) and not shares.shortages:
             await self.remove_garbage()
-            short = await self._signals_below_threshold()
+            seen = await self.disk.measure_signals()
+        for signal, disk in seen.items():
+            self._forecasts[signal].record(disk.available, now)
+        short = {signal: seen[signal] for signal in pressure.signals_below_threshold(self.thresholds, seen)}
         shares.update_signals(short, now)
-        urgent = [signal for signal, disk in short.items() if self._is_reserve_running_out(signal, disk, now)]
-        self._end_grace_periods(urgent)  # Do not wait for the scan, which can be slow.
+        await self._shorten_grace_periods(short)  # Do not wait for the scan, which can be slow.
         for worker in self.workers() if short else ():
             if worker.namespace in before or (worker.pod.get("status") or {}).get("reason") == "Evicted":
                 await worker.remove_dead()  # A writable layer lasts until its container is removed.
@@ -57,7 +63,7 @@ class DiskMonitor:
                 shares.shortages[signal].record_scan(usages[signal], disk, self._threshold(signal, disk), now)
             for signal, disk in short.items():
                 self._evict_victims(signal, disk, usages[signal], now)
-            self._end_grace_periods(urgent)
+            await self._shorten_grace_periods(short)
         shares.is_measured = True
         if shares.namespaces != before:
             self.namespaces_changed()
@@ -68,22 +74,32 @@ class DiskMonitor:
             for worker in self.workers():
                 if worker.namespace == name and worker.is_running():
                     self.recorder.pod(worker.pod, "Warning", pressure.BEYOND_SHARE_REASON, text)
+        is_filling = any(self._is_nearing_floor(each, disk, FORECAST_SECONDS) for each, disk in seen.items())
+        return FAST_POLL_SECONDS if is_filling else POLL_SECONDS
 
     def _threshold(self, signal: str, disk: Observation) -> int:
         return pressure.threshold_value(self.thresholds[signal], disk.capacity)
 
-    def _is_reserve_running_out(self, signal: str, disk: Observation, now: float) -> bool:
-        soon = self.shares.shortages[signal].forecast_available(disk, now)
-        return soon < self._threshold(signal, disk) * GRACE_FRACTION or not self.shares.is_within_reserve(signal, disk)
+    def _is_nearing_floor(self, signal: str, disk: Observation, seconds: float) -> bool:
+        """Whether the free amount is falling, and will be below the floor after this time."""
+        soon = self._forecasts[signal].available_in(seconds)
+        return signal in self.thresholds and soon < min(disk.available, self._threshold(signal, disk) * FLOOR_FRACTION)
 
-    def _end_grace_periods(self, signals: Sequence[str]) -> None:
-        for worker in self.workers() if signals else ():
-            if any(worker.uid in self.shares.shortages[signal].evicted for signal in signals):
-                worker.end_grace_period()
-
-    async def _signals_below_threshold(self) -> dict[str, Observation]:
-        seen = await self.disk.measure_signals()
-        return {signal: seen[signal] for signal in pressure.signals_below_threshold(self.thresholds, seen)}
+    async def _shorten_grace_periods(self, short: Mapping[str, Observation]) -> None:
+        to_kill = set[str]()
+        for signal, disk in short.items():
+            soon = self._forecasts[signal].available_in(FORECAST_SECONDS)
+            if soon >= self._threshold(signal, disk) * GRACE_FRACTION and self.shares.is_within_reserve(signal, disk):
+                continue
+            for worker in self.workers():
+                if worker.uid in self.shares.shortages[signal].evicted:
+                    worker.end_grace_period()
+                    if self._is_nearing_floor(signal, disk, KILL_SECONDS):
+                        to_kill |= {c.id for c in worker.containers.values() if c.state is ContainerState.RUNNING}
+        # A container that hangs must not stall the monitor. Its worker keeps trying, and reports errors.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(KILL_SECONDS):
+                await asyncio.gather(*(self.runtime.stop_container(c, 0) for c in to_kill), return_exceptions=True)
 
     def _evict_victims(self, signal: str, disk: Observation, usage: NamespaceUsage, now: float) -> None:
         shortage = self.shares.shortages[signal]

@@ -10,6 +10,7 @@ there is no such namespace, the node has DiskPressure from the threshold on.
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -27,6 +28,8 @@ FLOOR_FRACTION = 0.2
 """DiskPressure begins at this fraction of a default threshold. A configured threshold applies directly."""
 GRACE_FRACTION, FORECAST_SECONDS = 0.4, 10.0
 """Grace periods end when the free amount would fall below this fraction of the threshold within this time."""
+KILL_SECONDS = 3.0
+"""Evicted pods are killed without any grace if the free amount would fall below the floor within this time."""
 GROWTH_FRACTION = 0.01
 """The pods of a namespace beyond its share may still add this fraction of the disk in total."""
 RESCAN_FRACTION, RESCAN_SECONDS = 0.0025, 1800.0
@@ -47,6 +50,22 @@ def namespaces_beyond_share(usage: NamespaceUsage, capacity: int) -> set[str]:
     return (usage.hogs(capacity) or large) - {SYSTEM_NAMESPACE}
 
 
+class Forecast:
+    """Extrapolates a disk's free amount. It looks back at least a second, because programs write in bursts."""
+
+    def __init__(self) -> None:
+        self._polls: deque[tuple[float, int]] = deque()  # monotonic time and free amount
+
+    def record(self, available: int, now: float) -> None:
+        self._polls.append((now, available))
+        while len(self._polls) > 2 and now - self._polls[1][0] >= 1.0:
+            self._polls.popleft()
+
+    def available_in(self, seconds: float) -> float:
+        (began, before), (now, available) = self._polls[0], self._polls[-1]
+        return available - seconds * max(before - available, 0) / max(now - began, 1.0)
+
+
 @dataclass
 class Shortage:
     """The state of one file system whose space or inodes are below their threshold. Times are monotonic seconds."""
@@ -62,8 +81,6 @@ class Shortage:
     _rescan_at: float = 0.0
     _baselines: dict[str, int] = field(default_factory=dict)  # each pod's usage when its limit began, by uid
     _growth: dict[str, dict[str, int]] = field(default_factory=dict)  # by namespace and uid; ended pods still count
-    _polled_at: float = -math.inf
-    _polled_available: int = 0
 
     @property
     def is_unexplained(self) -> bool:
@@ -75,12 +92,6 @@ class Shortage:
 
     def _has_changed(self, disk: Observation) -> bool:
         return abs(disk.available - self._available) >= disk.capacity * RESCAN_FRACTION
-
-    def forecast_available(self, disk: Observation, now: float) -> float:
-        """Record a poll, and estimate the free amount in FORECAST_SECONDS from the decrease since the last poll."""
-        rate = max(self._polled_available - disk.available, 0) / max(now - self._polled_at, 1.0)
-        self._polled_at, self._polled_available = now, disk.available
-        return disk.available - rate * FORECAST_SECONDS
 
     def record_scan(self, usage: NamespaceUsage, disk: Observation, threshold: int, began: float) -> None:
         self.capacity, self.deficit = disk.capacity, threshold - disk.available
