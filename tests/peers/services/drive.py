@@ -130,6 +130,19 @@ class Driver:
 
         eventually(is_resolved)
 
+    def wait_for_flow_scan(self) -> None:
+        """Change an endpoint of a new Service, and wait until an open UDP flow follows it."""
+        number = next(self.markers)
+        marker = Case(f"marker-{number}", [endpoint("far-1")], protocol="UDP", later=[endpoint("far-2")], number=number)
+        self.create(marker)
+        probe = next(probes_of(marker))
+        eventually(lambda: self.traffic.try_once([probe])[probe].startswith("far-1"))
+        flow = open_sockets([probe])
+        with flow[probe]:
+            assert self.traffic.send(flow)[probe].startswith("far-1")
+            self.client.update(marker.slice(changed=True))
+            eventually(lambda: self.traffic.send(flow)[probe].startswith("far-2"))
+
     def observe_traffic(self, probes: list[Probe], label: str) -> None:
         for probe, outcomes in self.traffic.outcomes(probes).items():
             is_sticky = all_cases()[probe.case].spec.get("sessionAffinity") == "ClientIP"
@@ -159,7 +172,10 @@ class Driver:
         self.traffic.send(flows)
         for case in cases:
             self.client.update(case.slice(changed=True))
-        self.catch_up()
+        # Stale flows are deleted in the background. The first scan may predate the changes; the third begins after
+        # the second has ended.
+        for _ in range(3):
+            self.wait_for_flow_scan()
         for probe, outcome in self.traffic.send(flows).items():
             self.found[probe.case][f"continue {probe}"] = [outcome]
         self.observe_traffic(list(flows), "connect later")
