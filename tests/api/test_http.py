@@ -157,3 +157,12 @@ def test_a_token_ends_with_its_service_account(target: Target) -> None:
     # a server may cache what it knows about a token for some seconds
     eventually(lambda: target.http("GET", "/api", token=token).code == 401)
     target.drop(name)
+
+
+@pytest.mark.parametrize("options", [{"dryRun": "All"}, {"preconditions": {"resourceVersion": 1}}, ["dryRun"]])
+def test_delete_options_of_a_wrong_type_delete_nothing(target: Target, options) -> None:
+    collection = "/api/v1/namespaces/default/configmaps"
+    name = target.http("POST", collection, {"metadata": {"generateName": "kept-"}}).json()["metadata"]["name"]
+    for path in (f"{collection}/{name}", f"{collection}?fieldSelector=metadata.name={name}"):
+        assert target.http("DELETE", path, options).code == 400
+    assert target.http("DELETE", f"{collection}/{name}").code == 200

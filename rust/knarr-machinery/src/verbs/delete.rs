@@ -101,6 +101,11 @@ fn parse_delete_options(machinery: &Machinery, request: &Request) -> Result<Dele
     if !request.body.is_empty() {
         const TYPE: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
         let body = body::decode_typed(machinery, TYPE, "DeleteOptions", &request.body, &request.content_type)?;
+        // Reject values of a wrong type, because ignoring a dry run or a precondition would delete the object.
+        if let Some(type_id) = machinery.types.id(TYPE).filter(|_| !body.is_null()) {
+            knarr_schema::decode::decode(&machinery.types, type_id, "DeleteOptions", body.clone())
+                .map_err(|error| Status::bad_request(error.to_string()))?;
+        }
         let api_version = "meta.k8s.io/__internal"; // as in the events of kube-apiserver
         machinery.audit_body(crate::RequestBody::Object { api_version, kind: "DeleteOptions", object: &body });
         let text = |path: &[&str]| body.path(path).and_then(Value::as_str).map(Into::into);
