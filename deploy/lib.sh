@@ -72,3 +72,6 @@ need_tools() {
     .cache/tools/bin/pip install --disable-pip-version-check -q "$@"
     PATH=$PWD/.cache/tools/bin:$PATH
 }
+
+# kubernetes_version: prints the release of Kubernetes whose API knarr serves
+kubernetes_version() { sed -n 's/^KUBERNETES = "\(.*\)"$/\1/p' python/knarr/kits/api_level.py; }

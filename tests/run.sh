@@ -35,7 +35,8 @@ CARGO_TEST='cargo test --config build.rustc-wrapper="tests/support/rustc.sh" --r
 CRATES='--workspace --exclude knarr-py'
 CLIPPY='cargo clippy --release --locked --workspace --all-targets -q -- -D warnings'
 # These modules have the golden objects, and the sources of the generated tables.
-GO_MODULES=$(printf 'k8s.io/%s@v0.34.2 ' api apimachinery apiextensions-apiserver kube-aggregator metrics)k8s.io/kubernetes@v1.34.2
+kubernetes=$(kubernetes_version)
+GO_MODULES="$(printf "k8s.io/%s@v0.${kubernetes#1.} " api apimachinery apiextensions-apiserver kube-aggregator metrics)k8s.io/kubernetes@v$kubernetes"
 CLUSTER_PROGRAMS='victoria-logs fluentforward'
 [ -n "${KUBECTL:-}" ] || CLUSTER_PROGRAMS="kubectl $CLUSTER_PROGRAMS"
 [ -n "${KUBE_SCHEDULER:-}" ] || CLUSTER_PROGRAMS="kube-scheduler $CLUSTER_PROGRAMS"

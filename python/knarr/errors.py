@@ -1,7 +1,7 @@
 """Every error response of the API: code, reason, message and details, with Kubernetes' texts.
 
 There is one class per Status reason. Python routes raise them; the Rust core has the same messages in `status.rs`.
-`StatusError.status()` is the response body. The messages are those of `k8s.io/apimachinery/pkg/api/errors` 1.34.
+`StatusError.status()` is the response body. The messages are those of `k8s.io/apimachinery/pkg/api/errors`.
 `OpenError` is different: it means that a server cannot start.
 """
 

@@ -1,4 +1,4 @@
-"""Goal: every HTTP exchange in exchanges/ gets the same response as from kube-apiserver 1.34. Method: recorded
+"""Goal: every HTTP exchange in exchanges/ gets the same response as from kube-apiserver. Method: recorded
 responses."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Goal: the output of every kubectl transcript in transcripts/ is the same as with kube-apiserver 1.34.
+"""Goal: the output of every kubectl transcript in transcripts/ is the same as with kube-apiserver.
 Method: a cluster with one hollow node, as in the recording; what kubectl itself words follows kubectl 1.34.
 Those in transcripts/commands/ are about kubectl rather than the server. They are only recorded here;
 test_own_kubectl.py plays them."""

@@ -23,7 +23,8 @@
 #       only from conda-forge: Debian's build has no discovery in Kubernetes
 #   promtool
 #       from Debian's package, which is only unpacked, in the version that apt has
-# QUICK_BUILD=1: builds etcd and the receivers of logs in half the time, without inlining. Benchmarks never get these slower copies.
+# QUICK_BUILD=1: builds Kubernetes, etcd and the receivers of logs in half the time, with less optimization.
+#       Benchmarks never get these slower copies.
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -83,14 +84,14 @@ redis-server) project=$name version=${2:-8.8.0} ;;
 prometheus) project=$name version=${2:-2.34.0} ;;
 weed) project=seaweedfs version=${2:-4.18} ;;
 promtool) project=$name version=debian ;;
-*) project=kubernetes version=${2:-1.34.2} ;;
+*) project=kubernetes version=${2:-$(kubernetes_version)} ;;
 esac
 conda_version=$version
 # conda-forge lacks some patch releases of Kubernetes, so any of the minor version will do there.
 [ $project != kubernetes ] || conda_version=${version%.*}
 directory=$PWD/.cache/programs/$project-$conda_version
 case ${QUICK_BUILD:-}:$project in
-1:etcd | 1:victoria-logs | 1:fluentforward) [ -d "$directory" ] || directory=$directory-quick ;;
+1:kubernetes | 1:etcd | 1:victoria-logs | 1:fluentforward) [ -d "$directory" ] || directory=$directory-quick ;;
 esac
 program=$directory/$name
 
@@ -148,9 +149,13 @@ from_go_module() {
     if [ "$name" = e2e.test ]; then set -- test -c -vet=off; else set -- build; fi
     gcflags=-dwarf=false
     # Nothing measures these programs, and they compile faster without optimization.
-    case $project:$conda_package in kubernetes: | metrics-server: | coredns:) gcflags="-N -l $gcflags" ;; esac
-    case $directory in *-quick) gcflags="-l -c=1 $gcflags" && export GOGC=off GOMEMLIMIT=1GiB ;; esac
-    "$go" "$@" -gcflags "all=$gcflags" -ldflags "$ldflags" -o "$name" "$go_package"
+    case $project:$conda_package:$directory in
+    kubernetes::* | kubernetes:*-quick | metrics-server:* | coredns:*) gcflags="-N -l $gcflags" ;;
+    *-quick) gcflags="-l -c=1 $gcflags" ;;
+    esac
+    [ "$gcflags" = -dwarf=false ] || export GOGC=off GOMEMLIMIT=2GiB
+    # Much of their time is spent in the standard library, which stays optimized and is then compiled only once.
+    "$go" "$@" -gcflags "all=$gcflags" -gcflags std=-dwarf=false -ldflags "$ldflags" -o "$name" "$go_package"
     mv "$name" "$program"
 }
 

@@ -4,7 +4,7 @@ A transcript is a file with steps. A step consists of its input, a line `----`, 
 line. An output with blank lines is enclosed in pairs of `----` lines. Lines before the first step that begin with
 `#` describe the file.
 
-Every transcript was recorded from kube-apiserver 1.34 (REWRITE=1, with TARGET_KUBECONFIG for such a cluster), and
+Every transcript was recorded from kube-apiserver (REWRITE=1, with TARGET_KUBECONFIG for such a cluster), and
 knarr must give the same output. Values that differ between clusters (uids, times, revisions, random names, allocated
 addresses) are replaced by placeholders before the comparison, see `normalize`.
 """

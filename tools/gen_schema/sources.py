@@ -9,8 +9,9 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-KUBERNETES = "1.34.2"
-_STAGING = "v0.34.2"
+from knarr.kits.api_level import KUBERNETES
+
+_STAGING = "v0." + KUBERNETES.partition(".")[2]
 
 MODULES = {
     "k8s.io/api": _STAGING,
@@ -24,7 +25,7 @@ MODULES = {
 _API = """
 admission/v1 admissionregistration/v1 apidiscovery/v2 apps/v1 authentication/v1 authorization/v1 autoscaling/v1
 autoscaling/v2 batch/v1 certificates/v1 coordination/v1 core/v1 discovery/v1 events/v1 flowcontrol/v1 networking/v1
-node/v1 policy/v1 rbac/v1 resource/v1 scheduling/v1 storage/v1
+node/v1 policy/v1 rbac/v1 resource/v1 scheduling/v1 scheduling/v1alpha3 storage/v1 storagemigration/v1
 """
 
 PACKAGES = [
@@ -32,6 +33,7 @@ PACKAGES = [
     "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1",
     "k8s.io/apimachinery/pkg/apis/meta/v1",
     "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1",
+    "k8s.io/metrics/pkg/apis/metrics/v1",
     "k8s.io/metrics/pkg/apis/metrics/v1beta1",
 ]
 """The stable API packages; all structs in them get into the table."""

@@ -1,6 +1,6 @@
 """The agent's own metrics, with kubelet's names. `server/node_metrics.py` serves them.
 
-Source: Kubernetes 1.34, pkg/kubelet/metrics/metrics.go and pkg/volume/util/metrics.go.
+Source: Kubernetes, pkg/kubelet/metrics/metrics.go and pkg/volume/util/metrics.go.
 """
 
 from __future__ import annotations

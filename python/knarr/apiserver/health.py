@@ -3,7 +3,7 @@
 Monitoring and scripts select checks by kube-apiserver's names. Each of its post-start hooks is therefore the step of
 knarr's start that does the same job. Like a hook, it fails until that step is done, and passes from then on.
 
-Source: kube-apiserver 1.34, staging/src/k8s.io/apiserver/pkg/server/hooks.go and healthz/healthz.go.
+Source: kube-apiserver, staging/src/k8s.io/apiserver/pkg/server/hooks.go and healthz/healthz.go.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Services and their endpoints as values: the fields that determine where packets and names lead.
 
-Source: Kubernetes' Service and EndpointSlice API, kube-proxy 1.34 (`pkg/proxy/servicechangetracker.go`,
+Source: Kubernetes' Service and EndpointSlice API, kube-proxy (`pkg/proxy/servicechangetracker.go`,
 `topology.go`).
 """
 

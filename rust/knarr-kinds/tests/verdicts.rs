@@ -1,5 +1,5 @@
 //! Goal: knarr accepts and refuses the same objects as Kubernetes. Method: every case of tests/peers/differential, with the
-//! response of a real kube-apiserver 1.34 (testdata/verdicts.json). An accepted object must be the same after defaults,
+//! response of a real kube-apiserver (testdata/verdicts.json). An accepted object must be the same after defaults,
 //! a refused one must have the same causes, and decoding errors the same text. The kinds are compiled from
 //! testdata/kinds.json, which a Python test compares with the declarations. `VERDICTS=name` prints one case in full.
 

@@ -1,5 +1,5 @@
 //! Goal: an object is the same in every form: Event in core and in events.k8s.io, Tables, protobuf, in responses and in
-//! watch frames. Method: expected texts recorded from kube-apiserver 1.34; protobuf is decoded and compared with the
+//! watch frames. Method: expected texts recorded from kube-apiserver; protobuf is decoded and compared with the
 //! JSON.
 
 use knarr_machinery::{Accept, Encoding, Form, Response};

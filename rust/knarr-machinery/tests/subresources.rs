@@ -1,4 +1,4 @@
-//! Goal: a binding and an apply of a Scale change the object as in kube-apiserver 1.34, and an object that is too large
+//! Goal: a binding and an apply of a Scale change the object as in kube-apiserver, and an object that is too large
 //! only because of its managedFields is stored without them. Method: requests recorded from the real one.
 
 use knarr_value::{Value, json};

@@ -1,4 +1,4 @@
-//! Goal: each verb responds like kube-apiserver 1.34. Method: requests to an in-memory store; the expected codes,
+//! Goal: each verb responds like kube-apiserver. Method: requests to an in-memory store; the expected codes,
 //! reasons and texts were recorded from the real one.
 
 use knarr_machinery::{Accept, Encoding, Form};

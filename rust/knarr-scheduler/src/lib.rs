@@ -16,7 +16,7 @@
 //! changes. Everything that depends on the load is read from columns, for the nodes that are set in the bitmap, until
 //! enough feasible nodes are found. Enough is the number that kube-scheduler would score.
 //!
-//! Start reading at [`Scheduler::schedule`], then [`nodes`] and [`class`]. Source: kube-scheduler 1.34,
+//! Start reading at [`Scheduler::schedule`], then [`nodes`] and [`class`]. Source: kube-scheduler,
 //! `pkg/scheduler`.
 
 #![forbid(unsafe_code)]

@@ -10,7 +10,7 @@
 //!
 //! Pods of higher priority come first. Within a priority, namespaces take turns in rounds, and older pods come first
 //! in a round. The back-off is 1 s, and doubles with each failure up to 10 s. Source, except for the rounds:
-//! kube-scheduler 1.34, `backend/queue`.
+//! kube-scheduler, `backend/queue`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Goal: knarr's scheduler decides like kube-scheduler. Method: an unmodified kube-scheduler 1.34 has decided random
+//! Goal: knarr's scheduler decides like kube-scheduler. Method: an unmodified kube-scheduler has decided random
 //! cases (`tests/peers/oracle/scheduler.py`); the feasible nodes and all of their scores must be the same here, and the
 //! message where no node fits.
 

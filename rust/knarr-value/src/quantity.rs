@@ -2,7 +2,7 @@
 //!
 //! A quantity is a whole number of nanos (10^-9), the smallest unit in Kubernetes. An i128 holds every value up to
 //! 1e28, far more than Kubernetes' own limit for binary suffixes (9.2e18). Larger values saturate. Semantics:
-//! apimachinery `pkg/api/resource` 1.34.
+//! apimachinery `pkg/api/resource`.
 
 use crate::{Error, Result, Str};
 use std::cmp::Ordering;

@@ -1,7 +1,7 @@
 //! Label and field selectors: parsing, with apimachinery's error texts, and matching.
 //!
 //! There are two forms of a label selector: the text in `?labelSelector=` ([`LabelSelector::parse`]) and the object in
-//! specs ([`LabelSelector::from_value`]). Semantics: apimachinery 1.34, `pkg/labels`, `pkg/fields`,
+//! specs ([`LabelSelector::from_value`]). Semantics: apimachinery, `pkg/labels`, `pkg/fields`,
 //! `metav1.LabelSelectorAsSelector`.
 
 mod field;

@@ -236,7 +236,7 @@ VISIBLE = (
     ),
     Kept("knarr does not manage huge pages.", "* resources hugepage_limits", _only_kubelet),
     Kept(
-        "The scheduler reserves a sidecar's host ports, so knarr opens them. kubelet 1.34 leaves them out.",
+        "The scheduler reserves a sidecar's host ports, so knarr opens them. kubelet leaves them out.",
         "sandbox request port_mappings",
         lambda kubelet, knarr: _host_ports(kubelet) == [each for each in knarr if each["container_port"] != 81],
         "network-ports",

@@ -1,4 +1,4 @@
-"""Tokens and files, and what kube-apiserver 1.34 makes of them. `sh tests/manual.sh login` checks that with a real
+"""Tokens and files, and what kube-apiserver makes of them. `sh tests/manual.sh login` checks that with a real
 one."""
 
 from __future__ import annotations

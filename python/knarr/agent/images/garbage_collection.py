@@ -1,6 +1,6 @@
 """Image garbage collection: which unused images are removed when the disk fills up, least recently used first. Pure.
 
-Source: Kubernetes 1.34, pkg/kubelet/images/image_gc_manager.go (HighThresholdPercent, LowThresholdPercent, MinAge).
+Source: Kubernetes, pkg/kubelet/images/image_gc_manager.go (HighThresholdPercent, LowThresholdPercent, MinAge).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Pulls images: pull policies, back-off, and credentials from pull secrets.
 
-Source: Kubernetes 1.34, pkg/kubelet/images/image_manager.go.
+Source: Kubernetes, pkg/kubelet/images/image_manager.go.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds the logins for an image in pull secrets. Pure.
 
-Source: Kubernetes 1.34, pkg/credentialprovider/keyring.go and config.go.
+Source: Kubernetes, pkg/credentialprovider/keyring.go and config.go.
 """
 
 from __future__ import annotations

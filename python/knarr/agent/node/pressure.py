@@ -1,7 +1,7 @@
 """Node pressure: when memory, disk or process ids are short, and which pods are evicted first. Pure.
 
 The thresholds are a kubelet's defaults, plus 5 % for process ids, for which a kubelet has no default. Source:
-Kubernetes 1.34, pkg/kubelet/eviction/helpers.go, eviction_manager.go,
+Kubernetes, pkg/kubelet/eviction/helpers.go, eviction_manager.go,
 pkg/kubelet/apis/config/v1beta1/defaults_linux.go.
 """
 

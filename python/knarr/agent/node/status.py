@@ -1,6 +1,6 @@
 """Registers the Node and updates its status.
 
-Source: Kubernetes 1.34, pkg/kubelet/kubelet_node_status.go, pkg/kubelet/nodestatus/setters.go.
+Source: Kubernetes, pkg/kubelet/kubelet_node_status.go, pkg/kubelet/nodestatus/setters.go.
 """
 
 from __future__ import annotations

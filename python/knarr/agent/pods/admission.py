@@ -1,6 +1,6 @@
 """Checks again whether a pod that was bound to this node may run here, like kubelet does. Pure.
 
-Source: Kubernetes 1.34, pkg/kubelet/lifecycle/predicate.go, pkg/kubelet/sysctl.
+Source: Kubernetes, pkg/kubelet/lifecycle/predicate.go, pkg/kubelet/sysctl.
 """
 
 from __future__ import annotations

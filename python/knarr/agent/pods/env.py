@@ -1,6 +1,6 @@
 """Environment variables, $(VAR) expansion, fieldRef and resourceFieldRef. Pure.
 
-Source: Kubernetes 1.34, pkg/kubelet/kubelet_pods.go (makeEnvironmentVariables), pkg/kubelet/envvars, pkg/fieldpath.
+Source: Kubernetes, pkg/kubelet/kubelet_pods.go (makeEnvironmentVariables), pkg/kubelet/envvars, pkg/fieldpath.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@
             never: Infeasible
 
 The rest of the agent sees the allocated resources (`with_allocated_resources`). After an agent restart, they
-are read from the pod's status. Source: Kubernetes 1.34, pkg/kubelet/allocation/allocation_manager.go,
+are read from the pod's status. Source: Kubernetes, pkg/kubelet/allocation/allocation_manager.go,
 kuberuntime_manager.go (computePodResizeAction).
 """
 

@@ -1,6 +1,6 @@
 """Translates a pod's resources for the node: QoS class, cgroup values, OOM score. Pure.
 
-Source: Kubernetes 1.34, pkg/apis/core/v1/helper/qos, pkg/kubelet/cm/helpers_linux.go, pkg/kubelet/qos/policy.go.
+Source: Kubernetes, pkg/apis/core/v1/helper/qos, pkg/kubelet/cm/helpers_linux.go, pkg/kubelet/qos/policy.go.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The PodStatus a kubelet would report. Pure: `pod_status(pod, observed, host, now)`.
 
-Source: Kubernetes 1.34, pkg/kubelet/kubelet_pods.go (getPhase, convertToAPIContainerStatuses, generateAPIPodStatus) and
+Source: Kubernetes, pkg/kubelet/kubelet_pods.go (getPhase, convertToAPIContainerStatuses, generateAPIPodStatus) and
 pkg/kubelet/status/generate.go (conditions).
 """
 

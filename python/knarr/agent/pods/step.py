@@ -13,7 +13,7 @@ A decision lists every action that can start now. The worker starts those that a
 `step` again when anything changes. Repeating a decision for the same input is harmless. `wake_at` is the time at
 which the decision changes by itself.
 
-Source: Kubernetes 1.34, kuberuntime_manager.go (computePodActions, doBackOff), pkg/kubelet/pod_workers.go.
+Source: Kubernetes, kuberuntime_manager.go (computePodActions, doBackOff), pkg/kubelet/pod_workers.go.
 """
 
 from __future__ import annotations

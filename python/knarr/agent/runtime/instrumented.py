@@ -1,6 +1,6 @@
 """Counts and times the calls of any runtime, and gives each namespace a share of them.
 
-Source of the names: Kubernetes 1.34, pkg/kubelet/kuberuntime/instrumented_services.go.
+Source of the names: Kubernetes, pkg/kubelet/kuberuntime/instrumented_services.go.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The API server (`system:masters`) may request everything, other nodes only image
 kubelet in webhook mode: a TokenReview identifies the token, and a SubjectAccessReview decides whether the user may
 access the subresource of `nodes` that the path belongs to. Answers are cached as long as a kubelet caches them.
 
-Source: Kubernetes 1.34, pkg/kubelet/server/auth.go, server.go (InstallAuthFilter), pkg/kubelet/apis/config/v1beta1.
+Source: Kubernetes, pkg/kubelet/server/auth.go, server.go (InstallAuthFilter), pkg/kubelet/apis/config/v1beta1.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@
 | /images/DIGEST | a stream: an image that was loaded into the cluster, for other nodes |
 | /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
 
-Source: Kubernetes 1.34, pkg/kubelet/server/server.go.
+Source: Kubernetes, pkg/kubelet/server/server.go.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Resource usage of pods and their node, in a kubelet's formats: Prometheus metrics and the stats summary. Pure.
 
-Source: Kubernetes 1.34, pkg/kubelet/metrics/collectors/resource_metrics.go, pkg/kubelet/prober/prober_manager.go,
+Source: Kubernetes, pkg/kubelet/metrics/collectors/resource_metrics.go, pkg/kubelet/prober/prober_manager.go,
 k8s.io/kubelet/pkg/apis/stats/v1alpha1; the names of /metrics/cadvisor are cAdvisor's (metrics/prometheus.go).
 """
 

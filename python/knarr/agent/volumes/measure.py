@@ -1,6 +1,6 @@
 """The metrics of volumes: how full their file systems are, and how long it takes to mount them.
 
-Source: Kubernetes 1.34, pkg/volume/metrics_statfs.go, and the names of the plugins in pkg/volume.
+Source: Kubernetes, pkg/volume/metrics_statfs.go, and the names of the plugins in pkg/volume.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@ Service default/kubernetes with its endpoints, and the ConfigMap with the CAs of
 
 Whenever a master becomes the leader, it creates those that are missing. It also restores removed rules of roles and
 removed subjects of bindings, unless the annotation rbac.authorization.kubernetes.io/autoupdate is "false". Source:
-kube-apiserver 1.34's post-start hooks.
+kube-apiserver's post-start hooks.
 """
 
 from knarr.apiserver.bootstrap.objects import ensure, publish

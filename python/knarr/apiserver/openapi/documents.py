@@ -2,7 +2,7 @@
 
 kubectl needs them for explain, for client-side apply (merge keys), and to see which parameters the server supports.
 Other clients generate code from them. The tables are loaded when a document is first requested, and released after
-it has been built; only the bytes stay in memory. The format is that of kube-apiserver 1.34 (kube-openapi), and a
+it has been built; only the bytes stay in memory. The format is that of kube-apiserver (kube-openapi), and a
 test compares the schemas with it.
 """
 

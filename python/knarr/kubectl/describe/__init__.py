@@ -7,5 +7,5 @@ All other kinds are described by generic.py.
 Start reading at describing.py. Importing this package imports none of its files, because other commands need only a
 few of them.
 
-Source: kubectl `pkg/describe/describe.go`, 1.34.
+Source: kubectl `pkg/describe/describe.go`.
 """

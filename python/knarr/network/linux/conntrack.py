@@ -1,7 +1,7 @@
 """Reads the kernel's tracked connections, and deletes UDP flows whose endpoint is gone. A TCP connection ends with its
 endpoint, but a UDP client that keeps sending from the same port would go to its old endpoint for ever.
 
-It uses netlink, in the network namespace of the current thread. Source: kube-proxy 1.34
+It uses netlink, in the network namespace of the current thread. Source: kube-proxy
 (`pkg/proxy/conntrack/cleanup.go`), `linux/netfilter/nfnetlink_conntrack.h`.
 """
 

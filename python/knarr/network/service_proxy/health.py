@@ -1,7 +1,7 @@
 """Tells external load balancers whether to use this node: for any Service (port 10256), and for one that needs ready
 endpoints here (its `healthCheckNodePort`). Tells the host's own programs the proxy's mode and metrics (port 10249).
 
-Source: kube-proxy 1.34, `pkg/proxy/healthcheck/{proxy,service}_health.go` and `cmd/kube-proxy/app/server.go`.
+Source: kube-proxy, `pkg/proxy/healthcheck/{proxy,service}_health.go` and `cmd/kube-proxy/app/server.go`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The service proxy's metrics, under kube-proxy's names.
 
-Source: Kubernetes 1.34, pkg/proxy/metrics and pkg/proxy/endpointschangetracker.go.
+Source: Kubernetes, pkg/proxy/metrics and pkg/proxy/endpointschangetracker.go.
 """
 
 from __future__ import annotations

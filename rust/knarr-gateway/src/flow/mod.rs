@@ -6,7 +6,7 @@
 //!  request --schemas--> (level, flow) --seats--> worked on | waits for its flow's turn | 429
 //! ```
 //!
-//! Source: kube-apiserver 1.34, API Priority and Fairness. There are two differences: each flow has its own queue instead
+//! Source: kube-apiserver, API Priority and Fairness. There are two differences: each flow has its own queue instead
 //! of sharing some, and a list uses one seat, whatever its size.
 
 mod schemas;

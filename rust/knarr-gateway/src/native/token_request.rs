@@ -1,7 +1,7 @@
 //! serviceaccounts/token: creates a signed token for a ServiceAccount. The token expires, and may be bound to an
 //! object.
 //!
-//! Source: kube-apiserver 1.34, TokenRequest (KEP-1205) and its claims (KEP-4193).
+//! Source: kube-apiserver, TokenRequest (KEP-1205) and its claims (KEP-4193).
 
 use knarr_machinery::{Cause, Resource, Status};
 use knarr_value::time::Timestamp;

@@ -1,7 +1,7 @@
 //! The scheduler's metrics, under kube-scheduler's names.
 //!
 //! An attempt lasts from the start of the search for a node until no node fits, or until the binding has its result.
-//! Source: Kubernetes 1.34, `pkg/scheduler/metrics` and `schedule_one.go`.
+//! Source: Kubernetes, `pkg/scheduler/metrics` and `schedule_one.go`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

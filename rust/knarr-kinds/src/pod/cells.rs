@@ -1,5 +1,5 @@
 //! The computed table cells of a Pod. One pass over the container statuses computes the ready count, the status and the
-//! restarts together, like `printPod` of kube-apiserver 1.34.
+//! restarts together, like `printPod` of kube-apiserver.
 
 use knarr_schema::table::cells::number;
 use knarr_schema::table::{Row, time_since};

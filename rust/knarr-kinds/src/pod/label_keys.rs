@@ -3,7 +3,7 @@
 //! ```text
 //!   labels {app: x, version: 7}    matchLabelKeys [version]    -->    labelSelector ... version In (7)
 //! ```
-//! Source: the Pod strategy of kube-apiserver 1.34.
+//! Source: the Pod strategy of kube-apiserver.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 //!
 //! For each node, it first removes all of them, and then puts back those that fit next to the new pod: pods that a
 //! budget protects first, and more important pods before others. It chooses the node with the smallest loss. Source:
-//! kube-scheduler 1.34, `defaultpreemption` and `framework/preemption`.
+//! kube-scheduler, `defaultpreemption` and `framework/preemption`.
 
 use std::cmp::Reverse;
 

@@ -9,7 +9,7 @@
 //! defaults (the caller sets them on the result of [`apply`]), how versions are converted ([`Versions`] does that).
 //!
 //! The cost depends on the number of changed fields: equal parts are skipped, and an entry that owns none of the
-//! changed fields is not parsed. Start reading at [`set`], then `walk`. Source: kube-apiserver 1.34
+//! changed fields is not parsed. Start reading at [`set`], then `walk`. Source: kube-apiserver
 //! `managedfields/internal/`, structured-merge-diff v6.
 
 mod apply;

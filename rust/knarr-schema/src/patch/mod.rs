@@ -5,7 +5,7 @@
 //! HTTP, managedFields, validation. Errors have the texts of kube-apiserver; the variant of [`PatchError`] says which
 //! response they need.
 //!
-//! Sources of behaviour: kube-apiserver 1.34 `endpoints/handlers/patch.go`; evanphx/json-patch v4.12; apimachinery
+//! Sources of behaviour: kube-apiserver `endpoints/handlers/patch.go`; evanphx/json-patch v4.12; apimachinery
 //! `strategicpatch`.
 
 mod go_format;

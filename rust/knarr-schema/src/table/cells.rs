@@ -1,5 +1,5 @@
 //! The table cells that all kinds have, and helpers for the cells of single kinds. They are computed like in the
-//! printers of kube-apiserver 1.34.
+//! printers of kube-apiserver.
 
 use knarr_value::Value;
 

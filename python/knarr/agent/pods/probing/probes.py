@@ -4,7 +4,7 @@
 time right after initialDelaySeconds, then once per period. While a container is not ready, a failed readiness probe is
 repeated sooner, so that a program that listens a moment after its start need not wait for the next period. Successes
 are always a period apart. Liveness and readiness probes wait for the startup probe. The result is a ProbeState. Source:
-Kubernetes 1.34, pkg/kubelet/prober/worker.go, pkg/probe.
+Kubernetes, pkg/kubelet/prober/worker.go, pkg/probe.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     client ... node server --- bytes ---> Session --- Engine.hijack ---> a process
                                                   --- a socket in the pod's network namespace ---> a port
 
-Every URL works once. Source: Kubernetes 1.34, pkg/kubelet/cri/streaming/remotecommand and portforward.
+Every URL works once. Source: Kubernetes, pkg/kubelet/cri/streaming/remotecommand and portforward.
 """
 
 from __future__ import annotations
