@@ -154,6 +154,9 @@ class AppArmorProfile(Object):
     type: str
     localhostProfile: str
 
+class ApplyConfiguration(Object):
+    expression: str
+
 class AttachedVolume(Object):
     name: str
     devicePath: str
@@ -239,12 +242,15 @@ class CSIDriverSpec(Object):
     requiresRepublish: bool
     seLinuxMount: bool
     nodeAllocatableUpdatePeriodSeconds: int
+    serviceAccountTokenInSecrets: bool
+    preventPodSchedulingIfMissing: bool
 
 class CSINode(Object):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: CSINodeSpec
+    status: CSINodeStatus
 
 class CSINodeDriver(Object):
     name: str
@@ -254,6 +260,9 @@ class CSINodeDriver(Object):
 
 class CSINodeSpec(Object):
     drivers: list[CSINodeDriver]
+
+class CSINodeStatus(Object):
+    storageHealth: list[StorageHealth]
 
 class CSIPersistentVolumeSource(Object):
     driver: str
@@ -374,12 +383,23 @@ class ClusterRoleBinding(Object):
     subjects: list[RbacSubject]
     roleRef: RoleRef
 
+class ClusterTrustBundle(Object):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    spec: ClusterTrustBundleSpec
+
 class ClusterTrustBundleProjection(Object):
     name: str
     signerName: str
     labelSelector: LabelSelector
     optional: bool
     path: str
+    user: int
+
+class ClusterTrustBundleSpec(Object):
+    signerName: str
+    trustBundle: str
 
 class ComponentCondition(Object):
     type: str
@@ -433,6 +453,7 @@ class ConfigMapVolumeSource(Object):
     name: str
     defaultMode: int
     optional: bool
+    defaultUser: int
 
 class Container(Object):
     name: str
@@ -469,6 +490,10 @@ class ContainerExtendedResourceRequest(Object):
 class ContainerImage(Object):
     names: list[str]
     sizeBytes: int
+
+class ContainerMetrics(Object):
+    name: str
+    usage: dict[str, str]
 
 class ContainerPort(Object):
     name: str
@@ -628,6 +653,7 @@ class CustomResourceDefinitionCondition(Object):
     lastTransitionTime: str
     reason: str
     message: str
+    observedGeneration: int
 
 class CustomResourceDefinitionNames(Object):
     plural: str
@@ -649,6 +675,7 @@ class CustomResourceDefinitionStatus(Object):
     conditions: list[CustomResourceDefinitionCondition]
     acceptedNames: CustomResourceDefinitionNames
     storedVersions: list[str]
+    observedGeneration: int
 
 class CustomResourceDefinitionVersion(Object):
     name: str
@@ -779,6 +806,7 @@ class Device(Object):
     bindingConditions: list[str]
     bindingFailureConditions: list[str]
     allowMultipleAllocations: bool
+    nodeAllocatableResources: dict[str, NodeAllocatableResource]
 
 class DeviceAllocationConfiguration(Object):
     source: str
@@ -794,6 +822,10 @@ class DeviceAttribute(Object):
     bool: bool
     string: str
     version: str
+    ints: list[int]
+    bools: list[bool]
+    strings: list[str]
+    versions: list[str]
 
 class DeviceCapacity(Object):
     value: str
@@ -830,6 +862,11 @@ class DeviceConstraint(Object):
 class DeviceCounterConsumption(Object):
     counterSet: str
     counters: dict[str, Counter]
+    compatibilityGroups: list[str]
+
+class DeviceDerivedAttribute(Object):
+    name: str
+    expression: str
 
 class DeviceRequest(Object):
     name: str
@@ -847,6 +884,7 @@ class DeviceRequestAllocationResult(Object):
     bindingFailureConditions: list[str]
     shareID: str
     consumedCapacity: dict[str, str]
+    skipNodeOperations: list[str]
 
 class DeviceSelector(Object):
     cel: CELDeviceSelector
@@ -859,12 +897,32 @@ class DeviceSubRequest(Object):
     count: int
     tolerations: list[DeviceToleration]
     capacity: CapacityRequirements
+    derivedAttributes: list[DeviceDerivedAttribute]
 
 class DeviceTaint(Object):
     key: str
     value: str
     effect: str
     timeAdded: str
+
+class DeviceTaintRule(Object):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    spec: DeviceTaintRuleSpec
+    status: DeviceTaintRuleStatus
+
+class DeviceTaintRuleSpec(Object):
+    deviceSelector: DeviceTaintSelector
+    taint: DeviceTaint
+
+class DeviceTaintRuleStatus(Object):
+    conditions: list[Condition]
+
+class DeviceTaintSelector(Object):
+    driver: str
+    pool: str
+    device: str
 
 class DeviceToleration(Object):
     key: str
@@ -887,13 +945,16 @@ class DownwardAPIVolumeFile(Object):
     fieldRef: ObjectFieldSelector
     resourceFieldRef: ResourceFieldSelector
     mode: int
+    user: int
 
 class DownwardAPIVolumeSource(Object):
     defaultMode: int
+    defaultUser: int
 
 class EmptyDirVolumeSource(Object):
     medium: str
     sizeLimit: str
+    mode: int
 
 class Endpoint(Object):
     addresses: list[str]
@@ -1049,6 +1110,10 @@ class Eviction(Object):
     metadata: ObjectMeta
     deleteOptions: DeleteOptions
 
+class EvictionResponder(Object):
+    name: str
+    priority: int
+
 class ExactDeviceRequest(Object):
     deviceClassName: str
     selectors: list[DeviceSelector]
@@ -1057,6 +1122,7 @@ class ExactDeviceRequest(Object):
     adminAccess: bool
     tolerations: list[DeviceToleration]
     capacity: CapacityRequirements
+    derivedAttributes: list[DeviceDerivedAttribute]
 
 class ExecAction(Object):
     command: list[str]
@@ -1161,6 +1227,7 @@ class GCEPersistentDiskVolumeSource(Object):
 class GRPCAction(Object):
     port: int
     service: str
+    mode: str
 
 class GetOptions(Object):
     kind: str
@@ -1182,6 +1249,10 @@ class GlusterfsVolumeSource(Object):
     endpoints: str
     path: str
     readOnly: bool
+
+class GroupResource(Object):
+    group: str
+    resource: str
 
 class GroupSubject(Object):
     name: str
@@ -1217,6 +1288,7 @@ class HTTPGetAction(Object):
     host: str
     scheme: str
     httpHeaders: list[HTTPHeader]
+    protocol: str
 
 class HTTPHeader(Object):
     name: str
@@ -1247,6 +1319,7 @@ class HorizontalPodAutoscalerCondition(Object):
     lastTransitionTime: str
     reason: str
     message: str
+    observedGeneration: int
 
 class HorizontalPodAutoscalerSpec(Object):
     scaleTargetRef: CrossVersionObjectReference
@@ -1314,6 +1387,9 @@ class ImageVolumeSource(Object):
     reference: str
     pullPolicy: str
 
+class ImageVolumeStatus(Object):
+    imageRef: str
+
 class Ingress(Object):
     kind: str
     apiVersion: str
@@ -1376,6 +1452,9 @@ class IngressTLS(Object):
     hosts: list[str]
     secretName: str
 
+class JSONPatch(Object):
+    expression: str
+
 class JSONSchemaProps(Object):
     id: str
     description: str
@@ -1426,6 +1505,12 @@ class JobCondition(Object):
     reason: str
     message: str
 
+class JobSchedulingConfiguration(Object):
+    schedulingPolicy: WorkloadPodGroupSchedulingPolicy
+    schedulingConstraints: WorkloadPodGroupSchedulingConstraints
+    disruptionMode: WorkloadPodGroupDisruptionMode
+    resourceClaims: list[WorkloadPodGroupResourceClaim]
+
 class JobSpec(Object):
     parallelism: int
     completions: int
@@ -1443,6 +1528,7 @@ class JobSpec(Object):
     suspend: bool
     podReplacementPolicy: str
     managedBy: str
+    scheduling: JobSchedulingConfiguration
 
 class JobStatus(Object):
     conditions: list[JobCondition]
@@ -1465,6 +1551,7 @@ class KeyToPath(Object):
     key: str
     path: str
     mode: int
+    user: int
 
 class LabelSelector(Object):
     matchLabels: dict[str, str]
@@ -1540,6 +1627,7 @@ class ListMeta(Object):
     selfLink: str
     resourceVersion: str
     remainingItemCount: int
+    shardInfo: ShardInfo
 
 class ListOptions(Object):
     kind: str
@@ -1553,6 +1641,7 @@ class ListOptions(Object):
     timeoutSeconds: int
     limit: int
     sendInitialEvents: bool
+    shardSelector: str
 
 class LoadBalancerIngress(Object):
     ip: str
@@ -1632,6 +1721,32 @@ class ModifyVolumeStatus(Object):
     targetVolumeAttributesClassName: str
     status: str
 
+class MutatingAdmissionPolicy(Object):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    spec: MutatingAdmissionPolicySpec
+
+class MutatingAdmissionPolicyBinding(Object):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    spec: MutatingAdmissionPolicyBindingSpec
+
+class MutatingAdmissionPolicyBindingSpec(Object):
+    policyName: str
+    paramRef: ParamRef
+    matchResources: MatchResources
+
+class MutatingAdmissionPolicySpec(Object):
+    paramKind: ParamKind
+    matchConstraints: MatchResources
+    variables: list[Variable]
+    mutations: list[Mutation]
+    failurePolicy: str
+    matchConditions: list[MatchCondition]
+    reinvocationPolicy: str
+
 class MutatingWebhook(Object):
     name: str
     clientConfig: WebhookClientConfig
@@ -1651,6 +1766,11 @@ class MutatingWebhookConfiguration(Object):
     apiVersion: str
     metadata: ObjectMeta
     webhooks: list[MutatingWebhook]
+
+class Mutation(Object):
+    patchType: str
+    applyConfiguration: ApplyConfiguration
+    jsonPatch: JSONPatch
 
 class NFSVolumeSource(Object):
     server: str
@@ -1735,6 +1855,34 @@ class NodeAffinity(Object):
     requiredDuringSchedulingIgnoredDuringExecution: NodeSelector
     preferredDuringSchedulingIgnoredDuringExecution: list[PreferredSchedulingTerm]
 
+class NodeAllocatableMappedResources(Object):
+    name: str
+    quantity: str
+
+class NodeAllocatableMapping(Object):
+    capacityKey: str
+    capacityMultiplier: str
+    deviceMultiplier: str
+
+class NodeAllocatableOverhead(Object):
+    perPod: str
+    perContainer: str
+
+class NodeAllocatableOverheadResources(Object):
+    name: str
+    perPod: str
+    perContainer: str
+
+class NodeAllocatableResource(Object):
+    mapping: NodeAllocatableMapping
+    overhead: NodeAllocatableOverhead
+
+class NodeAllocatableResourceClaimStatus(Object):
+    resourceClaimName: str
+    containers: list[str]
+    mapping: list[NodeAllocatableMappedResources]
+    overhead: list[NodeAllocatableOverheadResources]
+
 class NodeCondition(Object):
     type: str
     status: str
@@ -1757,6 +1905,17 @@ class NodeDaemonEndpoints(Object):
 
 class NodeFeatures(Object):
     supplementalGroupsPolicy: bool
+
+class NodeMetrics(Object):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    timestamp: str
+    window: str
+    usage: dict[str, str]
+
+class NodePodPreemptionPolicy(Object):
+    disableResizePreemption: list[str]
 
 class NodeProxyOptions(Object):
     kind: str
@@ -1790,6 +1949,7 @@ class NodeSpec(Object):
     taints: list[Taint]
     configSource: NodeConfigSource
     externalID: str
+    podPreemptionPolicy: NodePodPreemptionPolicy
 
 class NodeStatus(Object):
     capacity: dict[str, str]
@@ -1805,6 +1965,7 @@ class NodeStatus(Object):
     config: NodeConfigStatus
     runtimeHandlers: list[NodeRuntimeHandler]
     features: NodeFeatures
+    declaredFeatures: list[str]
 
 class NodeSwapStatus(Object):
     capacity: int
@@ -1821,6 +1982,7 @@ class NodeSystemInfo(Object):
     operatingSystem: str
     architecture: str
     swap: NodeSwapStatus
+    runningInUserNamespace: bool
 
 class NonResourceAttributes(Object):
     path: str
@@ -1960,6 +2122,7 @@ class PersistentVolumeClaimStatus(Object):
     allocatedResourceStatuses: dict[str, str]
     currentVolumeAttributesClassName: str
     modifyVolumeStatus: ModifyVolumeStatus
+    healthStatus: VolumeHealthStatus
 
 class PersistentVolumeClaimTemplate(Object):
     metadata: ObjectMeta
@@ -2051,6 +2214,34 @@ class PodCertificateProjection(Object):
     credentialBundlePath: str
     keyPath: str
     certificateChainPath: str
+    userAnnotations: dict[str, str]
+    user: int
+
+class PodCertificateRequest(Object):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    spec: PodCertificateRequestSpec
+    status: PodCertificateRequestStatus
+
+class PodCertificateRequestSpec(Object):
+    signerName: str
+    podName: str
+    podUID: str
+    serviceAccountName: str
+    serviceAccountUID: str
+    nodeName: str
+    nodeUID: str
+    maxExpirationSeconds: int
+    stubPKCS10Request: str
+    unverifiedUserAnnotations: dict[str, str]
+
+class PodCertificateRequestStatus(Object):
+    conditions: list[Condition]
+    certificateChain: str
+    notBefore: str
+    beginRefreshAt: str
+    notAfter: str
 
 class PodCondition(Object):
     type: str
@@ -2139,6 +2330,14 @@ class PodLogOptions(Object):
     insecureSkipTLSVerifyBackend: bool
     stream: str
 
+class PodMetrics(Object):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    timestamp: str
+    window: str
+    containers: list[ContainerMetrics]
+
 class PodOS(Object):
     name: str
 
@@ -2166,6 +2365,9 @@ class PodResourceClaimStatus(Object):
 
 class PodSchedulingGate(Object):
     name: str
+
+class PodSchedulingGroup(Object):
+    podGroupName: str
 
 class PodSecurityContext(Object):
     seLinuxOptions: SELinuxOptions
@@ -2224,6 +2426,8 @@ class PodSpec(Object):
     resourceClaims: list[PodResourceClaim]
     resources: ResourceRequirements
     hostnameOverride: str
+    schedulingGroup: PodSchedulingGroup
+    evictionResponders: list[EvictionResponder]
 
 class PodStatus(Object):
     observedGeneration: int
@@ -2244,12 +2448,10 @@ class PodStatus(Object):
     resize: str
     resourceClaimStatuses: list[PodResourceClaimStatus]
     extendedResourceClaimStatus: PodExtendedResourceClaimStatus
-
-class PodStatusResult(Object):
-    kind: str
-    apiVersion: str
-    metadata: ObjectMeta
-    status: PodStatus
+    allocatedResources: dict[str, str]
+    resources: ResourceRequirements
+    nodeAllocatableResourceClaimStatuses: list[NodeAllocatableResourceClaimStatus]
+    volumeHealth: list[PodVolumeHealth]
 
 class PodTemplate(Object):
     kind: str
@@ -2260,6 +2462,11 @@ class PodTemplate(Object):
 class PodTemplateSpec(Object):
     metadata: ObjectMeta
     spec: PodSpec
+
+class PodVolumeHealth(Object):
+    name: str
+    healthConditions: list[VolumeHealthCondition]
+    lastTransitionTime: str
 
 class PodsMetricSource(Object):
     metric: MetricIdentifier
@@ -2348,6 +2555,7 @@ class Probe(Object):
 class ProjectedVolumeSource(Object):
     sources: list[VolumeProjection]
     defaultMode: int
+    defaultUser: int
 
 class QueuingConfiguration(Object):
     queues: int
@@ -2499,6 +2707,7 @@ class ResourceFieldSelector(Object):
 class ResourceHealth(Object):
     resourceID: str
     health: str
+    message: str
 
 class ResourceMetricSource(Object):
     name: str
@@ -2569,6 +2778,8 @@ class ResourceSliceSpec(Object):
     devices: list[Device]
     perDeviceNodeSelection: bool
     sharedCounters: list[CounterSet]
+    partitionTypeAttribute: str
+    skipNodeOperations: list[str]
 
 class ResourceStatus(Object):
     name: str
@@ -2708,6 +2919,7 @@ class SecretVolumeSource(Object):
     secretName: str
     defaultMode: int
     optional: bool
+    defaultUser: int
 
 class SecurityContext(Object):
     capabilities: Capabilities
@@ -2788,6 +3000,7 @@ class ServiceAccountTokenProjection(Object):
     audience: str
     expirationSeconds: int
     path: str
+    user: int
 
 class ServiceBackendPort(Object):
     name: str
@@ -2853,6 +3066,9 @@ class ServiceStatus(Object):
 
 class SessionAffinityConfig(Object):
     clientIP: ClientIPConfig
+
+class ShardInfo(Object):
+    selector: str
 
 class SleepAction(Object):
     seconds: int
@@ -2942,6 +3158,18 @@ class StorageClass(Object):
     volumeBindingMode: str
     allowedTopologies: list[TopologySelectorTerm]
 
+class StorageHealth(Object):
+    name: str
+    healthConditions: list[StorageHealthCondition]
+
+class StorageHealthCondition(Object):
+    status: str
+    reason: str
+    message: str
+    accessMode: str
+    volumeMode: str
+    lastTransitionTime: str
+
 class StorageOSPersistentVolumeSource(Object):
     volumeName: str
     volumeNamespace: str
@@ -2959,6 +3187,20 @@ class StorageOSVolumeSource(Object):
 class StorageTokenRequest(Object):
     audience: str
     expirationSeconds: int
+
+class StorageVersionMigration(Object):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    spec: StorageVersionMigrationSpec
+    status: StorageVersionMigrationStatus
+
+class StorageVersionMigrationSpec(Object):
+    resource: GroupResource
+
+class StorageVersionMigrationStatus(Object):
+    conditions: list[Condition]
+    resourceVersion: str
 
 class Subject(Object):
     kind: str
@@ -3055,6 +3297,7 @@ class TokenRequestSpec(Object):
     audiences: list[str]
     expirationSeconds: int
     boundObjectRef: BoundObjectReference
+    attestations: dict[str, list[str]]
 
 class TokenRequestStatus(Object):
     token: str
@@ -3083,6 +3326,9 @@ class Toleration(Object):
     value: str
     effect: str
     tolerationSeconds: int
+
+class TopologyConstraint(Object):
+    key: str
 
 class TopologySelectorLabelRequirement(Object):
     key: str
@@ -3275,6 +3521,15 @@ class VolumeError(Object):
     message: str
     errorCode: int
 
+class VolumeHealthCondition(Object):
+    status: str
+    reason: str
+    message: str
+
+class VolumeHealthStatus(Object):
+    healthConditions: list[VolumeHealthCondition]
+    lastTransitionTime: str
+
 class VolumeMount(Object):
     name: str
     readOnly: bool
@@ -3283,12 +3538,14 @@ class VolumeMount(Object):
     subPath: str
     mountPropagation: str
     subPathExpr: str
+    bindMountOptions: list[str]
 
 class VolumeMountStatus(Object):
     name: str
     mountPath: str
     readOnly: bool
     recursiveReadOnly: str
+    volumeStatus: VolumeStatus
 
 class VolumeNodeAffinity(Object):
     required: NodeSelector
@@ -3307,6 +3564,9 @@ class VolumeProjection(Object):
 class VolumeResourceRequirements(Object):
     limits: dict[str, str]
     requests: dict[str, str]
+
+class VolumeStatus(Object):
+    image: ImageVolumeStatus
 
 class VsphereVirtualDiskVolumeSource(Object):
     volumePath: str
@@ -3336,3 +3596,31 @@ class WindowsSecurityContextOptions(Object):
     gmsaCredentialSpec: str
     runAsUserName: str
     hostProcess: bool
+
+class WorkloadPodGroupAllDisruptionMode(Object):
+    pass
+
+class WorkloadPodGroupBasicSchedulingPolicy(Object):
+    pass
+
+class WorkloadPodGroupDisruptionMode(Object):
+    single: WorkloadPodGroupSingleDisruptionMode
+    all: WorkloadPodGroupAllDisruptionMode
+
+class WorkloadPodGroupGangSchedulingPolicy(Object):
+    minCount: int
+
+class WorkloadPodGroupResourceClaim(Object):
+    name: str
+    resourceClaimName: str
+    resourceClaimTemplateName: str
+
+class WorkloadPodGroupSchedulingConstraints(Object):
+    topology: list[TopologyConstraint]
+
+class WorkloadPodGroupSchedulingPolicy(Object):
+    basic: WorkloadPodGroupBasicSchedulingPolicy
+    gang: WorkloadPodGroupGangSchedulingPolicy
+
+class WorkloadPodGroupSingleDisruptionMode(Object):
+    pass

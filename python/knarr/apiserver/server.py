@@ -29,6 +29,7 @@ from knarr.errors import OpenError, StatusError
 from knarr.files.encryption_file import KeyFile
 from knarr.files.scheduler_file import create_with_config
 from knarr.kits import process_metrics
+from knarr.kits.api_level import KUBERNETES
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
 from knarr.logs.settings import LogSettings
@@ -42,7 +43,6 @@ log = logging.getLogger("knarr.apiserver")
 
 CoreResponse = tuple[int, str, "bytes | _core.ResponseStream", Mapping[str, str]]
 
-LEVEL = "1.34.2"  # The Kubernetes API level that is served.
 _NO_DRY_RUN = ("/knarr/", "/debug/flags/")
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 
@@ -118,7 +118,7 @@ class ApiServer:
         self.aggregator = Aggregator(registry)
         self.definitions = DefinitionController(registry, self.aggregator.look)
         self.leading = LeaderTasks(store, registry, self.quota)
-        version = process_metrics.version(LEVEL)
+        version = process_metrics.version(KUBERNETES)
         self._context = RouteContext(store, registry, self.aggregator, self.quota, encryption, options, version)
         self.thread_shares = ThreadShares()
         self._cpu_limiter = RouteCpuLimiter()
@@ -278,7 +278,7 @@ class ApiServer:
             "id_token_signing_alg_values_supported": ["ES256"],
         }
         for path, content_type, body in (
-            ("/version", "application/json", json.dumps(process_metrics.version(LEVEL), indent=2).encode()),
+            ("/version", "application/json", json.dumps(process_metrics.version(KUBERNETES), indent=2).encode()),
             ("/ca.crt", "application/x-pem-file", ca),
             ("/.well-known/openid-configuration", "application/json", json.dumps(discovery).encode()),
             ("/openid/v1/jwks", "application/jwk-set+json", keys.encode()),

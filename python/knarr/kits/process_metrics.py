@@ -17,7 +17,7 @@ ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def version(level: str) -> dict[str, str]:
-    """The content of /version. `level` is the Kubernetes version, such as 1.34.2."""
+    """The content of /version. `level` is the Kubernetes version, as major.minor.patch."""
     major, minor, _ = level.split(".")
     return {
         "major": major,

@@ -63,7 +63,7 @@ impl Options {
             must_exist: false,
             name: name.to_owned(),
             address: address.to_owned(),
-            level: knarr_store::LEVEL_ENCRYPTION,
+            level: knarr_store::LEVEL_LATEST,
             clock,
             history: Duration::from_secs(limits::HISTORY_SECONDS),
             history_bytes_max: limits::HISTORY_BYTES_MAX,

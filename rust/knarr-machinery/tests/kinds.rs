@@ -1,5 +1,5 @@
-//! Goal: the special behavior of pods, namespaces, Services, Scale, Leases, Events and apply is as in kube-apiserver
-//! 1.34. Method: requests to an in-memory store; the expected texts and states were recorded from the real one.
+//! Goal: the special behavior of pods, namespaces, Services, Scale, Leases, Events and apply is as in kube-apiserver.
+//! Method: requests to an in-memory store; the expected texts and states were recorded from the real one.
 
 use knarr_value::Value;
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::command::{Command, CommandBatch, encode_command};
 use crate::machine::{CommandOutcome, Machine, txn_outcome};
 use crate::store::Store;
-use crate::types::{KeySpace, LEVEL_VERSIONS, Lease, Standing, StoreError, Txn, TxnOutcome};
+use crate::types::{KeySpace, LEVEL_LATEST, Lease, Standing, StoreError, Txn, TxnOutcome};
 
 /// [`Store`] in memory.
 #[derive(Default)]
@@ -83,7 +83,7 @@ impl Store for MemoryStore {
 
     fn standing(&self) -> Standing {
         let member = MemberId(1);
-        let (term, level) = (self.term(), LEVEL_VERSIONS);
+        let (term, level) = (self.term(), LEVEL_LATEST);
         Standing { member, term, leader: Some(member), leads: true, serves: true, alone: true, level }
     }
 

@@ -20,6 +20,7 @@ from knarr.apiserver.openapi import custom_schemas, gnostic
 from knarr.apiserver.openapi import paths as openapi_paths
 from knarr.apiserver.openapi.custom_schemas import META
 from knarr.apiserver.openapi.type_tables import load_type_table
+from knarr.kits.api_level import API_LEVEL
 from knarr.kits.objects import Object
 
 SECURITY = {
@@ -339,7 +340,7 @@ class Documents:
     def __init__(
         self,
         kinds: Sequence[Kind],
-        version: str = "1.34",
+        version: str = API_LEVEL,
         schema_of: Callable[[Kind], Object] | None = None,
         before: Documents | None = None,
         remote: Mapping[GroupVersion, OpenApi] | None = None,

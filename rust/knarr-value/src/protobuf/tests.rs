@@ -1,6 +1,6 @@
 //! Goal: the encoding matches that of the Go types byte for byte. Method: k8s.io/api contains golden objects of every
 //! kind as JSON and protobuf, and each is converted in all four directions. They are read from the Go module cache. If
-//! they are missing, the test fails and says so; to get them, run `go mod download k8s.io/api@v0.34.2`.
+//! they are missing, the test fails and says how to get them.
 
 use super::*;
 use crate::{json, value};
@@ -17,13 +17,15 @@ fn golden() -> PathBuf {
         let home = std::env::var_os("GOPATH").map(PathBuf::from);
         home.unwrap_or_else(|| PathBuf::from(std::env::var_os("HOME").expect("HOME")).join("go")).join("pkg/mod")
     });
-    cache.join("k8s.io/api@v0.34.2/testdata/HEAD")
+    let source = include_str!("../../../../python/knarr/kits/api_level.py");
+    let version = source.lines().find_map(|line| line.strip_prefix("KUBERNETES = \"1.")?.strip_suffix('"')).unwrap();
+    cache.join(format!("k8s.io/api@v0.{version}/testdata/HEAD"))
 }
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the golden objects are files")]
 fn golden_objects_of_every_kind_go_both_ways() {
-    let files = std::fs::read_dir(golden()).expect("golden objects: run `go mod download k8s.io/api@v0.34.2`");
+    let files = std::fs::read_dir(golden()).expect("golden objects: run `python -m tools generate schema --check`");
     let (mut seen, mut failures) = (0, Vec::new());
     for path in files.map(|f| f.unwrap().path()).filter(|p| p.extension().is_some_and(|e| e == "pb")) {
         let bytes = std::fs::read(&path).unwrap();
