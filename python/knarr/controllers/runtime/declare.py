@@ -69,6 +69,7 @@ class Watch:
     indexes: tuple[str, ...] = ()  # The paths that `with_field` can look up.
     labels: bool = False  # Whether to index labels, which selectors need.
     counts: tuple[type[Any], ...] = ()  # Classes that count groups of objects, like `Alike` above.
+    deferred: bool = False  # The kind may not be served yet. This controller then waits, and the others start.
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,7 +51,7 @@ class RunConfig:
     leader_elect: bool = False  # Whether to acquire a Lease before acting.
     beside_server: bool = False  # Whether to act only while the knarr master on this machine leads.
     lease: str = _LEASE  # The name of the Lease for `leader_elect`.
-    on_ready: Callable[[], None] | None = None  # Called once, when all watched kinds have been listed.
+    on_ready: Callable[[], None] | None = None  # Called once, when all kinds but the deferred ones have been listed.
     own_accounts: bool = True  # Whether each controller uses its ServiceAccount instead of the process's user.
     metrics_port: int = 0  # The loopback port for /metrics; 0 for none.
     settings: dict[str, Any] = field(default_factory=dict)  # Controllers read these as `views.settings`.
@@ -132,16 +132,17 @@ async def _watch_and_reconcile(
             group.create_task(serve_port(metrics, config.metrics_port))
         if config.metrics_socket is not None:
             group.create_task(serve_socket(metrics, config.metrics_socket))
+        required = {sources[watch.resource] for each in controllers for watch in each.watches if not watch.deferred}
         for source in sources.values():
-            group.create_task(source.informer.run())
-        await asyncio.gather(*(source.informer.synced.wait() for source in sources.values()))
+            group.create_task(source.informer.run() if source in required else source.run_once_served())
+        await asyncio.gather(*(source.informer.synced.wait() for source in required))
         if config.on_ready is not None:
             config.on_ready()
         if not config.beside_server:
             await run_controllers(connection)
         leadership = Leadership(client)
         while True:
-            term = await leadership.wait_until_leading(sources.values())
+            term = await leadership.wait_until_leading(required)
             await _run_until(
                 leadership.wait_until_lost(term), run_controllers(connection.with_headers(**{HEADER: str(term)}))
             )

@@ -167,6 +167,9 @@ class Runner:
         """Run the controller's workers until cancelled."""
         self._enqueue_keys(list(self.controller.initial))
         try:
+            for watch in self.controller.watches:
+                if watch.deferred:
+                    await self._sources[watch.resource].informer.synced.wait()
             async with asyncio.TaskGroup() as group:
                 for _ in range(self.controller.workers + (_SPARE_WORKERS if self._shares else 0)):
                     group.create_task(self._run_worker())

@@ -14,7 +14,7 @@ from typing import Final
 
 from knarr._core import View
 from knarr.client.discovery import discover
-from knarr.client.errors import ApiError
+from knarr.client.errors import ApiError, NotFound
 from knarr.client.follow import Follower
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
@@ -30,7 +30,7 @@ _UNWATCHED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are 
 _REQUIRED_VERBS: Final = frozenset({"list", "watch", "delete"})
 _PAGE: Final = 1000
 _LARGE_OBJECTS_PAGE: Final = 50  # The page size for objects of up to 1 MiB, to fit a small master's memory.
-_RECHECK_PERIOD: Final = 2.0  # seconds between two discoveries while a resource cannot be listed
+_RECHECK_PERIOD: Final = 2.0  # seconds between two checks while a resource cannot be listed
 
 Reader = Callable[[list[str]], None]
 
@@ -41,6 +41,7 @@ class Source:
     def __init__(self, client: HttpClient, resource: Resource, view: View, *, metadata_only: bool = False) -> None:
         self.resource = resource
         self.view = view
+        self._client = client
         self.meta: Lens[Meta] = view.lens(Meta, META_PATHS)
         self._readers: list[tuple[int, Reader]] = []
         self._waiters: list[Callable[[], bool]] = []
@@ -53,6 +54,19 @@ class Source:
             list_accept=_METADATA_ONLY.format("List") if metadata_only else "",
             page=_LARGE_OBJECTS_PAGE if resource.group_resource in ("configmaps", "secrets") else _PAGE,
         )
+
+    async def run_once_served(self) -> None:
+        """Wait until the server has the resource, without logging failures. Then run the informer."""
+        while await self._is_missing():  # noqa: ASYNC110 - discovery cannot be watched
+            await asyncio.sleep(_RECHECK_PERIOD)
+        await self.informer.run()
+
+    async def _is_missing(self) -> bool:
+        try:
+            await self._client.request("GET", self.resource.path(), params={"limit": "1"})
+        except ApiError as error:
+            return isinstance(error, NotFound)  # The informer reports other errors.
+        return False
 
     def read(self, subscription: int, reader: Reader) -> None:
         self._readers.append((subscription, reader))
