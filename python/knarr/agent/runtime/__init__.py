@@ -220,7 +220,7 @@ class ContainerSpec:
     command: tuple[str, ...] = ()
     args: tuple[str, ...] = ()
     working_dir: str = ""
-    env: tuple[tuple[str, str], ...] = ()
+    env: tuple[tuple[str, str], ...] = ()  # A Secret's bytes that are not UTF-8 are escaped with "surrogateescape".
     mounts: tuple[Mount, ...] = ()
     devices: tuple[str, ...] = ()
     labels: Mapping[str, str] = field(default_factory=dict)

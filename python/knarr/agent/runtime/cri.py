@@ -439,7 +439,8 @@ def container_config(spec: ContainerSpec) -> Any:
         command=spec.command,
         args=spec.args,
         working_dir=spec.working_dir,
-        envs=({"key": k, "value": v} for k, v in spec.env),  # dicts, because each KeyValue object would take 1 KB
+        # Dicts, because each KeyValue object would take 1 KB.
+        envs=({"key": k, "value": v.encode(errors="surrogateescape")} for k, v in spec.env),
         mounts=[
             pb.Mount(
                 container_path=m.container_path,
