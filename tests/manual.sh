@@ -5,7 +5,7 @@
 #   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
 #   helm, metrics_server, monitoring                                         no arguments
 #   controllers [SCENARIO ...], manifests [COUNT | --record]
-#   authorization, clients, conformance, drill, fuzz, histories, kubelet, packages, scheduler, services, upgrade
+#   authorization, clients, conformance, drill, fuzz, histories, kubelet, packages, record, scheduler, services, upgrade
 #                                                                            NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
