@@ -68,7 +68,7 @@ esac
 
 case $name in
 etcd | etcdctl) project=etcd version=${2:-3.6.8} module=$go_package ;;
-kustomize) project=$name version=${2:-5.7.1} module=$go_package ;;
+kustomize) project=$name version=${2:-5.8.1} module=$go_package ;;
 metrics-server) project=$name version=${2:-0.8.1} ;;
 coredns) project=$name version=${2:-1.12.1} ;;
 victoria-logs) project=$name version=${2:-1.52.2} ;;

@@ -77,7 +77,7 @@ def drain_verdict(pod: Object, options: DrainOptions, owner_error: ApiError | No
         return DrainVerdict()
     if options.force:  # Nothing will recreate the pod on another node.
         return DrainVerdict(warning="deleting Pods that declare no controller")
-    return DrainVerdict(remove=False, error="cannot delete Pods that declare no controller (use --force to override)")
+    return DrainVerdict(remove=False, error="Pods that declare no controller (use --force to override)")
 
 
 def is_overdue(pod: Object, options: DrainOptions) -> bool:

@@ -49,11 +49,11 @@ def default_container(pod: Object, notify: Callable[[str], None] | None) -> str:
 def first_container(pod: Object, notify: Callable[[str], None] | None) -> str:
     name: str = pod["spec"]["containers"][0]["name"]
     if notify is not None and len(all_containers(pod)) > 1:
-        notify(f'Defaulted container "{name}" out of: {_format_containers(pod["spec"])}')
+        notify(f'Defaulted container "{name}" out of: {format_containers(pod["spec"])}')
     return name
 
 
-def _format_containers(spec: Object) -> str:
+def format_containers(spec: Object) -> str:
     kinds = {"containers": "", "ephemeralContainers": " (ephem)", "initContainers": " (init)"}
     return ", ".join(f"{each['name']}{note}" for kind, note in kinds.items() for each in spec.get(kind) or [])
 

@@ -23,7 +23,7 @@ Candidates = Iterable[tuple[str, str]]
 
 _TIMEOUT: Final = "5s"
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
-_FORMATS: Final = ["json", "yaml", "name", "wide", "jsonpath=", "go-template=", "custom-columns="]
+_FORMATS: Final = ["json", "yaml", "kyaml", "name", "wide", "jsonpath=", "go-template=", "custom-columns="]
 _FILE_FLAGS: Final = (
     "filename",
     "kubeconfig",

@@ -57,7 +57,7 @@ EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
     "create service nodeport": ("web --tcp=80:8080 --node-port=30080",),
     "create serviceaccount": ("deployer",),
     "create token": ("deployer --duration=1h",),
-    "debug": ("web -it --image=busybox --profile=general",),
+    "debug": ("web -it --image=busybox",),
     "delete": ("pod web", "-f app.yaml", "pods -l app=web --wait=false"),
     "describe": ("pod web", "nodes"),
     "diff": ("-f app.yaml",),
@@ -73,6 +73,11 @@ EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
         "deployment web -o yaml",
         "pods -o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName",
         "pod web -o jsonpath='{.status.podIP}'",
+    ),
+    "kuberc set": (
+        "--section=defaults --command=get --option=output=wide",
+        "--section=aliases --name=nodes --command=get --prependarg=nodes",
+        "--section=credentialplugin --policy=Allowlist --allowlist-entry=command=kubelogin",
     ),
     "kustomize": ("overlays/production",),
     "label": ("node node-1 disk=ssd", "pods -l app=web tier=front --overwrite"),
@@ -107,9 +112,16 @@ KUBECTL_ORDER: Final = (
     *("certificate", "cluster-info", "top", "cordon", "uncordon", "drain", "taint", "describe", "logs", "attach"),
     *("exec", "port-forward", "proxy", "cp", "auth", "debug", "events", "diff", "apply", "patch", "replace", "wait"),
     *("kustomize", "label", "annotate", "completion", "config", "plugin", "version", "api-versions", "api-resources"),
-    "options",
+    *("options", "kuberc"),
 )
-_SYNONYMS: Final = {"list": "get", "ps": "get", "rm": "delete"}
+_SYNONYMS: Final = {
+    "list": "get",
+    "ls": "get",
+    "rm": "delete",
+    "remove": "delete",
+    "inspect": "describe",
+    "stats": "top",
+}
 _DISTANCE_MAX: Final = 2
 
 

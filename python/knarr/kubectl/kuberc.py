@@ -1,4 +1,4 @@
-"""The user's preferences in ~/.kube/kuberc: aliases, and other defaults for flags.
+"""The user's preferences in ~/.kube/kuberc: aliases, other defaults for flags, and allowed credential plugins.
 
 Source: kubectl `pkg/kuberc`.
 """
@@ -14,15 +14,18 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from knarr.files.documents import check_types, documents
-from knarr.kubectl.errors import UnprefixedError
+from knarr.kits.objects import Object
+from knarr.kubectl.credential_policy import CredentialPolicy
+from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Line
 
 Options = Sequence[tuple[str, str]]
 """Names of flags, with their values."""
 
+_VERSION: Final = "kubectl.config.k8s.io/v1beta1"
 #: The names of the list of defaults and of the lists of options, by version.
 _FIELDS: Final = {
-    "kubectl.config.k8s.io/v1beta1": ("defaults", "options"),
+    _VERSION: ("defaults", "options"),
     "kubectl.config.k8s.io/v1alpha1": ("overrides", "flags"),
 }
 
@@ -39,27 +42,92 @@ class Preferences(NamedTuple):
 
     aliases: Mapping[str, Alias] = {}
     defaults: Sequence[tuple[str, Options]] = ()  # commands, each with its default flags
+    credential_policy: CredentialPolicy = CredentialPolicy()
+
+    def mistake(self) -> str:
+        """Why no command can run with these preferences, or ""."""
+        if not all(re.fullmatch("[a-zA-Z]+", name) for name in self.aliases):
+            return "invalid alias name, can only include alphabetical characters"
+        return self.credential_policy.mistake()
+
+    def document(self) -> Object:
+        """The preferences in the newest version of the file."""
+
+        def listed(options: Options) -> list[Object] | None:
+            return [{"name": name, "default": value} for name, value in options] or None
+
+        def present(**fields: object) -> Object:
+            return {name: value for name, value in fields.items() if value}
+
+        aliases = [
+            {"name": name, "command": alias.command}
+            | present(prependArgs=list(alias.before), appendArgs=list(alias.after), options=listed(alias.options))
+            for name, alias in self.aliases.items()
+        ]
+        defaults = [{"command": command, "options": listed(options)} for command, options in self.defaults]
+        allowlist = [{"command": command} for command in self.credential_policy.allowlist or ()]
+        return {
+            "kind": "Preference",
+            "apiVersion": _VERSION,
+            "defaults": defaults or None,
+            "aliases": aliases or None,
+            **present(credentialPluginPolicy=self.credential_policy.name, credentialPluginAllowlist=allowlist),
+        }
 
 
 def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
     """Read the file that applies to a command line. A mistake in the default file only prints a warning, which
     `quiet` suppresses. Raises CommandError, OSError."""
-    named, variable = _kuberc_flag(arguments), os.environ.get("KUBERC", "")
-    if os.environ.get("KUBECTL_KUBERC", "").lower() == "false" or variable == "off":
+    named = _kuberc_flag(arguments)
+    file = _find_file(named)
+    if file is None:
         if named:
             raise _preferences_error(
                 "kuberc error disabling kuberc via KUBERC=off and passing kuberc flag are mutually exclusive"
             )
         return Preferences()
-    file = Path(named or variable or os.path.expanduser("~/.kube/kuberc"))
     try:
         return _read_preferences(file)
     except (ValueError, OSError) as error:
-        if named or variable:
+        if named or os.environ.get("KUBERC"):
             raise error if isinstance(error, OSError) else _preferences_error(f"kuberc error kuberc: {error}") from None
         if not quiet and os.path.exists(file):
             print(f"kuberc: no preferences loaded: {error}", file=sys.stderr)
         return Preferences()
+
+
+def open_for_editing(named: str) -> tuple[Path, Preferences]:
+    """The file and its content, which is empty if the file is missing. `named` is --kuberc. Raises CommandError."""
+    file = _find_file(named)
+    if file is None:
+        raise CommandError("KUBERC is disabled via KUBERC=off environment variable")
+    try:
+        return file, _read_preferences(file)
+    except FileNotFoundError:
+        return file, Preferences()
+    except (ValueError, OSError) as error:
+        raise CommandError(f"error reading kuberc file: {error}") from None
+
+
+def save(file: Path, preferences: Preferences) -> None:
+    """Write a kuberc, unless it would make every command fail. Raises CommandError, OSError."""
+    from knarr.kits.system.paths import write_atomic
+
+    if mistake := preferences.mistake():
+        raise CommandError(mistake)
+    file.parent.mkdir(parents=True, exist_ok=True)
+    write_atomic(
+        file.resolve(),
+        yaml_dump(preferences.document()).encode(),
+        file.stat().st_mode & 0o777 if file.exists() else 0o644,
+    )
+
+
+def _find_file(named: str) -> Path | None:
+    variable = os.environ.get("KUBERC", "")
+    if os.environ.get("KUBECTL_KUBERC", "").lower() == "false" or variable == "off":
+        return None
+    return Path(named or variable or os.path.expanduser("~/.kube/kuberc"))
 
 
 def _preferences_error(reason: str) -> UnprefixedError:
@@ -89,7 +157,12 @@ def _read_preferences(file: Path) -> Preferences:
         raise ValueError(f"{file}: expected the kind Preference of {' or '.join(_FIELDS)}")
     defaults, options = _FIELDS[document["apiVersion"]]
     entry = {"command": str, options: [{"name": str, "default": str}]}
-    schema = {defaults: [entry], "aliases": [entry | {"name": str, "prependArgs": [str], "appendArgs": [str]}]}
+    schema = {
+        defaults: [entry],
+        "aliases": [entry | {"name": str, "prependArgs": [str], "appendArgs": [str]}],
+        "credentialPluginPolicy": str,
+        "credentialPluginAllowlist": [{"name": str, "command": str}],
+    }
     check_types(file, data, document, schema, "a kuberc")
 
     def pairs(holder: Mapping[str, Any]) -> Options:
@@ -98,13 +171,27 @@ def _read_preferences(file: Path) -> Preferences:
     aliases: dict[str, Alias] = {}
     for each in document.get("aliases") or ():
         name = each.get("name") or ""
-        if not re.fullmatch("[a-zA-Z]+", name):
-            raise _preferences_error("invalid alias name, can only include alphabetical characters")
         if name in aliases:
             raise _preferences_error(f"duplicate alias name {name}")
         before, after = each.get("prependArgs") or (), each.get("appendArgs") or ()
         aliases[name] = Alias(each.get("command") or "", before, after, pairs(each))
-    return Preferences(aliases, [(each.get("command") or "", pairs(each)) for each in document.get(defaults) or ()])
+    commands = [(each.get("command") or "", pairs(each)) for each in document.get(defaults) or ()]
+    preferences = Preferences(aliases, commands, _credential_policy(document))
+    if mistake := preferences.mistake():
+        raise _preferences_error(mistake)
+    return preferences
+
+
+def _credential_policy(document: Object) -> CredentialPolicy:
+    def command(entry: Object) -> str:
+        names: set[str] = {entry[field] for field in ("name", "command") if entry.get(field)}
+        if len(names) > 1:
+            raise _preferences_error("an entry of the allowlist has a different name and command: remove the name")
+        return "".join(names)
+
+    entries = document.get("credentialPluginAllowlist")
+    allowlist = None if entries is None else [command(entry or {}) for entry in entries]
+    return CredentialPolicy(document.get("credentialPluginPolicy") or "", allowlist)
 
 
 def _is_preference(document: Any) -> bool:

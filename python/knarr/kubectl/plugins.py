@@ -1,12 +1,13 @@
 """kubectl's plugins: the program `kubectl-a-b` on the PATH is the command `a b`.
 
-Source: kubectl `pkg/cmd/cmd.go`, HandlePluginCommand.
+Source: kubectl `pkg/cmd/plugin.go`, HandlePluginCommand.
 """
 
 from __future__ import annotations
 
 import os
 import signal
+import sys
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final
@@ -31,4 +32,4 @@ def run(arguments: Sequence[str]) -> None:
     """Replace this process with the plugin. Returns if there is none. Raises OSError."""
     if command := find(arguments):
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, and the plugin would inherit that
-        os.execv(command[0], command)
+        os.execve(command[0], command, os.environ | {"KUBECTL_PATH": os.path.abspath(sys.argv[0])})

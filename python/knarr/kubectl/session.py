@@ -19,7 +19,9 @@ from knarr.client.impersonation import with_impersonation
 from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect
 from knarr.client.kubeconfig_file import read
 from knarr.client.wire import Blocking, Wire, finish, iterate_blocking, split_lines
+from knarr.kits.api_level import API_LEVEL, KUBERNETES
 from knarr.kits.objects import Object as Object
+from knarr.kubectl import kuberc
 from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.values import duration_seconds
@@ -30,7 +32,7 @@ Params = Mapping[str, str]
 JSON: Final = "application/json"
 TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 #: The version of kubectl that these commands behave like.
-VERSION: Final = "v1.34.2"
+VERSION: Final = f"v{KUBERNETES}"
 _REQUEST_LOG_LEVEL: Final = 6
 
 #: Flags of every command.
@@ -50,6 +52,8 @@ GLOBAL: Final = (
     Flag("as", "The user to impersonate."),
     Flag("as-group", "A group to impersonate; may be repeated.", default=()),
     Flag("as-uid", "The UID to impersonate."),
+    Flag("as-user-extra", "An extra value of the impersonated user, as KEY=VALUE; may be repeated.", default=()),
+    Flag("proxy-url", "The proxy through which to reach the API server."),
     Flag("insecure-skip-tls-verify", "Do not check the server's certificate.", default=False),
     Flag("tls-server-name", "The name that the server's certificate must have."),
     Flag("request-timeout", "How long to wait for one response. 0: as long as it takes.", default="0"),
@@ -135,14 +139,27 @@ class Session:
         if flags.token:
             found = found.with_token(flags.token)
         found = self._with_credentials(found)
+        if found.exec:
+            preferences = kuberc.load(["--kuberc", self._global_flag("kuberc")], quiet=True)
+            preferences.credential_policy.check(found.exec["command"])
         return replace(
             found,
             servers=(flags.server.rstrip("/"),) if flags.server else found.servers,
             server_name=flags.tls_server_name or found.server_name,
             insecure=flags.insecure_skip_tls_verify or found.insecure,
             ca=b"" if flags.insecure_skip_tls_verify else found.ca,
-            headers=with_impersonation(found.headers, flags.as_, flags.as_uid, flags.as_group),
+            headers=with_impersonation(found.headers, flags.as_, flags.as_uid, flags.as_group, self._user_extra()),
+            proxy=self._global_flag("proxy-url") or found.proxy,
         )
+
+    def _user_extra(self) -> dict[str, list[str]]:
+        extra: dict[str, list[str]] = {}
+        for text in self._global_flag("as-user-extra"):
+            key, equals, value = text.partition("=")
+            if not equals:
+                raise CommandError(f'--as-user-extra must be KEY=VALUE, not "{text}"')
+            extra.setdefault(key, []).append(value)
+        return extra
 
     def _check_flags_of_kubeconfig(self) -> None:
         """Raises CommandError in kubectl's words, if --kubeconfig or --context names something that is missing."""
@@ -184,7 +201,9 @@ class Session:
 
     def client(self, wire: Wire | None = None) -> HttpClient:
         """Create a client. Without a `wire` it uses asyncio, for commands that send concurrent requests."""
-        client = HttpClient(self.connection, user_agent="kubectl/v1.34 (knarr)", field_manager="kubectl", wire=wire)
+        client = HttpClient(
+            self.connection, user_agent=f"kubectl/v{API_LEVEL} (knarr)", field_manager="kubectl", wire=wire
+        )
         if self._global_flag("v") >= _REQUEST_LOG_LEVEL:
             from knarr.kubectl.request_log import RequestLog
 
@@ -275,7 +294,9 @@ class Session:
         """Resolve a name such as `pods`, `po`, `Deployment` or `deployments.v1.apps`. Raises CommandError."""
         found = find_by_name(self.served, word)
         if found is None:
-            raise CommandError(f'the server doesn\'t have a resource type "{word.partition(".")[0]}"')
+            name, _, group = word.partition(".")
+            where = f' in group "{group}"' if group else ""
+            raise CommandError(f'the server doesn\'t have a resource type "{name}"{where}')
         return found
 
     def kind_of(self, item: Object, source: str = "") -> ServedResource:

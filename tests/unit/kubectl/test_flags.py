@@ -1,4 +1,4 @@
-"""Goal: every command and flag in the help of kubectl 1.34 exists here, with its letter and default, and what knarr
+"""Goal: every command and flag in the help of kubectl exists here, with its letter and default, and what knarr
 does not support is rejected. Method: kubectl_flags.json, which REWRITE=1 records from the real kubectl's help."""
 
 from __future__ import annotations

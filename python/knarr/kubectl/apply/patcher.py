@@ -21,6 +21,7 @@ from knarr.kubectl.apply.create_patch import (
 )
 from knarr.kubectl.apply.patch_schema import Schema, UnknownField, find_schema
 from knarr.kubectl.errors import CommandError
+from knarr.kubectl.resource.local_patch import patch_locally
 from knarr.kubectl.resource.mutation import last_applied, without_last_applied
 from knarr.kubectl.session import Object, Place, Session
 
@@ -38,9 +39,9 @@ class Patcher:
     patch: Object = field(default_factory=dict)  # what was sent last; empty if nothing had to change
     overwrite: bool = True  # whether to overwrite fields that others have changed
 
-    def send(self, live: Object, *, locked: bool = False) -> Object:
+    def send(self, live: Object, *, locked: bool = False, locally: bool = False) -> Object:
         """Send the patch and return the updated object. Conflicts are retried, unless `locked` requires that the object
-        has not changed since `live`. Raises ApiError, CommandError."""
+        has not changed since `live`. `locally` only computes the result. Raises ApiError, CommandError."""
         for attempt in range(_RETRIES + 1):
             if attempt:
                 time.sleep(0 if attempt == 1 else 1)
@@ -50,6 +51,8 @@ class Patcher:
                 return live
             if not self.overwrite:
                 _check_conflicts(self.place, self.patch, live)
+            if locally:
+                return patch_locally(live, self.patch, how)
             if locked or not self.overwrite:
                 version = live["metadata"]["resourceVersion"]
                 self.patch["metadata"] = (self.patch.get("metadata") or {}) | {"resourceVersion": version}

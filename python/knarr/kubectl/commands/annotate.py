@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from knarr.kubectl.apply.create_patch import two_way_merge_patch
@@ -9,7 +10,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import result_printer
-from knarr.kubectl.resource.builder import Item
+from knarr.kubectl.resource.builder import RECURSIVE, Item
 from knarr.kubectl.resource.label_annotate import (
     METADATA_FLAGS,
     MetadataChanges,
@@ -76,5 +77,8 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE -l SELECTOR | -f FILE) KEY=VALUE... KEY-... [flags]",
     help="Set annotations; KEY- removes one.",
     run=_annotate,
-    flags=(*METADATA_FLAGS, field_manager_flag("kubectl-annotate")),
+    flags=(
+        *(replace(flag, default=True) if flag is RECURSIVE else flag for flag in METADATA_FLAGS),
+        field_manager_flag("kubectl-annotate"),
+    ),
 )

@@ -8,11 +8,11 @@ from knarr.client.discovery import ServedResource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import NO_HEADERS, encode, unknown_format_error
+from knarr.kubectl.printers.output import ENCODINGS, NO_HEADERS, encode, unknown_format_error
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
 
-_FORMATS: Final = ("json", "name", "wide", "yaml")
+_FORMATS: Final = ("name", "wide", *ENCODINGS)
 _HEAD: Final = ["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND"]
 
 
@@ -29,7 +29,7 @@ def _list_api_resources(session: Session, line: Line) -> None:
     if flags.output == "name":
         session.say("".join(f"{each.resource.group_resource}\n" for each in found), end="")
         return
-    if flags.output in ("json", "yaml"):
+    if flags.output in ENCODINGS:
         resources = list(map(_to_api_resource, found))
         listed = {"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": "", "resources": resources}
         session.say(encode(listed, flags.output, sort=False), end="")
@@ -74,7 +74,7 @@ COMMAND = Command(
     help="List the kinds that the server has.",
     run=_list_api_resources,
     flags=(
-        Flag("output", "wide: with verbs and categories; name: names only; json; yaml.", short="o"),
+        Flag("output", "wide: with verbs and categories; name: names only; json; yaml; kyaml.", short="o"),
         Flag("api-group", "Only kinds of this group; '' is the group of pods."),
         Flag("namespaced", "Only kinds whose objects are in a namespace; false: the others.", default=True),
         Flag("verbs", "Only kinds with all of these verbs.", default=(), commas=True),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
+from knarr.kubectl.remote.detach import DETACH_KEYS
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach
 from knarr.kubectl.session import Session
 from knarr.kubectl.workloads.pods import CONTAINER, fetch_by_name, pod_of, running_timeout_flag
@@ -27,5 +28,5 @@ COMMAND = Command(
     usage="(POD | TYPE/NAME) [-c CONTAINER] [flags]",
     help="Connect to the process that runs in a container.",
     run=_attach,
-    flags=(CONTAINER, STDIN, TTY, QUIET, running_timeout_flag(60.0)),
+    flags=(CONTAINER, STDIN, TTY, QUIET, DETACH_KEYS, running_timeout_flag(60.0)),
 )

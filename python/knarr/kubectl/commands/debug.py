@@ -137,8 +137,8 @@ def _validate_flags(session: Session, line: Line, options: DebugOptions) -> None
         raise CommandError("-i/--stdin is required for containers with -t/--tty=true")
     if flags.profile == "legacy":
         session.warn(
-            "--profile=legacy is deprecated and will be removed in the future. It is recommended to explicitly specify "
-            'a profile, for example "--profile=general".'
+            "--profile=legacy is deprecated and planned to be removed in v1.39. It is recommended to specify "
+            'other profile, for example "--profile=general".'
         )
 
 
@@ -244,7 +244,7 @@ COMMAND = Command(
         QUIET,
         Flag("attach", "Connect to the container when it runs. The default with -i.", default=False),
         Flag("target", "The container whose processes the new one shall see."),
-        Flag("profile", f"The rights of the container: {', '.join(PROFILES)}.", "legacy"),
+        Flag("profile", f"The rights of the container: {', '.join(PROFILES)}.", "general"),
         Flag("custom", "A JSON or YAML file with fields of a container, which are added to the profile."),
         Flag("arguments-only", "What follows -- are arguments, not a command.", default=False),
         Flag("env", "Environment variables, as NAME=VALUE.", default=(), commas=True),

@@ -10,7 +10,6 @@ from typing import Final
 from knarr.client.errors import ApiError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.describe.describing import describe, readable
-from knarr.kubectl.describe.pods import describe_deleted_pod
 from knarr.kubectl.errors import CommandError, format_for_user, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, FILES, SELECTOR, Item, fetch_items, find_targets
@@ -26,54 +25,54 @@ def _describe(session: Session, line: Line) -> None:
         raise CommandError(f"You must specify the type of resource to describe. {listing}")
     errors: dict[str, Exception] = {}  # by their text, so that each is shown once
     printed = False
-    for target in find_targets(session, line, lists=True):
-        for render in _description_renderers(session, line, target):
-            try:
-                message = render()
-            except (ApiError, CommandError) as error:
-                errors.setdefault(format_for_user(error), error)
-            else:
-                session.say(f"\n\n{message}" if printed else message, end="")
-                printed = True
+    renderers = [
+        render
+        for target in find_targets(session, line, lists=True)
+        for render in _description_renderers(session, line, target)
+    ]
+    with_events = flags.show_events if flags.is_given("show-events") else len(renderers) == 1
+    for render in renderers:
+        try:
+            message = render(with_events)
+        except (ApiError, CommandError) as error:
+            errors.setdefault(format_for_user(error), error)
+        else:
+            session.say(f"\n\n{message}" if printed else message, end="")
+            printed = True
     if not printed and not errors:
         where = "" if flags.all_namespaces else f" in {session.namespace} namespace."
         session.warn(f"No resources found{where}")
     raise_all(list(errors.values()))
 
 
-def _description_renderers(session: Session, line: Line, target: Place | Item) -> list[Callable[[], str]]:
-    """One function per object that returns its description, or raises that object's error."""
+def _description_renderers(session: Session, line: Line, target: Place | Item) -> list[Callable[[bool], str]]:
+    """One function per object that returns its description, with Events or without, or raises that object's error."""
     place = readable(session, target.place if isinstance(target, Item) else target)
     try:
         return [partial(_describe_item, session, item) for item in fetch_items(session, place, line.flags)]
     except NotFound as error:
         if len(line.words) == 2 and not any(char in word for word in line.words for char in "/,"):
             return [partial(_describe_by_prefix, session, place, error)]
-        return [partial(_describe_missing, session, target, error)]
+        return [partial(_fail, error)]
     except ApiError as error:
-        return [partial(_describe_missing, session, place, error)]
+        return [partial(_fail, error)]
 
 
-def _describe_item(session: Session, item: Item) -> str:
-    flags = session.flags
-    return describe(session, item.place, item.object, with_events=flags.show_events, chunk=flags.chunk_size)
+def _describe_item(session: Session, item: Item, with_events: bool) -> str:
+    return describe(session, item.place, item.object, with_events=with_events, chunk=session.flags.chunk_size)
 
 
-def _describe_by_prefix(session: Session, place: Place, error: NotFound) -> str:
+def _describe_by_prefix(session: Session, place: Place, error: NotFound, with_events: bool) -> str:
     """`describe pods web`: the pods whose names begin with `web`, if none has that name."""
     items = fetch_items(session, replace(place, name=""), session.flags)
-    found = [_describe_item(session, item) for item in items if item.place.name.startswith(place.name)]
+    with_events &= session.flags.is_given("show-events")
+    found = [_describe_item(session, item, with_events) for item in items if item.place.name.startswith(place.name)]
     if not found:
         raise error
     return "".join(f"{each}\n" for each in found)
 
 
-def _describe_missing(session: Session, target: Place | Item, error: ApiError) -> str:
-    """Describe a deleted pod by its remaining Events. Re-raises the error if there are none."""
-    if isinstance(error, NotFound) and isinstance(target, Item) and session.flags.show_events:
-        text = describe_deleted_pod(session, target.object, error)
-        if text:
-            return text
+def _fail(error: ApiError, _with_events: bool) -> str:
     raise error
 
 
@@ -85,7 +84,7 @@ COMMAND = Command(
         *FILES,
         SELECTOR,
         ALL_NAMESPACES,
-        Flag("show-events", "Show the events of each object.", default=True),
+        Flag("show-events", "Show events. For several objects, only if the flag is given.", default=True),
         Flag("chunk-size", "How many objects to request at once. 0: all.", default=_PAGE),
     ),
 )

@@ -64,7 +64,7 @@ def _write_diff_inputs(session: Session, line: Line, live: Path, merged: Path) -
             warn_if_deleting(session, old)
         namespaces |= {item.place.namespace} - {""}
         before, after = (hide_managed_fields(each, flags) if each else {} for each in (old, new))
-        if new.get("kind") == "Secret" and new.get("apiVersion") == "v1":
+        if new.get("kind") == "Secret" and new.get("apiVersion") == "v1" and not flags.show_secrets:
             before, after = mask_secret(before, after)
         _save_object(live, item.place, before)
         _save_object(merged, item.place, after)
@@ -140,6 +140,7 @@ COMMAND = Command(
         Flag("server-side", "Show what `apply --server-side` would change.", default=False),
         Flag("force-conflicts", "With --server-side: take fields from their owners.", default=False),
         Flag("show-managed-fields", "Also compare managedFields.", default=False),
+        Flag("show-secrets", "Show the values of Secrets instead of masks.", default=False),
         *PRUNE,
         Flag("concurrency", "Has no effect: objects are compared one after the other.", default=1),
     ),

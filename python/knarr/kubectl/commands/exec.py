@@ -13,7 +13,7 @@ from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, fetch_targ
 
 def _exec(session: Session, line: Line) -> None:
     flags = line.flags
-    if line.dash is None and len(line.words) > 1:
+    if len(line.before_dash) > 1:
         raise line.usage_error("exec [POD] [COMMAND] is not supported anymore. Use exec [POD] -- [COMMAND] instead")
     if flags.pod_running_timeout <= 0:
         raise line.usage_error("--pod-running-timeout must be higher than zero")

@@ -22,6 +22,10 @@ def _explain(session: Session, line: Line) -> None:
         raise CommandError(f"You must specify the type of resource to explain. {listing}\n")
     if len(line.words) > 1:
         raise CommandError("We accept only this format: explain RESOURCE\n")
+    if flags.max_depth > 0 and not flags.recursive:
+        raise CommandError("--max-depth requires --recursive")
+    if flags.max_depth < 0:
+        raise CommandError("--max-depth must be non-negative")
     if flags.output not in ("plaintext", _OPENAPI_V2_FORMAT):
         raise CommandError(f"unrecognized format: {flags.output}")
     served, path = _parse_field_path(session, line.words[0].removesuffix("."))
@@ -31,7 +35,7 @@ def _explain(session: Session, line: Line) -> None:
     if flags.output == _OPENAPI_V2_FORMAT:
         from knarr.kubectl.explain.openapi_v2 import V2Explainer
 
-        old = V2Explainer(session.get("/openapi/v2"), recursive=flags.recursive)
+        old = V2Explainer(session.get("/openapi/v2"), recursive=flags.recursive, max_depth=flags.max_depth)
         session.say(old.text(group, version, kind, path), end="")
         return
     wanted = f"{group}/{version}, Resource={served.resource.plural}"
@@ -43,7 +47,7 @@ def _explain(session: Session, line: Line) -> None:
     if schema is None:
         raise CommandError(f"GVR ({wanted}) not found in OpenAPI schema")
     session.say((f"GROUP:      {group}\n" if group else "") + f"KIND:       {kind}\nVERSION:    {version}\n")
-    text = Explainer(document, recursive=flags.recursive).text(schema, path)
+    text = Explainer(document, recursive=flags.recursive, max_depth=flags.max_depth).text(schema, path)
     if not text:
         raise CommandError(f'field "{path[-1]}" does not exist')
     session.say(text)
@@ -68,7 +72,8 @@ COMMAND = Command(
     help="Explain a kind, or one of its fields: pods.spec.containers.",
     run=_explain,
     flags=(
-        Flag("recursive", "List the fields of all fields, without descriptions.", default=False),
+        Flag("recursive", "List the fields of all fields, without descriptions.", default=False, short="R"),
+        Flag("max-depth", "With --recursive: how many levels to list. 0: all.", default=0),
         Flag("api-version", "The version to explain: apps/v1."),
         Flag(
             "output",

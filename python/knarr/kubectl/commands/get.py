@@ -49,6 +49,8 @@ def _get(session: Session, line: Line) -> None:
         raise CommandError("--output-watch-events option can only be used with --watch or --watch-only")
     if flags.show_labels and flags.output not in ("", "wide"):
         raise CommandError(f"--show-labels option cannot be used with {flags.output} printer")
+    if flags.label_columns and flags.output.startswith("custom-columns"):
+        raise CommandError(f"--label-columns option cannot be used with {flags.output} printer")
     targets = list(find_places(session, line, lists=True))
     if flags.subresource and not all(target.name for target in targets):
         raise CommandError("subresource cannot be used when bulk resources are specified")

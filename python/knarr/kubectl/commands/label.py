@@ -20,7 +20,7 @@ from knarr.kubectl.resource.label_annotate import (
     validate_arguments,
     without_version,
 )
-from knarr.kubectl.resource.mutation import compact_json, field_manager_flag, record_cause
+from knarr.kubectl.resource.mutation import field_manager_flag, record_cause
 from knarr.kubectl.session import Object, Params, Session
 
 _VALUE_PATTERN: Final = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?"
@@ -40,15 +40,16 @@ def _label(session: Session, line: Line) -> None:
         for name in changes.remove:
             if name not in labels:
                 session.say(f'label "{name}" not found.')
-        session.patch(item.place.path(), "merge", two_way_merge_patch(old, new), params)
-        result_printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
+        if labels != new["metadata"]["labels"]:
+            session.patch(item.place.path(), "merge", two_way_merge_patch(old, new), params)
+        result_printer(session, _operation_name(old, new))(new)
 
     def show_changed(item: Object) -> None:
         old, new = changed(item)
         if flags.list:
             show_list(session, line, new, "labels")
         else:
-            result_printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
+            result_printer(session, _operation_name(old, new))(new)
 
     def changed(item: Object) -> tuple[Object, Object]:
         if not flags.overwrite:
@@ -80,7 +81,7 @@ def _parse_changes(words: list[str]) -> MetadataChanges:
 
 
 def _value_errors(value: str) -> list[str]:
-    problems = [f"must be no more than {_VALUE_LENGTH_MAX} characters"] if len(value) > _VALUE_LENGTH_MAX else []
+    problems = [f"must be no more than {_VALUE_LENGTH_MAX} bytes"] if len(value) > _VALUE_LENGTH_MAX else []
     if not re.fullmatch(_VALUE_PATTERN, value):
         problems.append(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must "
@@ -101,11 +102,12 @@ def _check_no_overwrite(item: Object, new: dict[str, str]) -> None:
     )
 
 
-def _operation_name(old: Object, new: Object, *, overwrite: bool) -> str:
-    before, after = compact_json(old), compact_json(new)
-    if before == after:
-        return "not labeled"
-    return "unlabeled" if not overwrite and len(after) < len(before) else "labeled"
+def _operation_name(old: Object, new: Object) -> str:
+    before, after = ((item.get("metadata") or {}).get("labels") or {} for item in (old, new))
+    is_added = any(before.get(name) != value for name, value in after.items())
+    if before.keys() - after.keys():
+        return "modified" if is_added else "unlabeled"
+    return "labeled" if is_added else "not labeled"
 
 
 COMMAND = Command(

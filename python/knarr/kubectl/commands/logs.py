@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
@@ -19,10 +20,11 @@ from knarr.kubectl.log_search import SEARCH_FLAGS, is_search, run_search
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.resource.builder import SELECTOR, Item
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import CONTAINER, fetch_by_name, pods_of, running_timeout_flag
+from knarr.kubectl.workloads.pods import CONTAINER, choose_container, fetch_by_name, pods_of, running_timeout_flag
 
 _USAGE: Final = "logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]"
 _SELECTOR_TAIL: Final = 10  # the default of --tail with a selector
+_RETRY_SECONDS: Final = 1.0
 _CONTAINER_FIELDS: Final = ("initContainers", "containers", "ephemeralContainers")
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
 
@@ -60,10 +62,10 @@ def _logs(session: Session, line: Line) -> None:
         )
     try:
         if not together:
-            return _print_sequentially(session, logs, flags.ignore_errors)
+            return _print_sequentially(session, logs)
         import asyncio
 
-        asyncio.run(_print_concurrently(session, logs, flags.ignore_errors))
+        asyncio.run(_print_concurrently(session, logs))
     except KeyboardInterrupt:
         raise Exit(1) from None  # kubectl exits with 1 on Ctrl-C, but only in `logs`
 
@@ -144,9 +146,7 @@ def _log_requests(session: Session, pod: Object, container: str, params: dict[st
         names = [found["name"] for kind in _CONTAINER_FIELDS for found in pod["spec"].get(kind) or []]
     else:
         names = [container or _default_container(session, pod)]
-    for chosen in names:
-        if container_named(pod, chosen) is None:
-            raise CommandError(f"container {chosen} is not valid for pod {name}")
+    for chosen in (choose_container(pod, each, None) for each in names):
         prefix = f"[pod/{name}/{chosen}] " if flags.prefix or flags.all_pods else ""
         place = Place(session.kind("pods"), pod["metadata"]["namespace"], name)
         yield LogRequest(place.path("log"), {"container": chosen, **params}, prefix.encode())
@@ -165,41 +165,65 @@ def _default_container(session: Session, pod: Object) -> str:
 
 
 class _LinePrinter(AbstractContextManager["_LinePrinter"]):
-    """Prints a log by whole lines, so that several logs can be mixed."""
+    """Prints a log by whole lines, so that several logs can be mixed. Each `with` is one attempt to read it: --follow
+    waits for a container that has not started yet."""
 
-    def __init__(self, log: LogRequest, *, ignore_errors: bool) -> None:
+    def __init__(self, session: Session, log: LogRequest) -> None:
+        self._session = session
         self._prefix = log.prefix
-        self._ignore_errors = ignore_errors
         self._rest = b""
+        self._has_begun = False
+        self._deadline = time.monotonic() + session.flags.pod_running_timeout
+        self.is_done = False
 
     def add(self, chunk: bytes) -> None:
+        self._has_begun = True
         *lines, self._rest = (self._rest + chunk).split(b"\n")
         if lines:
             write_unbuffered(b"".join(self._prefix + line + b"\n" for line in lines))
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> bool:
+        flags = self._session.flags
+        self.is_done = error is None or flags.ignore_errors
         if self._rest:
             write_unbuffered(self._prefix + self._rest)
-        if self._ignore_errors and isinstance(error, ApiError):
+        if not isinstance(error, ApiError):
+            return False
+        if flags.ignore_errors:
             write_unbuffered(f"error: {error}\n".encode())
             return True
-        return False
+        if not flags.follow or self._has_begun:
+            return False
+        self._session.warn(error.message)
+        if time.monotonic() + _RETRY_SECONDS > self._deadline:
+            raise CommandError("context deadline exceeded")
+        return True
 
 
-def _print_sequentially(session: Session, logs: list[LogRequest], ignore_errors: bool) -> None:
+def _print_sequentially(session: Session, logs: list[LogRequest]) -> None:
     for log in logs:
-        with _LinePrinter(log, ignore_errors=ignore_errors) as printer:
-            for chunk in iterate_blocking(session.http.stream(log.path, params=log.params, accept="*/*")):
-                printer.add(chunk)
+        printer = _LinePrinter(session, log)
+        while True:
+            with printer:
+                for chunk in iterate_blocking(session.http.stream(log.path, params=log.params, accept="*/*")):
+                    printer.add(chunk)
+            if printer.is_done:
+                break
+            time.sleep(_RETRY_SECONDS)
 
 
-async def _print_concurrently(session: Session, logs: list[LogRequest], ignore_errors: bool) -> None:
+async def _print_concurrently(session: Session, logs: list[LogRequest]) -> None:
     import asyncio
 
     async def follow(http: HttpClient, log: LogRequest) -> None:
-        with _LinePrinter(log, ignore_errors=ignore_errors) as printer:
-            async for chunk in http.stream(log.path, params=log.params, accept="*/*"):
-                printer.add(chunk)
+        printer = _LinePrinter(session, log)
+        while True:
+            with printer:
+                async for chunk in http.stream(log.path, params=log.params, accept="*/*"):
+                    printer.add(chunk)
+            if printer.is_done:
+                break
+            await asyncio.sleep(_RETRY_SECONDS)
 
     async with session.client() as http:
         await asyncio.gather(*(follow(http, log) for log in logs))

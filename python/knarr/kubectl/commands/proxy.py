@@ -27,6 +27,8 @@ def _proxy(session: Session, line: Line) -> None:
         raise CommandError(f"--www: {files} is not a folder")
     if flags.disable_filter:
         session.warn("Warning: without the filter, every page in a browser on this machine can use your cluster")
+    elif not flags.reject_paths or not flags.reject_methods:
+        session.warn("Warning: an empty --reject-paths or --reject-methods rejects nothing")
     accepted = RequestFilter(
         compile_patterns(flags.accept_paths),
         compile_patterns(flags.accept_hosts),

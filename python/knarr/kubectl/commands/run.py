@@ -22,6 +22,7 @@ from knarr.kubectl.generators.objects import (
     typed_printer,
 )
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode
+from knarr.kubectl.remote.detach import DETACH_KEYS
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
 from knarr.kubectl.resource.builder import FILES
 from knarr.kubectl.resource.delete import CASCADE, DELETE_FLAGS, parse_cascade
@@ -51,43 +52,49 @@ _IGNORED: Final = (
 def _run(session: Session, line: Line) -> None:
     flags = line.flags
     policy = parse_cascade(session, flags.cascade)
-    if not line.before_dash:
-        raise line.usage_error("NAME is required for run")
-    if not flags.image:
-        raise CommandError("--image is required")
-    if not _IMAGE.fullmatch(flags.image):
-        raise CommandError(f'Invalid image name "{flags.image}": invalid reference format')
-    if flags.expose and not flags.port:
-        raise line.usage_error("--port must be set when exposing a service")
-    if flags.restart not in ("", "Always", "OnFailure", "Never"):
-        raise line.usage_error(f"invalid restart policy: {flags.restart}")
-    if flags.image_pull_policy not in ("", "Always", "IfNotPresent", "Never"):
-        raise line.usage_error(f"invalid image pull policy: {flags.image_pull_policy}")
     attached = flags.attach if flags.is_given("attach") else flags.stdin
-    _validate_attach_flags(line, attached=attached)
+    if flags.filename:
+        session.warn(
+            "Flag --filename has been deprecated, it is ignored by kubectl run and will be removed in a future release"
+        )
+    _validate_flags(line, attached=attached)
     show = typed_printer(session, "created")
-    pod = post_object(session, PODS, apply_overrides(_build_pod(session, line), flags))
-    if flags.expose:
-        show(post_object(session, SERVICES, _build_service(session, line)))
-        if flags.output == "yaml":
-            session.say("---")
+    created = [post_object(session, PODS, apply_overrides(_build_pod(session, line), flags))]
+    try:
+        if flags.expose:
+            created.append(post_object(session, SERVICES, _build_service(session, line)))
+    finally:  # The pod exists even if its Service is rejected.
+        for item in [] if attached else created:
+            show(item)
     if attached:
         from knarr.kubectl.remote.attach import run_attached
 
-        run_attached(session, pod, policy, with_service=flags.expose)
-    else:
-        show(pod)
+        run_attached(session, created[0], policy, with_service=flags.expose)
 
 
-def _validate_attach_flags(line: Line, *, attached: bool) -> None:
+def _validate_flags(line: Line, *, attached: bool) -> None:
     flags = line.flags
+    for what, value, valid in (
+        ("restart policy", flags.restart, ("Always", "OnFailure", "Never")),
+        ("image pull policy", flags.image_pull_policy, ("Always", "IfNotPresent", "Never")),
+    ):
+        if value and value not in valid:
+            raise CommandError(f"invalid {what}: {value}, valid values are: {', '.join(valid)}")
+    if not line.before_dash:
+        raise CommandError("NAME is required for run")
+    if not flags.image:
+        raise CommandError("--image is required")
+    if not _IMAGE.fullmatch(flags.image):
+        raise CommandError(f'invalid image name "{flags.image}": invalid reference format')
     if flags.tty and not flags.stdin:
-        raise line.usage_error("-i/--stdin is required for containers with -t/--tty=true")
+        raise CommandError("-i/--stdin is required for containers with -t/--tty=true")
+    if flags.expose and not flags.port:
+        raise CommandError("--port must be set when exposing a service")
     if flags.rm and not attached:
-        raise line.usage_error("--rm should only be used for attached containers")
+        raise CommandError("--rm should only be used for attached containers")
     if attached and dry_run_mode(flags) != "none":
         options = "attached containers options (--attach, --stdin, or --tty)"
-        raise line.usage_error(f"--dry-run=[server|client] can't be used with {options}")
+        raise CommandError(f"--dry-run=[server|client] can't be used with {options}")
 
 
 def _build_pod(session: Session, line: Line) -> Object:
@@ -132,7 +139,7 @@ def _parse_annotations(flags: Flags) -> dict[str, str]:
 
 def _parse_port(flags: Flags) -> int:
     if not re.fullmatch(r"[+-]?\d+", flags.port):
-        raise CommandError(f'strconv.Atoi: parsing "{flags.port}": invalid syntax')
+        raise CommandError("--port must be a number")
     return int(flags.port)
 
 
@@ -166,6 +173,7 @@ COMMAND = Command(
         STDIN,
         TTY,
         QUIET,
+        DETACH_KEYS,
         Flag("attach", "Connect to the container, as `attach` does. -i does so, too.", default=False),
         Flag("leave-stdin-open", "The container may read again after the session has ended.", default=False),
         Flag("rm", "Delete the pod after the session.", default=False),

@@ -30,31 +30,33 @@ def _scale(session: Session, line: Line) -> None:
     if flags.resource_version and len(items) > 1:
         raise CommandError("cannot use --resource-version with multiple resources")
     if not items:
-        raise CommandError(" ".join(["no objects passed to scale", *(str(error) for error in errors)]))
+        raise_all(errors or [CommandError("no objects passed to scale")])
     for place, item, _ in items:
+        replicas = flags.replicas
         if how != "client":
-            _set_replicas(session, place, flags, mutation_params(flags))
+            replicas = _set_replicas(session, place, flags, mutation_params(flags))["spec"].get("replicas", 0)
             patch_cause(session, place, mutation_params(flags))
         if flags.timeout and how == "none":
             _wait_for_replicas(session, place, flags)
+        if place.served.resource.group in ("", "apps"):  # Other kinds may keep the number elsewhere.
+            item["spec"] = (item.get("spec") or {}) | {"replicas": replicas}
         show(item)
     raise_all(errors)
 
 
-def _set_replicas(session: Session, place: Place, flags: Flags, params: dict[str, str]) -> None:
-    """Set the replicas, atomically with any precondition. Raises CommandError if the precondition is not met."""
+def _set_replicas(session: Session, place: Place, flags: Flags, params: dict[str, str]) -> Object:
+    """Set the replicas, atomically with any precondition, and return the Scale. Raises CommandError."""
     path = place.path("scale")
     if flags.current_replicas == -1 and not flags.resource_version:
-        session.patch(path, "merge", {"spec": {"replicas": flags.replicas}}, params)
-        return
+        return session.patch(path, "merge", {"spec": {"replicas": flags.replicas}}, params)
     end = time.monotonic() + _RETRY_SECONDS
     while True:
         scale: Object = session.get(path)
         _check_preconditions(scale, flags)
         scale["spec"]["replicas"] = flags.replicas
         try:
-            session.ask("PUT", path, params, scale)
-            return
+            scale = session.ask("PUT", path, params, scale)
+            return scale
         except Conflict:
             if time.monotonic() > end:
                 raise CommandError("timed out waiting for the condition") from None

@@ -14,7 +14,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import VERSION, Object, Session
 
-_KUSTOMIZE: Final = "v5.7.1"
+_KUSTOMIZE: Final = "v5.8.1"
 _SKEW_MAX: Final = 1  # minor versions between client and server
 
 

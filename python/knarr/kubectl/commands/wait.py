@@ -38,12 +38,14 @@ _FORMAT: Final = "--for=jsonpath='{.status.readyReplicas}'=3"
 def _wait(session: Session, line: Line) -> None:
     flags = line.flags
     show = result_printer(session, "condition met")
-    word = flags.for_.lower()
-    test = None if word in ("create", "delete") else parse_for_flag(flags.for_)
+    if not flags.for_:
+        raise CommandError("unrecognized condition: []")
+    words = [text.lower() for text in flags.for_]
+    tests = [None if text.lower() in ("create", "delete") else parse_for_flag(text) for text in flags.for_]
     if flags.local:
-        return _check_condition_locally(session, line, test, show)
+        return _check_condition_locally(session, line, tests, show)
     end = time.monotonic() + (FOREVER_SECONDS if flags.timeout < 0 else flags.timeout)
-    if word == "create":
+    if "create" in words:
         _wait_until_created(session, line, end)
     errors: list[Exception] = []
     count = 0
@@ -51,26 +53,24 @@ def _wait(session: Session, line: Line) -> None:
         try:
             for item in fetch_items(session, place, flags):
                 count += 1
-                if word == "delete":
-                    if not wait_until_gone(session, item.place, item.object["metadata"]["uid"], seconds_left(end)):
-                        raise _timeout_error(session, item.place)
-                    show(item.object)
-                else:
+                for word, test in zip(words, tests, strict=True):
+                    if word == "delete":
+                        _wait_until_deleted(session, item, end)
                     show(item.object if test is None else _wait_for(session, item, test, end))
         except (ApiError, CommandError, InputError) as error:
-            if word != "delete" or not isinstance(error, NotFound):
+            if "delete" not in words or not isinstance(error, NotFound):
                 errors.append(error)
-    if not count and not errors and word != "delete":
+    if not count and not errors and "delete" not in words:
         raise CommandError("no matching resources found")
     raise_all(errors)
 
 
-def _check_condition_locally(session: Session, line: Line, test: Predicate | None, show: Printer) -> None:
-    if line.words or not line.flags.filename or test is None:
+def _check_condition_locally(session: Session, line: Line, tests: list[Predicate | None], show: Printer) -> None:
+    if line.words or not line.flags.filename or None in tests:
         raise CommandError("--local needs --filename, and a condition or a jsonpath in --for")
     errors: list[Exception] = []
     for _, item in read_raw_objects(session, line.flags):
-        if test(item):
+        if all(test and test(item) for test in tests):
             show(item)
         else:
             errors.append(CommandError(f"condition not met for {name_of(item)}"))
@@ -106,6 +106,11 @@ def _wait_until_created(session: Session, line: Line, end: float) -> None:
         time.sleep(_POLL_SECONDS)
 
 
+def _wait_until_deleted(session: Session, item: Item, end: float) -> None:
+    if not wait_until_gone(session, item.place, item.object["metadata"]["uid"], seconds_left(end)):
+        raise _timeout_error(session, item.place)
+
+
 def _wait_for(session: Session, item: Item, test: Predicate, end: float) -> Object:
     """Wait until the object passes the test, and return it. Raises NotFound, CommandError."""
     for found in watch_object(session, item.place, seconds_left(end)):
@@ -136,7 +141,11 @@ COMMAND = Command(
         FIELD_SELECTOR,
         ALL,
         ALL_NAMESPACES,
-        Flag("for", "create, delete, condition=TYPE[=STATUS], or jsonpath='{PATH}'[=VALUE]."),
+        Flag(
+            "for",
+            "create, delete, condition=TYPE[=STATUS], or jsonpath='{PATH}'[=VALUE]. Several are awaited in turn.",
+            (),
+        ),
         Flag("local", "Check the objects in the files of -f once, without a server.", default=False),
         Flag("timeout", "How long to wait. 0: look once; negative: a week.", default=30.0),
     ),

@@ -6,7 +6,6 @@ from binascii import a2b_base64
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from knarr.client.errors import ApiError
 from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, write_header
@@ -15,31 +14,11 @@ from knarr.kubectl.describe.values import duration, format_labels, format_local_
 from knarr.kubectl.errors import as_command_error
 from knarr.kubectl.session import Object
 
-_ACCOUNT = "kubernetes.io/service-account"
-
 
 @describes("", "ServiceAccount")
 def describe_service_account(subject: Subject, text: Text) -> None:
     write_header(subject, text)
-    pulling = [each["name"] for each in subject.item.get("imagePullSecrets") or []]
-    mountable = [each["name"] for each in subject.item.get("secrets") or []]
-    tokens: list[str] = []
-    missing: set[str] = set()
-    try:
-        secrets = subject.search("secrets")
-    except ApiError:  # without access to Secrets, show only their names
-        pass
-    else:
-        tokens = [each["metadata"]["name"] for each in secrets if _is_token_of_account(each, subject)]
-        missing = {*pulling, *mountable} - {each["metadata"]["name"] for each in secrets}
-    for title, names in {"Image pull secrets": pulling, "Mountable secrets": mountable, "Tokens": tokens}.items():
-        text.field(title, *(f"{name} (not found)" if name in missing else name for name in names))
-
-
-def _is_token_of_account(secret: Object, account: Subject) -> bool:
-    found = secret["metadata"].get("annotations") or {}
-    known = (found.get(f"{_ACCOUNT}.name"), found.get(f"{_ACCOUNT}.uid"))
-    return secret.get("type") == f"{_ACCOUNT}-token" and known == (account.name, account.meta["uid"])
+    text.field("Image pull secrets", *(each["name"] for each in subject.item.get("imagePullSecrets") or []))
 
 
 # ---- roles ----

@@ -1,11 +1,12 @@
 """Sums the requests and limits of pods, keeping their units.
 
-Source: kubectl `pkg/util/resource/resource.go`.
+Source: component-helpers `resource/helpers.go`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial, reduce
 from typing import Final
 
 from knarr.codec import Quantity
@@ -16,34 +17,35 @@ ZERO: Final = Quantity(0)
 
 
 def pod_requests(pod: Object) -> Amounts:
-    """The pod's peak requests. While a container is resized, the larger of its old and new amounts counts."""
+    return sum_amounts([_pod_amounts(pod, "requests"), _parse_amounts(pod["spec"].get("overhead"))])
+
+
+def pod_limits(pod: Object) -> Amounts:
+    found = _pod_amounts(pod, "limits")
+    overhead = _parse_amounts(pod["spec"].get("overhead"))
+    return sum_amounts([found, {name: amount for name, amount in overhead.items() if found.get(name)}])
+
+
+def _pod_amounts(pod: Object, field: str) -> Amounts:
+    """The `requests` or `limits`. During a resize, the largest of the wanted, allocated and actual totals counts."""
     spec, status = pod["spec"], pod.get("status") or {}
-    statuses = [*(status.get("containerStatuses") or []), *(status.get("initContainerStatuses") or [])]
-    first = {each["name"] for each in spec.get("initContainers") or [] if not _is_sidecar(each)}
-    actual = {each["name"]: each for each in statuses if each.get("resources") and each["name"] not in first}
+    lists = ("containerStatuses", "initContainerStatuses")
+    statuses = {each["name"]: each for name in lists for each in status.get(name) or ()}
     is_infeasible = any(
         each["type"] == "PodResizePending" and each.get("reason") == "Infeasible"
         for each in status.get("conditions") or []
     )
 
-    def amounts_of(container: Object) -> Amounts:
-        wanted = _parse_amounts((container.get("resources") or {}).get("requests"))
-        found = actual.get(container["name"])
-        if found is None:
-            return wanted
-        now = _max_per_resource(
-            _parse_amounts(found["resources"].get("requests")), _parse_amounts(found.get("allocatedResources"))
-        )
-        return now if is_infeasible else _max_per_resource(wanted, now)
+    def listed(holder: Object) -> Amounts:
+        return _parse_amounts((holder.get("resources") or {}).get(field))
 
-    return sum_amounts([_peak_total(spec, amounts_of), _parse_amounts(spec.get("overhead"))])
+    def at_stage(stage: int, container: Object) -> Amounts:
+        reported = statuses.get(container["name"], {})
+        wanted = {} if is_infeasible else listed(container)
+        allocated = _parse_amounts(reported.get("allocatedResources") if field == "requests" else None) or wanted
+        return (wanted, allocated, listed(reported) or allocated)[stage]
 
-
-def pod_limits(pod: Object) -> Amounts:
-    spec = pod["spec"]
-    found = _peak_total(spec, lambda container: _parse_amounts((container.get("resources") or {}).get("limits")))
-    overhead = _parse_amounts(spec.get("overhead"))
-    return sum_amounts([found, {name: amount for name, amount in overhead.items() if found.get(name)}])
+    return reduce(_max_per_resource, (_peak_total(spec, partial(at_stage, stage)) for stage in range(3))) | listed(spec)
 
 
 def _peak_total(spec: Object, amounts_of: Callable[[Object], Amounts]) -> Amounts:

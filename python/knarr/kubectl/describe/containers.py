@@ -111,8 +111,8 @@ def describe_resources(text: Text, resources: Object, titles: Sequence[str] = ("
 def format_probe(found: Object) -> str:
     times = (
         f"delay={found.get('initialDelaySeconds', 0)}s timeout={found.get('timeoutSeconds', 0)}s "
-        f"period={found.get('periodSeconds', 0)}s #success={found.get('successThreshold', 0)} "
-        f"#failure={found.get('failureThreshold', 0)}"
+        f"period={found.get('periodSeconds', 0)}s successThreshold={found.get('successThreshold', 0)} "
+        f"failureThreshold={found.get('failureThreshold', 0)}"
     )
     match found:
         case {"exec": action}:

@@ -9,8 +9,8 @@ from knarr.kubectl.describe.subject import Subject, write_header
 from knarr.kubectl.describe.text import Text
 
 _SHOWN_ABOVE: Final = ("managedFields", "name", "namespace", "labels", "annotations")
-_ACRONYMS: Final = ("API", "URL", "UID", "OSB", "GUID")
-_WORDS: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|-+")
+_ACRONYMS: Final = ("API", "URL", "UID", "GUID")
+_WORDS: Final = re.compile(r"[A-Z]{3,}[a-z]+|[A-Z]+(?![a-z])|[A-Z]?[a-z]+|-+")
 
 
 def describe_generic(subject: Subject, text: Text) -> None:

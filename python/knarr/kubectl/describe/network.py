@@ -51,6 +51,7 @@ def describe_service(subject: Subject, text: Text) -> None:
         name, protocol = port.get("name") or "<unset>", port.get("protocol", "")
         text.row("Port:", name, f"{port['port']}/{protocol}")
         text.field("TargetPort", f"{port.get('targetPort', 0)}/{protocol}")
+        text.if_present("AppProtocol", port, "appProtocol")
         if port.get("nodePort"):
             text.row("NodePort:", name, f"{port['nodePort']}/{protocol}")
         text.field("Endpoints", _format_endpoints(slices, port.get("name", "")))

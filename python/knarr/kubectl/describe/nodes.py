@@ -18,6 +18,7 @@ _ROLE = "node-role.kubernetes.io/"
 _OLD_ROLE = "kubernetes.io/role"
 _STANDARD = ("cpu", "memory", "ephemeral-storage")
 _HUGE_PAGES = "hugepages-"
+_POOLS_MAX = 10
 
 _SYSTEM = {
     "Machine ID": "machineID",
@@ -29,7 +30,6 @@ _SYSTEM = {
     "Architecture": "architecture",
     "Container Runtime Version": "containerRuntimeVersion",
     "Kubelet Version": "kubeletVersion",
-    "Kube-Proxy Version": "kubeProxyVersion",
 }
 
 
@@ -54,6 +54,7 @@ def describe_node(subject: Subject, text: Text) -> None:
     for each in status.get("addresses") or []:
         addresses.field(each["type"], each["address"])
     describe_resources(text, status, ("Capacity", "Allocatable"))
+    _describe_device_pools(subject, text)
     system = text.section("System Info")
     for title, field in _SYSTEM.items():
         system.field(title, (status.get("nodeInfo") or {}).get(field, ""))
@@ -97,6 +98,24 @@ def _describe_lease(subject: Subject, text: Text) -> None:
 # ---- resources ----
 
 
+def _describe_device_pools(subject: Subject, text: Text) -> None:
+    selector = f"spec.nodeName={subject.name}"
+    try:
+        slices = subject.search("resourceslices", "/apis/resource.k8s.io/v1", fieldSelector=selector)
+    except ApiError:  # describe the node without its devices
+        return
+    pools: dict[str, list[int]] = {}
+    for spec in (each["spec"] for each in slices):
+        pools.setdefault(f"{spec['driver']}/{spec['pool']['name']}", []).append(len(spec.get("devices") or ()))
+    if not pools:
+        return
+    rows = [(*name.split("/", 1), str(len(sizes)), str(sum(sizes))) for name, sizes in sorted(pools.items())]
+    inside = text.section("Node-Local ResourceSlices")
+    inside.table(("Driver", "Pool", "Slices", "Devices"), rows[:_POOLS_MAX])
+    if len(rows) > _POOLS_MAX:
+        inside.row(f"...and {len(rows) - _POOLS_MAX} more pools")
+
+
 def _describe_allocated_resources(text: Text, pods: Sequence[Object], allocatable: dict[str, str]) -> None:
     """Write each pod's requests and limits, and their totals, as percentages of the node."""
     capacity = {name: Quantity(amount) for name, amount in allocatable.items()}
@@ -117,7 +136,8 @@ def _describe_allocated_resources(text: Text, pods: Sequence[Object], allocatabl
     text.row("Allocated resources:")
     inside = text.inside()
     inside.row("(Total limits may be over 100 percent, i.e., overcommitted.)")
-    both = sum_amounts(each for each, _ in wanted), sum_amounts(each for _, each in wanted)
+    specs = [{"spec": pod["spec"]} for pod in pods]  # The totals ignore resizes that are under way.
+    both = sum_amounts(map(pod_requests, specs)), sum_amounts(map(pod_limits, specs))
     huge = sorted(name for name in capacity if name.startswith(_HUGE_PAGES))
     others = sorted(set(capacity) - {*_STANDARD, *huge, "pods"})
     rows = [(name, *(_format_with_percent(each, name, capacity) for each in both)) for name in (*_STANDARD, *huge)]

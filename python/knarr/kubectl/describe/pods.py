@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.client.errors import ApiError
 from knarr.kits.objects import find_controller
 from knarr.kubectl.describe.containers import describe_containers, describe_resources, describe_seccomp
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject, events_about, write_events, write_labels, write_names
+from knarr.kubectl.describe.subject import Subject, events_about, write_labels, write_names
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import annotation_lines, field_name, format_age, format_local_time, label_lines
 from knarr.kubectl.describe.volumes import describe_volumes
-from knarr.kubectl.session import Object, Session
+from knarr.kubectl.session import Object
 from knarr.pods import qos_class
 from knarr.values import selector_text
 
@@ -59,19 +58,6 @@ def describe_pod(subject: Subject, text: Text) -> None:
     text.field("QoS Class", status.get("qosClass") or qos_class(spec))
     _describe_placement(text, spec)
     _describe_topology_spread(text, spec)
-
-
-def describe_deleted_pod(session: Session, pod: Object, error: ApiError) -> str:
-    """Describe a deleted pod by its Events and the server's `error`. Returns "" if it has no Events."""
-    if (pod["apiVersion"], pod["kind"]) != ("v1", "Pod"):
-        return ""
-    subject, text = Subject(session, pod, 0), Text()
-    found = events_about(subject)
-    if not found:
-        return ""
-    text.row(f"Pod '{subject.name}': error '{error.message}', but found events.")
-    write_events(text, found)
-    return str(text)
 
 
 def _describe_phase(subject: Subject, text: Text) -> None:

@@ -127,4 +127,6 @@ def write_events(text: Text, found: Sequence[Object]) -> None:
     for event in pdqsorted(found, lambda a, b: (a.get("lastTimestamp") or "") < (b.get("lastTimestamp") or "")):
         source = (event.get("source") or {}).get("component") or event.get("reportingComponent", "")
         message = event.get("message", "").strip()
+        if part := (event.get("involvedObject") or {}).get("fieldPath"):
+            message = f"{part}: {message}"
         inside.row(event.get("type", ""), event.get("reason", ""), event_age(event), source, message)

@@ -114,6 +114,8 @@ def describe_stateful_set(subject: Subject, text: Text) -> None:
     text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
     text.field("Selector", pod_selector)
     write_labels(subject, text)
+    text.optional("Service Name", spec.get("serviceName"))
+    text.optional("Pod Management Policy", spec.get("podManagementPolicy"))
     text.field("Replicas", f"{spec.get('replicas', 0)} desired | {subject.status.get('replicas', 0)} total")
     strategy = spec.get("updateStrategy") or {}
     text.field("Update Strategy", strategy.get("type", ""))
@@ -121,6 +123,10 @@ def describe_stateful_set(subject: Subject, text: Text) -> None:
     if "partition" in rolling:
         text.inside().field("Partition", rolling["partition"])
         text.inside().if_present("MaxUnavailable", rolling, "maxUnavailable")
+    if retention := spec.get("persistentVolumeClaimRetentionPolicy"):
+        inside = text.section("Persistent Volume Claim Retention Policy")
+        inside.field("WhenDeleted", retention.get("whenDeleted", ""))
+        inside.field("WhenScaled", retention.get("whenScaled", ""))
     text.field("Pods Status", phase_counts(subject, pod_selector))
     describe_pod_template(text, spec["template"])
     _describe_claim_templates(text, spec.get("volumeClaimTemplates") or [])
@@ -198,6 +204,7 @@ def describe_cron_job(subject: Subject, text: Text) -> None:
     text.field("Schedule", spec["schedule"])
     text.field("Concurrency Policy", spec.get("concurrencyPolicy", ""))
     text.field("Suspend", format_bool(spec.get("suspend")))
+    text.field("Time Zone", spec.get("timeZone", "<unset>"))
     text.field("Successful Job History Limit", spec.get("successfulJobsHistoryLimit", "<unset>"))
     text.field("Failed Job History Limit", spec.get("failedJobsHistoryLimit", "<unset>"))
     text.field("Starting Deadline Seconds", _format_seconds(spec.get("startingDeadlineSeconds")))

@@ -21,9 +21,10 @@ _DESCRIPTION_INDENT: Final = 5
 class V2Explainer:
     """Explains a schema. With `recursive`, it lists nested fields without their descriptions."""
 
-    def __init__(self, document: Object, *, recursive: bool) -> None:
+    def __init__(self, document: Object, *, recursive: bool, max_depth: int = 0) -> None:
         self._definitions: Object = document["definitions"]
         self._recursive = recursive
+        self._max_depth = max_depth
 
     def text(self, group: str, version: str, kind: str, path: Sequence[str]) -> str:
         """Explain the field at `path` of a kind. Raises CommandError."""
@@ -92,7 +93,7 @@ class V2Explainer:
             if self._recursive:
                 *_, inner = self._schema_chain(field)
                 text += "\n"
-                if id(inner) not in ancestors:
+                if id(inner) not in ancestors and len(ancestors) + 1 != self._max_depth:
                     text += self._format_fields(inner, indent + _FIELD_INDENT, (*ancestors, id(inner)))
             else:
                 text += " -required-\n" if name in schema.get("required", ()) else "\n"

@@ -29,9 +29,10 @@ def find_kind_schema(document: Object, group: str, version: str, kind: str) -> O
 class Explainer:
     """Explains a schema. With `recursive`, it lists nested fields without their descriptions."""
 
-    def __init__(self, document: Object, *, recursive: bool) -> None:
+    def __init__(self, document: Object, *, recursive: bool, max_depth: int = 0) -> None:
         self._document = document
         self._recursive = recursive
+        self._max_depth = max_depth
 
     def text(self, schema: Object, path: Sequence[str], visited: frozenset[str] = frozenset()) -> str:
         """The explanation of the field at a path, or "" if there is no such field."""
@@ -39,7 +40,9 @@ class Explainer:
         if not path:
             fields = self._format_fields(schema, 1)
             about = _indent(wrap(self._description(schema) or "<empty>", _WIDTH - 4), 4)
-            return f"DESCRIPTION:\n{about}\n" + (f"FIELDS:\n{fields}" if fields else "")
+            return f"DESCRIPTION:\n{about}\n{_format_external_docs(resolved, 0, 4)}" + (
+                f"FIELDS:\n{fields}" if fields else ""
+            )
         if name in visited:
             return ""
         field = (resolved.get("properties") or {}).get(path[0])
@@ -81,7 +84,7 @@ class Explainer:
         text = ""
         for field in sorted(properties):
             text += self._format_field(field, properties[field], level, required=field in resolved.get("required", ()))
-            if self._recursive:
+            if self._recursive and level != self._max_depth:
                 text += self._format_fields(properties[field], level + 1, visited)
         return text + "".join(self._format_fields(part, level, visited) for part in self._subschemas(resolved))
 
@@ -94,7 +97,8 @@ class Explainer:
         if self._recursive:
             return f"{text}\n"
         about = wrap(schema.get("description") or "<no description>", _WIDTH - 2 - len(indent))
-        return f"{text}\n{_indent(about, len(indent) + 2)}\n\n"
+        docs = _format_external_docs(schema, len(indent) + 2, len(indent) + 4)
+        return f"{text}\n{_indent(about, len(indent) + 2)}\n{docs}\n"
 
     def _type_name(self, schema: Object) -> str:
         """The type's name, such as `string`, `[]Container` or `map[string]string`."""
@@ -110,6 +114,14 @@ class Explainer:
         if name and (resolved is schema or kind in ("", "object")):
             return name.rpartition("/")[2].rpartition(".")[2] or "Object"
         return "Object" if kind in ("", "object") else kind
+
+
+def _format_external_docs(schema: Object, title_indent: int, indent: int) -> str:
+    docs = schema.get("externalDocs")
+    if not docs:
+        return ""
+    parts = [wrap(docs.get("description") or "", _WIDTH - indent), f"URL: {docs['url']}" if docs.get("url") else ""]
+    return f"\n{' ' * title_indent}EXTERNAL DOCS:\n" + "".join(f"{_indent(part, indent)}\n" for part in parts if part)
 
 
 def _format_enum(schema: Object) -> str:

@@ -76,9 +76,9 @@ def create_new(session: Session, resource: Resource, meta: Object, failure: str 
 
 
 def typed_printer(session: Session, done: str) -> Printer:
-    """Like `result_printer`, but JSON keeps the field order of Kubernetes' types instead of being sorted."""
-    if session.flags.output == "json":
-        return format_printer(session, "json", sort=False)
+    """Like `result_printer`, but JSON and KYAML keep the field order of Kubernetes' types instead of being sorted."""
+    if session.flags.output in ("json", "kyaml"):
+        return format_printer(session, session.flags.output, sort=False)
     return result_printer(session, done)
 
 
@@ -148,13 +148,13 @@ def parse_labels(text: str) -> dict[str, str]:
     return found
 
 
-def parse_quantities(text: str) -> dict[str, str]:
+def parse_quantities(text: str, problem: str = "invalid argument syntax") -> dict[str, str]:
     """Parse resource quantities such as `cpu=100m,memory=1Gi`. Raises CommandError."""
     found = {}
     for part in text.split(",") if text else ():
         name, equals, amount = part.partition("=")
         if not equals or "=" in amount:
-            raise CommandError(f"Invalid argument syntax {part}, expected <resource>=<value>")
+            raise CommandError(f"{problem} {part}, expected <resource>=<value>")
         with as_command_error(QuantityError):
             found[name] = str(Quantity(amount))
     return found

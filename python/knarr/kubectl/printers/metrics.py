@@ -21,7 +21,7 @@ TOP_FLAGS: Final = (
 )
 
 _GROUP: Final = "metrics.k8s.io"
-_VERSION: Final = f"{_GROUP}/v1beta1"
+_VERSIONS: Final = ("v1", "v1beta1")
 _MEBIBYTE: Final = 1024 * 1024
 _ZERO: Final = Quantity(0)
 
@@ -41,10 +41,11 @@ def fetch_metrics(session: Session, path: str, name: str, query: Params) -> list
     """Fetch the metrics of one object, or of all selected objects. `path` is relative to the metrics API. Raises
     ApiError, and CommandError if the cluster lacks that API."""
     groups = session.get("/apis")["groups"]
-    versions = [each["groupVersion"] for group in groups if group["name"] == _GROUP for each in group["versions"]]
-    if _VERSION not in versions:
+    versions = [each["version"] for group in groups if group["name"] == _GROUP for each in group["versions"]]
+    version = next((each for each in versions if each in _VERSIONS), None)
+    if version is None:
         raise CommandError("Metrics API not available")
-    path = f"/apis/{_VERSION}/{path}"
+    path = f"/apis/{_GROUP}/{version}/{path}"
     if name:
         return [session.get(f"{path}/{name}")]
     found: list[Object] = session.get(path, query).get("items") or []

@@ -17,7 +17,7 @@ from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.session import Object, Session
 
 PRINT: Final = (
-    Flag("output", "The output format: json, yaml, name, jsonpath=..., go-template=....", short="o"),
+    Flag("output", "The output format: json, yaml, kyaml, name, jsonpath=..., go-template=....", short="o"),
     Flag("template", "The template of -o go-template, or the file with it of -o go-template-file."),
     Flag("allow-missing-template-keys", "Ignore fields of a template that the object lacks.", default=True),
     Flag("show-managed-fields", "Keep managedFields in JSON and YAML.", default=False),
@@ -29,7 +29,8 @@ DRY_RUN_SUFFIXES: Final = {"none": "", "client": " (dry run)", "server": " (serv
 NO_HEADERS: Final = Flag("no-headers", "Print a table without its first line.", default=False)
 TEMPLATES: Final = ("go-template", "go-template-file", "template", "templatefile")
 JSONPATHS: Final = ("jsonpath", "jsonpath-as-json", "jsonpath-file")
-FORMATS: Final = (*TEMPLATES[:2], "json", *JSONPATHS, "name", *TEMPLATES[2:], "yaml")
+ENCODINGS: Final = ("json", "kyaml", "yaml")
+FORMATS: Final = (*TEMPLATES[:2], "json", *JSONPATHS, "kyaml", "name", *TEMPLATES[2:], "yaml")
 
 Printer = Callable[[Object], None]
 
@@ -66,12 +67,12 @@ def result_printer(session: Session, operation: str) -> Printer:
 
 def format_printer(session: Session, output: str, allowed: tuple[str, ...] = FORMATS, *, sort: bool = True) -> Printer:
     """The printer for an output format. `sort` sorts the fields in JSON. Raises CommandError."""
-    name, _, argument = (output.lower() if output.lower() in ("json", "name", "yaml") else output).partition("=")
+    name, _, argument = (output.lower() if output.lower() in ("name", *ENCODINGS) else output).partition("=")
     if name not in allowed:
         raise unknown_format_error(output, allowed)
     if name == "name":
         return lambda item: session.say("".join(f"{name_of(each)}\n" for each in items_of(item)), end="")
-    if name in ("json", "yaml"):
+    if name in ENCODINGS:
         return _encoding_printer(session, name, sort=sort)
     from knarr.kubectl.printers import templates
 
@@ -103,10 +104,15 @@ def items_of(item: Object) -> list[Object]:
 
 
 def encode(item: Object, output: str, *, sort: bool = True) -> str:
-    """Encode an object as JSON or YAML."""
+    """Encode an object as JSON, YAML or KYAML."""
     if output == "yaml":
         return yaml_dump(item)
-    return json_dumps(sort_keys(item) if sort else _kind_first(item), indent=4).decode() + "\n"
+    ordered = sort_keys(item) if sort else _kind_first(item)
+    if output == "kyaml":
+        from knarr.kubectl.printers.kyaml import kyaml_dump
+
+        return kyaml_dump(ordered)
+    return json_dumps(ordered, indent=4).decode() + "\n"
 
 
 def _kind_first(item: Object) -> Object:

@@ -33,7 +33,7 @@ def _attach_and_wait(session: Session, place: Place) -> None:
     flags = session.flags
     pod = _wait_for(session, place, _can_attach)
     container = default_container(pod, None if flags.quiet else session.warn)
-    attach_or_log(session, place, container)
+    attach_or_log(session, place, container, from_start=True)
     if flags.leave_stdin_open or flags.restart not in ("Never", "OnFailure"):
         return
     ends = ("Succeeded",) if flags.restart == "OnFailure" else _ENDED

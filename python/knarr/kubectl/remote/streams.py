@@ -22,10 +22,12 @@ from knarr.client.containers.remote import STDERR, STDOUT, CommandFailed, open_s
 from knarr.client.containers.remote import Session as Remote
 from knarr.client.errors import ApiError
 from knarr.client.wire import finish, iterate_blocking
-from knarr.client.workloads import container_named, default_container
+from knarr.client.workloads import container_named
 from knarr.kubectl.errors import CommandError, Exit, as_command_error
 from knarr.kubectl.flags import Flag
+from knarr.kubectl.remote.detach import DETACH_KEYS, DetachFilter
 from knarr.kubectl.session import Place, Session
+from knarr.kubectl.workloads.pods import choose_container
 
 STDIN: Final = Flag("stdin", "Pass standard input to the container.", default=False, short="i")
 TTY: Final = Flag("tty", "Use a terminal: keys such as Ctrl-C go to the container.", default=False, short="t")
@@ -52,10 +54,9 @@ def attach(session: Session, place: Place, container: str) -> None:
     if pod["status"].get("phase") in ("Succeeded", "Failed"):
         phase = pod["status"]["phase"]
         raise CommandError(f"cannot attach a container in a completed pod; current phase is {phase}")
-    container = container or default_container(pod, None if quiet else session.warn)
-    found = container_named(pod, container)
-    if found is None:
-        raise CommandError(f"cannot attach to the container: container {container} not found in pod {place.name}")
+    with as_command_error(CommandError, "cannot attach to the container: "):
+        container = choose_container(pod, container, None if quiet else session.warn)
+    found = container_named(pod, container) or {}
     if tty and not found.get("tty") and not quiet:
         session.warn(f"error: Unable to use a TTY - container {container} did not allocate one")
     tty = bool(stdin and found.get("tty") and _has_terminal(session))
@@ -66,35 +67,46 @@ def attach(session: Session, place: Place, container: str) -> None:
             "If you don't see a command prompt, try pressing enter."
         )
     _run_session(session, place, container, None, stdin=stdin, tty=tty)
-    if tty and not quiet and pod["spec"].get("restartPolicy") == "Always":
-        again = f"'{session.program} attach {place.name} -c {container} -i -t'"
+    if tty and not quiet:
+        again = f"'{session.program} attach {place.name} -c {container} -n {place.namespace} -i -t'"
         if found in (pod["spec"].get("ephemeralContainers") or []):
             message = f"the ephemeral container will not be restarted but may be reattached using {again}"
             session.say(f"Session ended, {message} if it is still running")
         else:
-            session.say(f"Session ended, resume using {again} command when the pod is running")
+            session.say(f"Session ended, resume using {again} command")
 
 
-def attach_or_log(session: Session, place: Place, container: str) -> None:
-    """Like `attach`. If the container has already ended, print its log instead."""
+def attach_or_log(session: Session, place: Place, container: str, *, from_start: bool = False) -> None:
+    """Like `attach`. If the container has already ended, print its log instead. `from_start` first prints what it has
+    logged so far."""
     status = session.get(place.path())["status"]
     groups = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
     states = {found["name"]: found["state"] for group in groups for found in status.get(group) or []}
     if "terminated" in states.get(container, {}):
-        return print_log(session, place, container)
+        _print_log(session, place, container)
+        return
+    printed = 0
+    if from_start:
+        try:
+            printed = _print_log(session, place, container)
+        except ApiError as error:
+            session.warn(f"warning: couldn't fetch pre-attach logs: {error}")
     try:
         attach(session, place, container)
     except (CommandError, ApiError) as error:
         session.warn(f"warning: couldn't attach to pod/{place.name}, falling back to streaming logs: {error}")
-        print_log(session, place, container)
+        _print_log(session, place, container, skip=printed)
 
 
-def print_log(session: Session, place: Place, container: str) -> None:
-    """Print the whole log of a container."""
+def _print_log(session: Session, place: Place, container: str, skip: int = 0) -> int:
+    """Print the log of a container, but for its first `skip` bytes. Returns its size."""
+    size = 0
     for chunk in iterate_blocking(
         session.http.stream(place.path("log"), params={"container": container}, accept="*/*")
     ):
-        write_unbuffered(chunk)
+        write_unbuffered(chunk[max(skip - size, 0) :])
+        size += len(chunk)
+    return size
 
 
 # ---- streams ----
@@ -135,12 +147,13 @@ def check_exit_code(session: Session, remote: Remote) -> None:
 def _run_session(
     session: Session, place: Place, container: str, command: Sequence[str] | None, *, stdin: bool, tty: bool
 ) -> None:
+    detach = DetachFilter(session.flags.value_of(DETACH_KEYS)) if tty and command is None else None
     remote = connect_to_container(session, place, container, command, stdin=stdin, tty=tty)
     with ExitStack() as stack:
         if tty:
             stack.enter_context(_raw_mode())
         if stdin:
-            stack.enter_context(_StdinForwarder(remote, tty=tty, redraw=command is None))
+            stack.enter_context(_StdinForwarder(remote, detach, tty=tty, redraw=command is None))
         _print_remote_output(remote)
     check_exit_code(session, remote)
 
@@ -180,7 +193,8 @@ class _StdinForwarder:
     redraw: report a wrong size first, so that a program that has been running before draws its screen again.
     """
 
-    def __init__(self, remote: Remote, *, tty: bool, redraw: bool) -> None:
+    def __init__(self, remote: Remote, detach: DetachFilter | None, *, tty: bool, redraw: bool) -> None:
+        self._detach = detach
         self._remote = remote
         self._sends_window_size = tty and sys.stdout.isatty()
         self._redraw = redraw
@@ -225,10 +239,11 @@ class _StdinForwarder:
                 if signal.SIGWINCH in signals:
                     self._resize()
             if keyboard in ready:
-                data = os.read(keyboard, _READ_BYTES)
+                typed = os.read(keyboard, _READ_BYTES)
+                data, detached = self._detach.feed(typed) if self._detach else (typed, False)
                 if data:
                     finish(self._remote.write(data))
-                else:
+                if detached or not typed:
                     finish(self._remote.close_stdin())
                     sources.remove(keyboard)
 

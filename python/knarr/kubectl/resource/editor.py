@@ -51,14 +51,14 @@ CommandError."""
 def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _HEAD, *, creates: bool = False) -> None:
     """Open the objects in an editor, and submit the changes. With `creates`, the single object does not exist yet, so
     its name may change. Raises CommandError, Exit."""
-    output = "json" if session.flags.output == "json" else "yaml"
+    output = session.flags.output if session.flags.output in ("json", "kyaml") else "yaml"
     shown = [without_metadata(item.object, "managedFields") for item in items]
     whole = shown[0] if len(shown) == 1 else {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": shown}
     original = text = encode(whole, output)
     results = _EditResult()
     path: Path | None = None
     while True:
-        comments = head + "".join(results.reasons) if output == "yaml" else ""
+        comments = head + "".join(results.reasons) if output != "json" else ""
         previous, old = text, path
         text, path = _launch_editor(session, comments + text, output)
         try:

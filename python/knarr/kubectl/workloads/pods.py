@@ -8,7 +8,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from knarr.client.workloads import PodSortKey, default_container, exec_sort_key, selected_pods, selector_of
+from knarr.client.workloads import (
+    DEFAULT_CONTAINER,
+    PodSortKey,
+    container_named,
+    exec_sort_key,
+    first_container,
+    format_containers,
+    selected_pods,
+    selector_of,
+)
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.builder import Item, fetch_one, read_manifests, resolve_arguments
@@ -26,7 +35,17 @@ def container_to_use(pod: Object, name: str, notify: Callable[[str], None] | Non
     phase = pod["status"].get("phase")
     if phase in ("Succeeded", "Failed"):
         raise CommandError(f"cannot exec into a container in a completed pod; current phase is {phase}")
-    return name or default_container(pod, notify)
+    return choose_container(pod, name, notify)
+
+
+def choose_container(pod: Object, name: str, notify: Callable[[str], None] | None) -> str:
+    """The container that the user or the pod's annotation names, else the first. Raises CommandError."""
+    meta = pod["metadata"]
+    name = name or (meta.get("annotations") or {}).get(DEFAULT_CONTAINER) or first_container(pod, notify)
+    if container_named(pod, name) is None:
+        known = format_containers(pod["spec"])
+        raise CommandError(f"container {name} is not valid for pod {meta['name']} out of: {known}")
+    return name
 
 
 def fetch_by_name(session: Session, word: str) -> Item:

@@ -150,8 +150,6 @@ def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) 
     except (ApiError, CommandError) as error:
         verb = f"retrieving current configuration of:\n{describe_place(place)}\nfrom server for:"
         raise with_source(error, verb, item.source) from None
-    if dry == "client":
-        return live, "configured"
     if not last_applied(live):
         apply = f"{session.program} apply"
         session.warn(
@@ -161,7 +159,7 @@ def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) 
         )
     update = Patcher(session, place, wanted, params, overwrite=session.flags.overwrite)
     try:
-        result = update.send(live)
+        result = update.send(live, locally=dry == "client")
     except (ApiError, CommandError) as error:
         if session.flags.force and isinstance(error, (Conflict, Invalid)):
             return _recreate(session, item, live, wanted, params), "configured"

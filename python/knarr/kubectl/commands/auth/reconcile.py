@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.client.errors import AlreadyExists, NotFound
+from knarr.client.errors import AlreadyExists, Conflict, NotFound
 from knarr.kubectl.auth.reconcile import RbacChange, plan_change
 from knarr.kubectl.auth.rules import GROUP
 from knarr.kubectl.command import Command
@@ -14,7 +14,7 @@ from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_p
 from knarr.kubectl.resource.builder import FILES, Item, read_manifests
 from knarr.kubectl.session import Object, Place, Session
 
-_ATTEMPTS: Final = 3  # somebody may create or delete the object at the same time
+_ATTEMPTS: Final = 3  # somebody may create, change or delete the object at the same time
 _RULE: Final = ("verbs", "apiGroups", "resources", "resourceNames", "nonResourceURLs")
 _SUBJECT: Final = ("kind", "apiGroup", "name", "namespace")
 
@@ -63,7 +63,7 @@ def _reconcile_object(
             return change
         try:
             response = _write_change(session, place, change, existing)
-        except (AlreadyExists, NotFound):
+        except (AlreadyExists, Conflict, NotFound):
             continue
         return RbacChange(response, change.operation, change.missing, change.extra)
     raise CommandError("exceeded maximum attempts")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
@@ -32,9 +33,13 @@ def _redirect_output(directory: str, name: str) -> Iterator[None]:
         yield
         return
     path = Path(directory, name)
-    path.parent.mkdir(parents=True, exist_ok=True)
-    with path.open("w", encoding="utf-8") as file, redirect_stdout(file):
-        yield
+    previous = os.umask(0o077)  # Logs and pods may contain secrets.
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with path.open("w", encoding="utf-8") as file, redirect_stdout(file):
+            yield
+    finally:
+        os.umask(previous)
 
 
 def _dump(session: Session, _line: Line) -> None:

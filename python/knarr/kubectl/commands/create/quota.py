@@ -19,7 +19,7 @@ from knarr.kubectl.session import Session
 
 def _create_quota(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
-    spec = non_empty(hard=parse_quantities(flags.hard))
+    spec = non_empty(hard=parse_quantities(flags.hard, "Invalid argument syntax"))
     if flags.scopes:
         spec["scopes"] = flags.scopes.split(",")
         if "" in spec["scopes"]:

@@ -38,6 +38,13 @@ def _undo(session: Session, line: Line) -> None:
     how = dry_run_mode(line.flags)
 
     def undo(item: Item) -> None:
+        if LAST_APPLIED in (item.object["metadata"].get("annotations") or {}):
+            apply, name = f"'{session.program} apply'", f"{item.place.served.resource.plural}/{item.place.name}"
+            session.warn(
+                f"Warning: resource {name} was previously managed with {apply}. Rolling back will not update the "
+                f"{LAST_APPLIED} annotation, which may cause unexpected behavior on future {apply} operations. "
+                f"Consider using {apply} with your previous configuration file instead."
+            )
         done = _roll_back(session, item.place, item.object, line.flags.to_revision, how)
         result_printer(session, done)(item.object)
 

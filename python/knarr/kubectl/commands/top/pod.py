@@ -29,7 +29,10 @@ def _top(session: Session, line: Line) -> None:
     if name and any(query.values()):
         raise CommandError("only one of NAME or selector can be provided")
     pods = "pods" if flags.all_namespaces else f"namespaces/{session.namespace}/pods"
-    metrics = fetch_metrics(session, pods, name, query)
+    metrics = fetch_metrics(session, pods, name, {"labelSelector": flags.selector})
+    if metrics and flags.field_selector:
+        selected = set(map(_namespace_and_name, session.get(f"/api/v1/{pods}", query)["items"] or ()))
+        metrics = [pod for pod in metrics if _namespace_and_name(pod) in selected]
     if not metrics:
         _explain_missing_metrics(session, pods, query)
         session.warn("No resources found" + ("" if flags.all_namespaces else f" in {session.namespace} namespace."))
