@@ -3,7 +3,7 @@
 usage: python -m tests.peers.conformance.images DEBIAN_ROOT OUT.tar      (`tests/manual.sh conformance` runs it)
 
 agnhost, nonewprivs, sample-apiserver, CoreDNS and etcd are the real programs. The rest is only what the tests use:
-busybox serves the pages of httpd and nginx, and Debian provides dig and curl.
+busybox serves the pages of nginx, and Debian provides dig and curl.
 Names and tags: test/utils/image/manifest.go of Kubernetes.
 """
 
@@ -21,14 +21,14 @@ from knarr.agent.daemons.containerd import pause_archive
 from knarr.cluster.pki.host_certificates import ensure_authority
 from knarr.kits.oci import add_directory, add_file, add_link
 
-from deploy.images.build import busybox_files, find_busybox, shared_libraries
+from deploy.images.build import busybox_files, find_busybox
 from tests.support.programs import program
+from tools.gen_schema import sources
 
 Fill = Callable[[tarfile.TarFile], None]
 
-PREFIX = "registry.k8s.io/e2e-test-images"
 UNUSED = re.compile(r"(usr/share/(doc|man|locale|info)|var/cache/apt|var/lib/apt/lists|dev|proc|sys)/")
-HTDOCS = "usr/local/apache2/htdocs"
+HTDOCS = "usr/share/nginx/html"
 # Tests expect busybox's shell, with its messages. But Debian's build of it drops environment variables whose names are
 # no identifiers, and other tests print such variables. Only then is the shell bash.
 SHELL = b"""#!/bin/bash-static
@@ -86,33 +86,42 @@ def agnhost_files(debian: Path) -> Fill:
     return fill
 
 
+def image_names() -> dict[str, str]:
+    """The full name of each image, by its constant in the suite's source."""
+    text = (sources.fetch().folder("k8s.io/kubernetes/test/utils/image") / "manifest.go").read_text()
+    registries = dict(re.findall(r'(\w+Registry): +"(.+)"', text))
+    found = re.findall(r'configs\[(\w+)\] = Config\{list\.(\w+), "(.+)", "(.+)"\}', text)
+    return {constant: f"{registries[registry]}/{name}:{tag}" for constant, registry, name, tag in found}
+
+
 def build(debian_root: Path, out: Path) -> None:
-    archive = pause_archive("registry.k8s.io/pause:3.10.1")
+    names = image_names()
+    archive = pause_archive(names["Pause"])
     debian = archive.layer(debian_files(debian_root))
     agnhost = [debian, archive.layer(agnhost_files(debian_root))]
     scripts = {"bin/sh": SHELL, "bin/printenv": PRINTENV}
     shell = archive.layer(files({**scripts, "bin/bash-static": Path("/bin/bash-static").read_bytes()}, 0o755))
     busybox = [archive.layer(busybox_files(Path(find_busybox() or "busybox"))), shell]
     page = archive.layer(files({f"{HTDOCS}/index.html": b"<html><body><h1>It works!</h1></body></html>\n"}))
-    # A test copies kubectl into httpd, and conda-forge's build of it needs the dynamic loader.
-    libraries = {str(path.relative_to("/")): path.read_bytes() for path in shared_libraries(Path("/bin/sh"))}
-    httpd = [*busybox, page, archive.layer(files(libraries, 0o755))]
     setuid = archive.layer(files({"usr/local/bin/nnp": program("nonewprivs").read_bytes()}, 0o6755))
 
-    archive.image(f"{PREFIX}/agnhost:2.56", agnhost, Entrypoint=["/agnhost"], Cmd=["pause"])
-    archive.image(f"{PREFIX}/busybox:1.37.0-1", busybox, Cmd=["sh"])
-    archive.image(f"{PREFIX}/jessie-dnsutils:1.7", [debian], Cmd=["bash"])
-    archive.image(f"{PREFIX}/nonewprivs:1.3", [*busybox, setuid], Cmd=["nnp"])
-    archive.image(f"{PREFIX}/nonroot:1.4", busybox, Cmd=["sh"], User="1234")
+    for name in ("Agnhost", "AgnhostPrev"):
+        archive.image(names[name], agnhost, Entrypoint=["/agnhost"], Cmd=["pause"], Labels={"name": name})
+    archive.image(names["BusyBox"], busybox, Cmd=["sh"])
+    archive.image(names["GlibcDnsTesting"], agnhost, Cmd=["bash"])
+    archive.image(names["Nonewprivs"], [*busybox, setuid], Cmd=["nnp"])
+    archive.image(names["NonRoot"], busybox, Cmd=["sh"], User="1234")
     sample = archive.layer(files({"sample-apiserver": program("sample-apiserver").read_bytes()}, 0o755))
-    archive.image(f"{PREFIX}/sample-apiserver:1.29.2", [*busybox, sample], Entrypoint=["/sample-apiserver"])
+    archive.image(names["APIServer"], [*busybox, sample], Entrypoint=["/sample-apiserver"])
     etcd = archive.layer(files({"usr/local/bin/etcd": program("etcd").read_bytes()}, 0o755))
-    archive.image("registry.k8s.io/etcd:3.6.4-0", [debian, etcd], Cmd=["etcd"])
-    for name in ("httpd:2.4.38-4", "httpd:2.4.39-4", "nginx:1.14-4", "nginx:1.15-4"):
-        archive.image(f"{PREFIX}/{name}", httpd, Cmd=["/bin/busybox", "httpd", "-f", "-h", f"/{HTDOCS}"])
+    archive.image(names["Etcd"], [debian, etcd], Cmd=["etcd"])
+    for name in ("Nginx", "NginxNew"):
+        archive.image(names[name], [*busybox, page], Cmd=["/bin/busybox", "httpd", "-f", "-h", f"/{HTDOCS}"])
+    # The test of image volumes looks for the name of the real image's base.
+    release = archive.layer(files({"etc/os-release": b'NAME="Stand-in for Alpine Linux"\n'}))
     for name in ("kitten", "nautilus"):
         data = archive.layer(files({"data.json": json.dumps({"image": f"{name}.jpg"}).encode()}))
-        archive.image(f"{PREFIX}/{name}:1.7", [*agnhost, data], Entrypoint=["/agnhost"], Cmd=["test-webserver"])
+        archive.image(names[name.title()], [*agnhost, release, data], Entrypoint=["/agnhost"], Cmd=["test-webserver"])
     archive.write(out)
 
 

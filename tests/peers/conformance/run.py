@@ -19,15 +19,20 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from knarr.agent.images import registries
+from knarr.kits.api_level import API_LEVEL
+
 from bench.harness import results
 from tests.support.host_clusters import cluster_of
 from tests.support.processes import exit_on_sigterm
 from tests.support.programs import ROOT, program
+from tests.support.registry import serve_archive
 from tools import gen_results
 
 PASSES = Path(__file__).with_name("passes.txt")
 CACHE = ROOT / ".cache" / "conformance"
 SERIAL = "Serial || Disruptive"
+TAG = re.compile(r"\[(?!sig-|Driver:|Testpattern:)[^]]*\]")
 REASON_CHARACTERS_MAX = 300
 ZONES = 3
 """Some tests need so many, and one needs two nodes in each."""
@@ -39,6 +44,21 @@ class Suite(NamedTuple):
     prefix: Sequence[str]
     kubeconfig: Path
     nodes: int
+
+
+def without_tags(name: str) -> str:
+    """A test's name without tags such as `[Serial]`, which move from one release to the next. `[sig-NAME]` stays."""
+    return " ".join(TAG.sub(" ", name).split())
+
+
+def focus_on(names: Iterable[str]) -> list[str]:
+    """The patterns that select the named tests."""
+    wanted = set(names)
+    listing = subprocess.run([program("e2e.test"), "--list-tests"], capture_output=True, text=True, check=True).stdout
+    tests = [test for test in re.findall(r"(?m)^ +\S+:\d+: (.+)$", listing) if without_tags(test) in wanted]
+    if not tests:
+        raise SystemExit("error: the suite has none of the listed tests")
+    return [re.escape(test) + "$" for test in tests]
 
 
 def run(suite: Suite, ginkgo_flags: Sequence[str], out: Path) -> dict[str, str | None]:
@@ -58,14 +78,15 @@ def run(suite: Suite, ginkgo_flags: Sequence[str], out: Path) -> dict[str, str |
         subprocess.run(command, stdout=log, stderr=log, check=False)
     if not report.exists():
         raise SystemExit(f"error: the suite wrote no report\nhint: see {out / 'log.txt'}")
-    return dict(verdicts(report))
+    return dict(sorted(verdicts(report), key=lambda verdict: verdict[1] is not None))  # of one name, a failure counts
 
 
 def verdicts(report: Path) -> Iterator[tuple[str, str | None]]:
     for suite in json.loads(report.read_bytes()):
         for spec in suite["SpecReports"] or ():
             is_test = spec["LeafNodeType"] == "It"
-            name = " ".join([*spec["ContainerHierarchyTexts"], spec["LeafNodeText"]]) if is_test else "suite setup"
+            words = [*spec["ContainerHierarchyTexts"], spec["LeafNodeText"]] if is_test else ["suite setup"]
+            name = without_tags(" ".join(words))
             if spec["State"] not in ("passed", "skipped"):
                 yield name, " ".join(spec["Failure"]["Message"].split())[:REASON_CHARACTERS_MAX]
             elif is_test and spec["State"] == "passed":
@@ -104,18 +125,21 @@ def parse_options() -> argparse.Namespace:
 def main() -> int:
     options = parse_options()
     out, origin = options.out.resolve(), results.Origin.now("sh tests/manual.sh conformance --all")
-    names = [] if options.all or options.focus else options.list.read_text().splitlines()
-    focus = [re.escape(name) for name in names] or [options.focus or r"\[Conformance\]"]
+    names = [] if options.all or options.focus else [*map(without_tags, options.list.read_text().splitlines())]
+    focus = focus_on(names) if names else [options.focus or r"\[Conformance\]"]
     nodes = options.nodes or int(options.masters == 1)  # masters run pods too, and some tests need a second host
     exit_on_sigterm()
     with (
         tempfile.TemporaryDirectory(prefix="knarr-conformance-") as scratch,
         cluster_of(Path(scratch), CACHE / "images.tar", masters=options.masters, nodes=nodes) as hosts,
+        # Some tests always pull their image. The first address of the hosts' network is their bridge's.
+        serve_archive(CACHE / "images.tar", host=hosts[0].address.rpartition(".")[0] + ".1") as (mirror, _),
     ):
         try:
             master = hosts[options.masters - 1]  # of several, one that does not lead at first
             workers = hosts[options.masters :] if options.nodes else hosts
             for number, host in enumerate(hosts):
+                (host.data_dir / registries.FILE).write_text(f"registry.k8s.io: {{mirrors: ['http://{mirror}']}}\n")
                 if host in workers:
                     master.ok("label", "node", host.node, f"topology.kubernetes.io/zone=zone-{number % ZONES}")
                 else:
@@ -136,7 +160,9 @@ def main() -> int:
     if options.record:
         write_names(PASSES, [*PASSES.read_text().splitlines(), *passed])
         counts = {"passed": len(passed), "failed": len(failed)}
-        results.record("conformance", [results.Figure("Kubernetes 1.34 conformance suite", "tests", counts)], origin)
+        results.record(
+            "conformance", [results.Figure(f"Kubernetes {API_LEVEL} conformance suite", "tests", counts)], origin
+        )
         gen_results.run(check=False)
     return 1 if failed or not passed else 0
 

@@ -32,7 +32,7 @@ if [ ! -d "$cache/debian" ]; then
 fi
 get_programs e2e.test ginkgo
 use_kubectl
-if [ ! -e "$cache/images.tar" ] || [ tests/peers/conformance/images.py -nt "$cache/images.tar" ]; then
+if [ ! -e "$cache/images.tar" ] || [ -n "$(find tests/peers/conformance/images.py python/knarr/kits/api_level.py -newer "$cache/images.tar")" ]; then
     say "building the test images"
     .venv/bin/python -m tests.peers.conformance.images "$cache/debian" "$cache/images.tar.new"
     mv "$cache/images.tar.new" "$cache/images.tar"
