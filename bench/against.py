@@ -1,6 +1,6 @@
 """Compares the server's CPU time for each operation with that of another checkout, for example of a release.
 
-usage: python -m bench.against CHECKOUT [ROUNDS [OPERATION ...]]      operations: create get list patch lease watch
+usage: python -m bench.against CHECKOUT [ROUNDS [OPERATION ...]]      operations: create get list patch lease watch bind
 
 Both checkouts must be built. Their servers run at the same time and are measured in turn, so that other load on the
 machine affects both. Prints the medians, and exits with 1 if an operation needs over 5 % more here.
@@ -22,6 +22,7 @@ from tests.support import objects
 from tests.support.processes import exit_on_sigterm
 from tests.support.sides import Knarr, Side
 
+OPERATIONS = (*WORKLOADS, Workload("bind a pod", "bind", WORKLOADS[0].requests))
 RATIO_MAX = 1.05
 # enough for some seconds of CPU time each, which is counted in hundredths of a second
 REQUESTS_FACTOR = 3
@@ -34,7 +35,8 @@ def delete_objects(side: Side) -> None:
             ("api/v1", "configmaps"),
             ("apis/coordination.k8s.io/v1", "leases"),
         ):
-            code, body = client.request("DELETE", f"/{group}/namespaces/{objects.NAMESPACE}/{resource}")
+            path = f"/{group}/namespaces/{objects.NAMESPACE}/{resource}?gracePeriodSeconds=0"
+            code, body = client.request("DELETE", path)
             assert code == 200, body
 
 
@@ -60,7 +62,7 @@ def compare(other: Path, rounds: int, workloads: Sequence[Workload], directory: 
 
 def main(other: Path, rounds: int, operations: Sequence[str]) -> int:
     exit_on_sigterm()
-    workloads = [each for each in WORKLOADS if each.mode in operations or not operations]
+    workloads = [each for each in OPERATIONS if each.mode in operations or not operations]
     with tempfile.TemporaryDirectory(prefix="knarr-against-") as directory:
         figures = compare(other, rounds, workloads, Path(directory))
     print(report.table(figures))
@@ -68,6 +70,6 @@ def main(other: Path, rounds: int, operations: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2 or not set(sys.argv[3:]) <= {each.mode for each in WORKLOADS}:
+    if len(sys.argv) < 2 or not set(sys.argv[3:]) <= {each.mode for each in OPERATIONS}:
         sys.exit(__doc__)
     sys.exit(main(Path(sys.argv[1]).absolute(), int((sys.argv[2:] or ["5"])[0]), sys.argv[3:]))

@@ -1,7 +1,7 @@
 // kload sends one kind of request to a Kubernetes API server as fast as it responds. It decodes no response, so that the
 // client takes little of the CPU time that it shares with the server. bench/rates.py builds and runs it.
 //
-//	kload -server URL -pki DIR [flags] create|custom|get|list|patch|lease|watch
+//	kload -server URL -pki DIR [flags] create|bind|custom|get|list|patch|lease|watch
 //
 // After its preparation it prints "ready" and waits for a line. After the work it prints the result as JSON, and waits for
 // the end of its input. So the caller can read the CPU time of the work alone. Any failed request ends it.
@@ -50,6 +50,7 @@ var (
 // A workload prepares, and returns the measured work. That returns the number of requests, items or events.
 var workloads = map[string]func() func() int{
 	"create": create, "custom": custom, "get": get, "list": list, "patch": patch, "lease": lease, "watch": watch,
+	"bind": bind,
 }
 
 func main() {
@@ -161,6 +162,17 @@ func create() func() int {
 
 func get() func() int {
 	return repeated(func(number int, send caller) { send("GET", corePath("pods/"+podName(number%podsInUse)), "", "") })
+}
+
+// bind assigns the created pods to a new node in a zone.
+func bind() func() int {
+	node := fmt.Sprint("n-", time.Now().UnixNano())
+	call(0, new(bytes.Buffer), "POST", "/api/v1/nodes", jsonType, fmt.Sprintf(`{"apiVersion":"v1","kind":"Node",`+
+		`"metadata":{"name":%q,"labels":{"topology.kubernetes.io/zone":"a"}}}`, node))
+	return repeated(func(number int, send caller) {
+		send("POST", corePath("pods/"+podName(number)+"/binding"), jsonType, fmt.Sprintf(
+			`{"apiVersion":"v1","kind":"Binding","metadata":{"name":%q},"target":{"name":%q}}`, podName(number), node))
+	})
 }
 
 func list() func() int {
