@@ -13,8 +13,7 @@ from knarr.logs.settings import LogSettings
 
 SHUTDOWN_SIGNAL = signal.SIGUSR1
 """Tells the agent that the host shuts down: it stops its pods and exits."""
-LEVEL = "v1.34.2"
-"""The Kubernetes version that this agent implements. It is reported as nodeInfo.kubeletVersion."""
+CRASH_BACKOFF_MAX = 300
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,6 +54,7 @@ class AgentConfig:
     host_paths: bool = False  # whether to provide /var/lib/kubelet and the like; see kubelet_directories.py
     system_reserved: Mapping[str, str] = field(default_factory=dict)  # quantities that pods cannot request
     pod_max_pids: int | None = None  # With None, only the namespace's share applies.
+    max_container_restart_period: int = CRASH_BACKOFF_MAX  # the longest back-off, in seconds
     pod_routing: str = "auto"  # "auto" tunnels only between subnets, and "vxlan" always does.
     proxy_kubeconfig: Path | None = None  # None turns off the service proxy, DNS, routes and policies.
     dns_address: str = ""  # the Service address at which this node answers DNS queries

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from knarr.client.events import Event, Recorder
@@ -12,9 +12,9 @@ from knarr.client.http import HttpClient
 class NodeRecorder(Recorder):
     """Call `pod` and `node` from anywhere in the loop; `run` sends the events."""
 
-    def __init__(self, client: HttpClient, node_name: str) -> None:
+    def __init__(self, client: HttpClient, node_name: str, node: Callable[[], Mapping[str, Any]]) -> None:
         super().__init__(client, "kubelet", node_name)
-        self._node = node_name
+        self._node_name, self._node = node_name, node
 
     def pod(self, pod: Mapping[str, Any], kind: str, reason: str, message: str, container: str = "") -> None:
         """Record an Event about a pod or one of its containers. kind: Normal or Warning."""
@@ -34,7 +34,10 @@ class NodeRecorder(Recorder):
         self._record_about(involved, kind, reason, message)
 
     def node(self, kind: str, reason: str, message: str) -> None:
-        self._record_about({"kind": "Node", "name": self._node, "uid": self._node}, kind, reason, message)
+        uid = (self._node().get("metadata") or {}).get("uid", "")
+        self._record_about(
+            {"kind": "Node", "apiVersion": "v1", "name": self._node_name, "uid": uid}, kind, reason, message
+        )
 
     def _record_about(self, involved: dict[str, Any], kind: str, reason: str, message: str) -> None:
         self.record(Event(involved, reason, message, "Warning" if kind == "Warning" else "Normal"))

@@ -50,8 +50,17 @@ STORAGE: Final = Histogram(
     *("volume_plugin", "operation_name", "status", "migrated"),
 )
 EVICTIONS: Final = Counter("kubelet_evictions", "Pods that the node has evicted.", "eviction_signal")
+TERMINATIONS: Final = Counter(
+    "kubelet_terminated_containers_total", "Containers that have ended.", "container_type", "exit_code", "reason"
+)
+IMAGE_VOLUMES_REQUESTED: Final = Counter(
+    "kubelet_image_volume_requested_total", "Image volumes of starting containers."
+)
+IMAGE_VOLUMES_MOUNTED: Final = Counter("kubelet_image_volume_mounted_succeed_total", "Image volumes that were mounted.")
+IMAGE_VOLUMES_FAILED: Final = Counter("kubelet_image_volume_mounted_errors_total", "Mounts of images that failed.")
 
 ALL: Final = (
+    *(IMAGE_VOLUMES_REQUESTED, IMAGE_VOLUMES_MOUNTED, IMAGE_VOLUMES_FAILED),
     *(POD_START, POD_WORKER, RELIST, RELIST_INTERVAL, CGROUPS),
-    *(RUNTIME_CALLS, RUNTIME_ERRORS, RUNTIME_DURATION, STORAGE, EVICTIONS),
+    *(RUNTIME_CALLS, RUNTIME_ERRORS, RUNTIME_DURATION, STORAGE, EVICTIONS, TERMINATIONS),
 )

@@ -50,7 +50,6 @@ from .pods.manager import PodManager
 from .pods.pleg import Pleg
 from .pods.podspec import NodeFacts
 from .pods.referenced_objects import ObjectCache, TokenCache
-from .pods.resize import check_resize
 from .pods.shared import WorkerContext
 from .pods.status import Host
 from .pods.table import PodTable
@@ -112,7 +111,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     closing((client := FairClient(connection, share=64)).close)
     closing((watch_client := HttpClient(connection, user_agent=USER_AGENT)).close)
     closing((tasks := TaskSet("agent")).close)
-    recorder, used_ports = NodeRecorder(client, name), UsedPorts((config.port, *config.cluster_ports))
+    used_ports = UsedPorts((config.port, *config.cluster_ports))
     started_runtime: asyncio.Future[Runtime] = asyncio.Future()
     disk_shares = DiskShares(has_reserve=config.eviction_hard is None)
     node = NodeStatus(
@@ -125,6 +124,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         used_ports=lambda: used_ports.annotation(table.host_ports()) if config.real else "",
     )
     check_reserved(node.machine, config)
+    recorder = NodeRecorder(client, name, lambda: node.node)
     # The node registers while the runtime starts, so that the pod network is ready when the runtime looks for it.
     registration = tasks.supervise("registration", partial(pod_cidrs.register, node, recorder), health=node.health)
     containerd = await _start_containerd(config, stack)
@@ -181,7 +181,8 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         services=lambda: tuple(services.objects.values()),
         allocatable=node.allocatable,
         pleg=pleg,
-        check_resize=lambda uid, pod: check_resize(pod, node.node, table.demands_except(uid)),
+        check_resize=lambda request: table.check_resize(request, node.node),
+        backoff_max=config.max_container_restart_period,
         check_disk_share=disk_shares.reason_to_wait,
         running_pods=table.running_pods,
         secure_pod=None if network is None else network.secure_pod,

@@ -25,7 +25,7 @@ from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
-_STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing")
+_STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing", "RestartingAllContainers")
 #: A pattern in the runtime's error, and what to do. Registries deny access to a repository that does not exist.
 _PULL_HINTS: Final = (
     (r"no match for platform|no matching manifest", "build the image for the node's architecture"),
@@ -52,6 +52,12 @@ class Container:
     @property
     def name(self) -> str:
         return str(self.spec["name"])
+
+    @property
+    def restart_policy(self) -> str:
+        """A sidecar has the pod's policy here, because it is stopped when the main containers have ended."""
+        own = self.spec.get("restartPolicy") if self.spec in self.pod["spec"]["containers"] else None
+        return str(own or self.pod["spec"].get("restartPolicy", ""))
 
     def __str__(self) -> str:
         return f"{'init container' if self.is_init else 'container'} {self.name}"
@@ -85,7 +91,7 @@ async def check_container(container: Container) -> list[Cause]:
     """The container's problems. There are none if it is healthy or waits for another part of the pod."""
     state, last = container.status.get("state") or {}, at(container.status, "lastState", "terminated")
     if (ended := state.get("terminated")) is not None:
-        must_run = not container.is_init and container.pod["spec"].get("restartPolicy") == "Always"
+        must_run = not container.is_init and container.restart_policy == "Always"
         return [await _termination_cause(container, ended, "error")] if ended["exitCode"] or must_run else []
     if "running" in state:
         return await _running_causes(container, state["running"], last)
@@ -162,6 +168,10 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
     elif reason in ("ContainerStatusUnknown", "Unknown"):
         text, hint = f"the node lost track of {container}", "see whether the node or its runtime has restarted"
         return await container.cause(severity, "ContainerLost", text, history, reason_and_message(ended), hint=hint)
+    elif reason == "RestartingAllContainers":
+        text = f"{container} was stopped because a rule has restarted all containers of its pod"
+        hint = "see the previous log of the container whose restartPolicyRules have RestartAllContainers"
+        cause = await container.cause(severity, "ContainerStopped", text, history, hint=hint)
     elif stopped := await _stopped_by_node_cause(container, ended, severity, history):
         cause = stopped
     else:
@@ -223,7 +233,7 @@ def _probe_that_caused_kill(container: Container, killing: Event, events: list[E
     gives no reason."""
     if match := re.search(r"failed (liveness|startup) probe", killing.message):
         return match[1]
-    if container.pod["spec"].get("restartPolicy") == "Never":
+    if container.restart_policy == "Never":
         for event in events:
             match = re.match(r"(Liveness|Startup) probe failed", event.message)
             if match and abs(killing.time - event.time) <= REACTION_SECONDS:

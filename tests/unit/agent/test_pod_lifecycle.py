@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import copy
 from dataclasses import replace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr.agent.runtime import ContainerState, ExecResult, RuntimeCallError
@@ -81,11 +81,28 @@ async def test_sidecars_get_no_grace_period_of_their_own(node) -> None:
     stops.done.set()
 
 
-async def test_a_binary_variable_is_named_in_the_status(node) -> None:
+async def test_a_command_cannot_use_a_binary_variable(node) -> None:
     node.api.put("secrets", {"metadata": {"name": "s"}, "data": {"KEY": "Yf/+Yg==", "TEXT": "w6k="}})
-    node.run("p", {"envFrom": [{"secretRef": {"name": "s"}}]})
+    node.run("p", {"envFrom": [{"secretRef": {"name": "s"}}], "args": ["$(KEY)"]})
     await node.api.until(lambda: waiting(node).get("reason") == "CreateContainerError")
-    assert waiting(node)["message"].startswith("environment variable KEY is not valid UTF-8")
+    assert waiting(node)["message"].endswith("variable that is not valid UTF-8")
+
+
+async def test_a_failed_pull_names_the_missing_secrets(node) -> None:
+    node.agent.runtime.pull_image = AsyncMock(side_effect=RuntimeCallError("denied"))
+    node.run("p", {"image": "private"}, imagePullSecrets=[{"name": "none"}])
+    text = "Unable to retrieve some image pull secrets (none); attempting to pull the image may not succeed."
+    await node.until_event("p", "Warning", "FailedToRetrieveImagePullSecret", text)
+
+
+async def test_each_exit_is_counted_once(node, monkeypatch) -> None:
+    monkeypatch.setattr("knarr.agent.metrics.TERMINATIONS", counter := Mock())
+    node.run("p", {}, initContainers=[{"name": "i"}])
+    await node.until_ready("p")
+    node.api.delete("pods", "p", grace=1)
+    await node.until_gone("p")
+    counted = [call.args for call in counter.increment.call_args_list]
+    assert counted == [("init_container", "0", "Completed"), ("container", "0", "Completed")]
 
 
 async def test_a_new_image_does_not_wait_for_the_back_off_of_the_old_one(node, monkeypatch) -> None:

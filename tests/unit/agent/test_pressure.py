@@ -87,6 +87,14 @@ def test_a_pod_beyond_its_ephemeral_storage(disk: int, volumes: int, expected: s
     assert pressure.exceeded_limit(Usage(limited, {}, {"c": disk}, volumes)) == (alone if disk > 2 * MI else None)
 
 
+def test_a_sidecar_is_held_to_its_ephemeral_storage_limit() -> None:
+    subject, limits = pod("p"), {"limits": {"ephemeral-storage": "1Mi"}}
+    subject["spec"]["initContainers"] = [{"name": "s", "restartPolicy": "Always", "resources": limits}]
+    expected = "ephemeralcontainerfs.limit", 'Container s exceeded its local ephemeral storage limit "1Mi". '
+    assert pressure.has_storage_limit(subject)
+    assert pressure.exceeded_limit(Usage(subject, {}, {"s": 2 * MI}, 0)) == expected
+
+
 def test_whom_a_node_under_pressure_still_takes() -> None:
     plain, asks = pod("p"), pod("p", requests={"memory": "1Mi"})
     critical = pod("p", pressure.CRITICAL_PRIORITY)

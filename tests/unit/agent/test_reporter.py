@@ -111,3 +111,22 @@ async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made(monkey
     await until(lambda: api.pod["status"].get("message") == "4")
     assert len(api.patches) == 2
     task.cancel()
+
+
+async def test_totals_that_old_masters_drop_are_sent_again_later(monkeypatch: pytest.MonkeyPatch) -> None:
+    api, totals = OneObject(), {"requests": {"cpu": "1"}}
+    api.write = lambda status: OneObject.write(api, {k: v for k, v in status.items() if k != "resources"})
+    reporter = Reporter(api, api.pod)
+    task = asyncio.create_task(reporter.run())
+    for _ in range(3):
+        reporter.offer(running("False", resources=totals))
+        await reporter.flush()
+        reporter.on_update(api.write({}))
+    assert len(api.patches) == 1
+    monkeypatch.setattr("knarr.agent.pods.status_reporter.TOTALS_RETRY_SECONDS", 0.01)
+    reporter.offer(running("True", resources=totals))
+    await reporter.flush()
+    assert api.patches[1]["resources"] == totals
+    del api.write
+    await until(lambda: api.pod["status"].get("resources") == totals)
+    task.cancel()

@@ -32,7 +32,7 @@ class Machine:
 
     cpus: int
     memory: int
-    memory_available: int
+    memory_available: int  # The kernel does not count the pool of huge pages as available.
     disk: int
     disk_available: int
     pids: int

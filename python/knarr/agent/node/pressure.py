@@ -16,7 +16,7 @@ from knarr.kits.text.quantity import quantity, resource_amount, whole_value
 from knarr.pods import Placement, qos_class
 
 from ..pods.observed import Rejection
-from ..pods.resources import CRITICAL_PRIORITY, pod_total
+from ..pods.resources import CRITICAL_PRIORITY, is_sidecar, pod_total
 
 MEMORY, PIDS = "memory.available", "pid.available"
 POD_LIMIT, CONTAINER_LIMIT, EMPTY_DIR_LIMIT = "ephemeralpodfs.limit", "ephemeralcontainerfs.limit", "emptydirfs.limit"
@@ -213,13 +213,9 @@ def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[s
 
 def exceeded_limit(usage: Usage) -> tuple[str, str] | None:
     """The signal and the message for a pod that exceeds its ephemeral-storage limits."""
-    limits = {
-        c["name"]: c["resources"]["limits"]["ephemeral-storage"]
-        for c in usage.pod["spec"]["containers"]
-        if "ephemeral-storage" in ((c.get("resources") or {}).get("limits") or {})
-    }
+    limits = _storage_limits(usage.pod)
     total = pod_total(usage.pod["spec"], "limits")["ephemeral-storage"]
-    if limits and len(limits) == len(usage.pod["spec"]["containers"]) and usage.total_disk > total:
+    if all(c["name"] in limits for c in usage.pod["spec"]["containers"]) and usage.total_disk > total:
         return (
             POD_LIMIT,
             f"Pod ephemeral local storage usage exceeds the total limit of containers {format_bytes(total)}. ",
@@ -232,9 +228,15 @@ def exceeded_limit(usage: Usage) -> tuple[str, str] | None:
 
 def has_storage_limit(pod: Mapping[str, Any]) -> bool:
     """Whether a container has an ephemeral-storage limit."""
-    return any(
-        "ephemeral-storage" in ((c.get("resources") or {}).get("limits") or {}) for c in pod["spec"]["containers"]
-    )
+    return bool(_storage_limits(pod))
+
+
+def _storage_limits(pod: Mapping[str, Any]) -> dict[str, str]:
+    return {
+        c["name"]: c["resources"]["limits"]["ephemeral-storage"]
+        for c in (*pod["spec"]["containers"], *filter(is_sidecar, pod["spec"].get("initContainers") or ()))
+        if "ephemeral-storage" in ((c.get("resources") or {}).get("limits") or {})
+    }
 
 
 class Pressures:

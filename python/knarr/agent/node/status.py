@@ -16,11 +16,12 @@ from knarr.client import AlreadyExists, ApiError, Invalid, NotFound
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.client.resources import LEASES, NODES
+from knarr.kits.api_level import KUBERNETES
 from knarr.kits.tasks import Latch, TaskFailure, TaskHealth, report_healthy
 from knarr.kits.text.quantity import quantity
 from knarr.network.pod_routes.pod_ranges import FOLLOWS_RANGES_ANNOTATION
 
-from ..config import LEVEL, AgentConfig
+from ..config import AgentConfig
 from ..errors import AgentError
 from ..host import cni
 from ..host.files import read_or_empty
@@ -28,6 +29,7 @@ from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
 from .duplicate import duplicate_node_error, foreign_address, is_lease_being_renewed
+from .features import DECLARED_FEATURES, is_in_user_namespace, without_features
 from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
 from .machine import allocatable, capacity, extended_resources_patch, measure
 from .pressure import BEYOND_SHARE_REASON, DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
@@ -40,6 +42,8 @@ VOLUMES_ANNOTATION = "knarr.dev/volumes"
 STATUS_PERIOD_SECONDS = 10.0
 REPORT_PERIOD_SECONDS = 300.0
 """An unchanged status is reported again after five minutes. The Lease serves as the heartbeat."""
+FEATURES_PERIOD_SECONDS = 30.0
+"""While masters drop the declared features during an upgrade, the node offers them again this often."""
 NOT_READY_POLL_SECONDS = 0.2
 RUNTIME_SECONDS = 30.0
 """A runtime that takes longer to report its status is down."""
@@ -56,7 +60,7 @@ def _read_stripped(path: str) -> str:
     return read_or_empty(path).strip()
 
 
-def node_info(runtime: RuntimeInfo) -> dict[str, str]:
+def node_info(runtime: RuntimeInfo) -> dict[str, Any]:
     release = dict(line.split("=", 1) for line in _read_stripped("/etc/os-release").splitlines() if "=" in line)
     machine_id = _read_stripped("/etc/machine-id")
     return {
@@ -66,10 +70,11 @@ def node_info(runtime: RuntimeInfo) -> dict[str, str]:
         "kernelVersion": platform.release(),
         "osImage": release.get("PRETTY_NAME", "Linux").strip('"'),
         "containerRuntimeVersion": f"{runtime.name}://{runtime.version}",
-        "kubeletVersion": LEVEL,
+        "kubeletVersion": f"v{KUBERNETES}",
         "kubeProxyVersion": "",
         "operatingSystem": "linux",
         "architecture": architecture(),
+        "runningInUserNamespace": is_in_user_namespace(),
     }
 
 
@@ -183,7 +188,7 @@ class NodeStatus:
         # A recreated Node requests the previous pod CIDRs, because running pods still have addresses from them.
         self._previous_cidrs = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
         self._deleted = False
-        self._reported_at = 0.0
+        self._reported_at = self._features_due = 0.0
         self.node: dict[str, Any] = {}
         self.ready = asyncio.Event()
         self.registered = asyncio.Event()
@@ -276,7 +281,9 @@ class NodeStatus:
             except TimeoutError:
                 not_ready = f"container runtime is down: no response within {RUNTIME_SECONDS:g} s"
         known = (self.node.get("status") or {}).get("nodeInfo")
-        described = known if info.name == "unknown" and known else node_info(info)
+        described = node_info(info)
+        if info.name == "unknown" and known:
+            described = known | {"kubeletVersion": described["kubeletVersion"]}
         status: dict[str, Any] = {
             "capacity": capacity(self.machine, config.max_pods),
             "allocatable": {**self.allocatable(), **extended_resources_patch(self.node.get("status") or {})},
@@ -285,6 +292,7 @@ class NodeStatus:
                 {"type": "Hostname", "address": config.node_name},
             ],
             "nodeInfo": described,
+            "declaredFeatures": sorted(DECLARED_FEATURES),
             "conditions": self._conditions(not_ready, heartbeat),
             "images": [
                 {"names": self._image_names(image), "sizeBytes": image.size}
@@ -443,8 +451,13 @@ class NodeStatus:
     async def _report(self, heartbeat: bool) -> None:
         if self._reported_at:
             await self._stop_if_duplicate()
+        lacks_features = "declaredFeatures" not in (self.node.get("status") or {})
+        if lacks_features and time.monotonic() >= self._features_due:
+            self._features_due, heartbeat = time.monotonic() + FEATURES_PERIOD_SECONDS, True
         due = heartbeat or time.monotonic() - self._reported_at > REPORT_PERIOD_SECONDS
         status = await self._build_status(due)
+        if lacks_features and not due:
+            status = without_features(status)
         old = self.node.get("status") or {}
         patch = {k: v for k, v in status.items() if old.get(k) != v}
         if not due and _has_conditions(old.get("conditions") or [], status["conditions"]):

@@ -29,7 +29,7 @@ from .probing.hooks import HookError, run_hook
 from .probing.probes import ContainerProbes
 from .referenced_objects import ObjectsOfKind, check_node_affinity, volume_of
 from .resize_actions import Resizer
-from .resources import pod_limits
+from .resources import init_and_main_containers, pod_limits
 from .shared import WorkerContext
 from .status_reporter import Reporter
 
@@ -70,7 +70,7 @@ class PodActions:
         self.uid: str = pod["metadata"]["uid"]
         self.namespace: str = pod["metadata"]["namespace"]
         self.name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
-        self._resizer = Resizer(shared, self.uid, pod, self._restart, partial(self._record_event, "Normal"))
+        self._resizer = Resizer(shared, pod, self._restart, self._record_event)
         self.pod = pod = self._resizer.update_pod(pod)
         self.finished = False
         self.sandboxes = {s.id: s for s in sandboxes}
@@ -85,7 +85,9 @@ class PodActions:
         self._sandbox_retry = Backoff(0.5, 10.0)
         self._sandbox_retry_at = 0.0
         self._stopped_sandboxes: set[str] = set()
-        self._interrupted = interrupted.read(pod_dir(shared.facts(), pod)) if containers else set()
+        self._directory = pod_dir(shared.facts(), pod)
+        self._interrupted = interrupted.read(self._directory / interrupted.SHUTDOWN_FILE) if containers else set()
+        self._superseded = frozenset(interrupted.read(self._directory / interrupted.RESTART_FILE) if containers else ())
         self._action_error: BaseException | None = None
         self._cleaned = False
         self._gone = False
@@ -243,12 +245,16 @@ class PodActions:
                 self._spawn_once("stop", sandbox_id, lambda: self._stop_sandbox(sandbox_id))
             case steps.RemoveSandbox(sandbox_id):
                 self._spawn_once("remove", sandbox_id, lambda: self._remove_sandbox(sandbox_id))
+            case steps.StartContainer() if ("resize", "") in self._running_actions:
+                pass  # Wait for the pod's cgroup: the kernel may reject a container with higher limits.
             case steps.StartContainer(name, restarts, backoff):
                 self._spawn_once("start", name, lambda: self._start_container(name, restarts, backoff))
             case steps.KillContainer():
                 self._kill(action)
             case steps.RemoveContainer(container_id):
                 self._spawn_once("remove", container_id, lambda: self._remove_container(container_id))
+            case steps.Supersede():
+                self._supersede()
             case steps.Cleanup():
                 self._spawn_once("cleanup", "", self._cleanup)
             case steps.Forget():
@@ -261,6 +267,18 @@ class PodActions:
     def _spawn_once(self, what: str, which: str, work: Callable[[], Any]) -> None:
         if (what, which) not in self._running_actions:
             self._spawn((what, which), work())
+
+    def _supersede(self) -> None:
+        if any(kind == "start" for kind, _ in self._running_actions):
+            return  # Wait until the ids of these containers are known.
+        names = {each["name"] for each in init_and_main_containers(self.pod)}
+        self._superseded = frozenset(c.id for c in self.containers.values() if c.name in names)
+        if self._shared.mounts:
+            self._spawn(("supersede", ""), self._record_superseded())
+        self._latch.set()
+
+    async def _record_superseded(self) -> None:
+        await in_disk_thread(partial(interrupted.write, self._directory / interrupted.RESTART_FILE, self._superseded))
 
     async def _create_sandbox(self, attempt: int) -> None:
         shared, facts = self._shared, self._shared.facts()
@@ -361,8 +379,8 @@ class PodActions:
             del self._runs[container_id]
 
     async def _start_container(self, name: str, restarts: int, backoff: CrashBackoff | None) -> None:
-        shared, facts = self._shared, self._shared.facts()
-        spec = next(c for c in every_container(self.pod) if c["name"] == name)
+        shared, facts, pod = self._shared, self._shared.facts(), self.pod
+        spec = next(c for c in every_container(pod) if c["name"] == name)
         sandbox = max((s for s in self.sandboxes.values() if s.ready), key=lambda s: s.attempt, default=None)
         if sandbox is None:
             return
@@ -379,7 +397,7 @@ class PodActions:
             await self._stop_unknown_containers(name)
             await shared.logs.expect(self.pod, name, attempt)
             container = await self._starter.start(
-                self.pod,
+                pod,
                 spec,
                 sandbox,
                 attempt,
@@ -400,7 +418,7 @@ class PodActions:
                 history.backoff = backoff or history.backoff
                 await self._refresh_container(failed.container_id, sandbox.id)
             return
-        self._resizer.started(container.id, spec.get("resources"))
+        self._resizer.started(container.id, pod, spec)
         self._histories[name] = ContainerHistory(backoff=backoff or history.backoff)
         hook = ((spec.get("lifecycle") or {}).get("postStart")) or {}
         if hook:

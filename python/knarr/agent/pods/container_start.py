@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,8 +17,8 @@ from ..images.pull import ImageError, ImagePuller, RecordEvent
 from ..pools import Pools
 from ..runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
 from ..volumes import MountLost, PodVolumes
-from . import isolation
-from .env import ConfigError, binary_variable_names
+from . import env_files, isolation
+from .env import ConfigError, FileName, is_binary
 from .podspec import (
     CONTAINER_NAME,
     POD_UID,
@@ -56,6 +57,7 @@ class ContainerStarter:
     def __init__(self, runtime: Runtime, images: ImagePuller, volumes: PodVolumes, pools: Pools) -> None:
         self._pools = pools
         self._creating = asyncio.Lock()  # One request at a time: each may have megabytes of variables.
+        self._holding_env_files = asyncio.Lock()  # Only one container's files are in memory at a time.
         self._runtime, self._images, self._volumes = runtime, images, volumes
         self._sandbox_request: SandboxSpec | None = None
 
@@ -87,7 +89,6 @@ class ContainerStarter:
 
         target: the id of the container whose PID namespace the new container joins.
         """
-        name = container["name"]
         # Recompute `security`: a privileged ephemeral container starts only if the sandbox request is privileged.
         sandbox_request = replace(self.sandbox_request(pod, facts, sandbox.attempt), security=sandbox_security(pod))
         try:
@@ -97,12 +98,16 @@ class ContainerStarter:
                 pod["metadata"]["uid"], container, sandbox_request, secrets, record_event
             )
         except ImageError as error:
+            missing = ", ".join(each for each in names if each and facts.sources.secrets.get(each) is None)
+            if missing and error.reason == "ErrImagePull":
+                text = f"Unable to retrieve some image pull secrets ({missing}); attempting to pull the image"
+                record_event("Warning", "FailedToRetrieveImagePullSecret", f"{text} may not succeed.")
             record_event("Warning", "Failed", f"Error: {error.reason}")
             raise StartFailed(error.reason, error.message, error.retry_at) from None
         except ConfigError as error:
             raise _report_config_error(error, record_event) from None
 
-        async def build_spec(mounts: tuple[Mount, ...]) -> ContainerSpec:
+        async def build_spec(mounts: tuple[Mount, ...], facts: NodeFacts) -> ContainerSpec:
             async with self._pools.loop_seconds.computing():
                 spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
             spec = replace(spec, block_volumes=self._volumes.container_devices(container))
@@ -117,29 +122,39 @@ class ContainerStarter:
                     )
             return spec
 
-        try:
+        async def create(facts: NodeFacts) -> str:
             prepared = await self._prepare_mounts(pod, container, sandbox, attempt, facts)
             async with self._creating, self._pools.creations.hold():
-                container_id = await self._validate_and_create(
-                    sandbox.id, await build_spec(prepared), sandbox_request, record_event
-                )
+                spec = await build_spec(prepared, facts)
+                return await self._validate_and_create(sandbox.id, spec, sandbox_request, record_event)
+
+        try:
+            wanted = env_files.wanted_keys(container) if facts.real else {}
+            async with self._holding_env_files if wanted else nullcontext():
+                container_id = await create(await self._with_env_files(facts, wanted) if wanted else facts)
         except (OSError, RuntimeCallError) as error:
             raise _report_config_error(error, record_event) from None
-        record_event("Normal", "Created", f"Created container: {name}")
+        record_event("Normal", "Created", "Container created")
         try:
             await self._runtime.start_container(container_id)
         except RuntimeCallError as error:
             record_event("Warning", "Failed", f"Error: {error.details}")
             raise StartFailed("RunContainerError", error.details, container_id=container_id) from None
-        record_event("Normal", "Started", f"Started container {name}")
+        record_event("Normal", "Started", "Container started")
         return await self._runtime.container(container_id)
+
+    async def _with_env_files(self, facts: NodeFacts, wanted: Mapping[FileName, set[str]]) -> NodeFacts:
+        contents = await self._volumes.disk.run(lambda: env_files.read(wanted, self._volumes.path_of))
+        async with self._pools.loop_seconds.computing():
+            files = {name: env_files.parse(*contents[name], keys) for name, keys in wanted.items()}
+        return replace(facts, sources=replace(facts.sources, env_files=files))
 
     async def _validate_and_create(
         self, sandbox_id: str, spec: ContainerSpec, sandbox_request: SandboxSpec, record_event: RecordEvent
     ) -> str:
-        """Check the environment, create the container and return its id. Raises StartFailed."""
-        if binary := binary_variable_names(spec.env):
-            text = f"environment variable {', '.join(binary)} is not valid UTF-8; mount the Secret as a volume instead"
+        """Check the command, create the container and return its id. Raises StartFailed."""
+        if any(map(is_binary, (*spec.command, *spec.args))):
+            text = "the command refers to an environment variable that is not valid UTF-8"
         else:
             try:
                 return await self._create(sandbox_id, spec, sandbox_request)

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 from knarr.kits.text.gofmt import quoted
 from knarr.kits.text.quantity import quantity, resource_amount
@@ -35,6 +35,15 @@ class ConfigError(RuntimeCallError):
     """The container cannot be configured. Its state is Waiting, with reason CreateContainerConfigError."""
 
 
+FileName = tuple[str, str]
+"""The name of a volume, and a path in it."""
+
+
+class EnvFile(NamedTuple):
+    host_path: str
+    values: Mapping[str, str]
+
+
 @dataclass(frozen=True)
 class Sources:
     """The objects that variables and volumes get their values from. A missing ConfigMap or Secret is None."""
@@ -45,6 +54,7 @@ class Sources:
     allocatable: Mapping[str, str] = field(default_factory=dict)  # the defaults for unset limits
     pod_ips: tuple[str, ...] = ()
     host_ips: tuple[str, ...] = ()
+    env_files: Mapping[FileName, EnvFile] | None = None  # None on a hollow node, where containers write no files
 
 
 def find_variable_references(text: str) -> Iterator[re.Match[str]]:
@@ -230,9 +240,19 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     return services | own
 
 
-def binary_variable_names(variables: Iterable[tuple[str, str]]) -> list[str]:
-    """The names of the variables with binary values, which only Secrets can have. No runtime's API can carry them."""
-    return [name for name, value in variables if not value.isascii() and _ESCAPED_BYTE.search(value)]
+def is_binary(text: str) -> bool:
+    """Whether the text has bytes of a Secret or an env file that are not UTF-8."""
+    return not text.isascii() and _ESCAPED_BYTE.search(text) is not None
+
+
+def _file_value(ref: Mapping[str, Any], sources: Sources) -> str | None:
+    """The value of a fileKeyRef. An empty value counts as missing."""
+    if sources.env_files is None:
+        return None
+    file = sources.env_files[ref["volumeName"], ref["path"]]
+    if not (value := file.values.get(ref["key"])) and not ref.get("optional"):
+        raise ConfigError(f"environment variable key {quoted(ref['key'])} not found in file {quoted(file.host_path)}")
+    return value or None
 
 
 def _referenced_data(kind: str, ref: Mapping[str, Any], sources: Sources) -> Mapping[str, str]:
@@ -262,6 +282,8 @@ def _resolve_value_from(
         return field_value(pod, ref["fieldPath"], sources)
     if ref := origin.get("resourceFieldRef"):
         return resource_value(pod, container["name"], ref, sources)
+    if ref := origin.get("fileKeyRef"):
+        return _file_value(ref, sources)
     namespace = pod["metadata"]["namespace"]
     if not (ref := origin.get("configMapKeyRef") or origin.get("secretKeyRef")):
         raise ConfigError("unsupported valueFrom")

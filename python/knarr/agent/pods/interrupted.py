@@ -1,10 +1,11 @@
-"""Remembers across a reboot which containers the host's shutdown stopped.
+"""Remembers across a reboot which containers the host's shutdown stopped, or a restart of their pod superseded.
 
 Many programs exit with 0 on SIGTERM. Without this record, a Job that was interrupted would count as complete.
 """
 
 from __future__ import annotations
 
+import logging
 import signal
 from collections.abc import Iterable
 from dataclasses import replace
@@ -14,20 +15,26 @@ from knarr.kits.system.paths import write_atomic
 
 from ..runtime import Container, ContainerState
 
-FILE = "interrupted"
+log = logging.getLogger(__name__)
+
+SHUTDOWN_FILE, RESTART_FILE = "interrupted", "superseded"
 REASON = "NodeShutdown"
 
 
-def read(pod_dir: Path) -> set[str]:
+def read(file: Path) -> set[str]:
     """Return the ids of the interrupted containers."""
     try:
-        return set((pod_dir / FILE).read_text().split())
+        return set(file.read_text().split())
     except FileNotFoundError:
         return set()
 
 
-def write(pod_dir: Path, container_ids: Iterable[str]) -> None:
-    write_atomic(pod_dir / FILE, "\n".join(container_ids).encode())
+def write(file: Path, container_ids: Iterable[str]) -> None:
+    """A failure is only logged, so that a full disk does not keep containers from stopping."""
+    try:
+        write_atomic(file, "\n".join(container_ids).encode())
+    except OSError as error:
+        log.warning("could not record the interrupted containers", extra={"path": file, "error": error})
 
 
 def as_failed(container: Container) -> Container:

@@ -9,6 +9,7 @@ from typing import Any
 
 from knarr.kits.text.timestamps import format_time
 
+from ..config import CRASH_BACKOFF_MAX
 from ..runtime import Container, ContainerState, Sandbox
 
 
@@ -63,13 +64,24 @@ class ObservedState:
     restarting: frozenset[str] = frozenset()  # names of containers that restart whatever their exit code is
     hooks: frozenset[str] = frozenset()  # ids of containers whose postStart hook is running
     resources: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # applied, by container id
-    resize: tuple[Mapping[str, str], ...] = ()  # the conditions of an unfinished resize
+    resize: tuple[Mapping[str, Any], ...] = ()  # the conditions of an unfinished resize
     dead: frozenset[str] = frozenset()  # ids of unready sandboxes that may still hold an address and host ports
     shutdown_grace: int | None = None  # the longest grace period, if the host shuts down
+    superseded: frozenset[str] = frozenset()  # ids of the containers from before a restart of the whole pod
+    totals: Mapping[str, Any] = field(default_factory=dict)  # the status fields with the pod's resources
+    backoff_max: float = CRASH_BACKOFF_MAX  # seconds
 
     def newest(self, name: str) -> Container | None:
         found = self.containers.get(name)
         return found[0] if found else None
+
+    def current(self, name: str) -> Container | None:
+        """The newest run of a container, unless the whole pod has been restarted since."""
+        newest = self.newest(name)
+        return None if newest is None or newest.id in self.superseded else newest
+
+    def running_superseded(self) -> list[Container]:
+        return [c for _, c in self.all_running() if c.id in self.superseded] if self.superseded else []
 
     def all_running(self) -> list[tuple[str, Container]]:
         """Return the name and record of each running container."""

@@ -115,7 +115,7 @@ def hostname(pod: Mapping[str, Any], cluster_domain: str) -> tuple[str, str]:
     """Return the hostname, and the fully qualified domain or ""."""
     spec, metadata = pod["spec"], pod["metadata"]
     if spec.get("hostnameOverride"):
-        return _sanitize_word(spec["hostnameOverride"]), ""
+        return _sanitize_word(spec["hostnameOverride"][:HOSTNAME_BYTES_MAX].rstrip("-.")), ""
     name = spec.get("hostname") or metadata["name"][:HOSTNAME_BYTES_MAX].rstrip("-.")
     domain = ""
     if spec.get("subdomain"):

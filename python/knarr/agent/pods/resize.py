@@ -12,34 +12,73 @@ kuberuntime_manager.go (computePodResizeAction).
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from fractions import Fraction
 from typing import Any, NamedTuple
 
+from knarr.kits.pod_amounts import Amounts, parse_amounts, peak_total, sum_amounts
 from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 
 from ..runtime import Limits
 from .admission import FIT_HANDLERS, PodRequirements, admit, demands
-from .observed import reported_statuses
-from .resources import is_sidecar
+from .observed import Rejection, reported_statuses
+from .resources import init_and_main_containers, qos_class
 
 Resources = Mapping[str, Any]
 NAMES = ("cpu", "memory")
 PENDING, IN_PROGRESS = "PodResizePending", "PodResizeInProgress"
 DEFERRED, INFEASIBLE, ERROR = "Deferred", "Infeasible", "Error"
+POD_LEVEL = ""
+"""The key of `spec.resources` among the resources by container name."""
 
 
 class ResizeCondition(NamedTuple):
-    """Why a resize is not finished: reason and message of the condition."""
+    """Why the resize that this generation of the pod asked for is not finished."""
 
-    reason: str
-    message: str
+    generation: int
+    reason: str = ""
+    message: str = ""
 
 
-def resizable_containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """Yield the pod's sidecars and main containers."""
-    yield from (c for c in pod["spec"].get("initContainers") or () if is_sidecar(c))
-    yield from pod["spec"]["containers"]
+class DeferredResize(NamedTuple):
+    """A pod with the resources that it asks for, and the Unix time since when it waits for them."""
+
+    pod: Mapping[str, Any]
+    since: float
+
+    def rank(self) -> tuple[int, bool, float]:
+        """Lower ranks get free resources first."""
+        return -(self.pod["spec"].get("priority") or 0), qos_class(self.pod) != "Guaranteed", self.since
+
+
+def requested_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
+    by_name = {each["name"]: each.get("resources") or {} for each in init_and_main_containers(pod)}
+    return by_name | {POD_LEVEL: pod["spec"].get("resources") or {}}
+
+
+def effective_resources(pod: Mapping[str, Any], container: Mapping[str, Any]) -> Resources:
+    """The container's resources, with the pod-level limits where it has none."""
+    own: Resources = container.get("resources") or {}
+    shared, limits = (pod["spec"].get("resources") or {}).get("limits") or {}, own.get("limits") or {}
+    inherited = {n: shared[n] for n in NAMES if resource_amount(shared, n) and not resource_amount(limits, n)}
+    return {**own, "limits": limits | inherited} if inherited else own
+
+
+def status_totals(pod: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields `resources` and `allocatedResources` of a pod that has what its spec says. They include overhead."""
+    totals = {part: total for part in ("limits", "requests") if (total := _total(pod["spec"], part))}
+    return {"resources": totals} | ({"allocatedResources": totals["requests"]} if "requests" in totals else {})
+
+
+def _total(spec: Mapping[str, Any], part: str) -> dict[str, str]:
+    def amounts_of(owner: Mapping[str, Any]) -> Amounts:
+        return parse_amounts((owner.get("resources") or {}).get(part))
+
+    total, overhead = peak_total(spec, amounts_of) | amounts_of(spec), parse_amounts(spec.get("overhead"))
+    if part == "limits":
+        overhead = {name: amount for name, amount in overhead.items() if total.get(name)}
+    return {name: str(amount) for name, amount in sum_amounts([total, overhead]).items()}
 
 
 def request_and_limit(resources: Resources | None, name: str) -> tuple[Fraction, Fraction]:
@@ -54,9 +93,9 @@ def same_resources(one: Resources | None, other: Resources | None) -> bool:
 
 def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
     """Allocated resources by container, from the status of a pod that was running before the agent started."""
-    found: dict[str, Resources] = {}
+    found = {POD_LEVEL: _allocated_pod_level(pod)}
     entries = {entry["name"]: entry for entry in reported_statuses(pod.get("status") or {})}
-    for container in resizable_containers(pod):
+    for container in init_and_main_containers(pod):
         entry = entries.get(container["name"]) or {}
         reported, spec = entry.get("resources") or {}, container.get("resources") or {}
         if "running" not in (entry.get("state") or {}) or not reported:
@@ -65,33 +104,65 @@ def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
         allocated = dict(spec)
         for part, have in (("requests", requests), ("limits", reported.get("limits") or {})):
             if part in spec:
-                allocated[part] = {**spec[part], **{name: have[name] for name in NAMES if name in have}}
+                allocated[part] = spec[part] | {
+                    n: have[n] for n in NAMES if n in have and resource_amount(spec[part], n)
+                }
         found[container["name"]] = allocated
     return found
 
 
+def _allocated_pod_level(pod: Mapping[str, Any]) -> Resources:
+    wanted: Resources = pod["spec"].get("resources") or {}
+    status = pod.get("status") or {}
+    if not wanted or "resources" not in status:
+        return wanted
+    overhead, allocated = parse_amounts(pod["spec"].get("overhead")), {}
+    for part, texts in (("requests", status.get("allocatedResources")), ("limits", status["resources"].get("limits"))):
+        totals = parse_amounts({name: texts[name] for name in wanted.get(part) or () if name in (texts or ())})
+        allocated[part] = {name: str(total and total - overhead.get(name, 0)) for name, total in totals.items()}
+    return allocated
+
+
 def with_allocated_resources(pod: dict[str, Any], allocated: Mapping[str, Resources]) -> dict[str, Any]:
     """The pod with its allocated resources in the spec. Returns `pod` itself if nothing differs."""
-    if all(
-        same_resources(c.get("resources"), allocated.get(c["name"], c.get("resources")))
-        for c in resizable_containers(pod)
-    ):
+    requested = requested_resources(pod).items()
+    changed = {name for name, wanted in requested if not same_resources(wanted, allocated.get(name, wanted))}
+    if not changed:
         return pod
     spec = dict(pod["spec"])
+    if POD_LEVEL in changed:
+        spec["resources"] = allocated[POD_LEVEL]
     for field in ("containers", "initContainers"):
         if field in spec:
-            spec[field] = [
-                {**c, "resources": allocated[c["name"]]}
-                if c["name"] in allocated and not same_resources(c.get("resources"), allocated[c["name"]])
-                else c
-                for c in spec[field]
-            ]
+            spec[field] = [{**c, "resources": allocated[c["name"]]} if c["name"] in changed else c for c in spec[field]]
     return {**pod, "spec": spec}
+
+
+def check_in_turn(
+    request: DeferredResize,
+    node: Mapping[str, Any],
+    held: Mapping[str, PodRequirements],
+    deferred: Iterable[DeferredResize],
+) -> Rejection | None:
+    """Check a resize, and leave room for the deferred ones that fit and rank before it. held: all demands, by uid."""
+    reserved = dict(held)
+
+    def check(pod: Mapping[str, Any]) -> Rejection | None:
+        return check_resize(pod, node, (each for uid, each in reserved.items() if uid != pod["metadata"]["uid"]))
+
+    if (rejection := check(request.pod)) is not None:
+        return rejection
+    for other in sorted(deferred, key=DeferredResize.rank):
+        if other.rank() < request.rank() and check(other.pod) is None:
+            uid = other.pod["metadata"]["uid"]
+            larger = tuple(map(max, held[uid].requests, demands(other.pod).requests))
+            reserved[uid] = replace(held[uid], requests=larger)
+    return check(request.pod)
 
 
 def check_resize(
     pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[PodRequirements]
-) -> ResizeCondition | None:
+) -> Rejection | None:
     """Why the node cannot provide what the spec asks for, or None. others: demands of the other pods."""
     own = demands(pod)
     allocatable = (node.get("status") or {}).get("allocatable") or {}
@@ -102,9 +173,8 @@ def check_resize(
     elif own.requests[0] > cpu:
         lacking = f"cpu, requested: {own.requests[0]}, capacity: {cpu}"
     if lacking:
-        return ResizeCondition(INFEASIBLE, f"Node didn't have enough capacity: {lacking}")
-    refused = admit(pod, node, others, FIT_HANDLERS)
-    return None if refused is None else ResizeCondition(DEFERRED, refused.message)
+        return Rejection(INFEASIBLE, f"Node didn't have enough capacity: {lacking}")
+    return admit(pod, node, others, FIT_HANDLERS)
 
 
 def needs_restart(container: Mapping[str, Any], applied: Resources | None) -> bool:
@@ -137,19 +207,20 @@ def max_limits(one: Limits, other: Limits) -> Limits:
     )
 
 
-def conditions(pending: ResizeCondition | None, progress: ResizeCondition | None) -> list[dict[str, str]]:
+def conditions(pending: ResizeCondition | None, progress: ResizeCondition | None) -> list[dict[str, Any]]:
     """Return the conditions of a resize, without times. `progress` has a reason only after an error."""
     return [
-        {"type": kind, "status": "True", **{key: text for key, text in why._asdict().items() if text}}
+        {"type": kind, "status": "True", "observedGeneration": why.generation}
+        | ({"reason": why.reason, "message": why.message} if why.reason else {})
         for kind, why in ((PENDING, pending), (IN_PROGRESS, progress))
         if why is not None
     ]
 
 
-def completion_message(pod: Mapping[str, Any]) -> str:
-    """The message of the event ResizeCompleted."""
-    reported = {
+def event_message(stage: str, pod: Mapping[str, Any], generation: int, error: str = "") -> str:
+    reported: dict[str, Any] = {
         field: [{"name": c["name"], "resources": c.get("resources") or {}} for c in pod["spec"].get(field) or ()]
         for field in ("initContainers", "containers")
     }
-    return f"Pod resize completed: {json.dumps({k: v for k, v in reported.items() if v}, separators=(',', ':'))}"
+    reported |= {"generation": generation, "error": error}
+    return f"Pod resize {stage}: {json.dumps({k: v for k, v in reported.items() if v}, separators=(',', ':'))}"

@@ -2,123 +2,166 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from typing import Any
 
-from ..runtime import Container, ContainerState, RuntimeCallError
+from ..runtime import Container, ContainerState, Limits, RuntimeCallError
 from . import resize
 from .observed import reported_statuses
 from .podspec import cgroup
-from .resize import ResizeCondition, Resources
-from .resources import container_limits, pod_limits
+from .resize import POD_LEVEL, DeferredResize, ResizeCondition, Resources
+from .resources import container_limits, init_and_main_containers, pod_limits
 from .shared import WorkerContext
 
 RETRY_SECONDS = 5.0
 """Time until a deferred or failed resize is tried again."""
 
 
-@dataclass
 class Resizer:
-    shared: WorkerContext
-    uid: str
-    wanted: dict[str, Any]
-    restart: Callable[[Container, str], None]  # restarts a container, with this message in the Event
-    record_event: Callable[[str, str], None]
-    allocated: dict[str, Resources] = field(default_factory=dict)  # the allocated resources, by container name
-    applied: dict[str, Resources] = field(default_factory=dict)  # the resources in effect, by container id
-    pending: ResizeCondition | None = None
-    progress: ResizeCondition | None = None
-    due: float = 0.0
+    """restart: restarts a container, with this message in the Event. record_event: takes type, reason and message."""
 
-    def __post_init__(self) -> None:
-        self.allocated = {c["name"]: c.get("resources") or {} for c in resize.resizable_containers(self.wanted)}
-        self.allocated |= resize.allocated_resources(self.wanted)
-        for entry in reported_statuses(self.wanted.get("status") or {}):
-            if entry.get("containerID") and entry.get("resources"):
-                self.applied[entry["containerID"].partition("://")[2]] = entry["resources"]
+    def __init__(
+        self,
+        shared: WorkerContext,
+        pod: dict[str, Any],
+        restart: Callable[[Container, str], None],
+        record_event: Callable[[str, str, str], None],
+    ) -> None:
+        self._shared, self._wanted, self._restart, self._record_event = shared, pod, restart, record_event
+        self._allocated = resize.requested_resources(pod) | resize.allocated_resources(pod)
+        self._applied_pod_level = self._allocated[POD_LEVEL]
+        self._widened: Limits | None = None  # the limits of the pod's cgroup while containers are being resized
+        self._allocate_at = self.apply_at = 0.0
+        self.pending: ResizeCondition | None = None
+        self.progress: ResizeCondition | None = None
+        self.deferred: DeferredResize | None = None
+        status, allocated = pod.get("status") or {}, self.update_pod(pod)
+        self.applied: dict[str, Resources] = {  # the resources in effect, with inherited limits, by container id
+            entry["containerID"].partition("://")[2]: resize.effective_resources(allocated, entry)
+            for entry in reported_statuses(status)
+            if entry.get("containerID") and "resources" in entry
+        }
+        self.totals = resize.status_totals(allocated)
+        if not resize.same_resources(status.get("resources", self.totals["resources"]), self.totals["resources"]):
+            # An earlier agent has not finished a resize.
+            self.totals["resources"] = status["resources"]
+            self.progress = ResizeCondition(_generation(pod))
 
     def update_pod(self, pod: dict[str, Any]) -> dict[str, Any]:
         """Store a new revision of the pod, and return it with the allocated resources."""
-        self.wanted = pod
-        return resize.with_allocated_resources(pod, self.allocated)
+        self._wanted = pod
+        return resize.with_allocated_resources(pod, self._allocated)
 
     def allocate(self, pod: dict[str, Any], now: float) -> dict[str, Any]:
         """Allocate the requested resources and return the pod with them. If the node has no room, return `pod`."""
-        if resize.with_allocated_resources(self.wanted, self.allocated) is self.wanted:
-            self.pending = None
+        wanted, generation = self._wanted, _generation(self._wanted)
+        if resize.with_allocated_resources(wanted, self._allocated) is wanted:
+            self.pending = self.deferred = None
             return pod
-        if self.pending is not None and now < self.due:
+        if self.pending is not None and self.pending.generation == generation and now < self._allocate_at:
             return pod
-        self.pending = self.shared.check_resize(self.uid, self.wanted)
-        if self.pending is not None:
-            self.due = now + RETRY_SECONDS
+        request = DeferredResize(wanted, now if self.deferred is None else self.deferred.since)
+        if (rejection := self._shared.check_resize(request)) is not None:
+            reason = resize.INFEASIBLE if rejection.reason == resize.INFEASIBLE else resize.DEFERRED
+            if self.pending is None or (self.pending.generation, self.pending.reason) != (generation, reason):
+                message = resize.event_message(rejection.reason, wanted, generation, rejection.message)
+                self._record_event("Warning", f"Resize{reason}", message)
+            self.pending, self.deferred = ResizeCondition(generation, reason, rejection.message), request
+            self._allocate_at = now + RETRY_SECONDS
             return pod
-        self.allocated = {c["name"]: c.get("resources") or {} for c in resize.resizable_containers(self.wanted)}
-        self.progress = ResizeCondition("", "")
-        self.due = 0.0
-        return {**self.wanted, "status": pod.get("status") or {}}
+        self._allocated = resize.requested_resources(wanted)
+        self.totals = resize.status_totals(wanted) | {"resources": self.totals["resources"]}
+        self.pending, self.deferred, self.progress, self.apply_at = None, None, ResizeCondition(generation), 0.0
+        self._record_event("Normal", "ResizeStarted", resize.event_message("started", wanted, generation))
+        return {**wanted, "status": pod.get("status") or {}}
 
-    def started(self, container_id: str, resources: Resources | None) -> None:
-        self.applied[container_id] = resources or {}
+    def started(self, container_id: str, pod: Mapping[str, Any], spec: Mapping[str, Any]) -> None:
+        self.applied[container_id] = resize.effective_resources(pod, spec)
 
     def outdated_containers(
         self, pod: Mapping[str, Any], containers: Mapping[str, Container]
     ) -> list[tuple[Any, Container]]:
-        """Running containers whose resources differ from the allocated ones, with their specs."""
+        """Running containers whose resources differ from the allocated ones. Their specs include inherited limits."""
         if len(self.applied) > len(containers):
             self.applied = {key: value for key, value in self.applied.items() if key in containers}
         running = {c.name: c for c in containers.values() if c.state is ContainerState.RUNNING}
         found = []
-        for spec in resize.resizable_containers(pod):
-            container = running.get(spec["name"])
-            if container is None:
-                continue
-            has = self.applied.setdefault(container.id, spec.get("resources") or {})
-            if not resize.same_resources(has, spec.get("resources")):
-                found.append((spec, container))
+        for spec in init_and_main_containers(pod):
+            if (container := running.get(spec["name"])) is not None:
+                wanted = resize.effective_resources(pod, spec)
+                if not resize.same_resources(self.applied.setdefault(container.id, wanted), wanted):
+                    found.append(({**spec, "resources": wanted}, container))
+        if found and self.progress is None:
+            self.progress = ResizeCondition(_generation(pod))
         return found
 
-    def wake_at(self) -> float:
-        return self.due if self.pending is not None or (self.progress and self.progress.reason) else math.inf
+    def wake_at(self, now: float) -> float:
+        allocate_at = math.inf if self.pending is None else self._allocate_at
+        return min(allocate_at, self.apply_at if self.apply_at > now else math.inf)
 
-    async def finish(self, pod: Mapping[str, Any]) -> None:
-        """Set the final limits of the pod's cgroup, after all containers have been resized."""
-        if self.shared.pid_shares is not None:
-            await self.shared.pid_shares.configure_pod(cgroup(pod, self.shared.facts()), pod_limits(pod))
-        self.progress = None
-        self.record_event("ResizeCompleted", resize.completion_message(pod))
-
-    async def apply(self, pod: Mapping[str, Any], outdated: list[tuple[Any, Container]]) -> None:
-        """Apply the allocated resources to running containers."""
-        shared, facts = self.shared, self.shared.facts()
-        before = {spec["name"]: self.applied[container.id] for spec, container in outdated}
+    async def advance(
+        self, pod: Mapping[str, Any], outdated: list[tuple[Any, Container]], progress: ResizeCondition
+    ) -> None:
+        """Resize the outdated containers. If there are none, give the pod's cgroup its final limits."""
         try:
-            await self._check_memory(outdated)
-            if shared.pid_shares is not None:
-                old = pod_limits(resize.with_allocated_resources(dict(pod), before))
-                await shared.pid_shares.configure_pod(cgroup(pod, facts), resize.max_limits(old, pod_limits(pod)))
-            for spec, container in outdated:
-                if resize.needs_restart(spec, self.applied[container.id]):
-                    self.restart(container, f"Container {spec['name']} resize requires restart")
-                    continue
-                limits = container_limits(pod, spec, facts.memory_capacity, facts.unified)
-                await shared.runtime.update_container(container.id, limits)
-                self.applied[container.id] = spec.get("resources") or {}
+            await (self._resize_containers(pod, outdated) if outdated else self._resize_pod(pod))
         except (RuntimeCallError, OSError) as error:
-            self.progress = ResizeCondition(resize.ERROR, str(error))
-            self.due = shared.clock() + RETRY_SECONDS
+            if self.progress is not progress:  # A newer resize has been allocated meanwhile.
+                return
+            if not progress.reason:
+                message = resize.event_message("error", pod, progress.generation, str(error))
+                self._record_event("Warning", "ResizeError", message)
+            self.progress = ResizeCondition(progress.generation, resize.ERROR, str(error))
+            self.apply_at = self._shared.clock() + RETRY_SECONDS
+        else:
+            if not outdated and self.progress is progress:
+                self.progress = None
+                message = resize.event_message("completed", pod, progress.generation)
+                self._record_event("Normal", "ResizeCompleted", message)
+
+    async def _resize_pod(self, pod: Mapping[str, Any]) -> None:
+        shared, path, limits = self._shared, cgroup(pod, self._shared.facts()), pod_limits(pod)
+        if shared.cgroups is not None and shared.pid_shares is not None:
+            if 0 < limits.memory < (used := await asyncio.to_thread(shared.cgroups.working_set, path)):
+                raise _below_usage("pod", limits.memory, used)
+            await shared.pid_shares.configure_pod(path, limits)
+        self._widened, self._applied_pod_level = None, pod["spec"].get("resources") or {}
+        self.totals = self.totals | {"resources": resize.status_totals(pod)["resources"]}
+
+    async def _resize_containers(self, pod: Mapping[str, Any], outdated: list[tuple[Any, Container]]) -> None:
+        shared, facts = self._shared, self._shared.facts()
+        before = {spec["name"]: self.applied[container.id] for spec, container in outdated}
+        await self._check_memory(outdated)
+        if shared.pid_shares is not None:
+            old = resize.with_allocated_resources(dict(pod), before | {POD_LEVEL: self._applied_pod_level})
+            widened = resize.max_limits(self._widened or pod_limits(old), pod_limits(pod))
+            await shared.pid_shares.configure_pod(cgroup(pod, facts), widened)
+            self._widened = widened
+        for spec, container in outdated:
+            if resize.needs_restart(spec, before[spec["name"]]):
+                self._restart(container, f"Container {spec['name']} resize requires restart")
+                continue
+            limits = container_limits(pod, spec, facts.memory_capacity, facts.unified)
+            await shared.runtime.update_container(container.id, limits)
+            self.applied[container.id] = spec["resources"]
 
     async def _check_memory(self, outdated: list[tuple[Any, Container]]) -> None:
         """Raise RuntimeCallError if a new memory limit is below the container's usage, which would get it killed."""
         limits = {c.id: resize.lowered_memory_limit(spec, self.applied[c.id]) for spec, c in outdated}
         if not any(limits.values()):
             return
-        used = {stats.id: stats.working_set for stats in await self.shared.runtime.stats()}
+        used = {stats.id: stats.working_set for stats in await self._shared.runtime.stats()}
         for _, container in outdated:
             if 0 < limits[container.id] <= used.get(container.id, 0):
-                raise RuntimeCallError(
-                    f'cannot decrease memory limits: attempting to set container "{container.name}" memory limit '
-                    f"({limits[container.id]}) below current usage ({used[container.id]})"
-                )
+                raise _below_usage(f'container "{container.name}"', limits[container.id], used[container.id])
+
+
+def _generation(pod: Mapping[str, Any]) -> int:
+    return int(pod["metadata"].get("generation", 0))
+
+
+def _below_usage(what: str, limit: int, used: int) -> RuntimeCallError:
+    text = f"attempting to set {what} memory limit ({limit}) below current usage ({used})"
+    return RuntimeCallError(f"cannot decrease memory limits: {text}")

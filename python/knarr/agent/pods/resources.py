@@ -29,8 +29,12 @@ HUGE_PAGE_SIZES_MAX = 8
 
 
 def is_sidecar(container: Mapping[str, Any]) -> bool:
-    """Whether it is a restartable init container (a sidecar)."""
+    """Whether an init container is a sidecar. Main containers can have this policy too."""
     return container.get("restartPolicy") == "Always"
+
+
+def init_and_main_containers(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    return [*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]]
 
 
 def pod_total(spec: Mapping[str, Any], which: str) -> dict[str, int]:
@@ -94,7 +98,7 @@ def container_limits(
 def pod_limits(pod: Mapping[str, Any]) -> Limits:
     """Return the pod cgroup's values. A limit needs a pod-level limit, or limits on all containers including init."""
     spec = pod["spec"]
-    members = [*spec["containers"], *spec.get("initContainers", ())]
+    members = init_and_main_containers(pod)
 
     def limited(name: str) -> bool:
         return bool(_amount(spec, "limits", name)) or all(_amount(c, "limits", name) for c in members)
@@ -153,4 +157,4 @@ def _unclaimed_memory_per_container(spec: Mapping[str, Any]) -> int:
     if not request:
         return 0
     containers = {field: spec.get(field) or [] for field in ("containers", "initContainers")}
-    return (request - pod_total(containers, "requests")["memory"]) // sum(map(len, containers.values()))
+    return max(request - pod_total(containers, "requests")["memory"], 0) // sum(map(len, containers.values()))

@@ -18,10 +18,11 @@ from ..log_store.collector import LogCollector
 from ..pools import Pools
 from ..runtime import Runtime
 from ..volumes.csi.manager import CsiManager
+from .observed import Rejection
 from .pleg import Pleg
 from .podspec import NodeFacts
 from .referenced_objects import ObjectCache, TokenCache
-from .resize import ResizeCondition
+from .resize import DeferredResize
 from .status import Host
 
 
@@ -40,12 +41,13 @@ class WorkerContext:
     services: Callable[[], tuple[Mapping[str, Any], ...]]
     allocatable: Callable[[], Mapping[str, str]]
     pleg: Pleg
-    check_resize: Callable[[str, Mapping[str, Any]], ResizeCondition | None]
+    check_resize: Callable[[DeferredResize], Rejection | None]
     local_volumes: LocalVolumes
     logs: LogCollector
     pools: Pools
     mounts: bool
     csi: CsiManager
+    backoff_max: float
     clock: Callable[[], float] = time.time
     check_disk_share: Callable[[Mapping[str, Any]], str] = lambda _: ""
     """Returns why a new pod must wait for disk space, or ""."""

@@ -16,10 +16,15 @@ from .isolation import RECURSIVE_MOUNTS
 from .observed import ObservedState, is_deleting, reported_statuses, timestamp
 from .podspec import RESTART_COUNT, every_container
 from .resources import is_sidecar, qos_class
+from .restarts import OOM_KILLED, can_restart_all, has_init_failed, must_restart_all, restarts_after, should_restart
 
 CREATING, INITIALIZING = "ContainerCreating", "PodInitializing"
 STATUS_UNKNOWN = "ContainerStatusUnknown"
-OOM_KILLED = "OOMKilled"
+RESTARTING_ALL = {
+    "reason": "RestartingAllContainers",
+    "message": "The container is removed because RestartAllContainers in place",
+}
+RESTARTING_CONDITION = "AllContainersRestarting"
 FINAL_PHASES = ("Succeeded", "Failed")
 EPOCH = "1970-01-01T00:00:00Z"
 MESSAGES_BYTES_MAX = 12 << 10
@@ -34,31 +39,6 @@ class Host:
     runtime: str = "containerd"  # the prefix of container ids
 
 
-def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], newest: Container | None) -> bool:
-    """Whether a stopped container should be started (again)."""
-    if is_deleting(pod):
-        return False
-    if newest is None or newest.state in (ContainerState.CREATED, ContainerState.UNKNOWN):
-        return True
-    if newest.state is ContainerState.RUNNING:
-        return False
-    if is_sidecar(container):
-        return True
-    policy = pod["spec"].get("restartPolicy", "Always")
-    return policy == "Always" or (policy == "OnFailure" and newest.exit_code != 0)
-
-
-def has_init_failed(pod: Mapping[str, Any], name: str, observed: ObservedState) -> bool:
-    """Whether an exited init container has failed. An OOM kill is a failure even with exit code 0, unless the runtime
-    reported it only after the next container had started."""
-    newest = observed.newest(name)
-    if newest is None or newest.reason != OOM_KILLED or newest.exit_code != 0:
-        return newest is not None and newest.exit_code != 0
-    names = [each["name"] for each in (*pod["spec"]["initContainers"], *pod["spec"]["containers"])]
-    later = (observed.newest(each) for each in names[names.index(name) + 1 :])
-    return not any(each is not None and each.sandbox_id == newest.sandbox_id for each in later)
-
-
 def restart_count(container: Container) -> int:
     text = container.annotations.get(RESTART_COUNT, "")
     return int(text) if text.isdecimal() else container.attempt
@@ -69,7 +49,9 @@ def next_restart_count(pod: Mapping[str, Any], name: str) -> int:
     entry = next((each for each in reported_statuses(pod.get("status") or {}) if each["name"] == name), {})
     last = (entry.get("lastState") or {}).get("terminated") or {}
     # Do not count the restart of a lost container twice: the status that reported the loss includes it.
-    uncounted = _is_running_or_terminated(entry) or (bool(last) and last.get("reason") != STATUS_UNKNOWN)
+    uncounted = _is_running_or_terminated(entry) or (
+        bool(last) and last.get("reason") not in (STATUS_UNKNOWN, RESTARTING_ALL["reason"])
+    )
     return int(entry.get("restartCount", 0)) + uncounted
 
 
@@ -95,6 +77,22 @@ def _container_state(pod: Mapping[str, Any], container: Container, prefix: str) 
             ended["message"] = container.message.encode()[:share].decode(errors="ignore")
         return {"terminated": ended}
     return {"waiting": {}}
+
+
+def _superseded_state() -> dict[str, Any]:
+    return {"terminated": {"exitCode": 137, **RESTARTING_ALL, "startedAt": None, "finishedAt": None}}
+
+
+def _without_record(pod: Mapping[str, Any], old: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields that the last reported entry gives for a container that the runtime does not know."""
+    state, count = old.get("state") or {}, old.get("restartCount", 0)
+    if state.get("terminated"):
+        return {k: old[k] for k in ("state", "lastState", "restartCount", "imageID", "containerID") if k in old}
+    if state.get("running"):
+        lost = "The container could not be located when the pod was deleted.  The container used to be Running"
+        last = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": lost}}
+        return {"restartCount": count + (not is_deleting(pod)), "lastState": last}
+    return {"restartCount": count, "lastState": old.get("lastState") or {}}
 
 
 def container_status(
@@ -123,15 +121,18 @@ def container_status(
         "restartCount": 0,
         "started": False,
     }
-    if newest is None and old is not None:
-        if (old.get("state") or {}).get("terminated"):
-            status |= {k: old[k] for k in ("state", "lastState", "restartCount", "imageID", "containerID") if k in old}
-        else:
-            status |= {"restartCount": old.get("restartCount", 0), "lastState": old.get("lastState") or {}}
-            if (old.get("state") or {}).get("running"):
-                lost = "The container could not be located when the pod was deleted.  The container used to be Running"
-                status["lastState"] = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": lost}}
-                status["restartCount"] += 0 if is_deleting(pod) else 1
+    if newest is None:
+        status |= _without_record(pod, old or {})
+        is_due = init and not is_sidecar(container) and "waiting" in status["state"]
+        if is_due and any(observed.current(each["name"]) for each in spec["containers"]):
+            lost = "Unable to get init container status from container runtime and pod has been initialized"
+            message = f"{lost}, treat it as exited normally"
+            status["state"] = {"terminated": {"exitCode": 0, "reason": "Completed", "message": message}}
+    elif newest.id in observed.superseded and newest.state is not ContainerState.RUNNING:
+        status |= {"lastState": _superseded_state(), "restartCount": restart_count(newest) + 1}
+        if observed.running_superseded():
+            status["state"] = {"waiting": dict(RESTARTING_ALL)}
+        newest = None
     if newest is not None:
         status["image"] = newest.image or status["image"]
         status["imageID"] = newest.image_ref
@@ -144,10 +145,14 @@ def container_status(
             status["state"] = {"terminated": dict(before)}
             if newest.reason == OOM_KILLED:  # containerd may learn this after the exit
                 status["state"]["terminated"]["reason"] = newest.reason
-        if len(found) > 1:
+        if len(found) > 1 and found[1].id in observed.superseded:
+            status["lastState"] = _superseded_state()
+        elif len(found) > 1:
             status["lastState"] = _container_state(pod, found[1], host.runtime)
         elif old is not None and old.get("restartCount", 0) >= status["restartCount"]:
             status["lastState"] = old.get("lastState") or {}
+        elif before:
+            status["lastState"] = {"terminated": dict(before)}
         if newest.user is not None:
             uid, gid, groups = newest.user
             status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": list(groups)}}
@@ -155,7 +160,8 @@ def container_status(
     ended = (pod.get("status") or {}).get("phase") in FINAL_PHASES
     restarts = should_restart(pod, container, newest)
     has_failed = init and "terminated" in status["state"] and has_init_failed(pod, name, observed)
-    restarts = restarts or (has_failed and spec.get("restartPolicy") != "Never" and not is_deleting(pod))
+    if has_failed and not is_deleting(pod):
+        restarts = restarts_after(pod, container, status["state"]["terminated"]["exitCode"], failed=True)
     # Show a container that restarts despite its policy as waiting: the API would not let it leave `terminated`.
     is_replaced = (
         not restarts and "terminated" in status["state"] and (is_in_post_start or _is_restarting(pod, name, observed))
@@ -173,6 +179,8 @@ def container_status(
     resources = container.get("resources") or {}
     if "containerID" in status:
         applied = observed.resources.get(newest.id) if newest is not None and "running" in status["state"] else None
+        if applied is not None and not resources.get("limits"):  # Inherited limits are shown only beside its own.
+            applied = {part: amounts for part, amounts in applied.items() if part != "limits"}
         status["resources"] = resources if applied is None else applied
         if resources.get("requests"):
             status["allocatedResources"] = resources["requests"]
@@ -208,13 +216,20 @@ def _set_readiness(
         status["ready"] = (status["state"].get("terminated") or {}).get("exitCode") == 0
 
 
+def _runs_again(pod: Mapping[str, Any], container: Mapping[str, Any], status: Mapping[str, Any], init: bool) -> bool:
+    """Whether a stopped main container, or a failed init container, is restarted."""
+    ended = status["state"].get("terminated") or status["lastState"]["terminated"]
+    failed = init or "waiting" in status["state"]
+    return ended.get("reason") == RESTARTING_ALL["reason"] or restarts_after(pod, container, ended["exitCode"], failed)
+
+
 def phase(
     pod: Mapping[str, Any], init: Sequence[Mapping[str, Any]], main: Sequence[Mapping[str, Any]], terminal: bool
 ) -> str:
     """Compute the pod's phase. terminal: nothing is running, and nothing will be started."""
     spec = pod["spec"]
-    policy = spec.get("restartPolicy", "Always")
-    pending_init = pending_sidecars = failed_init = 0
+    pending_init = pending_sidecars = 0
+    failed_init = []
     for container, status in zip(spec.get("initContainers", ()), init, strict=True):
         state = status["state"]
         if is_sidecar(container):
@@ -225,9 +240,9 @@ def phase(
         elif "running" in state:
             pending_init += 1
         elif "terminated" in state:
-            failed_init += not status["ready"]
+            failed_init += [] if status["ready"] else [(container, status)]
         elif terminated := status["lastState"].get("terminated"):
-            failed_init += 1 if terminated["exitCode"] != 0 else 0
+            failed_init += [(container, status)] if terminated["exitCode"] else []
         else:
             pending_init += 1
     running = waiting = stopped = succeeded = 0
@@ -242,7 +257,7 @@ def phase(
             stopped += 1
         else:
             waiting += 1
-    if failed_init and policy == "Never":
+    if not all(_runs_again(pod, container, status, init=True) for container, status in failed_init):
         return "Failed"
     if pending_init or (pending_sidecars and not any(map(_is_running_or_terminated, main))):
         return "Failed" if terminal and failed_init else "Pending"
@@ -251,13 +266,10 @@ def phase(
     if running:
         return "Running"
     if stopped:
-        if terminal:
-            return "Succeeded" if stopped == succeeded else "Failed"
-        if policy == "Always":
+        pairs = zip(spec["containers"], main, strict=True)
+        if not terminal and any(_runs_again(pod, container, status, init=False) for container, status in pairs):
             return "Running"
-        if stopped == succeeded:
-            return "Succeeded"
-        return "Failed" if policy == "Never" else "Running"
+        return "Succeeded" if stopped == succeeded else "Failed"
     return "Pending"
 
 
@@ -274,16 +286,44 @@ def _format_names(names: Sequence[str]) -> str:
     return "[" + " ".join(names) + "]"
 
 
+def _was_initialized(pod: Mapping[str, Any]) -> bool:
+    before = (pod.get("status") or {}).get("conditions") or ()
+    return any(each["type"] == "Initialized" and each["status"] == "True" for each in before)
+
+
+def _sandbox_problem(pod: Mapping[str, Any], pod_phase: str, observed: ObservedState) -> str:
+    has_ended = pod_phase in FINAL_PHASES and not observed.any_running()
+    # The condition of a pod that has ended stays the same when its sandbox is removed.
+    if not observed.sandboxes and not (has_ended and (pod.get("status") or {}).get("podIP")):
+        return "no pod sandbox exists"
+    if has_ended or not observed.sandboxes[0].ready:
+        return "pod sandbox is not ready"
+    return "" if observed.sandboxes[0].ips or pod["spec"].get("hostNetwork") else "pod sandbox has no IP address"
+
+
+def _restarting_condition(pod: Mapping[str, Any], pod_phase: str, observed: ObservedState) -> dict[str, Any]:
+    if pod_phase in FINAL_PHASES:
+        return _condition(RESTARTING_CONDITION, False, "PodCompleted" if pod_phase == "Succeeded" else "PodFailed")
+    if observed.running_superseded() or (must_restart_all(pod, observed) and not is_deleting(pod)):
+        message = "container exited with restart policy rule"
+        return _condition(RESTARTING_CONDITION, True, "RestartAllContainersStarted", message)
+    return _condition(RESTARTING_CONDITION, False)
+
+
 def conditions(
     pod: Mapping[str, Any],
     pod_phase: str,
     init: Sequence[Mapping[str, Any]],
     main: Sequence[Mapping[str, Any]],
-    sandbox_ready: bool,
+    sandbox_problem: str,
 ) -> list[dict[str, Any]]:
     """Return the conditions that a kubelet sets, without times."""
     spec = pod["spec"]
-    made = [_condition("PodReadyToStartContainers", sandbox_ready)]
+    made = [
+        _condition(
+            "PodReadyToStartContainers", not sandbox_problem, sandbox_problem and "PodSandboxNotReady", sandbox_problem
+        )
+    ]
     # Initialized: regular init containers have succeeded and sidecars have started, or the main containers are running.
     not_done = [
         s["name"]
@@ -292,7 +332,7 @@ def conditions(
     ]
     if pod_phase == "Succeeded":
         made.append(_condition("Initialized", True, "PodCompleted"))
-    elif not_done and not any(map(_is_running_or_terminated, main)):
+    elif not_done and not any(map(_is_running_or_terminated, main)) and not _was_initialized(pod):
         text = f"containers with incomplete status: {_format_names(not_done)}"
         made.append(_condition("Initialized", False, "ContainersNotInitialized", text))
     else:
@@ -332,6 +372,7 @@ OWNED_CONDITIONS = (
     "Ready",
     "ContainersReady",
     "PodScheduled",
+    RESTARTING_CONDITION,
     *RESIZE_CONDITIONS,
 )
 
@@ -355,8 +396,8 @@ def merge_conditions(
             since = previous["lastTransitionTime"] if same else now
             probed = since if condition["type"] in RESIZE_CONDITIONS else None
             entry = {**condition, "lastProbeTime": probed, "lastTransitionTime": since}
-        if generation is not None:
-            entry["observedGeneration"] = generation
+        if generation is not None and condition["type"] != RESTARTING_CONDITION:
+            entry["observedGeneration"] = condition.get("observedGeneration", generation)
         merged.append(entry)
     ours = {*RESIZE_CONDITIONS, *(c["type"] for c in new)}
     return merged + [dict(c) for c in old if c["type"] not in ours]
@@ -372,8 +413,7 @@ def _mark_waiting_as_terminated(
         return _is_running_or_terminated(status) or "terminated" in status["lastState"]
 
     if init and is_sidecar(pod["spec"]["initContainers"][-1]):  # A sidecar's exit code does not show if it started.
-        before = (pod.get("status") or {}).get("conditions") or ()
-        initialized = any(each["type"] == "Initialized" and each["status"] == "True" for each in before)
+        initialized = _was_initialized(pod)
     else:
         initialized = not init or init[-1]["ready"]
     initialized = initialized or any(map(has_run, main))
@@ -403,7 +443,10 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (is_deleting(pod) or rejection is not None) and not observed.any_running()
     pod_phase = phase(pod, init, main, terminal)
-    if pod_phase in FINAL_PHASES and any(_is_restarting(pod, entry["name"], observed) for entry in main):
+    regular_init = (each for each in spec.get("initContainers") or () if not is_sidecar(each))
+    if pod_phase in FINAL_PHASES and any(
+        _is_restarting(pod, entry["name"], observed) for entry in (*regular_init, *main)
+    ):
         # A container was stopped for a restart, so its exit code does not end the pod.
         pod_phase = "Running"
     if old.get("phase") in FINAL_PHASES:
@@ -428,10 +471,11 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     if generation is not None:
         status["observedGeneration"] = generation
     sandbox = observed.sandboxes[0] if observed.sandboxes else None
-    sandbox_ready = sandbox is not None and sandbox.ready and bool(sandbox.ips or spec.get("hostNetwork"))
-    if pod_phase in FINAL_PHASES and not observed.any_running():
-        sandbox_ready = False
-    fresh = [*conditions(pod, pod_phase, init, main, sandbox_ready), *(dict(c) for c in observed.resize)]
+    fresh = conditions(pod, pod_phase, init, main, _sandbox_problem(pod, pod_phase, observed))
+    if can_restart_all(pod):
+        fresh.append(_restarting_condition(pod, pod_phase, observed))
+    if pod_phase not in FINAL_PHASES:
+        fresh += map(dict, observed.resize)
     if observed.rejection is not None and observed.rejection.disruption:
         fresh.append(_condition("DisruptionTarget", True, TERMINATED_BY_NODE, observed.rejection.message))
     status["conditions"] = merge_conditions(old.get("conditions") or (), fresh, stamp, generation)
@@ -461,5 +505,4 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     status["containerStatuses"] = sorted(main, key=lambda entry: str(entry["name"]))
     if ephemeral:
         status["ephemeralContainerStatuses"] = ephemeral
-    status["qosClass"] = qos_class(pod)
-    return status
+    return {**status, "qosClass": qos_class(pod), **observed.totals}

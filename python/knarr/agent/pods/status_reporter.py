@@ -22,6 +22,9 @@ INTERVAL_SECONDS = 0.1
 PROGRESS_DELAY_SECONDS = 0.5
 """A status that is not urgent is delayed this long, because a newer status probably follows."""
 _MERGE_KEYS = {"conditions": "type", "podIPs": "ip", "hostIPs": "ip"}
+_TOTALS = ("resources", "allocatedResources")
+TOTALS_RETRY_SECONDS = 300.0
+"""Masters drop the totals during an upgrade. They then go with the next patch, or alone after this long."""
 
 
 def status_patch(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, Any]:
@@ -115,6 +118,7 @@ class Reporter:
         self._offered_at = self._written_at = float("-inf")
         self._revision = 0
         self._compare_after_write = False
+        self._totals_were_dropped = False
 
     @property
     def is_idle(self) -> bool:
@@ -169,11 +173,11 @@ class Reporter:
         if self._pending_patch:  # A failed run has left a patch.
             self._latch.set()
         while not self._pod_is_gone:
-            await self._latch.wait()
+            is_retry = not await self._latch.wait(TOTALS_RETRY_SECONDS if self._totals_were_dropped else None)
             while (pause := self._delay_seconds()) > 0:
                 await self._latch.wait(pause)  # a more urgent status may be offered meanwhile
             wanted, patch = self._wanted, self._pending_patch
-            if patch:
+            if patch or is_retry:
                 response: Mapping[str, Any] = {}
                 try:
                     response = await self._patch(patch)
@@ -202,8 +206,12 @@ class Reporter:
                 self._latch.set()
 
     async def _patch(self, patch: Mapping[str, Any]) -> Mapping[str, Any]:
+        if self._totals_were_dropped:
+            patch = {**{name: self._wanted[name] for name in _TOTALS if name in self._wanted}, **patch}
         body = {"metadata": {"uid": self._uid}, "status": patch}
-        return await self._client.patch(PODS, self._name, body, self._namespace, type="strategic", subresource="status")
+        pod = await self._client.patch(PODS, self._name, body, self._namespace, type="strategic", subresource="status")
+        self._totals_were_dropped = bool(self._wanted.get("resources")) and "resources" not in (pod.get("status") or {})
+        return pod
 
     async def delete(self) -> None:
         """Delete the Pod object if it still has this uid. Retries until the server responds."""

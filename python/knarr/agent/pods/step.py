@@ -7,6 +7,7 @@
                                                    KillContainer (probe failed, definition changed) <+-> restarts
        deleted, rejected, or all containers done:
             KillContainer (all at once; sidecars wait for their turn) -> StopSandbox -> Cleanup -> Forget
+       an exit matches a rule RestartAllContainers: Supersede -> KillContainer (all at once) -> sandbox ready
        the host shuts down: the same up to StopSandbox
 
 A decision lists every action that can start now. The worker starts those that are not already running, and calls
@@ -28,12 +29,20 @@ from knarr.kits.text.timestamps import seconds_or_zero
 
 from ..runtime import Container, ContainerState, Sandbox
 from .observed import CrashBackoff, Failure, ObservedState, Rejection, is_deleting, log_name
-from .podspec import CONTAINER_HASH, container_hash
+from .podspec import CONTAINER_HASH, container_hash, role
 from .resources import is_sidecar
-from .status import has_init_failed, next_restart_count, restart_count, should_restart
+from .restarts import (
+    has_init_failed,
+    init_failed_permanently,
+    must_restart_all,
+    restart_policy,
+    restarts_after,
+    runs_once,
+    should_restart,
+)
+from .status import next_restart_count, restart_count
 
 CRASH_BACKOFF_FIRST = 10.0
-CRASH_BACKOFF_LAST = 300.0
 CRASH_BACKOFF_RESET = 600.0
 GRACE_SECONDS_MIN = 2
 DEADLINE = Rejection("DeadlineExceeded", "Pod was active on the node longer than the specified deadline")
@@ -80,6 +89,11 @@ class RemoveContainer:
 
 
 @dataclass(frozen=True)
+class Supersede:
+    """Begin a restart of the whole pod: record that the runs of its init and main containers no longer count."""
+
+
+@dataclass(frozen=True)
 class Cleanup:
     """Unmount the volumes, remove cgroups."""
 
@@ -101,6 +115,7 @@ Action = (
     | StartContainer
     | KillContainer
     | RemoveContainer
+    | Supersede
     | Cleanup
     | Forget
     | Reject
@@ -147,6 +162,10 @@ def step(pod: Mapping[str, Any], observed: ObservedState, now: float) -> Decisio
         if now >= began + deadline:
             return Decision((Reject(DEADLINE),))
         wake = began + deadline
+    if superseded := observed.running_superseded():
+        return Decision(tuple(KillContainer(c.id, c.name, 0, "killing") for c in superseded), wake_at=wake)
+    if must_restart_all(pod, observed):
+        return Decision((Supersede(),), wake_at=wake)
     return _plan_running_pod(pod, observed, now, wake)
 
 
@@ -204,7 +223,7 @@ def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: floa
         return _plan_new_sandbox(pod, observed, now, wake)
     plan = _Plan(_plan_pruning(observed), {}, wake)
     initialized = _plan_init_containers(pod, observed, now, plan)
-    if not initialized and _init_failed_permanently(pod, observed):
+    if not initialized and init_failed_permanently(pod, observed):
         actions = *_plan_pruning(observed), *_plan_termination(pod, observed).actions
         return Decision(actions, plan.waiting, plan.wake_at)
     # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
@@ -217,7 +236,7 @@ def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: floa
     held = False
     for container in spec["containers"]:
         name = container["name"]
-        current = observed.newest(name)
+        current = observed.current(name)
         if current is not None and current.state is ContainerState.RUNNING:
             kill = _kill_if_needed(pod, container, current, observed)
             kept += 1
@@ -241,14 +260,12 @@ def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: floa
 def _plan_new_sandbox(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     attempt = max((s.attempt for s in observed.sandboxes), default=-1) + 1
-    policy = spec.get("restartPolicy", "Always")
     if observed.containers and attempt:
-        done = [c for c in spec["containers"] if not should_restart(pod, c, observed.newest(c["name"]))]
-        began = any(observed.newest(c["name"]) is not None for c in spec["containers"])
-        if policy == "Never" and len(done) < len(spec["containers"]) and not _init_failed_permanently(pod, observed):
-            return Decision((Reject(SANDBOX_LOST),))
-        if policy == "Never" or (began and len(done) == len(spec["containers"])):
+        is_done = not any(should_restart(pod, c, observed.current(c["name"])) for c in spec["containers"])
+        if is_done or init_failed_permanently(pod, observed):
             return Decision(_plan_termination(pod, observed).actions, wake_at=wake)
+        if runs_once(pod):
+            return Decision((Reject(SANDBOX_LOST),))
     if observed.volumes_failed:
         return Decision(wake_at=wake)
     if now < observed.sandbox_retry_at:
@@ -264,12 +281,12 @@ def _plan_init_containers(pod: Mapping[str, Any], observed: ObservedState, now: 
     """Plan the init containers in order. Returns whether the main containers may start."""
     spec = pod["spec"]
     main_began = any(
-        (c := observed.newest(m["name"])) is not None and _is_in_sandbox(observed.sandboxes[0], c)
+        (c := observed.current(m["name"])) is not None and _is_in_sandbox(observed.sandboxes[0], c)
         for m in spec["containers"]
     )
     for container in spec.get("initContainers") or ():
         name = container["name"]
-        current = observed.newest(name)
+        current = observed.current(name)
         if current is not None and not _is_in_sandbox(observed.sandboxes[0], current):
             current = None  # Init containers run again in each sandbox.
         if is_sidecar(container):
@@ -287,31 +304,16 @@ def _plan_init_containers(pod: Mapping[str, Any], observed: ObservedState, now: 
             return False
         if main_began:
             continue
-        if current is not None:
-            if current.state is ContainerState.EXITED and not has_init_failed(pod, name, observed):
+        if current is not None and current.state is ContainerState.RUNNING:
+            return False
+        if current is not None and current.state is ContainerState.EXITED and name not in observed.restarting:
+            if not has_init_failed(pod, name, observed):
                 continue
-            if current.state is ContainerState.RUNNING or not should_restart_init(pod, current):
+            if not restarts_after(pod, container, current.exit_code, failed=True):
                 return False
         _plan_start(pod, container, observed, now, plan)
         return False
     return True
-
-
-def should_restart_init(pod: Mapping[str, Any], current: Container) -> bool:
-    """Whether an init container that has not succeeded is retried."""
-    if current.state in (ContainerState.CREATED, ContainerState.UNKNOWN):
-        return True
-    return bool(pod["spec"].get("restartPolicy", "Always") != "Never")
-
-
-def _init_failed_permanently(pod: Mapping[str, Any], observed: ObservedState) -> bool:
-    for container in pod["spec"].get("initContainers") or ():
-        current = observed.newest(container["name"])
-        if is_sidecar(container) or current is None or current.state is not ContainerState.EXITED:
-            continue
-        if has_init_failed(pod, container["name"], observed) and not should_restart_init(pod, current):
-            return True
-    return False
 
 
 def _kill_if_needed(
@@ -320,8 +322,8 @@ def _kill_if_needed(
     name = container["name"]
     probe = observed.probes.get(current.id)
     grace, reason = grace_seconds(pod), ""
-    title = "Init container" if is_sidecar(container) else "Container"
-    restarts = pod["spec"].get("restartPolicy", "Always") != "Never"
+    is_init = is_sidecar(container) and role(pod, container) == "sidecar"
+    title, restarts = "Init container" if is_init else "Container", restart_policy(pod, container) != "Never"
     if current.annotations.get(CONTAINER_HASH, container_hash(container)) != container_hash(container):
         message, restarts = f"{title} {name} definition changed", True
     elif probe is not None and probe.failed:
@@ -330,7 +332,7 @@ def _kill_if_needed(
         grace = grace if own is None else int(own)
     else:
         return None
-    if restarts and not is_sidecar(container):  # a sidecar restarts in any case
+    if restarts and not is_init:  # a sidecar restarts in any case
         message += ", will be restarted"
     return KillContainer(current.id, name, grace, message, reason)
 
@@ -354,7 +356,7 @@ def _plan_start(
     held = observed.backoffs.get(name)
     finished = newest.finished_at / 1e9 if newest.finished_at else now
     if held is None or finished - held.updated > CRASH_BACKOFF_RESET:
-        backoff = CrashBackoff(CRASH_BACKOFF_FIRST, now)
+        backoff = CrashBackoff(min(CRASH_BACKOFF_FIRST, observed.backoff_max), now)
     elif now < finished + held.delay:
         text = f"back-off {format_go_duration(int(held.delay))} restarting failed container={name} pod={log_name(pod)}"
         until = finished + held.delay
@@ -362,7 +364,7 @@ def _plan_start(
         plan.wake_at = min(plan.wake_at, until)
         return False
     else:
-        backoff = CrashBackoff(min(held.delay * 2, CRASH_BACKOFF_LAST), now)
+        backoff = CrashBackoff(min(held.delay * 2, observed.backoff_max), now)
     plan.actions.append(StartContainer(name, restart_count(newest) + 1, backoff))
     return True
 

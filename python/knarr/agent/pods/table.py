@@ -8,7 +8,9 @@ from dataclasses import dataclass
 from knarr.client.protocol import Object
 
 from .admission import PodRequirements
+from .observed import Rejection
 from .podspec import NodeFacts, cgroup
+from .resize import DeferredResize, check_in_turn
 from .worker import PodWorker
 
 
@@ -44,6 +46,11 @@ class PodTable:
 
     def demands_except(self, uid: str) -> list[PodRequirements]:
         return [worker.demands for worker in self.workers.values() if worker.uid != uid and not worker.ended]
+
+    def check_resize(self, request: DeferredResize, node: Object) -> Rejection | None:
+        active = [worker for worker in self.workers.values() if not worker.ended]
+        deferred = filter(None, (worker.deferred_resize for worker in active))
+        return check_in_turn(request, node, {worker.uid: worker.demands for worker in active}, deferred)
 
     def host_ports(self) -> Iterator[tuple[str, str, int]]:
         return (port for worker in self.workers.values() if not worker.ended for port in worker.demands.ports)

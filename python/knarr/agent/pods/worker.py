@@ -6,7 +6,6 @@ The worker decides nothing itself. Whenever an action ends, it calls `step` agai
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 import time
 from collections import Counter
@@ -28,13 +27,12 @@ from . import step as steps
 from .actions import ContainerHistory, PodActions
 from .admission import demands
 from .observed import ObservedState, ProbeState, Rejection, is_deleting, is_finished, log_name, reported_statuses
-from .podspec import every_container, pod_dir
+from .podspec import every_container
 from .probing.probes import KINDS, ContainerProbes, Target
-from .resize import conditions
+from .resize import DeferredResize, conditions
+from .restarts import restart_policy
 from .shared import WorkerContext
 from .status import OWNED_CONDITIONS, pod_status
-
-log = logging.getLogger(__name__)
 
 USAGE_PERIOD_SECONDS = 10.0
 BATCH_ACTIONS, BATCH_SECONDS_PER_ACTION = 8, 0.004
@@ -42,6 +40,22 @@ BATCH_ACTIONS, BATCH_SECONDS_PER_ACTION = 8, 0.004
 SHARE_RETRY_SECONDS = 5.0
 EVICTION_GRACE_SECONDS = 1
 VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST = 0.5, 30.0
+CONTAINER_TYPES = {
+    "initContainerStatuses": "init_container",
+    "containerStatuses": "container",
+    "ephemeralContainerStatuses": "ephemeral_container",
+}
+
+
+def _count_terminations(old: Mapping[str, Any], new: Mapping[str, Any]) -> None:
+    def ends(entries: Any) -> dict[str, Any]:
+        states = ((each["name"], each.get(key) or {}) for each in entries or () for key in ("lastState", "state"))
+        return {end.get("containerID", name): end for name, state in states if (end := state.get("terminated"))}
+
+    for field, kind in CONTAINER_TYPES.items():
+        if found := ends(new.get(field)):
+            for key in found.keys() - ends(old.get(field)).keys():
+                metrics.TERMINATIONS.increment(kind, str(found[key]["exitCode"]), found[key].get("reason", ""))
 
 
 class PodWorker(PodActions):
@@ -83,6 +97,10 @@ class PodWorker(PodActions):
         has_work = self._running_actions or self._gone or is_deleting(self.pod)
         return self._cleaned and self._reporter.is_idle and not has_work
 
+    @property
+    def deferred_resize(self) -> DeferredResize | None:
+        return None if self._is_ending() else self._resizer.deferred
+
     # Inputs
 
     def update(self, pod: dict[str, Any]) -> None:
@@ -100,10 +118,10 @@ class PodWorker(PodActions):
         self._latch.set()
 
     def _reset_backoffs(self, before: Mapping[str, Any]) -> None:
-        """Reset the back-off of each container whose image has changed."""
-        images = {c["name"]: c.get("image") for c in every_container(before)}
+        """Reset the back-off of each container whose image or resources have changed."""
+        keys = {c["name"]: (c.get("image"), c.get("resources")) for c in every_container(before)}
         for container in every_container(self.pod):
-            if container.get("image") != images.get(name := container["name"]):
+            if (container.get("image"), container.get("resources")) != keys.get(name := container["name"]):
                 self._histories[name] = ContainerHistory(restarting=self._histories[name].restarting)
 
     def _spec_changed(self) -> None:
@@ -143,12 +161,9 @@ class PodWorker(PodActions):
         """Stop the pod for the host's shutdown, and wait until it has stopped. Its volumes and records stay."""
         running = {c.id for c in self.containers.values() if c.state is ContainerState.RUNNING}
         # restartPolicy Always needs no record, because it ignores exit codes.
-        if running and self.pod["spec"].get("restartPolicy", "Always") != "Always":
+        if running and any(restart_policy(self.pod, each) != "Always" for each in every_container(self.pod)):
             self._interrupted |= running
-            try:
-                await asyncio.to_thread(interrupted.write, pod_dir(self._shared.facts(), self.pod), self._interrupted)
-            except OSError as error:
-                log.warning("could not record the interrupted containers", extra={"pod": self.name, "error": error})
+            await asyncio.to_thread(interrupted.write, self._directory / interrupted.SHUTDOWN_FILE, self._interrupted)
         self._shutdown_grace = grace_max
         self._cancel("start", "sandbox")
         self._latch.set()
@@ -224,6 +239,8 @@ class PodWorker(PodActions):
             # Read termination messages first: an exit is reported only once, and the cleanup removes the files.
             self._spawn_once("messages", "", self._read_messages)
             return math.inf
+        if ("supersede", "") in self._running_actions:
+            return math.inf  # The restart must be on disk before the first container is killed.
         wake = min(self._sync_limits(now), self._sync_resize(now), self._sync_volumes(now))
         decision = steps.step(self.pod, self._observe(), now)
         self._sync_probes()
@@ -279,6 +296,9 @@ class PodWorker(PodActions):
             resize=tuple(conditions(self._resizer.pending, self._resizer.progress)),
             dead=self._dead_sandboxes(),
             shutdown_grace=self._shutdown_grace,
+            superseded=self._superseded,
+            totals=self._resizer.totals,
+            backoff_max=self._shared.backoff_max,
         )
 
     def _report_status(self, decision: steps.Decision, now: float) -> None:
@@ -297,6 +317,7 @@ class PodWorker(PodActions):
             self._status = {**self._status, "phase": phase, "reason": limits.REASON, "message": self._beyond_limit}
         else:
             self._status = pod_status(pod, observed, self._shared.host, now)
+            _count_terminations(pod["status"], self._status)
         self.pod = {**self.pod, "status": self._status}
         if self._pending_since is not None and self._status.get("phase") == "Running":
             metrics.POD_START.observe(time.monotonic() - self._pending_since)
@@ -336,18 +357,14 @@ class PodWorker(PodActions):
             return math.inf
         pod = resizer.allocate(self.pod, now)
         if pod is not self.pod:
-            self.pod = pod
+            before, self.pod = self.pod, pod
             self._spec_changed()
+            self._reset_backoffs(before)
         outdated = resizer.outdated_containers(self.pod, self.containers)
-        if ("resize", "") in self._running_actions or now < resizer.due:
-            return resizer.wake_at()
-        if any(("kill", container.id) in self._running_actions for _, container in outdated):
-            return math.inf  # the end of the kill wakes the worker
-        if outdated:
-            self._spawn(("resize", ""), resizer.apply(self.pod, outdated))
-        elif resizer.progress is not None:
-            self._spawn(("resize", ""), resizer.finish(self.pod))
-        return resizer.wake_at()
+        is_killing = any(("kill", container.id) in self._running_actions for _, container in outdated)
+        if resizer.progress is not None and now >= resizer.apply_at and not is_killing:
+            self._spawn_once("resize", "", partial(resizer.advance, self.pod, outdated, resizer.progress))
+        return resizer.wake_at(now)
 
     # Volumes
 

@@ -37,6 +37,7 @@ from ..log_store.search import CONTENT_TYPE, TooManySearches
 from ..node.machine import Machine, read_cpu_ns
 from ..pods.container_start import log_path
 from ..pods.podspec import AGENT_LABEL, NodeFacts, cgroup, every_container
+from ..pods.status import RESTARTING_ALL, restart_count
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from ..volumes import in_disk_thread
 from . import host_logs, metrics
@@ -251,9 +252,13 @@ class Handlers:
         where = f'container "{name}" in pod "{view.pod["metadata"]["name"]}"'
         if previous:
             # Follow `lastState`. During a back-off, it names the container that exited most recently.
-            terminated = (_container_status(view.pod, name).get("lastState") or {}).get("terminated") or {}
+            status = _container_status(view.pod, name)
+            terminated = (status.get("lastState") or {}).get("terminated") or {}
             last = terminated.get("containerID") or ""
             found = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
+            if terminated.get("reason") == RESTARTING_ALL["reason"]:  # This state has no id.
+                runs = (c for c in view.containers.values() if c.name == name)
+                found = [c for c in runs if restart_count(c) == status["restartCount"] - 1]
             if not found:
                 raise ValueError(f"previous terminated {where} not found")
             return found[0]

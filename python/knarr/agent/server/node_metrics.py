@@ -9,11 +9,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr.kits import process_metrics
+from knarr.kits.api_level import KUBERNETES
 from knarr.kits.prometheus import Family, Sample, gauge, render_text
+from knarr.kits.text.gofmt import format_go_duration
 from knarr.network.service_proxy import metrics as network
 
 from .. import metrics as recorded
-from ..config import LEVEL, AgentConfig
+from ..config import AgentConfig
 from ..node.machine import eviction_thresholds
 from ..pods.table import PodTable
 from ..runtime import ContainerState
@@ -29,7 +31,7 @@ def render(config: AgentConfig, table: PodTable, events_dropped: int, logs: Mapp
     """Render /metrics. logs: the log store's values, by series name with labels."""
     dropped = [Sample({}, events_dropped)]
     families = [
-        process_metrics.build_info(process_metrics.version(LEVEL.removeprefix("v"))),
+        process_metrics.build_info(process_metrics.version(KUBERNETES)),
         gauge("kubelet_node_name", "The node's name, as a label.", 1, node=config.node_name),
         Family("knarr_agent_events_dropped_total", "counter", "Events that were not sent.", dropped),
         *_pod_metrics(table),
@@ -106,6 +108,7 @@ def configz(config: AgentConfig, cgroup_driver: str) -> dict[str, Any]:
         "cgroupDriver": cgroup_driver,
         "maxPods": config.max_pods,
         "podPidsLimit": config.pod_max_pids or -1,
+        "crashLoopBackOff": {"maxContainerRestartPeriod": format_go_duration(config.max_container_restart_period)},
         "evictionHard": eviction_thresholds(config),
         "systemReserved": dict(config.system_reserved),
         "allowedUnsafeSysctls": list(config.allowed_unsafe_sysctls),

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
+from knarr.kits.api_level import API_LEVEL
 from knarr.kits.tasks import describe_error
 
 from ...runtime import Runtime, RuntimeCallError
@@ -47,7 +48,7 @@ async def _run(
             host, port = target_host(action, ip), resolve_port(action["port"], container)
         except ValueError as error:
             raise HookError(str(error)) from None
-        where = (host, port, 3600.0, "kube-lifecycle/1.34")
+        where = (host, port, 3600.0, f"kube-lifecycle/{API_LEVEL}")
         outcome = await http_get(action, *where)
         if PLAIN_HTTP_ERROR in outcome.text:
             # Retry without TLS, and drop the Authorization header so that it is not sent in clear text.

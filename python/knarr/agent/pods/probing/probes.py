@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from knarr.kits.api_level import API_LEVEL
 from knarr.kits.tasks import TaskSet
 
 from ...pools import Pools
@@ -209,7 +210,7 @@ async def run_probe(
         reached = await runtime.probe_tcp(host, port, timeout)
         if reached is not None:
             return ProbeResult(reached, "")
-        return await http_get(action, host, port, timeout, "kube-probe/1.34")
+        return await http_get(action, host, port, timeout, f"kube-probe/{API_LEVEL}")
     if action := spec.get("tcpSocket"):
         port = resolve_port(action["port"], container)
         host = target_host(action, target.ip)

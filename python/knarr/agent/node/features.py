@@ -1,0 +1,26 @@
+"""What the Node's status says about the agent's abilities."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ..host.files import read_or_empty
+
+DECLARED_FEATURES = (
+    "InPlacePodLevelResourcesVerticalScaling",
+    "InPlacePodVerticalScalingInitContainers",
+    "RestartAllContainersOnContainerExits",
+)
+"""The scheduler and the admission of resizes keep pods that need one of these away from older agents."""
+
+
+def is_in_user_namespace() -> bool:
+    """The host's own namespace maps all user ids. A kernel without user namespaces lacks the file."""
+    return read_or_empty("/proc/self/uid_map").split() not in ([], ["0", "0", "4294967295"])
+
+
+def without_features(status: Mapping[str, Any]) -> dict[str, Any]:
+    """Remove the fields that masters drop until all of them are upgraded."""
+    info = {key: value for key, value in status["nodeInfo"].items() if key != "runningInUserNamespace"}
+    return {key: value for key, value in status.items() if key != "declaredFeatures"} | {"nodeInfo": info}

@@ -1,0 +1,114 @@
+"""Decides by restart policies and rules whether a container, or the whole pod, runs again. Pure.
+
+A rule with the action RestartAllContainers restarts the pod in its sandbox:
+
+    exit matches --> all runs are recorded as superseded --> those that run are killed --> init containers start
+
+Superseded runs count as if they had never happened, except for restart counts, back-offs and logs. The record is on
+disk before the first kill, so an agent that restarts at any point finds either the exit or the record.
+
+Source: Kubernetes, pkg/api/v1/pod/util.go (ContainerShouldRestart), pkg/kubelet/container/helpers.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ..runtime import Container, ContainerState
+from .observed import ObservedState, is_deleting
+from .resources import init_and_main_containers, is_sidecar
+
+OOM_KILLED = "OOMKilled"
+RESTART_ALL = "RestartAllContainers"
+
+
+def restart_policy(pod: Mapping[str, Any], container: Mapping[str, Any]) -> str:
+    return str(container.get("restartPolicy") or pod["spec"].get("restartPolicy", "Always"))
+
+
+def _rule_action(container: Mapping[str, Any], exit_code: int) -> str:
+    """Return the action of the first rule that matches, or ""."""
+    for rule in container.get("restartPolicyRules") or ():
+        codes = rule.get("exitCodes") or {}
+        if codes.get("operator") == ("In" if exit_code in (codes.get("values") or ()) else "NotIn"):
+            return str(rule["action"])
+    return ""
+
+
+def restarts_after(pod: Mapping[str, Any], container: Mapping[str, Any], exit_code: int, failed: bool = False) -> bool:
+    """Whether the container runs again after this exit. With `failed`, even the code 0 counts as a failure."""
+    policy = restart_policy(pod, container)
+    by_policy = policy == "Always" or (policy == "OnFailure" and (failed or exit_code != 0))
+    return by_policy or bool(_rule_action(container, exit_code))
+
+
+def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], current: Container | None) -> bool:
+    """Whether a stopped container should be started (again)."""
+    if is_deleting(pod):
+        return False
+    if current is None or current.state in (ContainerState.CREATED, ContainerState.UNKNOWN):
+        return True
+    return current.state is ContainerState.EXITED and restarts_after(pod, container, current.exit_code)
+
+
+def runs_once(pod: Mapping[str, Any]) -> bool:
+    """Whether nothing in the spec allows a main container to run a second time."""
+    return (
+        pod["spec"].get("restartPolicy") == "Never"
+        and all(
+            restart_policy(pod, c) == "Never" and not c.get("restartPolicyRules") for c in pod["spec"]["containers"]
+        )
+        and not can_restart_all(pod)
+    )
+
+
+def has_init_failed(pod: Mapping[str, Any], name: str, observed: ObservedState) -> bool:
+    """Whether an exited init container has failed. An OOM kill is a failure even with exit code 0, unless the runtime
+    reported it only after the next container had started."""
+    current = observed.current(name)
+    if current is None or current.reason != OOM_KILLED or current.exit_code != 0:
+        return current is not None and current.exit_code != 0
+    names = [each["name"] for each in init_and_main_containers(pod)]
+    later = (observed.current(each) for each in names[names.index(name) + 1 :])
+    return not any(each is not None and each.sandbox_id == current.sandbox_id for each in later)
+
+
+def init_failed_permanently(pod: Mapping[str, Any], observed: ObservedState) -> bool:
+    return any(
+        _has_exited_for_good(pod, container, observed, failed=True)
+        and has_init_failed(pod, container["name"], observed)
+        for container in pod["spec"].get("initContainers") or ()
+        if not is_sidecar(container)
+    )
+
+
+def _has_exited_for_good(
+    pod: Mapping[str, Any], container: Mapping[str, Any], observed: ObservedState, failed: bool = False
+) -> bool:
+    code = _own_exit_code(container["name"], observed)
+    return code is not None and not restarts_after(pod, container, code, failed)
+
+
+def _own_exit_code(name: str, observed: ObservedState) -> int | None:
+    """Return None unless the container has exited, and the node did not kill it in order to restart it."""
+    current = observed.current(name)
+    if current is None or current.state is not ContainerState.EXITED or name in observed.restarting:
+        return None
+    return current.exit_code
+
+
+def can_restart_all(pod: Mapping[str, Any]) -> bool:
+    rules = (rule for each in init_and_main_containers(pod) for rule in each.get("restartPolicyRules") or ())
+    return any(rule["action"] == RESTART_ALL for rule in rules)
+
+
+def must_restart_all(pod: Mapping[str, Any], observed: ObservedState) -> bool:
+    """Whether an exit asks for a restart of the pod that has not begun yet."""
+    with_rules = (each for each in init_and_main_containers(pod) if each.get("restartPolicyRules"))
+    exits = ((each, _own_exit_code(each["name"], observed)) for each in with_rules)
+    if not any(code is not None and _rule_action(each, code) == RESTART_ALL for each, code in exits):
+        return False
+    # The node stops the sidecars of a finished pod. Their exit codes must not revive it.
+    is_done = all(_has_exited_for_good(pod, each, observed) for each in pod["spec"]["containers"])
+    return not is_done and not init_failed_permanently(pod, observed)
