@@ -136,6 +136,10 @@ def outcome(response: Answer, sent: Object, stored: Object | None = None) -> lis
     allocated = {str(each): f"<{path}>" for path, each in flat(stored or {}) if ALLOCATED.fullmatch(path)}
     if response.code >= 300:
         causes = body.get("details", {}).get("causes") or [{"field": response.code, "message": body["message"]}]
+        causes = [
+            {"field": each["reason"], "message": body["message"]} if each.keys() == {"reason"} else each
+            for each in causes
+        ]
         # Kubernetes prints Go's structs, as values and as differences on further lines.
         lines = [re.sub(r"value: \[?\{.*\}\]?", "value: OBJECT", each["message"].split("\n")[0]) for each in causes]
         lines = [f"error {cause.get('field')}: {line}" for cause, line in zip(causes, lines, strict=True)]
@@ -236,6 +240,9 @@ def prepare(target: Target) -> None:
         target.post(f"/api/v1/namespaces/{NAMESPACE}/serviceaccounts", {"metadata": {"name": name}})
     growing = {"metadata": {"name": "growing"}, "provisioner": "example.com/disk", "allowVolumeExpansion": True}
     target.post("/apis/storage.k8s.io/v1/storageclasses", growing)
+    for system in ("linux", "windows"):
+        metadata = {"name": system, "labels": {"kubernetes.io/os": system}}
+        target.post("/api/v1/nodes", {"metadata": metadata, "status": {"capacity": {"cpu": "2", "memory": "1Gi"}}})
 
 
 def recorded() -> dict[str, dict[str, list[str]]]:

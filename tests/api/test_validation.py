@@ -33,8 +33,6 @@ DIFFERENT = (
     r'PersistentVolumeClaim update bound: spec.resources.requests="<removed>"',
     # Kubernetes checks the range of node ports too, but not in a dry run.
     r"Service .* load balancer: spec.(healthCheckNodePort|ports.0.nodePort)=(-1|7|2147483647)$",
-    # Kubernetes drops an image volume silently. knarr keeps it, and the node reports that it cannot mount it.
-    r"Pod create local volumes: spec.volumes.0.image=",
     # knarr treats "" as absent in the one, and leaves null in the other.
     r'Pod create spec: spec.preemptionPolicy=""',
     r'Pod create probes: .*grpc(.service="<removed>"|=\{\})',

@@ -165,9 +165,12 @@ def meta_template() -> Node:
     return node("rule", "meta", step="template")
 
 
-def immutable(detail: str | None = None, *, forbidden: bool = False, once_set: bool = False) -> Node:
-    """The value must not change; with `once_set` it may be set if it was absent."""
-    return node("rule", "immutable", detail=detail, forbidden=forbidden, once_set=once_set)
+def immutable(
+    detail: str | None = None, *, forbidden: bool = False, once_set: bool = False, hide_value: bool = False
+) -> Node:
+    """The value must not change; with `once_set` it may be set if it was absent. With `hide_value`, the error
+    shows null instead of the value."""
+    return node("rule", "immutable", detail=detail, forbidden=forbidden, once_set=once_set, hide_value=hide_value)
 
 
 def each_new(*rules: Node) -> Node:
@@ -203,7 +206,7 @@ def _finalizer_name_rule() -> Node:
     return first(text("qualifiedName", empty=True), when(not_(standard), unqualified))
 
 
-# Maps the first release's names of native rules, which took no arguments, to their current equivalents.
+# Maps earlier releases' names of native rules, which took no arguments, to their current equivalents.
 _RENAMED: dict[str, Callable[[], Node]] = {
     "containerResources": lambda: native("resources"),
     "envFieldRef": lambda: native("fieldRef"),
@@ -214,6 +217,8 @@ _RENAMED: dict[str, Callable[[], Node]] = {
     "headlessNodePort": lambda: _headless_error("NodePort"),
     "podNameWarning": lambda: native("nameWarning", becomes="the Pod's hostname"),
     "podResources": lambda: native("resources", pod=True),
+    "sameAttachment": immutable,
+    "sameParent": immutable,
     "strategyType": lambda: native("strategyType", types=["Recreate", "RollingUpdate"]),
     "templateLabelsOfMap": lambda: native("templateLabels", map=True),
     "volumeFieldRef": lambda: native("fieldRef", volume=True),

@@ -1,4 +1,4 @@
-//! Warnings about IP addresses and ranges that are accepted for historical reasons, such as `010.0.0.1`.
+//! Warnings about IP addresses and ranges in a non-standard form, such as a stored `010.0.0.1`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -10,11 +10,13 @@ use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives { rules: &[("cidrWarnings", Rule::Plain(warn_about_cidr))], ..Natives::NONE };
 
-const DEPRECATION_NOTICE: &str = "will be considered invalid in a future Kubernetes release";
+/// Parses an address that all parsers read the same way: it has no leading zeros and is not IPv4-mapped IPv6.
+pub fn parse_unambiguous_ip(text: &str) -> Option<IpAddr> {
+    text.parse::<IpAddr>().ok().filter(|address| *address == address.to_canonical())
+}
 
-/// Whether all parsers read the address the same way: it has no leading zeros and is not IPv4-mapped IPv6.
 pub fn is_unambiguous_ip(text: &str) -> bool {
-    text.parse::<IpAddr>().is_ok_and(|address| address == address.to_canonical())
+    parse_unambiguous_ip(text).is_some()
 }
 
 pub fn warn_about_ip(text: &str, path: &Path<'_>, warnings: &mut Vec<FieldError>) {
@@ -22,7 +24,7 @@ pub fn warn_about_ip(text: &str, path: &Path<'_>, warnings: &mut Vec<FieldError>
     let Some(canonical) = canonical.filter(|canonical| canonical != text) else { return };
     let message = match is_unambiguous_ip(text) {
         true => format!("IPv6 address {text:?} should be in RFC 5952 canonical format ({canonical:?})"),
-        false => format!("non-standard IP address {text:?} {DEPRECATION_NOTICE}: use {canonical:?}"),
+        false => format!("non-standard IP address {text:?} is invalid: use {canonical:?}"),
     };
     warnings.push(FieldError::invalid(path.text(), Value::Null, message));
 }
@@ -47,7 +49,7 @@ fn warn_about_cidr(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
         ));
     }
     if !is_unambiguous_ip(given) || length != prefix.to_string() {
-        warn(format!("non-standard CIDR value {text:?} {DEPRECATION_NOTICE}: use {network:?}"));
+        warn(format!("non-standard CIDR value {text:?} is invalid: use {network:?}"));
     } else if first == address && network != text {
         warn(format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({network:?})"));
     }

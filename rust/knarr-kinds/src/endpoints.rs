@@ -9,6 +9,8 @@ use knarr_schema::table::cells::{join_truncated, number};
 use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::Value;
 
+use crate::addresses::parse_unambiguous_ip;
+
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("endpointAddress", Rule::Plain(validate_endpoint_ip)),
@@ -26,9 +28,9 @@ pub const NATIVES: Natives = Natives {
 fn validate_endpoint_ip(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     let path = scope.path.text();
-    match formats::parse_ip_sloppy(text) {
+    match parse_unambiguous_ip(text) {
         Some(ip) => reject_special_ip(ip, text, &path, errors),
-        None => check_format(formats::validate_legacy_ip, text, scope.path, errors),
+        None => check_format(formats::validate_unambiguous_ip, text, scope.path, errors),
     }
 }
 
@@ -61,7 +63,7 @@ fn validate_slice_addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let path = place.field("addresses");
         let addresses = one.get("addresses").and_then(Value::as_list).unwrap_or(&[]);
         if addresses.is_empty() {
-            errors.push(FieldError::required(path.text(), "must contain at least 1 address"));
+            errors.push(FieldError::required(path.text(), ""));
         } else if addresses.len() > 100 {
             errors.push(FieldError::too_many(path.text(), addresses.len(), 100));
         }
@@ -71,8 +73,8 @@ fn validate_slice_addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             match kind {
                 "FQDN" => validate_fqdn(text, &place, errors),
                 "IPv4" | "IPv6" => {
-                    let Some(ip) = formats::parse_ip_sloppy(text) else {
-                        check_format(formats::validate_legacy_ip, text, &path.index(index), errors);
+                    let Some(ip) = parse_unambiguous_ip(text) else {
+                        check_format(formats::validate_unambiguous_ip, text, &path.index(index), errors);
                         continue;
                     };
                     if ip.is_ipv4() != (kind == "IPv4") {

@@ -75,7 +75,6 @@ fn validate_common_fields(scope: &Scope<'_>, names: &EventFieldNames, errors: &m
             errors.push(FieldError::invalid(scope.path.child("message"), "", "can have at most 1024 characters"));
         }
     }
-    check_format(formats::validate_dns1123_subdomain, namespace, &scope.path.field("namespace"), errors);
 }
 
 /// Checks an Event of events.k8s.io/v1: new Events must follow its rules, and only the series may change later.

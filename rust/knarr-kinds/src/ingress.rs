@@ -20,6 +20,7 @@ pub const NATIVES: Natives = Natives {
         ("ingress.hosts", hosts_cell),
         ("ingress.address", address_cell),
         ("ingress.ports", ports_cell),
+        ("ingressclass.name", class_name_cell),
         ("ingressclass.parameters", parameters_cell),
     ],
     plugins: &[("DefaultIngressClass", |settings| plugin_without_settings(settings, DefaultIngressClass))],
@@ -35,6 +36,12 @@ const HOSTS_SHOWN: usize = 3;
 
 fn annotated_class(ingress: &Value) -> Option<&str> {
     ingress.path(&["metadata", "annotations", CLASS_ANNOTATION]).and_then(Value::as_str)
+}
+
+fn class_name_cell(row: &Row<'_>) -> Value {
+    let name = row.object.str_at(&["metadata", "name"]);
+    let is_default = crate::annotation(row.object, DEFAULT_ANNOTATION) == Some("true");
+    if is_default { format!("{name} (default)").into() } else { name.into() }
 }
 
 fn class_name(ingress: &Value) -> Option<&str> {

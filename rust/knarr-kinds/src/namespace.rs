@@ -85,7 +85,7 @@ fn is_namespace_request(request: &AdmissionRequest<'_>) -> bool {
 impl Plugin for NamespaceLifecycle {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<ObjectQuery>) {
         let inside = !request.namespace.is_empty() && !is_namespace_request(request);
-        if pass == Pass::Mutate && inside && request.operation != Operation::Delete {
+        if pass == Pass::Mutate && inside && request.operation == Operation::Create {
             reads.push(ObjectQuery::new("", "namespaces", "", request.namespace));
         }
     }
@@ -98,13 +98,13 @@ impl Plugin for NamespaceLifecycle {
             }
             return Ok(());
         }
-        if request.namespace.is_empty() || request.operation == Operation::Delete {
+        if request.namespace.is_empty() || request.operation != Operation::Create {
             return Ok(());
         }
         let Some(namespace) = find_object(reads, "namespaces", request.namespace) else {
             return Err(not_found("namespaces", request.namespace));
         };
-        if request.operation != Operation::Create || namespace.str_at(&["status", "phase"]) != "Terminating" {
+        if namespace.str_at(&["status", "phase"]) != "Terminating" {
             return Ok(());
         }
         let name = request.namespace;

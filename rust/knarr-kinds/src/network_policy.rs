@@ -36,7 +36,7 @@ fn validate_end_port(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (Value::Int(first), Value::Int(last)) = (scope.get("port"), scope.get("endPort")) else { return };
     let place = scope.path.child("endPort");
     if last < first {
-        errors.push(FieldError::invalid(place.clone(), *first, "must be greater than or equal to `port`"));
+        errors.push(FieldError::invalid(place.clone(), *last, "must be greater than or equal to `port`"));
     }
     if !(1..=65535).contains(last) {
         errors.push(FieldError::invalid(place, *last, "must be between 1 and 65535, inclusive"));
@@ -76,19 +76,17 @@ fn validate_ip_block(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if cidr.is_empty() {
         return errors.push(FieldError::required(scope.path.child("cidr"), ""));
     }
-    check_format(formats::validate_cidr, cidr, &scope.path.field("cidr"), errors);
+    check_format(formats::validate_unambiguous_cidr, cidr, &scope.path.field("cidr"), errors);
     let Some(whole) = Network::parse(cidr) else { return };
     let list = scope.path.field("except");
     for (index, except) in scope.get("except").items().iter().enumerate() {
         let (except, place) = (except.as_str().unwrap_or(""), list.index(index).text());
-        let messages = formats::validate_cidr(except);
-        if messages.is_empty()
+        check_format(formats::validate_unambiguous_cidr, except, &list.index(index), errors);
+        if formats::validate_cidr(except).is_empty()
             && Network::parse(except).is_some_and(|except| !whole.contains(except) || whole.bits >= except.bits)
         {
             errors.push(FieldError::invalid(place, except, "must be a strict subset of `cidr`"));
-            continue;
         }
-        errors.extend(messages.into_iter().map(|message| FieldError::invalid(place.clone(), except, message)));
     }
 }
 
@@ -124,9 +122,7 @@ fn warn_about_cidr(place: &str, given: &str, warnings: &mut Vec<FieldError>) {
     let standard = crate::addresses::is_unambiguous_ip(address) && (bits == "0" || !bits.starts_with('0'));
     if !standard {
         let canonical = quote(&canonical);
-        warn(format!(
-            "non-standard CIDR value {shown} will be considered invalid in a future Kubernetes release: use {canonical}"
-        ));
+        warn(format!("non-standard CIDR value {shown} is invalid: use {canonical}"));
     } else if !ambiguous && given != canonical {
         warn(format!("IPv6 CIDR value {shown} should be in RFC 5952 canonical format ({})", quote(&canonical)));
     }

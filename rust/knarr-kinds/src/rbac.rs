@@ -24,7 +24,7 @@ fn validate_role_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         return;
     }
     let shown = value!({"APIGroup": scope.text("apiGroup"), "Kind": scope.text("kind"), "Name": scope.text("name")});
-    errors.push(FieldError::invalid(scope.path.text(), shown, "cannot change roleRef"));
+    errors.push(FieldError::invalid(scope.path.text(), shown, "field is immutable"));
 }
 
 fn role_cell(row: &Row<'_>) -> Value {

@@ -11,7 +11,6 @@ use std::net::Ipv4Addr;
 use knarr_schema::behavior::{AllocationChanges, Behavior, Cluster, Refusal};
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
-use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_schema::{check_format, metadata};
@@ -19,13 +18,12 @@ use knarr_value::{Value, value};
 
 use crate::network::Network;
 use crate::service::ip_key;
-use crate::{format_as_go_struct, text};
+use crate::text;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("serviceCidrs", Rule::Plain(validate_ranges)),
         ("serviceCidrsUpdate", Rule::Plain(validate_changed_ranges)),
-        ("sameParent", Rule::Plain(validate_parent_unchanged)),
     ],
     cells: &[("ipaddress.parent", parent_cell)],
     behaviors: &[
@@ -151,18 +149,6 @@ fn validate_changed_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     if new.len() > old.len() {
         validate_ranges(scope, errors);
-    }
-}
-
-/// Rejects a change of an IPAddress's `parentRef`.
-fn validate_parent_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    if scope.old.is_some_and(|old| !semantic_eq(scope.value, old)) {
-        let fields = [("Group", "group"), ("Resource", "resource"), ("Namespace", "namespace"), ("Name", "name")];
-        let shown = match scope.value {
-            Value::Null => Value::Null,
-            parent => format_as_go_struct(parent, &fields.map(|(go, json)| (go, json, "".into()))),
-        };
-        errors.push(FieldError::invalid(scope.path.text(), shown, IMMUTABLE));
     }
 }
 

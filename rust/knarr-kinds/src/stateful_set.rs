@@ -5,10 +5,14 @@ use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, Natives};
 use knarr_value::{Value, value};
 
+use crate::workload::{int_or_percent_value, validate_percent_bounds};
 use crate::{list, text};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("statefulSetStrategy", Rule::Plain(validate_strategy))],
+    rules: &[
+        ("statefulSetStrategy", Rule::Plain(validate_strategy)),
+        ("statefulSetMaxUnavailable", Rule::Plain(validate_max_unavailable)),
+    ],
     steps: &[("claimedVolumes", add_claim_volumes)],
     ..Natives::NONE
 };
@@ -20,7 +24,7 @@ fn validate_strategy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         Value::Null => Value::Null,
         given => {
             let partition = given.get("partition").cloned().unwrap_or(Value::Int(0));
-            value!({"Partition": (partition), "MaxUnavailable": null})
+            value!({"Partition": (partition), "MaxUnavailable": (given.get("maxUnavailable").cloned())})
         }
     };
     match (scope.text("type"), rolling) {
@@ -33,6 +37,15 @@ fn validate_strategy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             let shown = value!({"Type": (other), "RollingUpdate": (rolling)});
             errors.push(FieldError::invalid(scope.path.text(), shown, "must be 'RollingUpdate' or 'OnDelete'"));
         }
+    }
+}
+
+/// Checks that the `maxUnavailable` of a rolling update is a positive number or a percentage from 1 to 100.
+fn validate_max_unavailable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    const FIELD: &str = "maxUnavailable";
+    validate_percent_bounds(scope, &[FIELD], errors);
+    if let Some(value) = scope.value.get(FIELD).filter(|value| int_or_percent_value(value) == 0) {
+        errors.push(FieldError::invalid(scope.path.child(FIELD), value.clone(), "cannot be 0"));
     }
 }
 

@@ -24,7 +24,7 @@ pub const NATIVES: Natives = Natives {
         ("csiNodeDrivers", Rule::Plain(validate_node_drivers)),
         ("attachedMetadata", Rule::Plain(validate_attachment_metadata)),
         ("attachmentError", Rule::Plain(validate_attachment_error)),
-        ("sameAttachment", Rule::Plain(validate_attachment_unchanged)),
+        ("attacherName", Rule::Plain(validate_attacher_name)),
         ("topologyWarnings", Rule::Plain(warn_about_topology)),
     ],
     steps: &[("noDrivers", clear_empty_drivers)],
@@ -42,13 +42,23 @@ const NODE_ID_MAX: usize = 256;
 pub fn validate_driver_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     if name.is_empty() {
-        errors.push(FieldError::required(path.clone(), ""));
+        return errors.push(FieldError::required(path, ""));
     }
     if name.len() > 63 {
         errors.push(FieldError::too_long(path.clone(), 63));
     }
     for message in formats::validate_dns1123_subdomain(&name.to_lowercase()) {
         errors.push(FieldError::invalid(path.clone(), name, message));
+    }
+}
+
+/// Validates a VolumeAttachment's driver name. Kubernetes words these errors differently from those of other drivers.
+fn validate_attacher_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let name = scope.value.as_str().unwrap_or("");
+    check_format(formats::validate_caseless_long_name, name, scope.path, errors);
+    if name.chars().count() > 63 {
+        let detail = "may not be more than 63 characters".to_owned();
+        errors.push(FieldError { detail, ..FieldError::too_long(scope.path.text(), 63) });
     }
 }
 
@@ -106,7 +116,7 @@ fn clear_empty_drivers(node: &mut Value, _: Option<&Value>) {
     }
 }
 
-/// Checks that a CSINode's drivers are well formed and unique, and that existing entries are unchanged.
+/// Checks that a CSINode's drivers are well formed and unique, and that existing entries change only in `allocatable`.
 fn validate_node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let drivers = scope.value.items();
     let mut seen = BTreeSet::new();
@@ -131,7 +141,7 @@ fn validate_node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     let olds = crate::index_by_field(scope.old.and_then(Value::as_list).unwrap_or(&[]), "name");
     for new in drivers {
-        if olds.get(text(new, "name")).is_some_and(|old| !semantic_eq(new, old)) {
+        if olds.get(text(new, "name")).is_some_and(|old| !semantic_eq(&format_driver(new), &format_driver(old))) {
             errors.push(FieldError::invalid(scope.path.text(), format_driver(new), "field is immutable"));
         }
     }
@@ -152,15 +162,12 @@ fn validate_node_driver(driver: &Value, place: &Path<'_>, errors: &mut Vec<Field
     }
 }
 
+/// Formats the immutable fields of a driver like Go's internal struct.
 fn format_driver(driver: &Value) -> Value {
-    let allocatable = match driver.get("allocatable") {
-        None | Some(Value::Null) => Value::Null,
-        Some(allocatable) => format_as_go_struct(allocatable, &[("Count", "count", Value::Null)]),
-    };
     let fields =
         [("Name", "name", "".into()), ("NodeID", "nodeID", "".into()), ("TopologyKeys", "topologyKeys", Value::Null)];
     let mut shown = format_as_go_struct(driver, &fields);
-    shown.set_path(&["Allocatable"], allocatable);
+    shown.set_path(&["Allocatable"], Value::Null);
     shown
 }
 
@@ -171,24 +178,10 @@ fn validate_attachment_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>)
     }
 }
 
-/// Checks the length of an attachment's error. As in Kubernetes, the message quotes the metadata's limit.
+/// Checks the length of an attachment's error.
 fn validate_attachment_error(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.text("message").len() > ERROR_BYTES_MAX {
-        errors.push(FieldError::too_long(scope.path.child("message"), MAP_BYTES_MAX));
-    }
-}
-
-/// Rejects a change of a VolumeAttachment's spec. The error prints Go's internal struct.
-fn validate_attachment_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    if scope.old.is_some_and(|old| !semantic_eq(scope.value, old)) {
-        let source = [
-            ("PersistentVolumeName", "persistentVolumeName", Value::Null),
-            ("InlineVolumeSpec", "inlineVolumeSpec", Value::Null),
-        ];
-        let mut shown = format_as_go_struct(scope.value, &[("Attacher", "attacher", "".into())]);
-        shown.set_path(&["Source"], format_as_go_struct(scope.get("source"), &source));
-        shown.set_path(&["NodeName"], scope.text("nodeName"));
-        errors.push(FieldError::invalid(scope.path.text(), shown, "field is immutable"));
+        errors.push(FieldError::too_long(scope.path.child("message"), ERROR_BYTES_MAX));
     }
 }
 

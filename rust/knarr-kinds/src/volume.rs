@@ -1,6 +1,7 @@
 //! PersistentVolume, PersistentVolumeClaim and StorageClass: which updates are allowed, table cells, and their
 //! admission plugins. `claim.rs` has the rules for a claim's spec.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use knarr_schema::admission::{
@@ -10,7 +11,7 @@ use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
-use knarr_schema::{FieldError, Natives, check_format, formats};
+use knarr_schema::{Behavior, FieldError, Natives, check_format, formats};
 use knarr_value::{Quantity, Value};
 
 use crate::pod::update::format_spec_diff;
@@ -46,6 +47,7 @@ pub const NATIVES: Natives = Natives {
         ("PersistentVolumeClaimResize", |settings| plugin_without_settings(settings, PersistentVolumeClaimResize)),
         ("StorageObjectInUseProtection", |settings| plugin_without_settings(settings, StorageObjectInUseProtection)),
     ],
+    behaviors: &[("storageClass", |_| Ok(Box::new(StorageClassBehavior)))],
     ..Natives::NONE
 };
 
@@ -289,6 +291,21 @@ fn class_name_cell(row: &Row<'_>) -> Value {
     if is_default(row.object) { format!("{name} (default)").into() } else { name.into() }
 }
 
+/// Of several default classes, the greatest by this key applies: the newest, and then the first by name.
+fn precedence(class: &Value) -> (String, Reverse<String>) {
+    let field = |name: &str| class.str_at(&["metadata", name]).to_owned();
+    (field("creationTimestamp"), Reverse(field("name")))
+}
+
+struct StorageClassBehavior;
+
+impl Behavior for StorageClassBehavior {
+    fn default_position(&self, classes: &mut dyn Iterator<Item = Value>) -> Option<usize> {
+        let defaults = classes.enumerate().filter(|(_, class)| is_default(class));
+        defaults.max_by_key(|(_, class)| precedence(class)).map(|(position, _)| position)
+    }
+}
+
 /// Gives a claim without a class the default StorageClass, or the newest of several defaults.
 struct DefaultStorageClass;
 
@@ -306,11 +323,9 @@ impl Plugin for DefaultStorageClass {
 
     fn mutate(&self, request: &AdmissionRequest<'_>, claim: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         if request.operation == Operation::Create && !has_class(claim) {
-            let name = |class: &Value| class.str_at(&["metadata", "name"]).to_owned();
-            let created = |class: &Value| class.str_at(&["metadata", "creationTimestamp"]).to_owned();
             let defaults = find_objects(reads, CLASSES).filter(|class| is_default(class));
-            if let Some(class) = defaults.max_by_key(|class| (created(class), std::cmp::Reverse(name(class)))) {
-                claim.set_path(&["spec", "storageClassName"], name(class));
+            if let Some(class) = defaults.max_by_key(|class| precedence(class)) {
+                claim.set_path(&["spec", "storageClassName"], class.str_at(&["metadata", "name"]));
             }
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use knarr_base::WallTime;
-use knarr_value::{TypeTable, Value};
+use knarr_value::{Str, TypeTable, Value};
 
 use crate::error::FieldError;
 
@@ -19,6 +19,12 @@ pub trait Cluster {
     fn reserved_keys(&self, prefix: &str) -> Vec<String>;
     /// Returns this server's possibly stale copy of a cluster-scoped object of the core group.
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>>;
+    /// Returns those labels of such an object that have one of `keys`. A server does not parse the object for this.
+    fn labels(&self, plural: &str, name: &str, keys: &[&str]) -> Vec<(Str, Str)> {
+        let Some(object) = self.object(plural, name) else { return Vec::new() };
+        let find = |key: &str| Some((key.into(), object.path(&["metadata", "labels", key])?.as_str()?.into()));
+        keys.iter().copied().filter_map(find).collect()
+    }
     fn random(&self) -> u64;
 }
 
@@ -69,6 +75,23 @@ pub enum DeleteAction {
 
 /// Kind-specific hooks for writing and deleting objects.
 pub trait Behavior: Send + Sync {
+    /// Fills in values that come from the clock or from other objects. It runs after the mutating plugins and before
+    /// webhooks. When a subresource is created, `new` is the request's body.
+    fn mutate(
+        &self,
+        _cluster: &dyn Cluster,
+        _new: &mut Value,
+        _old: Option<&Value>,
+        _subresource: &str,
+        _now: WallTime,
+    ) {
+    }
+
+    /// Validates an object that [`Self::create_subresource`] has changed.
+    fn validate_parent(&self, _cluster: &dyn Cluster, _object: &Value) -> Result<(), Refusal> {
+        Ok(())
+    }
+
     /// Allocates the cluster-wide values that an object needs. `old` is the stored object on an update. `subresource`
     /// is empty for a write to the object itself.
     fn allocate(
@@ -98,6 +121,11 @@ pub trait Behavior: Send + Sync {
 
     /// Writes the values of its counters into an object, in the order of [`Self::counters`].
     fn report_counters(&self, _object: &mut Value, _counters: &[i64]) {}
+
+    /// Returns the position of the object that the table of a list marks as the default. `objects` decodes lazily.
+    fn default_position(&self, _objects: &mut dyn Iterator<Item = Value>) -> Option<usize> {
+        None
+    }
 
     /// Returns the grace period in seconds, given the one the client `asked` for. None means delete immediately.
     fn grace_seconds(&self, _object: &Value, _asked: Option<i64>) -> Option<i64> {

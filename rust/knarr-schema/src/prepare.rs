@@ -90,7 +90,12 @@ pub fn set_or_remove(value: &mut Value, path: &[Str], new: Value) {
 
 impl PrepareSteps {
     pub fn build(doc: &PrepareDoc, subresources: &[SubresourceDoc], library: &Library) -> Result<Self, CompileError> {
-        let split = |path: &str| path.split('.').map(Str::from).collect::<Vec<_>>();
+        // A last key that has dots stands in brackets: `metadata.annotations[example.com/a]`.
+        let split = |path: &str| -> Vec<Str> {
+            let (fields, key) =
+                path.split_once('[').map_or((path, None), |(fields, key)| (fields, key.strip_suffix(']')));
+            fields.split('.').chain(key).map(Str::from).collect()
+        };
         let changes = |one: &SubresourceDoc| match (one.changes.is_empty(), one.name.as_str()) {
             (true, "status") => Some((Str::from("status"), vec![split("status")])),
             (true, _) => None,

@@ -105,6 +105,10 @@ PODS: dict[str, tuple[Json, Json]] = {
             "containerStatuses": [state("a", terminated=ENDED), state("b", True, running=RUN)],
         },
     ),
+    "half-failed": (
+        {"containers": [*ONE, {"name": "b", "image": "i"}]},
+        {"phase": "Failed", "containerStatuses": [state("a", terminated=ENDED), state("b", terminated=CRASHED)]},
+    ),
     "gated": (
         {"readinessGates": [{"conditionType": "x/a"}, {"conditionType": "x/b"}], "schedulingGates": [{"name": "g/h"}]},
         {
@@ -384,7 +388,7 @@ OBJECTS: list[tuple[str, Json, Json | None]] = [
                 "bootID": "",
                 "kubeProxyVersion": "",
                 "operatingSystem": "",
-                "architecture": "",
+                "architecture": "arm64",
             },
         },
     ),
@@ -426,6 +430,17 @@ OBJECTS: list[tuple[str, Json, Json | None]] = [
         obj("policy/v1", "PodDisruptionBudget", "most", spec={"maxUnavailable": "25%"}),
         None,
     ),
+    (
+        "apis/networking.k8s.io/v1/ingressclasses",
+        obj(
+            "networking.k8s.io/v1",
+            "IngressClass",
+            "tables",
+            metadata={"labels": {"t": NS}, "annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}},
+            spec={"controller": "example.com/a"},
+        ),
+        None,
+    ),
 ]
 
 
@@ -453,7 +468,8 @@ def main(url: str, cert: str, key: str) -> None:
         now = time.time()
         table = json.loads(server.conn.getresponse().read())
         kind = table["rows"][0]["object"]["kind"]
-        tables[kind] = {"now": int(now * 1e6), "rows": [[r["cells"], r["object"]] for r in table["rows"]]}
+        rows = [[row["cells"], row["object"]] for row in table["rows"]]
+        tables[kind] = {"now": int(now * 1e6), "columns": table["columnDefinitions"], "rows": rows}
     text = ",\n".join(f"{json.dumps(k)}:{json.dumps(v, separators=(',', ':'))}" for k, v in tables.items())
     (pathlib.Path(__file__).parents[2] / "knarr-kinds" / "testdata" / "tables.json").write_text("{" + text + "}\n")
     server.call("PATCH", going, {"metadata": {"finalizers": None}}, TYPES["merge"])

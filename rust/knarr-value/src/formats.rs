@@ -21,6 +21,9 @@ pub const FORMATS: &[(&str, Format)] = &[
     ("dns1123SubdomainUnderscore", validate_underscore_subdomain),
     ("dns1035Label", validate_dns1035_label),
     ("wildcardDns1123Subdomain", validate_wildcard_subdomain),
+    ("shortName", validate_short_name),
+    ("longName", validate_long_name),
+    ("longNameCaseless", validate_caseless_long_name),
     ("qualifiedName", validate_qualified_name),
     ("labelValue", validate_label_value),
     ("cIdentifier", validate_c_identifier),
@@ -33,7 +36,9 @@ pub const FORMATS: &[(&str, Format)] = &[
     ("pathSegment", validate_path_segment),
     ("ip", validate_canonical_ip),
     ("ipSloppy", validate_legacy_ip),
+    ("ipUnambiguous", validate_unambiguous_ip),
     ("cidr", validate_cidr),
+    ("cidrUnambiguous", validate_unambiguous_cidr),
     ("cidrStrict", validate_canonical_cidr),
     ("notIp", validate_not_ip),
     ("localDescendingPath", validate_local_descending_path),
@@ -45,13 +50,21 @@ pub const FORMATS: &[(&str, Format)] = &[
     ("conditionReason", validate_condition_reason),
 ];
 
-fn max_len_error(n: usize) -> String {
-    format!("must be no more than {n} characters")
+fn max_bytes_error(max: usize) -> String {
+    format!("must be no more than {max} bytes")
+}
+
+/// Rewords the length error of [`check_length`] for the formats whose messages count bytes.
+fn with_length_in_bytes(value: &str, max: usize, mut messages: Vec<String>) -> Vec<String> {
+    if value.len() > max {
+        messages[0] = max_bytes_error(max);
+    }
+    messages
 }
 
 /// Starts a list of messages with the length error, if the value is longer than `max` bytes.
 fn check_length(value: &str, max: usize) -> Vec<String> {
-    if value.len() > max { vec![max_len_error(max)] } else { Vec::new() }
+    if value.len() > max { vec![format!("must be no more than {max} characters")] } else { Vec::new() }
 }
 
 fn regex_error(message: &str, expression: &str, examples: &[&str]) -> String {
@@ -111,6 +124,28 @@ pub fn validate_dns1123_subdomain(value: &str) -> Vec<String> {
     out
 }
 
+/// Validates a DNS label, with the messages of Kubernetes' declarative validation.
+pub fn validate_short_name(value: &str) -> Vec<String> {
+    with_length_in_bytes(value, 63, validate_dns1123_label(value))
+}
+
+/// Validates a DNS subdomain, with the messages of Kubernetes' declarative validation.
+pub fn validate_long_name(value: &str) -> Vec<String> {
+    with_length_in_bytes(value, 253, validate_dns1123_subdomain(value))
+}
+
+pub fn validate_caseless_long_name(value: &str) -> Vec<String> {
+    let mut out = with_length_in_bytes(value, 253, check_length(value, 253));
+    if !is_subdomain(&value.to_ascii_lowercase()) {
+        out.push(regex_error(
+            "an RFC 1123 subdomain must consist of alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character",
+            &format!("{LABEL_1123}(\\.{LABEL_1123})*"),
+            &["Example.com"],
+        ));
+    }
+    out
+}
+
 pub fn validate_underscore_subdomain(value: &str) -> Vec<String> {
     const LABEL: &str = "_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
     let mut out = check_length(value, 253);
@@ -162,13 +197,13 @@ pub fn validate_qualified_name(value: &str) -> Vec<String> {
             if first.is_empty() {
                 out.push("prefix part must be non-empty".into());
             } else {
-                out.extend(validate_dns1123_subdomain(first).into_iter().map(|m| format!("prefix part {m}")));
+                out.extend(validate_long_name(first).into_iter().map(|m| format!("prefix part {m}")));
             }
             name
         }
         (Some(_), Some(_)) => {
             out.push(format!(
-                "a qualified name {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
+                "a valid label key {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
                 regex_error(MESSAGE, QUALIFIED, EXAMPLES)
             ));
             return out;
@@ -177,7 +212,7 @@ pub fn validate_qualified_name(value: &str) -> Vec<String> {
     if name.is_empty() {
         out.push("name part must be non-empty".into());
     } else if name.len() > 63 {
-        out.push(format!("name part {}", max_len_error(63)));
+        out.push(format!("name part {}", max_bytes_error(63)));
     }
     if !is_qualified_name_part(name) {
         out.push(format!("name part {}", regex_error(MESSAGE, QUALIFIED, EXAMPLES)));
@@ -186,7 +221,7 @@ pub fn validate_qualified_name(value: &str) -> Vec<String> {
 }
 
 pub fn validate_label_value(value: &str) -> Vec<String> {
-    let mut out = check_length(value, 63);
+    let mut out = with_length_in_bytes(value, 63, check_length(value, 63));
     if !value.is_empty() && !is_qualified_name_part(value) {
         out.push(regex_error(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character",
@@ -336,7 +371,8 @@ pub fn canonical_ip(ip: std::net::IpAddr) -> String {
     ip.to_canonical().to_string()
 }
 
-pub fn validate_canonical_ip(value: &str) -> Vec<String> {
+/// Validates that all parsers read an address the same way: it has no leading zeros and is not IPv4-mapped.
+pub fn validate_unambiguous_ip(value: &str) -> Vec<String> {
     let Some(ip) = parse_ip_sloppy(value) else { return vec![NOT_AN_IP.into()] };
     let strict = value.parse::<std::net::IpAddr>();
     if strict.is_err() {
@@ -345,11 +381,22 @@ pub fn validate_canonical_ip(value: &str) -> Vec<String> {
     if matches!(ip, std::net::IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some()) {
         return vec!["must not be an IPv4-mapped IPv6 address".into()];
     }
-    let canonical = canonical_ip(ip);
+    Vec::new()
+}
+
+pub fn validate_canonical_ip(value: &str) -> Vec<String> {
+    let messages = validate_unambiguous_ip(value);
+    match value.parse() {
+        Ok(ip) if messages.is_empty() => check_canonical(value, &canonical_ip(ip)),
+        _ => messages,
+    }
+}
+
+fn check_canonical(value: &str, canonical: &str) -> Vec<String> {
     if canonical == value {
         Vec::new()
     } else {
-        vec![format!("must be in canonical form ({})", crate::error::quote(&canonical))]
+        vec![format!("must be in canonical form ({})", crate::error::quote(canonical))]
     }
 }
 
@@ -365,8 +412,8 @@ pub fn validate_cidr(value: &str) -> Vec<String> {
     if good { Vec::new() } else { vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".into()] }
 }
 
-/// Validates that a CIDR is in canonical form, without leading zeros or host bits.
-pub fn validate_canonical_cidr(value: &str) -> Vec<String> {
+/// Validates that a CIDR has no leading zeros, no IPv4-mapped address and no host bits.
+pub fn validate_unambiguous_cidr(value: &str) -> Vec<String> {
     let sloppy = validate_cidr(value);
     let Some((address, bits)) = value.split_once('/').filter(|_| sloppy.is_empty()) else { return sloppy };
     let (Ok(address), false) = (address.parse::<std::net::IpAddr>(), bits.len() > 1 && bits.starts_with('0')) else {
@@ -384,10 +431,15 @@ pub fn validate_canonical_cidr(value: &str) -> Vec<String> {
     if number.checked_shr(below).unwrap_or(0).checked_shl(below).unwrap_or(0) != number {
         return vec!["must not have bits set beyond the prefix length".into()];
     }
-    let canonical = format!("{address}/{bits}");
-    match canonical == value {
-        true => Vec::new(),
-        false => vec![format!("must be in canonical form ({})", crate::error::quote(&canonical))],
+    Vec::new()
+}
+
+pub fn validate_canonical_cidr(value: &str) -> Vec<String> {
+    let messages = validate_unambiguous_cidr(value);
+    let (address, bits) = value.split_once('/').unwrap_or_default();
+    match address.parse::<std::net::IpAddr>() {
+        Ok(address) if messages.is_empty() => check_canonical(value, &format!("{address}/{bits}")),
+        _ => messages,
     }
 }
 

@@ -4,4 +4,6 @@ base: {metadata: {name: example}}
 create: &examples
   driver:
     spec: {attachRequired: false, volumeLifecycleModes: [Ephemeral], fsGroupPolicy: File, tokenRequests: [{audience: a, expirationSeconds: 600}]}
+  tokens in secrets:
+    spec: {tokenRequests: [{audience: a}], serviceAccountTokenInSecrets: true, nodeAllocatableUpdatePeriodSeconds: 10}
 update: *examples

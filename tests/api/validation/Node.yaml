@@ -29,3 +29,4 @@ status:
       config: {active: {}}
       runtimeHandlers: [{name: a, features: {}}]
       features: {}
+      declaredFeatures: [A, {try: [B/c, A, B/1, B/]}]

@@ -38,7 +38,16 @@ create:
           image: {try: ["web:1", web, "web:latest", " web", "localhost:5000/web", "Web:latest", "web@sha256:0"]}
           ports: [{name: {try: [http, "80", a--b, a-very-long-port-name]}, containerPort: 80, hostPort: 8080, hostIP: 192.0.2.1, protocol: {try: [TCP, SCTP]}}]
           resizePolicy: [{resourceName: cpu, restartPolicy: RestartContainer}]
-          restartPolicyRules: [{action: Restart, exitCodes: {operator: In, values: [1]}}]
+  restart rules:
+    spec:
+      containers: [{restartPolicy: {try: [Never, Always, OnFailure]}, restartPolicyRules: [{action: {try: [Restart, RestartAllContainers]}, exitCodes: {operator: {try: [In, NotIn]}, values: [1]}}]}]
+      initContainers:
+        - {name: i, image: "web:1", restartPolicy: {try: [Never, Always]}, restartPolicyRules: [{action: Restart, exitCodes: {operator: In}}], resizePolicy: [{resourceName: cpu, restartPolicy: {try: [NotRequired, RestartContainer]}}]}
+  host name:
+    spec: {hostnameOverride: {try: [a.example, LONG]}, setHostnameAsFQDN: false, hostNetwork: false}
+  env file:
+    fixed: *mountable
+    spec: {containers: [{env: [{name: A, valueFrom: {fileKeyRef: {volumeName: {try: [v, disk]}, path: p, key: {try: [k, a=b]}}}}]}]}
   resize policy without restarts:
     fixed: {spec: {restartPolicy: Never}}
     spec: {containers: [{resizePolicy: [{resourceName: memory, restartPolicy: {try: [NotRequired, RestartContainer]}}]}]}
@@ -51,7 +60,6 @@ create:
             - {name: C, valueFrom: {resourceFieldRef: {containerName: c, resource: {try: [limits.cpu, limits.memory, requests.ephemeral-storage, limits.hugepages-2Mi, other.cpu]}, divisor: 1m}}}
             - {name: D, valueFrom: {configMapKeyRef: {name: m, key: k}}}
             - {name: E, valueFrom: {secretKeyRef: {name: s, key: {try: [k, .., a/b]}}}}
-            - {name: F, valueFrom: {secretKeyRef: {name: s, key: k}, fileKeyRef: {volumeName: v, path: p, key: k}}}
           envFrom: [{prefix: {try: [P_, a=]}, configMapRef: {name: {try: [m, m-]}}}, {secretRef: {name: s}}]
   resources:
     spec:
@@ -65,6 +73,11 @@ create:
     spec:
       resources: {limits: {cpu: {try: ["2", 500m]}, memory: 1Gi, hugepages-2Mi: {try: [4Mi, 2Mi]}}, requests: {cpu: {try: ["2", 500m]}}}
       containers: [{resources: {limits: {cpu: "1", hugepages-2Mi: 4Mi}}}]
+  pod requests alone:
+    spec:
+      resources: {try: [{requests: {cpu: {try: ["1", "8"]}}}, {}]}
+      containers: [{resources: *resources}]
+      initContainers: [{name: i, image: "web:1", resources: {limits: {cpu: "1", memory: 2Gi}}}]
   claims:
     spec:
       resourceClaims: [{name: a, resourceClaimName: a}, {name: b, resourceClaimTemplateName: {try: [b, null]}}, {try: [{name: d, resourceClaimName: d}, {name: d, resourceClaimName: d, resourceClaimTemplateName: d}]}]
@@ -153,7 +166,7 @@ create:
       containers: [{securityContext: {windowsOptions: {hostProcess: true}}}]
       initContainers: [{name: i, image: "web:1"}]
   tolerations:
-    spec: {tolerations: [{key: k, operator: {try: [Equal, Exists]}, value: v, effect: {try: [NoExecute, NoSchedule]}, tolerationSeconds: 1}]}
+    spec: {tolerations: [{key: k, operator: {try: [Equal, Exists, Gt]}, value: v, effect: {try: [NoExecute, NoSchedule]}, tolerationSeconds: 1}]}
   node affinity:
     spec:
       affinity:
@@ -198,7 +211,22 @@ create:
               - configMap: {name: m, items: [{key: k, path: {try: [q, p]}}]}
               - downwardAPI: {items: [{path: {try: [r, p]}, fieldRef: {fieldPath: metadata.name}}]}
               - serviceAccountToken: {path: {try: [t, p]}, expirationSeconds: 600}
-              - {clusterTrustBundle: {path: u}, podCertificate: {keyPath: v}}
+  projected certificates:
+    spec:
+      volumes:
+        - name: a
+          projected:
+            sources:
+              - clusterTrustBundle: {name: {try: [b, "example.com:s:b", "example.com:s:B", ":b"]}, path: p}
+              - clusterTrustBundle: {signerName: example.com/s, labelSelector: {matchLabels: {a: b}}, path: {try: [q, p, p/q]}}
+              - podCertificate:
+                  signerName: {try: [example.com/s, kubernetes.io/s, example/s]}
+                  keyType: {try: [ED25519, RSA3072]}
+                  maxExpirationSeconds: {try: [86401, 3599, 3600, 7862400, 7862401]}
+                  keyPath: {try: [k, p, p/k]}
+                  userAnnotations: {Example.com/a: b}
+  image volume:
+    spec: {volumes: [{name: a, image: {reference: {try: ["model:1", model]}}}], containers: [{volumeMounts: [{name: a, mountPath: /a, subPath: s}]}]}
   claim volumes:
     metadata: {name: {try: [example, LONG]}}
     spec:
@@ -244,6 +272,8 @@ update:
       containers: [{image: {try: ["web:1", "", " web"]}}]
       initContainers: [{name: i, image: "web:1"}]
       tolerations: [{key: k, operator: Exists, effect: NoExecute, tolerationSeconds: 1}]
+  pod resources:
+    spec: {resources: {limits: {cpu: "2"}, requests: {cpu: "1"}}}
   gated:
     spec:
       schedulingGates: [{name: a}, {name: b}]
@@ -264,6 +294,29 @@ resize:
     spec:
       containers: [{name: c, resources: {limits: {try: [{cpu: "4"}, {cpu: "4", memory: 1Gi, ephemeral-storage: 1Gi}]}, requests: {cpu: "2"}}}]
       initContainers: [{resources: {requests: {cpu: "1"}}}, {resources: {requests: {cpu: "2"}}}]
+  pod:
+    fixed: {spec: {resources: *resources}}
+    spec: {resources: {limits: {try: [{cpu: "4", memory: 2Gi}, {cpu: "4", memory: 1Gi, hugepages-2Mi: 2Mi}]}, requests: {cpu: "2"}}}
+  first pod resources:
+    fixed: {spec: {containers: [{resources: *resources}]}}
+    spec: {resources: {requests: {cpu: "1"}}}
+  first limits:
+    fixed: {spec: {containers: [{resources: {requests: {cpu: "1"}}}], initContainers: [{name: i, image: "web:1"}]}}
+    spec:
+      containers: [{resources: {limits: {try: [{cpu: "1"}, {ephemeral-storage: 1Gi}]}}}]
+      initContainers: [{resources: {limits: {try: [{cpu: "1"}, {ephemeral-storage: 1Gi}]}}, resizePolicy: [{resourceName: cpu, restartPolicy: {try: [NotRequired, RestartContainer]}}]}]
+  with a claim:
+    fixed: {spec: {resourceClaims: [{name: a, resourceClaimName: a}], containers: [{resources: {requests: {cpu: "1"}, claims: [{name: a}]}}]}}
+    spec: {containers: [{resources: {requests: {cpu: "2"}, claims: [{name: a}]}}]}
+  on a node:
+    fixed: {spec: {nodeName: linux, containers: [{resources: {requests: {cpu: "1"}}}]}}
+    spec: &same {containers: [{resources: {requests: {try: [{cpu: "1"}, {cpu: "2", memory: 1Gi}, {cpu: "3", memory: 2Gi}]}}}]}
+  on a Windows node:
+    fixed: {spec: {nodeName: windows, containers: [{resources: {requests: {cpu: "1"}}}]}}
+    spec: *same
+  on a missing node:
+    fixed: {spec: {nodeName: n1, containers: [{resources: {requests: {cpu: "1"}}}]}}
+    spec: *same
 ephemeralcontainers:
   debugger:
     fixed: {spec: {os: {name: linux}, volumes: [{name: v, emptyDir: {}}]}}
@@ -279,7 +332,28 @@ status:
       qosClass: {try: [BestEffort, Burstable]}
       conditions: [{type: Ready, status: "True", observedGeneration: 1}]
       resourceClaimStatuses: [{name: a, resourceClaimName: a}]
-      extendedResourceClaimStatus: {resourceClaimName: a, requestMappings: [{containerName: c}]}
+      resources: {requests: {cpu: "1"}}
+  devices:
+    fixed: {spec: {resourceClaims: [{name: a, resourceClaimName: a}], containers: [{resources: {limits: {example.com/gpu: "1"}, claims: [{name: a}]}}]}}
+    status:
+      extendedResourceClaimStatus: {resourceClaimName: x, requestMappings: [{containerName: c, resourceName: example.com/gpu, requestName: r}]}
+      containerStatuses:
+        - {name: c, allocatedResourcesStatus: [{name: {try: [example.com/gpu, "claim:a", "claim:a/r", "claim:x/r"]}, resources: [{resourceID: a, health: Healthy, message: m}]}]}
+      ephemeralContainerStatuses: [{try: [{name: e}, {name: e, allocatedResourcesStatus: [{name: a}]}]}]
+  restart rule:
+    fixed:
+      spec:
+        containers: [{restartPolicy: Never, restartPolicyRules: [{action: Restart, exitCodes: {operator: NotIn, values: [0]}}]}]
+        initContainers: [{name: i, image: "web:1", restartPolicy: Never, restartPolicyRules: [{action: Restart, exitCodes: {operator: In, values: [2]}}]}]
+    status: &failed
+      containerStatuses: [{name: c, state: {terminated: {exitCode: 1}}}]
+      initContainerStatuses: [{name: i, state: {terminated: {exitCode: 1}}}]
+  restart of all containers:
+    fixed:
+      spec:
+        restartPolicy: Never
+        initContainers: [{name: i, image: "web:1", restartPolicy: Never, restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [2]}}]}]
+    status: *failed
   addresses:
     status: {hostIP: 192.0.2.1, hostIPs: [{ip: 192.0.2.1}], podIP: 192.0.2.2, podIPs: {try: [[{ip: 192.0.2.2}], [{ip: 192.0.2.2}, {ip: "2001:db8::1"}]]}}
   containers:
@@ -291,6 +365,5 @@ status:
           lastState: {running: {}, waiting: {}}
           user: {linux: {uid: 1, gid: 1, supplementalGroups: [1]}}
           volumeMounts: [{name: v, mountPath: /v}]
-          allocatedResourcesStatus: [{name: a, resources: [{resourceID: a}]}]
       initContainerStatuses: [{name: i, state: {terminated: {exitCode: 1}}}]
       ephemeralContainerStatuses: [{name: e, state: {terminated: {exitCode: 1}}}]

@@ -12,6 +12,7 @@ create:
           seccomp.security.alpha.kubernetes.io/pod: runtime/default
           container.apparmor.security.beta.kubernetes.io/c: {try: [runtime/default, unconfined]}
       spec:
+        volumes: [{name: a, image: {reference: "model:1"}}]
         hostNetwork: true
         serviceAccountName: a
         serviceAccount: a

@@ -6,164 +6,37 @@ makes it invalid in one place.
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Iterator
 from typing import Any
 
+from tests.peers.differential.addresses import address_updates, addresses
 from tests.peers.differential.admission import admission, admission_statuses, admission_updates
 from tests.peers.differential.autoscaling import autoscaler_updates, autoscalers
 from tests.peers.differential.batch import batch, batch_statuses, batch_updates
+from tests.peers.differential.certificates import certificate_statuses, certificate_updates, certificates
 from tests.peers.differential.classes import classes
 from tests.peers.differential.data import data_kinds, data_updates
+from tests.peers.differential.declarative import declarative, declarative_updates
+from tests.peers.differential.devices import device_cases, device_statuses, device_updates
 from tests.peers.differential.flow import flow
+from tests.peers.differential.migrations import migration_statuses, migration_updates, migrations
 from tests.peers.differential.network import policies
+from tests.peers.differential.objects import (
+    DELETE,
+    RBAC,
+    Object,
+    change,
+    deployment,
+    full_pod,
+    pod,
+    service,
+    simple,
+)
 from tests.peers.differential.odd import odd, odd_updates
 from tests.peers.differential.rules import rule_statuses, rule_updates, rules
 from tests.peers.differential.sets import set_updates, sets
 from tests.peers.differential.storage import storage, storage_updates
-
-Object = dict[str, Any]
-
-DELETE = object()
-
-
-def change(base: Object, **places: Any) -> Object:
-    """A copy with some places changed: `spec__containers__0__image="x"`; `DELETE` removes."""
-    out = copy.deepcopy(base)
-    for place, value in places.items():
-        at: Any = out
-        *way, last = [int(step) if step.isdigit() else step.replace("_DASH_", "-") for step in place.split("__")]
-        for step in way:
-            at = at.setdefault(step, {}) if isinstance(at, dict) else at[step]
-        if value is DELETE:
-            del at[last]
-        elif isinstance(at, list) and last == len(at):
-            at.append(value)
-        else:
-            at[last] = value
-    return out
-
-
-def meta(name: str, **more: Any) -> Object:
-    return {"name": name, "namespace": "default", **more}
-
-
-def pod() -> Object:
-    return {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": meta("p", labels={"app": "x"}),
-        "spec": {"containers": [{"name": "c", "image": "nginx"}]},
-    }
-
-
-def deployment(kind: str = "Deployment") -> Object:
-    return {
-        "apiVersion": "apps/v1",
-        "kind": kind,
-        "metadata": meta("d"),
-        "spec": {
-            "selector": {"matchLabels": {"app": "x"}},
-            "template": {
-                "metadata": {"labels": {"app": "x"}},
-                "spec": {"containers": [{"name": "c", "image": "nginx:1"}]},
-            },
-        },
-    }
-
-
-def service() -> Object:
-    return {
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": meta("s"),
-        "spec": {"selector": {"app": "x"}, "ports": [{"port": 80}]},
-    }
-
-
-def simple(kind: str, version: str = "v1", **more: Any) -> Object:
-    return {"apiVersion": version, "kind": kind, "metadata": meta("x"), **more}
-
-
-RBAC = "rbac.authorization.k8s.io/v1"
-
-
-def full_pod() -> Object:
-    """A pod that uses most of what has defaults."""
-    return change(
-        pod(),
-        spec={
-            "hostNetwork": True,
-            "initContainers": [
-                {
-                    "name": "i",
-                    "image": "busybox:1.36",
-                    "restartPolicy": "Always",
-                    "startupProbe": {"exec": {"command": ["true"]}},
-                }
-            ],
-            "containers": [
-                {
-                    "name": "c",
-                    "image": "nginx:latest",
-                    "ports": [{"containerPort": 80, "name": "http"}],
-                    "env": [
-                        {"name": "A", "value": "1"},
-                        {"name": "B", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
-                        {"name": "C", "valueFrom": {"resourceFieldRef": {"resource": "limits.cpu"}}},
-                        {"name": "D", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}},
-                    ],
-                    "envFrom": [{"configMapRef": {"name": "m"}, "prefix": "P_"}],
-                    "resources": {"limits": {"cpu": "1000m", "memory": "0.5Gi"}, "requests": {"cpu": 0.5}},
-                    "livenessProbe": {"httpGet": {"port": "http"}},
-                    "readinessProbe": {"tcpSocket": {"port": 80}},
-                    "lifecycle": {"preStop": {"sleep": {"seconds": 5}}},
-                    "volumeMounts": [
-                        {"name": "e", "mountPath": "/e"},
-                        {"name": "c", "mountPath": "/c", "subPath": "a/b"},
-                    ],
-                    "securityContext": {"runAsUser": 1000, "seccompProfile": {"type": "RuntimeDefault"}},
-                }
-            ],
-            "volumes": [
-                {"name": "e"},
-                {"name": "c", "configMap": {"name": "m", "items": [{"key": "a", "path": "b"}]}},
-                {"name": "s", "secret": {"secretName": "s"}},
-                {"name": "h", "hostPath": {"path": "/tmp"}},
-                {"name": "d", "downwardAPI": {"items": [{"path": "l", "fieldRef": {"fieldPath": "metadata.labels"}}]}},
-                {
-                    "name": "p",
-                    "projected": {
-                        "sources": [
-                            {"serviceAccountToken": {"path": "t"}},
-                            {"configMap": {"name": "m"}},
-                            {
-                                "downwardAPI": {
-                                    "items": [{"path": "n", "fieldRef": {"fieldPath": "metadata.namespace"}}]
-                                }
-                            },
-                        ]
-                    },
-                },
-            ],
-            "tolerations": [{"key": "a", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5}],
-            "affinity": {
-                "nodeAffinity": {
-                    "requiredDuringSchedulingIgnoredDuringExecution": {
-                        "nodeSelectorTerms": [{"matchExpressions": [{"key": "a", "operator": "In", "values": ["b"]}]}]
-                    }
-                }
-            },
-            "topologySpreadConstraints": [
-                {
-                    "maxSkew": 1,
-                    "topologyKey": "z",
-                    "whenUnsatisfiable": "DoNotSchedule",
-                    "labelSelector": {"matchLabels": {"a": "b"}},
-                }
-            ],
-        },
-    )
+from tests.peers.differential.workloads import workload_statuses, workload_updates, workloads
 
 
 def cases() -> Iterator[tuple[str, Object]]:
@@ -536,18 +409,25 @@ def cases() -> Iterator[tuple[str, Object]]:
         yield "reference", change(binding, roleRef={"kind": "Foo", "name": ""})
         subjects = [{"kind": "Foo", "name": ""}, {"kind": "ServiceAccount", "name": "A", "apiGroup": "x"}]
         yield "subjects", change(binding, subjects=subjects)
+    yield from (*addresses(), *declarative(), *workloads())
     yield from sets(change, deployment)
+    yield from device_cases()
     yield from (*classes(change, simple), *batch(change), *storage(change), *autoscalers(change), *flow(change))
+    yield from migrations(change)
+    yield from certificates(change)
     yield from (*odd(change, pod(), deployment(), service()), *data_kinds(change), *rules(change), *policies(change))
     yield from admission(change)
 
 
 def updates() -> Iterator[tuple[str, Object, dict[str, Any]]]:
     """Changes of an object that was made before: a name, what is made, the places that change."""
+    yield from (*address_updates(), *declarative_updates(), *workload_updates())
     yield from odd_updates(change, pod(), deployment(), service())
     yield from (*batch_updates(change), *autoscaler_updates(change))
+    yield from device_updates()
     yield from (*set_updates(change, deployment), *storage_updates(change), *data_updates(change))
     yield from (*rule_updates(change), *admission_updates(change))
+    yield from certificate_updates(change)
     yield "image", pod(), {"spec__containers__0__image": "other"}
     yield "padded image", pod(), {"spec__containers__0__image": " other "}
     yield "more containers", pod(), {"spec__containers__1": {"name": "d", "image": "a"}}
@@ -588,10 +468,14 @@ def updates() -> Iterator[tuple[str, Object, dict[str, Any]]]:
         "spec": {"podCIDR": "10.0.0.0/24", "podCIDRs": ["10.0.0.0/24"]},
     }
     yield "cidr", node, {"spec__podCIDR": "10.0.1.0/24", "spec__podCIDRs": ["10.0.1.0/24"]}
+    yield from migration_updates()
     yield "unschedulable", node, {"spec__unschedulable": True}
 
 
 def statuses() -> Iterator[tuple[str, Object, Object, Object]]:
     """Statuses of objects that were made before: a name, what is made, its status, and the one it is to get."""
+    yield from workload_statuses()
     yield from batch_statuses(change)
-    yield from (*rule_statuses(), *admission_statuses())
+    yield from certificate_statuses()
+    yield from migration_statuses()
+    yield from (*rule_statuses(), *admission_statuses(), *device_statuses())

@@ -18,7 +18,8 @@ import urllib.request
 from typing import Any
 
 from tests.peers.differential.batch import UID
-from tests.peers.differential.cases import Object, cases, change, statuses, updates
+from tests.peers.differential.cases import cases, statuses, updates
+from tests.peers.differential.objects import Object, change
 
 
 class Peer:

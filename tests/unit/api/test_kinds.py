@@ -82,9 +82,10 @@ def test_the_documents_the_rust_tests_judge_are_these() -> None:
 
 
 def test_columns_are_those_the_real_server_answers() -> None:
-    recorded = json.loads((CRATE / "testdata" / "columns.json").read_text())
+    recorded = json.loads((CRATE / "testdata" / "tables.json").read_text())
     declared = {kind.kind: kind.document()["columns"] for kind in all_kinds() if kind.kind in recorded}
-    for name, columns in recorded.items():
+    for name, table in recorded.items():
+        columns = table["columns"]
         assert [c["name"] for c in declared[name]] == [c["name"] for c in columns]
         assert [c.get("description", "") for c in declared[name]] == [c.get("description", "") for c in columns]
         assert [c.get("priority", 0) for c in declared[name]] == [c.get("priority", 0) for c in columns]

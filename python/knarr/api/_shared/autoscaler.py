@@ -140,8 +140,6 @@ AUTOSCALER_SPEC = TypeRules(
         native_default("autoscalerBehavior"),
     ),
     rules=(
-        at("minReplicas", between(1, detail="must be greater than or equal to 1")),
-        at("maxReplicas", between(1, zero=True)),
         when(
             over("minReplicas", "$.maxReplicas"),
             fail_at("maxReplicas", "invalid", "must be greater than or equal to `minReplicas`"),
@@ -165,11 +163,16 @@ AUTOSCALER_SPEC = TypeRules(
         ),
         if_present("behavior.scaleUp", apply("HPAScalingRules")),
         if_present("behavior.scaleDown", apply("HPAScalingRules")),
+        at("minReplicas", between(0)),
+        at("maxReplicas", first(required(number=True), between(1, detail="must be greater than or equal to 1"))),
     ),
     uses=(_TARGET, _SCALING),
 )
 
-AUTOSCALER_STATUS = (meta_update(), *non_negative("status.currentReplicas", "status.desiredReplicas"))
+AUTOSCALER_STATUS = (
+    meta_update(),
+    *non_negative("status.conditions[*].observedGeneration", "status.currentReplicas", "status.desiredReplicas"),
+)
 
 AUTOSCALER_COLUMNS = (
     NAME,

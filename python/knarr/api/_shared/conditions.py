@@ -4,11 +4,11 @@ from knarr.declare.rules import at, at_most, between, first, one_of, required, t
 
 CONDITIONS = at(
     "conditions",
-    unique("type", report="type"),
+    unique("type"),
     at(
         "[*]",
-        at("type", text("qualifiedName", empty=True)),
-        at("status", one_of("False", "True", "Unknown")),
+        at("type", required("is required"), text("qualifiedName")),
+        at("status", one_of("False", "True", "Unknown", required=True)),
         at("observedGeneration", between(0, detail="must be greater than or equal to zero")),
         at("lastTransitionTime", required()),
         at("reason", first(required(), text("conditionReason")), at_most(1024)),

@@ -7,6 +7,7 @@ from knarr.declare import TypeRules, native_default, set_to
 from knarr.declare.rules import (
     apply,
     at,
+    at_most,
     between,
     count_of,
     fail,
@@ -18,6 +19,7 @@ from knarr.declare.rules import (
     name,
     native,
     one_of,
+    one_of_pointer,
     required,
     text,
     unique,
@@ -47,6 +49,15 @@ KEY_SELECTOR = TypeRules(
 )
 
 _VALUE_SOURCES = ("fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef")
+_NO_VALUE_SOURCE = (
+    "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`"
+)
+
+_FILE_KEY_SELECTOR = (
+    at("key", first(required(), text("relaxedEnvVarName"))),
+    at("volumeName", name("dns1123Label"), native("envFileVolume")),
+    at("path", required(), text("noBacksteps")),
+)
 
 ENV_VAR = TypeRules(
     "EnvVar",
@@ -60,15 +71,9 @@ ENV_VAR = TypeRules(
                 if_present("resourceFieldRef", native("resourceFieldRef")),
                 if_present("configMapKeyRef", apply("KeySelector")),
                 if_present("secretKeyRef", apply("KeySelector")),
+                if_present("fileKeyRef", *_FILE_KEY_SELECTOR),
                 first(
-                    when(
-                        count_of(_VALUE_SOURCES, 0, 0),
-                        fail(
-                            "invalid",
-                            "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`",
-                            value="",
-                        ),
-                    ),
+                    when(count_of(_VALUE_SOURCES, 0, 0), fail("invalid", _NO_VALUE_SOURCE, value="")),
                     when(
                         is_set("$.value"), fail("invalid", "may not be specified when `value` is not empty", value="")
                     ),
@@ -115,24 +120,52 @@ _PROBES = (
     if_present("startupProbe", apply("Probe.once")),
 )
 
+_RESTART_FIELDS = ("restartPolicy", "restartPolicyRules")
+_NO_RESTART_POLICY = at(
+    "restartPolicy", required("must specify restartPolicy when restart rules are used", pointer=True)
+)
+
+RESTART_RULES = TypeRules(
+    "Container.restart",
+    rules=(
+        _NO_RESTART_POLICY,
+        at("restartPolicy", one_of_pointer("Always", "Never", "OnFailure")),
+        at("restartPolicyRules", at_most(20)),
+        at(
+            "restartPolicyRules[*]",
+            at("action", one_of("Restart", "RestartAllContainers")),
+            at("exitCodes", required("must be specified", pointer=True)),
+            if_present("exitCodes", at("operator", one_of("In", "NotIn")), at("values", at_most(255))),
+        ),
+    ),
+)
+
 _ONLY_SIDECARS = "may not be set for init containers without restartPolicy=Always"
 
 #: The rules of a PodSpec's `containers`, beyond those of every container. `$` is the container.
-MAIN_CONTAINER = TypeRules("Container.main", rules=_PROBES, uses=(LIFECYCLE, ONCE_PROBE, READINESS_PROBE))
+MAIN_CONTAINER = TypeRules(
+    "Container.main",
+    rules=(*_PROBES, when(count_of(_RESTART_FIELDS, 1), apply("Container.restart"))),
+    uses=(LIFECYCLE, ONCE_PROBE, READINESS_PROBE, RESTART_RULES),
+)
 
 INIT_CONTAINER = TypeRules(
     "Container.init",
     rules=(
+        when(count_of(_RESTART_FIELDS, 1), first(_NO_RESTART_POLICY, apply("Container.restart"))),
         when(
             is_value("restartPolicy", "Always"),
             *_PROBES,
             otherwise=[
-                at(field, forbidden_pointer(_ONLY_SIDECARS))
-                for field in ("lifecycle", "livenessProbe", "readinessProbe", "startupProbe")
+                *(
+                    at(field, forbidden_pointer(_ONLY_SIDECARS))
+                    for field in ("lifecycle", "livenessProbe", "readinessProbe", "startupProbe")
+                ),
+                at("resizePolicy[*]", native("initResizePolicy")),
             ],
         ),
     ),
-    uses=(LIFECYCLE, ONCE_PROBE, READINESS_PROBE),
+    uses=MAIN_CONTAINER.uses,
 )
 
 _NOT_EPHEMERAL = "cannot be set for an Ephemeral Container"
@@ -145,7 +178,7 @@ EPHEMERAL_CONTAINER = TypeRules(
         *(at(field, forbidden(_NOT_EPHEMERAL)) for field in ("ports", "resources", "resizePolicy")),
         *(
             at(field, forbidden_pointer(_NOT_EPHEMERAL))
-            for field in ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle")
+            for field in (*_RESTART_FIELDS, "livenessProbe", "readinessProbe", "startupProbe", "lifecycle")
         ),
         at("image", native("trimmed")),
         at("volumeMounts[*]", *(at(field, forbidden(_NOT_EPHEMERAL)) for field in ("subPath", "subPathExpr"))),

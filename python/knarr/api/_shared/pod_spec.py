@@ -5,7 +5,7 @@ from knarr.api._shared.scheduling import NODE_AFFINITY, POD_AFFINITY, SPREAD, TO
 from knarr.api._shared.security import OPERATING_SYSTEM, POD_SECURITY_CONTEXT, in_containers
 from knarr.api._shared.shorthands import fail_at, if_present
 from knarr.api._shared.volume import VOLUME
-from knarr.declare import TypeRules, clear, copy, each, set_to, steps
+from knarr.declare import TypeRules, copy, set_to, steps
 from knarr.declare.rules import (
     all_of,
     apply,
@@ -21,7 +21,6 @@ from knarr.declare.rules import (
     is_value,
     labels,
     native,
-    not_,
     one_of,
     ratchet,
     required,
@@ -56,7 +55,7 @@ POD_DNS = TypeRules(
         at(
             "nameservers",
             at_most(_NAMESERVERS_MAX, invalid=f"must not have more than {_NAMESERVERS_MAX} nameservers"),
-            at("[*]", text("ipSloppy", empty=True)),
+            at("[*]", native("podSpecAddress")),
         ),
         at(
             "searches",
@@ -76,13 +75,6 @@ POD_SPEC = TypeRules(
         set_to("securityContext", {}),
         set_to("terminationGracePeriodSeconds", 30),
         set_to("schedulerName", "default-scheduler"),
-        # Restart policies of single containers are dropped except for sidecars, because the feature gate is off.
-        each("containers", clear("restartPolicy"), clear("restartPolicyRules")),
-        each(
-            "initContainers",
-            clear("restartPolicy", when=not_(is_value("restartPolicy", "Always"))),
-            clear("restartPolicyRules"),
-        ),
         # serviceAccount is the deprecated name; responses always contain both.
         copy("serviceAccountName", "serviceAccount"),
         copy("serviceAccount", "serviceAccountName"),
@@ -118,10 +110,7 @@ POD_SPEC = TypeRules(
         at("securityContext", when(is_set(), apply("PodSecurityContext"))),
         when(
             all_of(is_value("shareProcessNamespace", True), is_value("hostPID", True)),
-            at(
-                "securityContext.shareProcessNamespace",
-                fail("invalid", "ShareProcessNamespace and HostPID cannot both be enabled", value=True),
-            ),
+            fail_at("shareProcessNamespace", "invalid", "ShareProcessNamespace and HostPID cannot both be enabled"),
         ),
         at(
             "affinity",
@@ -164,6 +153,15 @@ POD_SPEC = TypeRules(
                 for field, shown in (("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC"))
             ),
         ),
+        if_present(
+            "hostnameOverride",
+            *(
+                when(is_value(f"$.{field}", True), fail("forbidden", f"may not be specified when {field} is true"))
+                for field in ("setHostnameAsFQDN", "hostNetwork")
+            ),
+            at_most(64),
+            text("dns1123Subdomain", empty=True),
+        ),
         at("serviceAccountName", text("dns1123Subdomain")),
         at("nodeName", text("dns1123Subdomain")),
         at("activeDeadlineSeconds", between(1, 2**31 - 1)),
@@ -172,7 +170,7 @@ POD_SPEC = TypeRules(
         at("tolerations[*]", apply("Toleration")),
         at(
             "hostAliases[*]",
-            at("ip", text("ipSloppy", empty=True)),
+            at("ip", native("podSpecAddress")),
             at("hostnames[*]", text("dns1123Subdomain", empty=True)),
         ),
         at("priorityClassName", text("dns1123Subdomain")),

@@ -37,7 +37,6 @@ def _policy_rule(name: str, *, namespaced: bool) -> TypeRules:
     return TypeRules(
         name,
         rules=(
-            at("verbs", required("verbs must contain at least one value")),
             when(
                 is_set("nonResourceURLs"),
                 at("nonResourceURLs", *on_urls),
@@ -46,6 +45,7 @@ def _policy_rule(name: str, *, namespaced: bool) -> TypeRules:
                     at("resources", required("resource rules must supply at least one resource")),
                 ],
             ),
+            at("verbs", required()),
         ),
     )
 

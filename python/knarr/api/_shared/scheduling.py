@@ -128,7 +128,14 @@ TOLERATION = TypeRules(
             at("effect", native("tolerationEffect")),
         ),
         native("tolerationValue"),
-        at("operator", one_of("Equal", "Exists", optional=True)),
+        at(
+            "operator",
+            when(
+                is_value(".", "Lt", "Gt"),
+                native("tolerationComparison"),
+                otherwise=[one_of("Equal", "Exists", optional=True)],
+            ),
+        ),
         at("effect", one_of(*_EFFECTS, optional=True)),
     ),
 )

@@ -144,7 +144,7 @@ POD_SECURITY_CONTEXT = TypeRules(
         _WINDOWS_OPTIONS,
         if_present("appArmorProfile", apply("AppArmorProfile")),
         at("supplementalGroupsPolicy", one_of_pointer("Merge", "Strict")),
-        at("seLinuxChangePolicy", one_of_pointer("Recursive")),
+        at("seLinuxChangePolicy", one_of_pointer("MountOption", "Recursive")),
     ),
     uses=(SECCOMP_PROFILE, APPARMOR_PROFILE, WINDOWS_OPTIONS),
 )
@@ -181,8 +181,8 @@ OPERATING_SYSTEM = TypeRules(
         when(is_value("os.name", "linux"), _NOT_FOR_LINUX, *in_containers(_NOT_FOR_LINUX)),
         when(
             is_value("os.name", "windows"),
-            *_forbid_on_windows("hostIPC", "hostPID", "hostUsers", "shareProcessNamespace"),
             at("securityContext", *_forbid_on_windows(*_COMMON_FIELDS, *_POD_FIELDS)),
+            *_forbid_on_windows("hostUsers", "hostPID", "hostIPC", "shareProcessNamespace"),
             *in_containers(at("securityContext", apply("SecurityContext.windows"))),
         ),
     ),

@@ -1,6 +1,7 @@
 """Volumes, with exactly one source each. Sources that knarr's nodes cannot mount are validated too."""
 
 from knarr.api._shared.claim import CLAIM_SPEC
+from knarr.api._shared.projection import POD_CERTIFICATE_PROJECTION, TRUST_BUNDLE_PROJECTION
 from knarr.api._shared.shorthands import fail_at, field_defaults, if_present
 from knarr.declare import TypeRules, native_default, set_to
 from knarr.declare.json import Node, Nodes
@@ -15,8 +16,8 @@ from knarr.declare.rules import (
     first,
     forbidden,
     is_set,
+    is_unset,
     is_value,
-    label_selector,
     meta_template,
     name,
     native,
@@ -97,19 +98,11 @@ PROJECTION = TypeRules(
         # Kubernetes' errors name the projection here, not its item.
         if_present("downwardAPI", native("downwardFiles")),
         if_present("serviceAccountToken", apply("ServiceAccountTokenProjection")),
-        if_present(
-            "clusterTrustBundle",
-            at("path", required(), text("nonReservedPath")),
-            at("labelSelector", label_selector()),
-            when(
-                count_of(("name", "signerName"), 0, 0),
-                fail("required", "either name or signerName must be specified"),
-            ),
-            when(count_of(("name", "signerName"), 2), fail("invalid", "only one of name and signerName may be used")),
-        ),
+        if_present("clusterTrustBundle", apply("ClusterTrustBundleProjection")),
+        if_present("podCertificate", apply("PodCertificateProjection")),
         when(count_of(_SOURCES, 2), fail("forbidden", "may not specify more than 1 volume type per source")),
     ),
-    uses=(KEY_TO_PATH, DOWNWARD_FILE, TOKEN_PROJECTION),
+    uses=(KEY_TO_PATH, DOWNWARD_FILE, TOKEN_PROJECTION, TRUST_BUNDLE_PROJECTION, POD_CERTIFICATE_PROJECTION),
 )
 
 
@@ -258,7 +251,7 @@ SOURCES: dict[str, Nodes] = {
             when(is_set(pointer=True), at("spec", apply("PersistentVolumeClaimSpec"))),
         ),
     ),
-    "image": (at("pullPolicy", one_of("Always", "IfNotPresent", "Never", required=True)),),
+    "image": (at("reference", required()), at("pullPolicy", one_of("Always", "IfNotPresent", "Never", required=True))),
 }
 
 VOLUME = TypeRules(
@@ -288,7 +281,10 @@ VOLUME = TypeRules(
         TypeRules(
             "ImageVolume.default",
             type="io.k8s.api.core.v1.ImageVolumeSource",
-            defaults=(native_default("imagePullPolicy"),),
+            defaults=(
+                set_to("pullPolicy", "IfNotPresent", when=is_unset("reference")),
+                native_default("imagePullPolicy"),
+            ),
         ),
     ),
 )

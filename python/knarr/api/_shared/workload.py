@@ -93,16 +93,12 @@ def template_columns(*more: Column, containers: str = "", priority: int = 1) -> 
     )
 
 
-def replica_columns(desired: str, current: str, ready: str, selector: Column) -> tuple[Column, ...]:
-    """Return the columns of a kind with replicas. `desired`, `current` and `ready` are column descriptions."""
-    counts = (
-        ("Desired", desired, "spec.replicas"),
-        ("Current", current, "status.replicas"),
-        ("Ready", ready, "status.readyReplicas"),
-    )
+def replica_columns(selector: Column) -> tuple[Column, ...]:
+    """Return the columns of a kind with replicas."""
+    counts = {"Desired": "spec.replicas", "Current": "status.replicas", "Ready": "status.readyReplicas"}
     return (
         NAME,
-        *(Column(name, text, path=path, cell="integer", type="integer") for name, text, path in counts),
+        *(Column(name, path=path, cell="integer", type="integer") for name, path in counts.items()),
         AGE,
         *template_columns(selector),
     )

@@ -306,6 +306,13 @@ fn metric_to_v2(metric: &Value, status: bool) -> Option<Value> {
         }
         if !status {
             out.set_path(&["target", "type"], target_type(name, &out));
+            // v1 always has an object's targetValue. Next to an average, zero means that it is not set.
+            if name == "object"
+                && out.str_at(&["target", "type"]) == "AverageValue"
+                && out.str_at(&["target", "value"]) == "0"
+            {
+                out.remove_path(&["target", "value"]);
+            }
         }
         converted.set_path(&[name], out);
     }

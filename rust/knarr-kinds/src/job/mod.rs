@@ -19,6 +19,7 @@ pub const NATIVES: Natives = Natives {
         ("jobSuccessPolicy", Rule::Plain(rules::validate_success_policy)),
         ("jobPolicyFixed", Rule::Plain(rules::validate_policy_unchanged)),
         ("jobScheduling", Rule::Plain(rules::validate_only_scheduling_changed)),
+        ("jobTemplateUpdate", Rule::Plain(rules::validate_template_update)),
         ("jobStatusUpdate", Rule::Plain(status::validate_update)),
         ("cronSchedule", Rule::Plain(cron_job::validate_schedule)),
         ("noManualSelector", Rule::Plain(cron_job::validate_no_manual_selector)),

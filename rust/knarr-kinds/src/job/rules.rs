@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::labels::{NAME_LABEL, OLD_NAME_LABEL, OLD_UID_LABEL, UID_LABEL};
-use crate::{list, text};
+use crate::{list, list_at_mut, text};
 use knarr_schema::error::quote;
 use knarr_schema::path::Path;
 use knarr_schema::rules::immutable::semantic_eq;
@@ -82,30 +82,64 @@ pub fn validate_policy_unchanged(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks the template of a Job that has never run, on update: only fields that affect scheduling, labels and
-/// annotations may change.
-pub fn validate_only_scheduling_changed(scope: &Scope<'_>, errors: &mut Errors) {
-    let rest = |template: &Value| {
-        let mut rest = template.clone();
-        for path in [
-            &["spec", "affinity", "nodeAffinity"][..],
-            &["spec", "nodeSelector"],
-            &["spec", "tolerations"],
-            &["spec", "schedulingGates"],
-            &["metadata", "annotations"],
-            &["metadata", "labels"],
-        ] {
+fn without_scheduling_directives(template: &Value) -> Value {
+    let mut rest = template.clone();
+    for path in [
+        &["spec", "affinity", "nodeAffinity"][..],
+        &["spec", "nodeSelector"],
+        &["spec", "tolerations"],
+        &["spec", "schedulingGates"],
+        &["metadata", "annotations"],
+        &["metadata", "labels"],
+    ] {
+        rest.remove_path(path);
+    }
+    for path in [&["spec", "affinity"][..], &["metadata"]] {
+        if rest.path(path).is_some_and(is_unset) {
             rest.remove_path(path);
         }
-        for path in [&["spec", "affinity"][..], &["metadata"]] {
-            if rest.path(path).is_some_and(is_unset) {
-                rest.remove_path(path);
+    }
+    rest
+}
+
+/// Checks an update of a pod template: only fields that affect scheduling, labels and annotations may change.
+pub fn validate_only_scheduling_changed(scope: &Scope<'_>, errors: &mut Errors) {
+    let [new, old] = [scope.value, scope.old.unwrap_or(&NULL)].map(without_scheduling_directives);
+    if !semantic_eq(&new, &old) {
+        errors.push(FieldError::invalid(scope.path.text(), scope.value.clone(), "field is immutable"));
+    }
+}
+
+/// Whether a Job is suspended, and either has never started or has been stopped by its controller.
+fn is_suspended_without_pods(job: &Value) -> bool {
+    let status = job.get("status").unwrap_or(&NULL);
+    job.path(&["spec", "suspend"]).and_then(Value::as_bool) == Some(true)
+        && (text(status, "startTime").is_empty() || has_true_condition(status, "Suspended"))
+        && status.get("active").is_none_or(Value::is_zero)
+}
+
+/// Checks an update of a Job's template, with the Job as `$$`. Its metadata, scheduling directives and container
+/// resources may change while the Job is suspended.
+pub fn validate_template_update(scope: &Scope<'_>, errors: &mut Errors) {
+    let old = scope.old.unwrap_or(&NULL);
+    if semantic_eq(scope.value, old) {
+        return;
+    }
+    if !scope.frame.parent.and_then(|job| job.old).is_some_and(is_suspended_without_pods) {
+        return errors.push(FieldError::invalid(scope.path.text(), scope.value.clone(), "field is immutable"));
+    }
+    let fixed = |template: &Value| {
+        let mut rest = without_scheduling_directives(template);
+        rest.remove_path(&["metadata"]);
+        for field in ["containers", "initContainers"] {
+            for container in list_at_mut(&mut rest, &["spec", field]) {
+                container.remove_path(&["resources"]);
             }
         }
         rest
     };
-    if !semantic_eq(&rest(scope.value), &rest(scope.old.unwrap_or(&NULL))) {
-        errors.push(FieldError::invalid(scope.path.text(), scope.value.clone(), "field is immutable"));
+    if !semantic_eq(&fixed(scope.value), &fixed(old)) {
+        errors.push(FieldError::invalid(scope.path.child("spec"), scope.get("spec").clone(), "field is immutable"));
     }
 }
 

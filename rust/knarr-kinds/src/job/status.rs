@@ -278,7 +278,7 @@ fn validate_progress_not_reverted(update: &StatusUpdate<'_>, errors: &mut Vec<Fi
             .any(|c| text(c, "type") == "Suspended" && text(c, "status") == "False");
     let suspended = update.spec.get("suspend").and_then(Value::as_bool) == Some(true);
     if update.field_changed("startTime") && old("startTime") && !resumed && !suspended {
-        errors.push(update.required_error("startTime", "startTime cannot be removed for unsuspended job"));
+        errors.push(update.invalid_field_error("startTime", "field is immutable for unsuspended job once set"));
     }
     if update.had_condition("SuccessCriteriaMet") && !update.has_condition("SuccessCriteriaMet") {
         errors.push(update.invalid_conditions_error("cannot disable the SuccessCriteriaMet=True condition"));

@@ -6,6 +6,7 @@ mod taint;
 
 use std::collections::BTreeSet;
 
+use knarr_schema::error::quote;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
@@ -19,6 +20,7 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("resourceAmounts", Rule::Plain(crate::pod::validate_amounts)),
         ("nodeTaints", Rule::Plain(validate_taints)),
+        ("nodeFeatureNames", Rule::Plain(validate_feature_names)),
         ("nodeRanges", Rule::Plain(ranges::validate_one_cidr_per_family)),
     ],
     steps: &[("nodeRanges", ranges::sync_pod_cidrs)],
@@ -27,6 +29,7 @@ pub const NATIVES: Natives = Natives {
         ("node.roles", node_roles_cell),
         ("node.internalIP", |row| node_address_cell(row, "InternalIP")),
         ("node.externalIP", |row| node_address_cell(row, "ExternalIP")),
+        ("node.kernel", node_kernel_cell),
         ("node.containerRuntime", |row| text_or(row, &["status", "nodeInfo", "containerRuntimeVersion"], "<unknown>")),
     ],
     plugins: &[
@@ -59,6 +62,39 @@ fn validate_taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             error.detail = "taints must be unique by key and effect pair".into();
             errors.push(error);
         }
+    }
+}
+
+/// Checks that a Node's declared features have valid names, and are sorted and unique.
+fn validate_feature_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let is_segment = |part: &str| {
+        part.starts_with(|c: char| c.is_ascii_alphabetic()) && part.bytes().all(|b| b.is_ascii_alphanumeric())
+    };
+    let mut previous = None;
+    for (index, name) in scope.value.items().iter().enumerate() {
+        let (name, place) = (name.as_str().unwrap_or(""), scope.path.index(index));
+        if previous == Some(name) {
+            errors.push(FieldError::duplicate(place.text(), name));
+        } else if previous > Some(name) {
+            errors.push(FieldError::invalid(place.text(), name, "list must be sorted alphabetically"));
+        }
+        previous = Some(name);
+        let why = if name.len() > 253 {
+            "must be no more than 253 characters"
+        } else if !name.starts_with(|c: char| c.is_ascii_uppercase()) || !name.split('/').all(is_segment) {
+            "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or MyFeature/mySubFeature), and contain only alphanumeric characters and slashes"
+        } else {
+            continue;
+        };
+        errors.push(FieldError::invalid(place.text(), name, format!("invalid feature name {}: {why}", quote(name))));
+    }
+}
+
+fn node_kernel_cell(row: &Row<'_>) -> Value {
+    let kernel = text_or(row, &["status", "nodeInfo", "kernelVersion"], "<unknown>");
+    match row.object.str_at(&["status", "nodeInfo", "architecture"]) {
+        "" => kernel,
+        architecture => format!("{} ({architecture})", kernel.as_str().unwrap_or("")).into(),
     }
 }
 

@@ -77,7 +77,7 @@ fn summarize_pod_status(pod: &Value) -> PodStatusSummary {
     }
     if !initializing || has_condition(pod, "Initialized") {
         (restarts, last) = (sidecar_restarts, sidecar_last);
-        let mut running = false;
+        let (mut running, mut failure) = (false, None);
         for status in pod.list_at(&["status", "containerStatuses"]).iter().rev() {
             restarts += number(status, &["restartCount"]);
             update_latest_time(&mut last, status.str_at(&["lastState", "terminated", "finishedAt"]));
@@ -87,13 +87,21 @@ fn summarize_pod_status(pod: &Value) -> PodStatusSummary {
             } else if let Some(t) = status.path(&["state", "terminated"]) {
                 let why = t.str_at(&["reason"]);
                 reason = if why.is_empty() { exit_reason("", t) } else { why.to_owned() };
+                if number(t, &["exitCode"]) != 0 {
+                    failure = Some(reason.clone());
+                }
             } else if bool_field(status, "ready") && status.path(&["state", "running"]).is_some() {
                 running = true;
                 ready += 1;
             }
         }
-        if reason == "Completed" && running {
-            reason = if has_condition(pod, "Ready") { "Running" } else { "NotReady" }.into();
+        if reason == "Completed" {
+            reason = match failure {
+                _ if running && has_condition(pod, "Ready") => "Running".into(),
+                Some(failure) => failure,
+                None if running => "NotReady".into(),
+                None => reason,
+            };
         }
     }
     if !pod.str_at(&["metadata", "deletionTimestamp"]).is_empty() {

@@ -109,7 +109,7 @@ pub fn validate_resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         check_enum(resource, &["cpu", "memory"], &path, errors);
         check_enum(restart, &["NotRequired", "RestartContainer"], &path, errors);
         if never && restart != "NotRequired" {
-            let detail = "must be 'NotRequired' when `restartPolicy` is 'Never'";
+            let detail = "must be 'NotRequired' when pod `restartPolicy` is 'Never'";
             errors.push(FieldError::invalid(path.text(), restart, detail));
         }
     }

@@ -1,8 +1,11 @@
 //! Defaults of a pod that depend on an image's tag or on sums over the containers.
 
-use knarr_pod::resources::Quantities;
+use knarr_pod::resources::{Quantities, resource_quantities};
 use knarr_schema::rules::NULL;
 use knarr_value::{Map, Str, Value};
+
+use super::CONTAINER_LISTS;
+use crate::{list, list_at_mut};
 
 /// Defaults each container's missing requests to its limits.
 pub fn default_container_requests(pod: &mut Value) {
@@ -30,7 +33,7 @@ fn for_each_container(pod: &mut Value, mut f: impl FnMut(&mut Value)) {
 /// Defaults the pull policy of a container or image volume: Always for `:latest` or no tag, else IfNotPresent.
 pub fn default_image_pull_policy(value: &mut Value) {
     let Some(map) = value.as_map_mut() else { return };
-    let (policy, image) = match map.contains_key("reference") {
+    let (policy, image) = match map.contains_key("reference") || map.contains_key("pullPolicy") {
         true => ("pullPolicy", "reference"),
         false => ("imagePullPolicy", "image"),
     };
@@ -85,22 +88,81 @@ fn requests_from_limits(resources: &mut Value) {
     }
 }
 
-/// Defaults the pod-level requests from the containers' requests, or else from the pod's limits.
-pub fn default_pod_level_requests(pod: &mut Value) {
-    let limits = match pod.path(&["spec", "resources", "limits"]).and_then(Value::as_map) {
-        Some(limits) if !limits.is_empty() => limits.clone(),
-        _ => return,
+/// Defaults `optional` in each `fileKeyRef` of a PodSpec. Earlier releases stored references without it, and such a
+/// spec must not change.
+pub fn default_env_file_refs(spec: &mut Value, old: Option<&Value>) {
+    const OPTIONAL: [&str; 3] = ["valueFrom", "fileKeyRef", "optional"];
+    let is_missing = |variable: &Value| variable.path(&OPTIONAL[..2]).is_some() && variable.path(&OPTIONAL).is_none();
+    let is_any_missing = |spec: &Value| {
+        CONTAINER_LISTS
+            .iter()
+            .flat_map(|field| list(spec, field))
+            .flat_map(|container| list(container, "env"))
+            .any(is_missing)
     };
+    if !is_any_missing(spec) || old.is_some_and(is_any_missing) {
+        return;
+    }
+    for field in CONTAINER_LISTS {
+        let variables = list_at_mut(spec, &[field]).iter_mut().flat_map(|container| list_at_mut(container, &["env"]));
+        variables.filter(|variable| is_missing(variable)).for_each(|variable| variable.set_path(&OPTIONAL, false));
+    }
+}
+
+fn is_pod_level_resource(name: &str) -> bool {
+    matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
+}
+
+/// Fills in the pod-level requests and limits of a new or resized pod that has some. This runs after admission, which
+/// may add containers.
+pub fn complete_pod_level_resources(pod: &mut Value) {
+    let Some(resources) = pod.path(&["spec", "resources"]) else { return };
+    if ["requests", "limits"].iter().any(|which| resources.get(which).is_some_and(|amounts| !amounts.is_empty())) {
+        set_pod_level_huge_pages(pod, None);
+        add_pod_level_requests(pod);
+        add_pod_level_limits(pod);
+    }
+}
+
+/// Limits each resource that the pod requests and all containers limit: to their sum, but at least to the request.
+fn add_pod_level_limits(pod: &mut Value) {
+    let spec = pod.get("spec").unwrap_or(&NULL);
+    let mut limits = spec.path(&["resources", "limits"]).and_then(Value::as_map).cloned().unwrap_or_default();
+    let Quantities(sums) = Quantities::sum_containers(spec, "limits");
+    for (name, request) in resource_quantities(spec, "requests") {
+        let Some(sum) = sums.get(name).filter(|_| is_pod_level_resource(name) && !limits.contains_key(name)) else {
+            continue;
+        };
+        let mut containers = CONTAINER_LISTS.iter().flat_map(|field| list(spec, field));
+        if containers.all(|container| container.path(&["resources", "limits", name]).is_some()) {
+            limits.insert(name, request.max(*sum).canonical());
+        }
+    }
+    if !limits.is_empty() {
+        limits.sort_keys();
+        pod.set_path(&["spec", "resources", "limits"], Value::Map(limits));
+    }
+}
+
+/// Defaults the pod-level requests of a pod that has pod-level limits.
+pub fn default_pod_level_requests(pod: &mut Value) {
+    if pod.path(&["spec", "resources", "limits"]).is_some_and(|limits| !limits.is_empty()) {
+        add_pod_level_requests(pod);
+    }
+}
+
+/// Takes missing pod-level requests from the containers' requests, or else from the pod's limits.
+fn add_pod_level_requests(pod: &mut Value) {
+    let limits = pod.path(&["spec", "resources", "limits"]).and_then(Value::as_map).cloned().unwrap_or_default();
     let mut requests =
         pod.path(&["spec", "resources", "requests"]).and_then(Value::as_map).cloned().unwrap_or_default();
-    let supported = |key: &str| key == "cpu" || key == "memory" || key.starts_with("hugepages-");
     for (key, sum) in knarr_pod::qos::sum_of_requests(pod.get("spec").unwrap_or(&NULL)) {
-        if supported(&key) && !key.starts_with("hugepages-") && !requests.contains_key(&key) {
+        if matches!(key.as_str(), "cpu" | "memory") && !requests.contains_key(&key) {
             requests.insert(key, Value::from(sum.canonical()));
         }
     }
     for (key, limit) in limits.iter() {
-        if supported(key) && !requests.contains_key(key) {
+        if is_pod_level_resource(key) && !requests.contains_key(key) {
             requests.insert(Str::from(&key[..]), limit.clone());
         }
     }

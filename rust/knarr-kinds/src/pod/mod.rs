@@ -4,18 +4,21 @@ mod annotations;
 mod cells;
 mod containers;
 mod defaults;
+mod device_status;
 mod ephemeral;
-mod feature_gates;
 mod handlers;
 mod label_keys;
+mod late_defaults;
 mod lifecycle;
 mod profiles;
 mod references;
 mod resize;
+mod resize_admission;
 mod resources;
 mod spec;
 mod status;
 mod status_update;
+mod stored_templates;
 mod tolerations;
 pub mod update;
 mod volumes;
@@ -28,7 +31,7 @@ use knarr_schema::path::Path;
 use knarr_schema::table::cells::text_or;
 use knarr_value::Value;
 
-use crate::{build_plugin, list};
+use crate::{build_plugin, list, plugin_without_settings};
 
 pub use resources::{
     allows_overcommit, is_standard_quota_resource, validate_amount, validate_amounts, validate_as_container_resources,
@@ -71,6 +74,13 @@ pub const NATIVES: Natives = Natives {
         ("sleepSeconds", Rule::Plain(handlers::validate_sleep_seconds)),
         ("downwardFiles", Rule::Plain(volumes::validate_downward_files)),
         ("projectedPaths", Rule::Plain(volumes::validate_projected_paths)),
+        ("projectedBundleName", Rule::Plain(volumes::validate_bundle_name)),
+        ("projectedCertificateLifetime", Rule::Plain(volumes::validate_certificate_lifetime)),
+        ("envFileVolume", Rule::Plain(volumes::validate_env_file_volume)),
+        ("podSpecAddress", Rule::Plain(stored_templates::validate_address)),
+        ("initResizePolicy", Rule::Plain(stored_templates::validate_init_resize_policy)),
+        ("podDeviceStatus", Rule::Plain(device_status::validate_device_status)),
+        ("tolerationComparison", Rule::Plain(spec::reject_comparison_operator)),
         ("mounts", Rule::Plain(volumes::validate_mounts)),
         ("devices", Rule::Plain(volumes::validate_devices)),
         ("searches", Rule::Plain(spec::validate_dns_searches)),
@@ -103,10 +113,12 @@ pub const NATIVES: Natives = Natives {
         ("hostNetworkPorts", defaults::default_host_ports),
     ],
     steps: &[
-        ("gatedFields", feature_gates::drop_gated_fields),
+        ("lateDefaults", late_defaults::apply),
+        ("gatedFields", late_defaults::apply),
         ("labelKeys", label_keys::merge_into_selectors),
         ("appArmorFields", profiles::apparmor_from_annotations),
         ("podHugePages", defaults::set_pod_level_huge_pages),
+        ("podLevelResources", |pod, _| defaults::complete_pod_level_resources(pod)),
         ("podStatus", status::initialize_status),
         ("podStatusUpdate", status::prepare_update),
         ("podResize", resize::prepare_resize),
@@ -120,7 +132,10 @@ pub const NATIVES: Natives = Natives {
         ("pod.nominatedNode", |row| text_or(row, &["status", "nominatedNodeName"], "<none>")),
         ("pod.readinessGates", cells::readiness_gates_cell),
     ],
-    plugins: &[("DefaultTolerationSeconds", build_plugin::<tolerations::DefaultTolerationSeconds>)],
+    plugins: &[
+        ("DefaultTolerationSeconds", build_plugin::<tolerations::DefaultTolerationSeconds>),
+        ("PodResizeValidator", |settings| plugin_without_settings(settings, resize_admission::PodResizeValidator)),
+    ],
     behaviors: &[("pod", |_| Ok(Box::new(lifecycle::PodBehavior)))],
     ..Natives::NONE
 };

@@ -1,4 +1,4 @@
-//! Rules for the in-place resize of a pod. It changes CPU and memory of containers and sidecars, and nothing else.
+//! Rules for the in-place resize of a pod. It changes CPU and memory of the pod and its containers, and nothing else.
 //!
 //! Source: kubernetes `pkg/registry/core/pod/strategy.go` (podResizeStrategy), `ValidatePodResize`.
 
@@ -9,6 +9,7 @@ use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_value::Value;
 
+use super::defaults::complete_pod_level_resources;
 use super::update::set_or_remove;
 use crate::{list, text};
 
@@ -16,7 +17,7 @@ const RESIZABLE_LISTS: [&str; 2] = ["initContainers", "containers"];
 const RESOURCE_LISTS: [&str; 2] = ["requests", "limits"];
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
-/// Reverts all changes of a resize request except to container resources and resize policies. Added, removed or renamed
+/// Reverts all changes of a resize request except to resources and resize policies. Added, removed or renamed
 /// containers are kept, so that validation rejects them.
 pub fn prepare_resize(pod: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
@@ -32,7 +33,9 @@ pub fn prepare_resize(pod: &mut Value, old: Option<&Value>) {
             set_or_remove(&mut spec, field, Some(&Value::List(merged)));
         }
     }
+    set_or_remove(&mut spec, "resources", now.get("resources").or(was.get("resources")));
     set_or_remove(pod, "spec", Some(&spec));
+    complete_pod_level_resources(pod);
     set_or_remove(pod, "status", old.get("status"));
     if let Some(metadata) = pod.get_mut("metadata") {
         for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
@@ -59,9 +62,9 @@ fn merge_container_resources(new: &[Value], old: &[Value]) -> Vec<Value> {
 pub fn validate_resize(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let before = scope.old.unwrap_or(&NULL);
     let (new, old) = (scope.get("spec"), before.get("spec").unwrap_or(&NULL));
-    if let Some(why) = unsupported_reason(before, old, new) {
+    if let Some(why) = unsupported_reason(before, old) {
         errors.clear();
-        errors.push(FieldError::forbidden("", why));
+        errors.push(FieldError::forbidden("[]", why));
         return;
     }
     let path = scope.path.field("spec");
@@ -78,44 +81,45 @@ pub fn validate_resize(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if running.is_some_and(|status| status.get("resources").is_none()) {
         errors.push(FieldError::forbidden(path.text(), "Pod running on node without support for resize"));
     }
+    validate_no_resources_removed(&path, "pod-level resource", new, old, errors);
+    if !only_resizable_resources_differ(new, old) {
+        errors.push(FieldError::forbidden(path.text(), "only cpu and memory resources are mutable at pod-level"));
+    }
     if !validate_containers_unchanged(&path, new, old, errors) {
         return;
     }
     for field in RESIZABLE_LISTS {
         let place = path.field(field);
         for (index, (now, was)) in list(new, field).iter().zip(list(old, field)).enumerate() {
-            if field == "containers" || is_sidecar(was) {
-                validate_no_resources_removed(&place.index(index), now, was, errors);
-            }
+            validate_no_resources_removed(&place.index(index), "resource", now, was, errors);
         }
     }
-    for field in ["containers", "initContainers"] {
-        for (now, was) in list(new, field).iter().zip(list(old, field)) {
-            let (is_valid, why) = match (field, is_sidecar(was)) {
-                ("containers", _) => (differs_only_in_resizable(now, was), "only cpu and memory resources are mutable"),
-                (_, true) => (
-                    differs_only_in_resizable(now, was),
-                    "only cpu and memory resources for sidecar containers are mutable",
-                ),
-                _ => (semantic_eq(now, was), "resources for non-sidecar init containers are immutable"),
-            };
-            if !is_valid {
-                errors.push(FieldError::forbidden(path.text(), why));
-            }
-        }
+    if list(new, "containers")
+        .iter()
+        .zip(list(old, "containers"))
+        .any(|(now, was)| !differs_only_in_resizable(now, was))
+    {
+        errors.push(FieldError::forbidden(path.text(), "only cpu and memory resources are mutable"));
+    }
+    for (index, (now, was)) in list(new, "initContainers").iter().zip(list(old, "initContainers")).enumerate() {
+        validate_init_container(&path.field("initContainers").index(index), now, was, errors);
+    }
+}
+
+fn validate_init_container(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
+    if !differs_only_in_resizable(new, old) {
+        let detail = "only cpu and memory resources for init or sidecar containers are mutable";
+        errors.push(FieldError::forbidden(path.text(), detail));
+    }
+    let restarts = list(new, "resizePolicy").iter().any(|policy| text(policy, "restartPolicy") == "RestartContainer");
+    if restarts && !is_sidecar(new) && !semantic_eq(new, old) {
+        let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+        errors.push(FieldError::forbidden(path.text(), detail));
     }
 }
 
 /// Returns why the pod does not support resizing, or None if it does.
-fn unsupported_reason(pod: &Value, old: &Value, new: &Value) -> Option<&'static str> {
-    let has_pod_resources = |spec: &Value| {
-        RESOURCE_LISTS
-            .iter()
-            .any(|amounts| spec.path(&["resources", amounts]).is_some_and(|amounts| !amounts.is_empty()))
-    };
-    if has_pod_resources(old) || has_pod_resources(new) {
-        return Some("pods with pod-level resources cannot be resized");
-    }
+fn unsupported_reason(pod: &Value, old: &Value) -> Option<&'static str> {
     if pod.path(&["metadata", "annotations", MIRROR]).is_some() {
         return Some("static pods cannot be resized");
     }
@@ -141,34 +145,41 @@ fn validate_containers_unchanged(path: &Path<'_>, new: &Value, old: &Value, erro
     errors.len() == before
 }
 
-/// Rejects a resize that removes a request or limit.
-fn validate_no_resources_removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
+/// Rejects a resize that removes a request or limit of a container or a PodSpec. `what` begins the message.
+fn validate_no_resources_removed(path: &Path<'_>, what: &str, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     for amounts in RESOURCE_LISTS {
         let now = new.path(&["resources", amounts]).unwrap_or(&NULL);
         let mut was = old.path(&["resources", amounts]).and_then(Value::as_map).into_iter().flat_map(|map| map.iter());
         if was.any(|(name, _)| now.get(name).is_none()) {
-            let detail = format!("resource {amounts} cannot be removed");
+            let detail = format!("{what} {amounts} cannot be removed");
             errors.push(FieldError::forbidden(path.field("resources").child(amounts), detail));
         }
     }
 }
 
-/// Whether a container changed only in CPU and memory. Newly added requests or limits are left to the QoS class check.
+/// Whether a container changed only in CPU and memory.
 fn differs_only_in_resizable(new: &Value, old: &Value) -> bool {
     let rest = |container: &Value| {
         let mut rest = container.clone();
         set_or_remove(&mut rest, "resources", None);
         rest
     };
-    let other = |container: &Value, amounts: &str| {
-        let mut amounts = container.path(&["resources", amounts]).cloned().unwrap_or_default();
-        for name in RESIZABLE {
-            set_or_remove(&mut amounts, name, None);
+    semantic_eq(&rest(new), &rest(old)) && only_resizable_resources_differ(new, old)
+}
+
+/// Whether the `resources` of a container or a PodSpec changed only in CPU and memory.
+fn only_resizable_resources_differ(new: &Value, old: &Value) -> bool {
+    let fixed = |holder: &Value| {
+        let mut resources = holder.get("resources").cloned().unwrap_or_default();
+        for amounts in RESOURCE_LISTS {
+            for name in RESIZABLE {
+                resources.remove_path(&[amounts, name]);
+            }
+            if resources.get(amounts).is_some_and(Value::is_empty) {
+                resources.remove_path(&[amounts]);
+            }
         }
-        if amounts.is_empty() { Value::Null } else { amounts }
+        resources
     };
-    let had = |amounts: &str| old.path(&["resources", amounts]).is_some();
-    semantic_eq(&rest(new), &rest(old))
-        && old.path(&["resources", "claims"]).is_none()
-        && RESOURCE_LISTS.iter().all(|amounts| !had(amounts) || semantic_eq(&other(new, amounts), &other(old, amounts)))
+    semantic_eq(&fixed(new), &fixed(old))
 }

@@ -16,6 +16,10 @@ pub fn validate_status_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let node = text(now, "nominatedNodeName");
     if node != text(was, "nominatedNodeName") && !node.is_empty() {
         check_format(formats::validate_dns1123_subdomain, node, &path.field("nominatedNodeName"), errors);
+        if !text(spec, "nodeName").is_empty() {
+            let detail = "may not be set on pods that are already bound to a node";
+            errors.push(FieldError::forbidden(path.child("nominatedNodeName"), detail));
+        }
     }
     if now.get("observedGeneration").and_then(Value::as_i64).is_some_and(|n| n < 0) {
         let value = now.get("observedGeneration").cloned().unwrap_or_default();
@@ -26,11 +30,9 @@ pub fn validate_status_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     let mut containers = index_by_field(list(spec, "initContainers"), "name");
     containers.extend(index_by_field(list(spec, "containers"), "name"));
-    for (field, kind) in [
-        ("containerStatuses", ContainerKind::Main),
-        ("initContainerStatuses", ContainerKind::Init),
-        ("ephemeralContainerStatuses", ContainerKind::Ephemeral),
-    ] {
+    let mut rules = containers.values().flat_map(|container| list(container, "restartPolicyRules"));
+    let all_may_restart = rules.any(|rule| text(rule, "action") == "RestartAllContainers");
+    for field in ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"] {
         let place = path.field(field);
         let current = index_by_field(list(now, field), "name");
         for (index, was) in list(was, field).iter().enumerate() {
@@ -39,15 +41,17 @@ pub fn validate_status_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             let name = text(was, "name");
             let next = current.get(name);
             let revived = next.is_some_and(|s| s.path(&["state", "terminated"]).is_none());
-            if revived && !may_restart(spec, containers.get(name).copied(), code, kind) {
+            let is_allowed =
+                || all_may_restart || containers.get(name).is_some_and(|container| may_restart(spec, container, code));
+            if revived && (field == "ephemeralContainerStatuses" || !is_allowed()) {
                 let detail = "may not be transitioned to non-terminated state";
                 errors.push(FieldError::forbidden(place.index(index).child("state"), detail));
             }
         }
     }
     validate_claim_statuses(now, was, spec, &path, errors);
-    validate_addresses(now, "podIPs", "podIP", &path, errors);
-    validate_addresses(now, "hostIPs", "hostIP", &path, errors);
+    validate_addresses(now, was, "podIPs", "podIP", &path, errors);
+    validate_addresses(now, was, "hostIPs", "hostIP", &path, errors);
 }
 
 /// Requires each new claim status to match a claim in the spec, because the node may read every claim listed there.
@@ -64,30 +68,29 @@ fn validate_claim_statuses(now: &Value, was: &Value, spec: &Value, path: &Path<'
     }
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum ContainerKind {
-    Main,
-    Init,
-    Ephemeral,
-}
-
-fn may_restart(spec: &Value, container: Option<&Value>, code: i64, kind: ContainerKind) -> bool {
-    let policy = match text(spec, "restartPolicy") {
-        "" => "Always",
-        policy => policy,
+/// Whether a container restarts after this exit code: by a rule, by its own policy, or else by that of the pod.
+fn may_restart(spec: &Value, container: &Value, code: i64) -> bool {
+    let matches = |rule: &Value| {
+        let is_listed = rule.list_at(&["exitCodes", "values"]).contains(&Value::Int(code));
+        is_listed == (rule.str_at(&["exitCodes", "operator"]) == "In")
     };
-    let own = container.map_or("", |c| text(c, "restartPolicy"));
-    match (kind, own) {
-        (ContainerKind::Ephemeral, _) => false,
-        (_, "Always") => true,
-        (ContainerKind::Main, "Never") => false,
-        (ContainerKind::Main, "OnFailure") => code != 0,
-        _ => policy == "Always" || (policy == "OnFailure" && code != 0),
-    }
+    let by_policy = match container.get("restartPolicy").or(spec.get("restartPolicy")).and_then(Value::as_str) {
+        Some("Never") => false,
+        Some("OnFailure") => code != 0,
+        _ => true,
+    };
+    by_policy || list(container, "restartPolicyRules").iter().any(matches)
 }
 
 /// Checks that there is at most one address per family, and that the first equals the field `single`.
-fn validate_addresses(status: &Value, list_field: &str, single: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_addresses(
+    status: &Value,
+    old: &Value,
+    list_field: &str,
+    single: &str,
+    path: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     let ips: Vec<&str> = list(status, list_field).iter().map(|ip| text(ip, "ip")).collect();
     let place = path.field(list_field);
     if ips.first().is_some_and(|first| *first != text(status, single)) {
@@ -95,7 +98,9 @@ fn validate_addresses(status: &Value, list_field: &str, single: &str, path: &Pat
     }
     let before = errors.len();
     for (index, ip) in ips.iter().enumerate() {
-        check_format(formats::validate_legacy_ip, ip, &place.index(index), errors);
+        if !list(old, list_field).iter().any(|stored| text(stored, "ip") == *ip) {
+            check_format(formats::validate_unambiguous_ip, ip, &place.index(index), errors);
+        }
     }
     if errors.len() > before {
         return;

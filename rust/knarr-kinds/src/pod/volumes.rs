@@ -193,12 +193,58 @@ pub fn validate_projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>)
             }
             check_format(formats::validate_non_reserved_path, path, &scope.path.field("path"), errors);
         }
-        if let Some(bundle) = source.get("clusterTrustBundle") {
-            let path = text(bundle, "path");
+        let bundle = source.get("clusterTrustBundle").map(|bundle| text(bundle, "path"));
+        let certificate = source.get("podCertificate").into_iter().flat_map(|certificate| {
+            ["credentialBundlePath", "keyPath", "certificateChainPath"].map(|field| text(certificate, field))
+        });
+        for path in bundle.into_iter().chain(certificate.filter(|path| !path.is_empty())) {
             if !seen.insert(path) {
                 errors.push(FieldError::invalid(scope.path.text(), path, "conflicting duplicate paths"));
             }
         }
+    }
+}
+
+/// Validates the name of a projected ClusterTrustBundle, which may begin with the name of its signer.
+pub fn validate_bundle_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let name = scope.value.as_str().unwrap_or("");
+    let signer = name.rsplit_once(':').map_or("", |(signer, _)| signer).replace(':', "/");
+    for message in crate::certificate::validate_trust_bundle_name(&signer, name) {
+        errors.push(FieldError::invalid(
+            scope.path.text(),
+            name,
+            format!("not a valid clustertrustbundlename: {message}"),
+        ));
+    }
+}
+
+/// Checks the lifetime that a projected pod certificate asks for. Kubernetes' own signers allow a day, others 91 days.
+pub fn validate_certificate_lifetime(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    const FIELD: &str = "maxExpirationSeconds";
+    const HOUR_SECONDS: i64 = 3600;
+    let days_max = if crate::certificate::is_kubernetes_signer(scope.text("signerName")) { 1 } else { 91 };
+    let seconds_max = days_max * 24 * HOUR_SECONDS;
+    let bound = match scope.get(FIELD).as_i64() {
+        Some(seconds) if seconds < HOUR_SECONDS => format!(">= {HOUR_SECONDS}"),
+        Some(seconds) if seconds > seconds_max => format!("<= {seconds_max}"),
+        _ => return,
+    };
+    errors.push(FieldError::invalid(
+        scope.path.child(FIELD),
+        scope.get(FIELD).clone(),
+        format!("if provided, {FIELD} must be {bound}"),
+    ));
+}
+
+/// Checks that the `volumeName` of a `fileKeyRef` names an emptyDir. `$` is the variable here, and `$$$` the PodSpec.
+pub fn validate_env_file_volume(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let name = scope.value.as_str().unwrap_or("");
+    match scope.frame.parent.and_then(|container| container.parent?.find_by_name(&["volumes"], name)) {
+        None => errors.push(FieldError::not_found(scope.path.text(), name)),
+        Some(volume) if volume.get("emptyDir").is_none() => {
+            errors.push(FieldError::invalid(scope.path.text(), name, "referenced volume must be of type emptyDir"));
+        }
+        Some(_) => {}
     }
 }
 

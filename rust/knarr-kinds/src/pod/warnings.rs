@@ -423,6 +423,13 @@ fn projected_files(source: &Value) -> Vec<VolumeFile<'_>> {
     } else if let Some(bundle) = source.get("clusterTrustBundle") {
         let name = if has_field(bundle, "name") { text(bundle, "name") } else { text(bundle, "signerName") };
         one(text(bundle, "path"), format!("ClusterTrustBundle \"{name}\""))
+    } else if let Some(certificate) = source.get("podCertificate") {
+        let files =
+            [("certificateChainPath", "chain"), ("keyPath", "key"), ("credentialBundlePath", "credential bundle")];
+        files
+            .into_iter()
+            .flat_map(|(field, what)| one(text(certificate, field), format!("PodCertificate {what}")))
+            .collect()
     } else {
         Vec::new()
     }

@@ -31,6 +31,7 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("quotaAmounts", Rule::Plain(validate_amounts)),
         ("quotaScopes", Rule::Plain(validate_scopes)),
+        ("quotaWarnings", Rule::Plain(warn_about_requests_above_limits)),
         ("sameScopes", Rule::Plain(validate_scopes_unchanged)),
     ],
     cells: &[("quota.requests", |row| usage_cell(row, false)), ("quota.limits", |row| usage_cell(row, true))],
@@ -50,6 +51,23 @@ fn validate_amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::invalid(path.clone(), &name[..], "must be a standard resource for quota"));
         }
         validate_amount(name, value, path, errors);
+    }
+}
+
+/// Warns if a ResourceQuota allows more requests of a resource than limits.
+fn warn_about_requests_above_limits(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
+    let find = |name: String| Some((crate::parse_quantity(scope.value.path(&["spec", "hard", &name])?)?, name));
+    for resource in ["cpu", "memory", "ephemeral-storage"] {
+        let short_form = || find(resource.to_owned()).filter(|_| resource != "ephemeral-storage");
+        if let Some((request, request_name)) = find(format!("requests.{resource}")).or_else(short_form)
+            && let Some((limit, limit_name)) = find(format!("limits.{resource}"))
+            && request > limit
+        {
+            let (request, limit) = (request.canonical(), limit.canonical());
+            let message =
+                format!("ResourceQuota {request_name} ({request}) should be less than {limit_name} ({limit})");
+            warnings.push(FieldError::invalid(scope.path.text(), Value::Null, message));
+        }
     }
 }
 

@@ -247,7 +247,7 @@ impl Allocation<'_> {
         let given = if requested == "None" {
             requested
         } else if requested.is_empty() {
-            let address = self.find_free_address()?;
+            let address = self.find_free_address(service.str_at(&["metadata", "name"]))?;
             self.claims.take.insert(ip_key(address));
             address.to_string()
         } else {
@@ -295,9 +295,11 @@ impl Allocation<'_> {
         [self.allocator.service_cidr].into_iter().chain(others).collect()
     }
 
-    fn find_free_address(&self) -> Result<Ipv4Addr, Refusal> {
+    fn find_free_address(&self, name: &str) -> Result<Ipv4Addr, Refusal> {
         let found = self.address_ranges().into_iter().find_map(|range| self.find_free_address_in(range));
-        found.ok_or_else(|| Refusal::Failed("failed to allocate a serviceIP: range is full".to_owned()))
+        found.ok_or_else(|| {
+            Refusal::Failed(format!("failed to allocate a serviceIP for Service {name:?}: range is full"))
+        })
     }
 
     fn find_free_address_in(&self, network: Network) -> Option<Ipv4Addr> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use knarr_schema::rules::{NULL, Scope, is_unset};
-use knarr_schema::{FieldError, formats};
+use knarr_schema::{FieldError, check_format, formats};
 use knarr_value::Value;
 
 use crate::text;
@@ -66,15 +66,9 @@ pub fn validate_addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             }
             continue;
         }
-        if !known.contains(ip) && formats::parse_ip_sloppy(ip).is_none() {
+        if !known.contains(ip) && !crate::addresses::is_unambiguous_ip(ip) {
             bad = true;
-            let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-            errors.push(FieldError::invalid(list.index(index).text(), *ip, detail));
-        } else if !known.contains(ip) && !crate::addresses::is_unambiguous_ip(ip) {
-            // Kubernetes only warns here. Reject the address: it would bypass the allocator, so Services could share
-            // it.
-            let detail = "must not have leading 0s, or be an IPv4-mapped IPv6 address";
-            errors.push(FieldError::invalid(list.index(index).text(), *ip, detail));
+            check_format(formats::validate_unambiguous_ip, ip, &list.index(index), errors);
         }
     }
     if ips.len() > 2 {
@@ -142,9 +136,8 @@ pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (index, point) in points.iter().enumerate() {
         let item_path = path.index(index);
         let (ip, mode, host) = (text(point, "ip"), text(point, "ipMode"), text(point, "hostname"));
-        if !ip.is_empty() && formats::parse_ip_sloppy(ip).is_none() {
-            let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
-            errors.push(FieldError::invalid(item_path.child("ip"), ip, detail));
+        if !ip.is_empty() {
+            check_format(formats::validate_unambiguous_ip, ip, &item_path.field("ip"), errors);
         }
         let has_mode = point.get("ipMode").is_some();
         if has_mode && ip.is_empty() {
@@ -226,10 +219,7 @@ pub fn validate_unique_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 pub fn validate_source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.field("LoadBalancerSourceRanges");
     for (index, range) in string_list(scope.value, "loadBalancerSourceRanges").iter().enumerate() {
-        let range = range.trim();
-        for message in formats::by_name("cidr").map(|f| f(range)).unwrap_or_default() {
-            errors.push(FieldError::invalid(path.index(index).text(), range, message));
-        }
+        check_format(formats::validate_unambiguous_cidr, range.trim(), &path.index(index), errors);
     }
 }
 
@@ -237,9 +227,7 @@ pub fn validate_source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 pub fn validate_source_ranges_annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ranges = scope.value.as_str().unwrap_or("").trim();
     for range in ranges.split(',').map(str::trim).filter(|_| !ranges.is_empty()) {
-        for message in formats::by_name("cidr").map(|f| f(range)).unwrap_or_default() {
-            errors.push(FieldError::invalid(scope.path.text(), range, message));
-        }
+        check_format(formats::validate_unambiguous_cidr, range, scope.path, errors);
     }
 }
 
@@ -252,7 +240,8 @@ pub fn collect_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     if scope.value.path(&["metadata", "annotations", HINTS]).is_some() {
         warn(format!("annotation {HINTS} is deprecated, please use service.kubernetes.io/topology-mode instead"));
     }
-    if text(spec, "type") == "ClusterIP" && text(spec, "clusterIP") == "None" {
+    let headless = text(spec, "type") == "ClusterIP" && text(spec, "clusterIP") == "None";
+    if headless {
         for (is_set, field) in [
             (!text(spec, "loadBalancerIP").is_empty(), "loadBalancerIP"),
             (external, "externalIPs"),
@@ -264,10 +253,16 @@ pub fn collect_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
         }
     }
     let named = text(spec, "type") == "ExternalName";
+    if external && !headless && !named {
+        warn("spec.externalIPs is deprecated and may no longer be implemented in some clusters".to_owned());
+    }
     if named && external {
         warn("spec.externalIPs is ignored when spec.type is \"ExternalName\"".to_owned());
     }
     if !named && !text(spec, "externalName").is_empty() {
         warn("spec.externalName is ignored when spec.type is not \"ExternalName\"".to_owned());
+    }
+    if text(spec, "trafficDistribution") == "PreferClose" {
+        warn("spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\"".to_owned());
     }
 }

@@ -179,9 +179,17 @@ pub(crate) fn list_response(
             let include = table::IncludeObject::parse(&request.options.include_object)?;
             let mut chunks = Chunks::default();
             table::write_header(entry, version, meta, true, &mut chunks.open);
+            let mut objects = records.iter().map(|(_, record)| decode_record(entry, record).unwrap_or_default());
+            let default = entry.compiled.behavior().and_then(|behavior| behavior.default_position(&mut objects));
             for (index, (_, record)) in records.iter().enumerate() {
                 chunks.begin_item(index, record.value.len() + 256);
-                table::write_row(entry, version, include, &record.value, record.mod_revision, now, &mut chunks.open)?;
+                let out = &mut chunks.open;
+                if default == Some(index) {
+                    table::write_default_cells(entry, decode_record(entry, record)?, now, out);
+                    table::write_object(entry, version, include, &record.value, record.mod_revision, out)?;
+                } else {
+                    table::write_row(entry, version, include, &record.value, record.mod_revision, now, out)?;
+                }
             }
             chunks.finish(LIST_END)
         }

@@ -59,6 +59,18 @@ pub(crate) fn write_row(
         Some(_) => object::decode_in_storage_version(entry, bytes, revision)?,
     };
     write_cells(entry, &value, now, out);
+    write_object(entry, version, include, bytes, revision, out)
+}
+
+/// Writes the end of a row: the requested part of its object.
+pub(crate) fn write_object(
+    entry: &KindEntry,
+    version: &str,
+    include: IncludeObject,
+    bytes: &[u8],
+    revision: Revision,
+    out: &mut Vec<u8>,
+) -> Result<(), Status> {
     match include {
         IncludeObject::None => out.extend_from_slice(b"null"),
         IncludeObject::Metadata => object::append_partial_metadata(version, bytes, revision, out)?,
@@ -66,6 +78,13 @@ pub(crate) fn write_row(
     }
     out.push(b'}');
     Ok(())
+}
+
+/// Writes the start of the row of a list's default object, which is marked in its name.
+pub(crate) fn write_default_cells(entry: &KindEntry, mut value: Value, now: WallTime, out: &mut Vec<u8>) {
+    let name = format!("{} (default)", value.str_at(&["metadata", "name"]));
+    value.set_path(&["metadata", "name"], name);
+    write_cells(entry, &value, now, out);
 }
 
 /// Writes the start of a row: `{"cells":[...],"object":`.

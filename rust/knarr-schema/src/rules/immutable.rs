@@ -18,6 +18,9 @@ pub struct Immutable {
     /// Allow setting a value that was unset before.
     #[serde(default)]
     once_set: bool,
+    /// Show null as the value, like Kubernetes' declarative validation.
+    #[serde(default)]
+    hide_value: bool,
 }
 
 fn default_detail() -> MessageTemplate {
@@ -31,7 +34,7 @@ impl Immutable {
             return;
         }
         let reason = if self.forbidden { Reason::Forbidden } else { Reason::Invalid };
-        let value = display_value(scope.value, old);
+        let value = if self.hide_value { Value::Null } else { display_value(scope.value, old) };
         let detail = self.detail.render(scope.path, &value);
         errors.push(FieldError { path: scope.path.text(), reason, value: Some(value), detail });
     }

@@ -143,18 +143,20 @@ pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<Fie
 
 fn validate_owner_references(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut controller: Option<String> = None;
-    for owner in value.items() {
-        // Kubernetes' error names the list here, not its item.
-        let place = *path;
+    for (index, owner) in value.items().iter().enumerate() {
+        let place = path.index(index);
         let text = |name: &str| owner.get(name).and_then(Value::as_str).unwrap_or("");
         let api_version = text("apiVersion");
-        // Accept `version` or `group/version`.
-        if api_version.is_empty() || api_version.ends_with('/') || api_version.matches('/').count() > 1 {
-            errors.push(FieldError::invalid(place.child("apiVersion"), api_version, "version must not be empty"));
+        if api_version.ends_with('/') || api_version.matches('/').count() > 1 {
+            errors.push(FieldError::invalid(
+                place.child("apiVersion"),
+                api_version,
+                "must be <group>/<version> or <version>",
+            ));
         }
-        for field in ["kind", "name", "uid"] {
+        for field in ["apiVersion", "kind", "name", "uid"] {
             if text(field).is_empty() {
-                errors.push(FieldError::invalid(place.child(field), "", "must not be empty"));
+                errors.push(FieldError::required(place.child(field), "must not be empty"));
             }
         }
         if api_version == "v1" && text("kind") == "Event" {

@@ -33,7 +33,7 @@ fn formats_accept_and_refuse() {
         &[
             ("", "name part must be non-empty"),
             ("/a", "prefix part must be"),
-            ("a/b/c", "a qualified name must"),
+            ("a/b/c", "a valid label key must"),
             ("-a", "name part must consist"),
         ],
     );
@@ -79,6 +79,11 @@ fn formats_accept_and_refuse() {
             ("2001:0db8::/64", "must be in canonical form (\"2001:db8::/64\")"),
         ],
     );
+    check("ipUnambiguous", &["2001:DB8::1"], &[("010.0.0.1", "must not have leading 0s")]);
+    check("cidrUnambiguous", &["2001:DB8::/64"], &[("10.0.0.1/8", "must not have bits set")]);
+    check("shortName", &["a"], &[(&"a".repeat(64), "must be no more than 63 bytes")]);
+    check("longName", &["a.b"], &[(&"a".repeat(254), "must be no more than 253 bytes")]);
+    check("longNameCaseless", &["A.b"], &[("a_b", "an RFC 1123 subdomain")]);
     check("notIp", &["a.b", "1.2.3"], &[("1.2.3.4", "must be a DNS name"), ("::1", "must be a DNS name")]);
     check("percent", &["5%"], &[("5", "a valid percent"), ("%", "a valid percent")]);
     check("pathSegment", &["system:node"], &[("a/b", "may not contain '/'"), ("..", "may not be '..'")]);

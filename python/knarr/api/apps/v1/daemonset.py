@@ -116,17 +116,6 @@ KIND = Kind(
         _count_column("Available", "numberAvailable"),
         Column("Node Selector", path="spec.template.spec.nodeSelector", cell="selector.labels"),
         AGE,
-        *template_columns(
-            Column(
-                "Selector",
-                (
-                    "A label query over pods that are managed by the daemon set. Must match in order to be controlled. "
-                    "If empty, defaulted to labels on Pod template. More info: "
-                    "https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#label-selectors"
-                ),
-                cell="workload.selector",
-                priority=1,
-            ),
-        ),
+        *template_columns(Column("Selector", of="spec.selector", cell="workload.selector", priority=1)),
     ),
 )

@@ -103,16 +103,6 @@ KIND = Kind(
         Column("Up-to-date", path="status.updatedReplicas", cell="integer"),
         Column("Available", path="status.availableReplicas", cell="integer"),
         AGE,
-        *template_columns(
-            Column(
-                "Selector",
-                (
-                    "Label selector for pods. Existing ReplicaSets whose pods are selected by this will be "
-                    "the ones affected by this deployment."
-                ),
-                cell="workload.selector",
-                priority=1,
-            ),
-        ),
+        *template_columns(Column("Selector", of="spec.selector", cell="workload.selector", priority=1)),
     ),
 )

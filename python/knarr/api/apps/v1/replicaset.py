@@ -51,27 +51,5 @@ KIND = Kind(
     selectable=(Selectable("status.replicas", default="0"),),
     prepare_create=(DROP_GATED,),
     prepare_update=(DROP_GATED,),
-    columns=replica_columns(
-        desired=(
-            "Replicas is the number of desired pods. This is a pointer to distinguish between "
-            "explicit zero and unspecified. Defaults to 1. More info: "
-            "https://kubernetes.io/docs/concepts/workloads/controllers/replicaset"
-        ),
-        current=(
-            "Replicas is the most recently observed number of non-terminating pods. More info: "
-            "https://kubernetes.io/docs/concepts/workloads/controllers/replicaset"
-        ),
-        ready="The number of non-terminating pods targeted by this ReplicaSet with a Ready Condition.",
-        selector=Column(
-            "Selector",
-            (
-                "Selector is a label query over pods that should match the replica count. If the selector"
-                " is empty, it is defaulted to the labels present on the pod template. Label keys and "
-                "values that must match in order to be controlled by this replica set. More info: "
-                "https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#label-selectors"
-            ),
-            cell="workload.selector",
-            priority=1,
-        ),
-    ),
+    columns=replica_columns(Column("Selector", of="spec.selector", cell="workload.selector", priority=1)),
 )

@@ -7,22 +7,20 @@ from knarr.api._shared.workload import long_running_template, scale, status_coun
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, clear, each, set_to, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
-    all_of,
     altered,
     apply,
     at,
     between,
     fail,
+    immutable,
     is_unset,
     is_value,
     less,
     meta_create,
     meta_update,
     native,
-    not_,
     one_of,
     required,
-    same,
     text,
     when,
 )
@@ -38,6 +36,7 @@ STATEFULSET_SPEC = TypeRules(
         set_to("updateStrategy.rollingUpdate", {}, when=is_unset("updateStrategy.type")),
         set_to("updateStrategy.type", "RollingUpdate"),
         set_to("updateStrategy.rollingUpdate.partition", 0, when=is_value("updateStrategy.type", "RollingUpdate")),
+        set_to("updateStrategy.rollingUpdate.maxUnavailable", 1, when=is_value("updateStrategy.type", "RollingUpdate")),
         set_to(_RETENTION, {}),
         set_to(f"{_RETENTION}.whenDeleted", "Retain"),
         set_to(f"{_RETENTION}.whenScaled", "Retain"),
@@ -57,7 +56,7 @@ STATEFULSET_SPEC = TypeRules(
         at("updateStrategy", native("statefulSetStrategy")),
         when(
             is_value("updateStrategy.type", "RollingUpdate"),
-            at("updateStrategy.rollingUpdate.partition", between(0)),
+            at("updateStrategy.rollingUpdate", at("partition", between(0)), native("statefulSetMaxUnavailable")),
         ),
         at(_RETENTION, at("whenDeleted", one_of("Retain", "Delete")), at("whenScaled", one_of("Retain", "Delete"))),
         on_create(at("volumeClaimTemplates[*].spec", apply("PersistentVolumeClaimSpec"))),
@@ -90,9 +89,6 @@ _STATUS = status_counts(
     ready="status.readyReplicas",
 )
 
-#: The field is dropped, because its feature gate (MaxUnavailableStatefulSet) is off.
-_DROP_MAX_UNAVAILABLE = (steps.clear("spec.updateStrategy.rollingUpdate.maxUnavailable"),)
-
 KIND = Kind(
     group="apps",
     version="v1",
@@ -102,18 +98,7 @@ KIND = Kind(
     update=(
         meta_update(),
         at("spec", apply("StatefulSetSpec")),
-        at(
-            "spec",
-            when(
-                not_(all_of(*(same(field, f"old:{field}") for field in _IMMUTABLE_FIELDS))),
-                fail(
-                    "forbidden",
-                    "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', "
-                    "'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and "
-                    "'minReadySeconds' are forbidden",
-                ),
-            ),
-        ),
+        *(at(f"spec.{field}", immutable()) for field in _IMMUTABLE_FIELDS),
     ),
     warnings=(
         *template_warnings("spec"),
@@ -128,8 +113,8 @@ KIND = Kind(
     ),
     has_status=True,
     generation=("spec",),
-    prepare_create=(DROP_GATED, *_DROP_MAX_UNAVAILABLE),
-    prepare_update=(DROP_GATED, *_DROP_MAX_UNAVAILABLE),
+    prepare_create=(DROP_GATED,),
+    prepare_update=(DROP_GATED,),
     subresources=(status(_STATUS, meta_update()), scale()),
     columns=(
         NAME,

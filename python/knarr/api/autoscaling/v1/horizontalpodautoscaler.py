@@ -21,6 +21,10 @@ KIND = Kind(
     create=(meta_create(), apply("HorizontalPodAutoscalerAsV2")),
     update=(meta_update(), apply("HorizontalPodAutoscalerAsV2")),
     has_status=True,
+    generation=(
+        "spec",
+        *(f"metadata.annotations[autoscaling.alpha.kubernetes.io/{name}]" for name in ("metrics", "behavior")),
+    ),
     prepare_create=(steps.native("autoscalerAsRead"),),
     prepare_update=(steps.native("autoscalerAsRead"),),
     prepare_status=(steps.native("autoscalerStatusAsRead"),),

@@ -13,6 +13,7 @@ KIND = Kind(
     create=(meta_create(), at("spec", apply("HorizontalPodAutoscalerSpec"))),
     update=(meta_update(), at("spec", apply("HorizontalPodAutoscalerSpec"))),
     has_status=True,
+    generation=("spec",),
     subresources=(status(*AUTOSCALER_STATUS),),
     columns=AUTOSCALER_COLUMNS,
 )

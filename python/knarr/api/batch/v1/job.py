@@ -50,11 +50,7 @@ _UPDATE = TypeRules(
             otherwise=[at("completions", immutable())],
         ),
         at("selector", immutable()),
-        when(
-            all_of(is_value("old:suspend", True), is_unset("old:$$.status.startTime")),
-            at("template", native("jobScheduling")),
-            otherwise=[at("template", immutable())],
-        ),
+        at("template", native("jobTemplateUpdate")),
         at("completionMode", immutable()),
         at("podFailurePolicy", native("jobPolicyFixed")),
         at("backoffLimitPerIndex", immutable()),
@@ -65,13 +61,6 @@ _UPDATE = TypeRules(
         ),
         at("successPolicy", native("jobPolicyFixed")),
     ),
-)
-
-_RULES = (
-    meta_create(),
-    native("jobSelector"),
-    at("spec", apply("JobSpec.whole")),
-    native("jobHostNames"),
 )
 
 KIND = Kind(
@@ -90,8 +79,13 @@ KIND = Kind(
         set_to("spec.manualSelector", False),
     ),
     types=(_SPEC, _UPDATE),
-    create=_RULES,
-    update=(*_RULES, meta_update(), at("spec", apply("JobSpec.update"))),
+    create=(meta_create(), native("jobSelector"), at("spec", apply("JobSpec.whole")), native("jobHostNames")),
+    update=(
+        meta_create(),
+        meta_update(),
+        at("spec", apply("JobSpec.whole"), apply("JobSpec.update")),
+        native("jobHostNames"),
+    ),
     warnings=(NAME_WARNING, job_warnings("spec")),
     has_status=True,
     generation=("spec",),

@@ -14,6 +14,7 @@ from knarr.declare.rules import (
     meta_update,
     native,
     one_of,
+    ratchet,
     text,
     when,
 )
@@ -41,7 +42,7 @@ _SUBSETS = at(
     ),
 )
 # Validate `subsets` only if it changed, so that objects stored before a rule existed can still be updated.
-_UNLESS_UNCHANGED = unless_unchanged("subsets", _SUBSETS)
+_UNLESS_UNCHANGED = unless_unchanged("subsets", ratchet(_SUBSETS))
 _DEPRECATED = fail("invalid", "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice")
 
 KIND = Kind(

@@ -25,7 +25,8 @@ from knarr.declare.rules import (
 # For compatibility with Kubernetes, errors in taints are reported at `metadata.taints`.
 _TAINTS = native("nodeTaints")
 _AMOUNTS = at("status", at("capacity", native("resourceAmounts")), at("allocatable", native("resourceAmounts")))
-_CIDRS = first(each_new(text("cidr", empty=True)), native("nodeRanges"))
+_FEATURES = at("status.declaredFeatures", native("nodeFeatureNames"))
+_CIDRS = first(each_new(text("cidrUnambiguous", empty=True)), native("nodeRanges"))
 _CIDR_ONCE = immutable('node updates may not change podCIDR except from "" to valid', forbidden=True, once_set=True)
 _ALIGN_CIDRS = steps.native("nodeRanges")
 # Drop the fields of dynamic kubelet configuration, which Kubernetes has removed.
@@ -40,12 +41,17 @@ _HAS_SWAP = when(
 _UPDATE = (
     meta_update(),
     _AMOUNTS,
+    _FEATURES,
     at("status.addresses", unique(show="item")),
     first(at("spec.podCIDRs", _CIDRS, _CIDR_ONCE), at("spec.podCIDR", _CIDR_ONCE)),
     at("spec.externalID", immutable("may not be updated", forbidden=True)),
     at(
         "spec.providerID",
-        immutable('node updates may not change providerID except from "" to valid', forbidden=True, once_set=True),
+        when(
+            is_set(),
+            immutable("field cannot be modified once set", once_set=True, hide_value=True),
+            otherwise=[immutable("field cannot be cleared once set", hide_value=True)],
+        ),
     ),
     _TAINTS,
 )
@@ -67,6 +73,7 @@ KIND = Kind(
         _TAINTS,
         _AMOUNTS,
         _HAS_SWAP,
+        _FEATURES,
         at("spec.podCIDRs", _CIDRS),
     ),
     update=_UPDATE,
@@ -91,7 +98,7 @@ KIND = Kind(
         Column("Internal-IP", of="status.addresses", cell="node.internalIP", priority=1),
         Column("External-IP", of="status.addresses", cell="node.externalIP", priority=1),
         Column("OS-Image", path="status.nodeInfo.osImage", priority=1, default="<unknown>"),
-        Column("Kernel-Version", path="status.nodeInfo.kernelVersion", priority=1, default="<unknown>"),
+        Column("Kernel-Version", of="status.nodeInfo.kernelVersion", cell="node.kernel", priority=1),
         Column("Container-Runtime", path="status.nodeInfo.containerRuntimeVersion", priority=1, default="<unknown>"),
     ),
 )

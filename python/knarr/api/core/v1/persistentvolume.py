@@ -147,6 +147,7 @@ KIND = Kind(
     has_status=True,
     prepare_create=(steps.overwrite("status", {"phase": "Pending"}),),
     subresources=(status(meta_update()),),
+    returns_deleted=True,
     columns=(
         NAME,
         Column("Capacity", path="spec.capacity.storage", default="0", of="spec.capacity"),

@@ -42,6 +42,7 @@ KIND = Kind(
     prepare_create=(steps.overwrite("status", {"phase": "Pending"}), steps.native("claimSources")),
     prepare_update=(steps.native("claimSources"),),
     subresources=(status(meta_update(), ratchet(at("status", native("claimStatus")))),),
+    returns_deleted=True,
     columns=(
         NAME,
         Column("Status", cell="volume.phase", of="status.phase"),

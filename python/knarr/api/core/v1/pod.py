@@ -3,14 +3,15 @@
 from knarr.api._shared.container import CONTAINER, EPHEMERAL_CONTAINER
 from knarr.api._shared.pod_spec import DROP_GATED, POD_SPEC
 from knarr.api._shared.security import MAX_ID
-from knarr.api._shared.shorthands import fail_at, on_create
+from knarr.api._shared.shorthands import fail_at, if_present, on_create
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, native_default, set_to, steps
-from knarr.declare.json import Nodes
+from knarr.declare.json import Node, Nodes
 from knarr.declare.kind import status
 from knarr.declare.rules import (
     all_of,
     apply,
     at,
+    at_most,
     between,
     forbidden,
     forbidden_pointer,
@@ -21,7 +22,9 @@ from knarr.declare.rules import (
     meta_create,
     meta_update,
     native,
+    one_of,
     ratchet,
+    required,
     text,
     text_pointer,
     unique,
@@ -67,8 +70,20 @@ _USER = at(
     when(
         is_value("$.spec.os.name", "windows"),
         forbidden_pointer("cannot be set for a windows pod"),
-        otherwise=[at(field, between(0, MAX_ID)) for field in ("uid", "gid", "supplementalGroups[*]")],
+        otherwise=[
+            at("uid", between(0, 2**32 - 1)),
+            *(at(field, between(0, MAX_ID)) for field in ("gid", "supplementalGroups[*]")),
+        ],
     ),
+)
+_DEVICE_HEALTH = at(
+    "allocatedResourcesStatus[*].resources",
+    at(
+        "[*]",
+        at("health", one_of("Healthy", "Unhealthy", "Unknown")),
+        if_present("message", required("must be non-empty if specified"), at_most(1024)),
+    ),
+    unique("resourceID", report="resourceID"),
 )
 _STATUS = at(
     "status",
@@ -76,16 +91,30 @@ _STATUS = at(
     at(
         "resourceClaimStatuses",
         unique("name", report="name"),
-        at("[*].resourceClaimName", text_pointer("dns1123Subdomain"), report="name"),
+        at("[*].resourceClaimName", text_pointer("dns1123Subdomain")),
     ),
-    *(
-        at(f"{field}[*]", _USER)
-        for field in ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
+    if_present(
+        "extendedResourceClaimStatus",
+        at("requestMappings", required("at least one request mapping is required")),
+        at("resourceClaimName", required(), text("dns1123Subdomain")),
+    ),
+    at("containerStatuses[*]", _USER, _DEVICE_HEALTH),
+    at("initContainerStatuses[*]", _USER, _DEVICE_HEALTH),
+    at(
+        "ephemeralContainerStatuses[*]",
+        _USER,
+        at("allocatedResourcesStatus", forbidden("must not be specified in container status")),
     ),
 )
 
 # A negative grace period becomes 1 second. This applies only to pods, not to templates.
 _GRACE = steps.overwrite("spec.terminationGracePeriodSeconds", 1, when=less("spec.terminationGracePeriodSeconds", 0))
+
+
+def _keep_if_omitted(path: str) -> Node:
+    """Keep a field that older clients do not know, and therefore leave out."""
+    return steps.keep(path, when=is_unset(path, pointer=True))
+
 
 KIND = Kind(
     group="",
@@ -93,7 +122,6 @@ KIND = Kind(
     kind="Pod",
     defaults=(
         native_default("requestsFromLimits"),
-        native_default("podLevelRequests"),
         set_to("spec.enableServiceLinks", True),
         native_default("hostNetworkPorts"),
     ),
@@ -114,21 +142,22 @@ KIND = Kind(
     generation=("spec",),
     prepare_create=(
         DROP_GATED,
-        steps.native("podHugePages"),
+        steps.native("podLevelResources"),
         steps.native("labelKeys"),
         steps.native("appArmorFields"),
         steps.native("podStatus"),
         _GRACE,
     ),
-    prepare_update=(DROP_GATED, _GRACE),
+    prepare_update=(DROP_GATED, _GRACE, _keep_if_omitted("spec.resources")),
     prepare_status=(
         steps.keep("metadata.deletionTimestamp"),
         steps.keep("metadata.ownerReferences"),
-        steps.keep("status.extendedResourceClaimStatus"),  # its feature gate is off
+        _keep_if_omitted("status.resourceClaimStatuses"),
+        _keep_if_omitted("status.extendedResourceClaimStatus"),
         steps.native("podStatusUpdate"),
     ),
     subresources=(
-        status(meta_update(), _ANNOTATIONS, ratchet(_STATUS), native("podStatusUpdate")),
+        status(meta_update(), _ANNOTATIONS, ratchet(_STATUS, native("podDeviceStatus")), native("podStatusUpdate")),
         Subresource("binding"),
         Subresource("eviction", cold=True),
         Subresource(

@@ -19,6 +19,7 @@ KIND = Kind(
     generation=("template",),
     prepare_create=(DROP_GATED,),
     prepare_update=(DROP_GATED,),
+    returns_deleted=True,
     columns=(
         NAME,
         *template_columns(containers="template.spec.containers", priority=0),

@@ -1,6 +1,7 @@
 """ResourceQuota: limits the total resources of all objects in a namespace. The server writes the current usage to
 its status."""
 
+from knarr.api._shared.shorthands import on_create
 from knarr.declare import AGE, NAME, Column, Kind
 from knarr.declare.kind import status
 from knarr.declare.rules import at, meta_create, meta_update, native
@@ -14,9 +15,11 @@ KIND = Kind(
     kind="ResourceQuota",
     create=(meta_create(), _SPEC, _STATUS),
     update=(meta_update(), _SPEC, at("spec.scopes", native("sameScopes"))),
+    warnings=(on_create(native("quotaWarnings")),),
     has_status=True,
     subresources=(status(meta_update(), _STATUS),),
     behavior="quota",
+    returns_deleted=True,
     columns=(
         NAME,
         Column(

@@ -203,7 +203,7 @@ KIND = Kind(
     version="v1",
     kind="Service",
     types=(SERVICE_SPEC, INGRESS),
-    create=(meta_create("dns1035Label"), *_RULES),
+    create=(meta_create("dns1123Label"), *_RULES),
     update=(meta_update(), at("spec", native("serviceAddressesUpdate")), ratchet(*_RULES)),
     warnings=(
         native("serviceWarnings"),

@@ -1,6 +1,6 @@
 """ServiceAccount: the identity of a pod in the API."""
 
-from knarr.declare import AGE, NAME, Column, Kind, Subresource
+from knarr.declare import AGE, NAME, Kind, Subresource
 from knarr.declare.rules import meta_create, meta_update
 
 KIND = Kind(
@@ -11,9 +11,5 @@ KIND = Kind(
     update=(meta_update(),),
     subresources=(Subresource("token", cold=True),),
     returns_deleted=True,
-    columns=(
-        NAME,
-        Column("Secrets", path="secrets", cell="count"),
-        AGE,
-    ),
+    columns=(NAME, AGE),
 )

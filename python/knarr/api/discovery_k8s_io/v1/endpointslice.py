@@ -1,8 +1,19 @@
 """EndpointSlice: some of the addresses behind a Service."""
 
-from knarr.api._shared.shorthands import unless_unchanged
+from knarr.api._shared.shorthands import UNCHANGED, unless_unchanged
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
-from knarr.declare.rules import at, at_most, first, immutable, meta_create, meta_update, native, one_of, text, unique
+from knarr.declare.rules import (
+    at,
+    at_most,
+    first,
+    meta_create,
+    meta_update,
+    native,
+    one_of,
+    ratchet,
+    text,
+    unique,
+)
 
 _PORTS = at(
     "ports",
@@ -38,32 +49,14 @@ KIND = Kind(
         meta_create(),
         _TYPE,
         _PORTS,
-        unless_unchanged("endpoints", _ENDPOINTS),
-        at("addressType", immutable()),
+        unless_unchanged("endpoints", ratchet(_ENDPOINTS)),
+        at("addressType", UNCHANGED),
     ),
     generation=("addressType", "endpoints", "ports"),
     columns=(
         NAME,
-        Column(
-            "AddressType",
-            (
-                "addressType specifies the type of address carried by this EndpointSlice. All addresses "
-                "in this slice must be the same type. This field is immutable after creation. The "
-                "following address types are currently supported: * IPv4: Represents an IPv4 Address. * "
-                "IPv6: Represents an IPv6 Address. * FQDN: Represents a Fully Qualified Domain Name."
-            ),
-            path="addressType",
-        ),
-        Column(
-            "Ports",
-            (
-                "ports specifies the list of network ports exposed by each endpoint in this slice. Each "
-                "port must have a unique name. When ports is empty, it indicates that there are no "
-                'defined ports. When a port is defined with a nil port value, it indicates "all ports". '
-                "Each slice may include a maximum of 100 ports."
-            ),
-            cell="endpointslice.ports",
-        ),
+        Column("AddressType", path="addressType"),
+        Column("Ports", of="ports", cell="endpointslice.ports"),
         Column("Endpoints", of="endpoints", cell="endpointslice.endpoints"),
         AGE,
     ),

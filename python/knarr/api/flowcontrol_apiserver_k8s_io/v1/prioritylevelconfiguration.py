@@ -64,19 +64,17 @@ _LIMITED = (
         "limitResponse",
         when(
             is_value("type", "Reject"),
-            at("queuing", forbidden_pointer("must be nil if limited.limitResponse.type is not Limited")),
+            at("queuing", forbidden_pointer("")),
         ),
         when(
             is_value("type", "Queue"),
             when(
                 is_set("queuing", pointer=True),
                 _QUEUING,
-                otherwise=[
-                    fail_at("queuing", "required", "must not be empty if limited.limitResponse.type is Limited")
-                ],
+                otherwise=[fail_at("queuing", "required")],
             ),
         ),
-        at("type", one_of("Queue", "Reject")),
+        at("type", one_of("Queue", "Reject", required=True)),
     ),
     _LENDABLE,
     at("borrowingLimitPercent", between(0, detail="if specified, must be a non-negative integer")),
@@ -94,19 +92,19 @@ _RULES = (
         ),
         when(
             is_value("type", "Exempt"),
-            at("limited", forbidden_pointer("must be nil if the type is not Limited")),
+            at("limited", forbidden_pointer("")),
             at("exempt", _SHARES, _LENDABLE),
         ),
         when(
             is_value("type", "Limited"),
-            at("exempt", forbidden_pointer("must be nil if the type is Limited")),
+            at("exempt", forbidden_pointer("")),
             when(
                 is_set("limited", pointer=True),
                 at("limited", *_LIMITED),
-                otherwise=[fail_at("limited", "required", "must not be empty when type is Limited")],
+                otherwise=[fail_at("limited", "required")],
             ),
         ),
-        at("type", one_of("Exempt", "Limited")),
+        at("type", one_of("Exempt", "Limited", required=True)),
     ),
     native("mandatoryPriorityLevel"),
     CONDITIONS,

@@ -22,6 +22,7 @@ from knarr.declare.rules import (
     native,
     not_,
     one_of,
+    ratchet,
     required,
     starts,
     text,
@@ -30,7 +31,7 @@ from knarr.declare.rules import (
 )
 
 _SERVICE = (
-    at("service.name", name("dns1035Label")),
+    at("service.name", name("dns1123Label")),
     when(
         all_of(is_set("service.port.name"), not_(is_value("service.port.number", None, 0))),
         fail("invalid", "cannot set both port name & port number", value=""),
@@ -150,10 +151,12 @@ KIND = Kind(
     subresources=(
         status(
             meta_update(),
-            at(
-                "status.loadBalancer.ingress[*]",
-                at("ip", text("ipSloppy")),
-                at("hostname", text("dns1123Subdomain"), text("notIp")),
+            ratchet(
+                at(
+                    "status.loadBalancer.ingress[*]",
+                    at("ip", text("ipUnambiguous")),
+                    at("hostname", text("dns1123Subdomain"), text("notIp")),
+                )
             ),
         ),
     ),

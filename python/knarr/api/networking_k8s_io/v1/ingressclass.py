@@ -57,7 +57,7 @@ KIND = Kind(
     update=(meta_update(), at("spec.controller", immutable()), *_RULES),
     generation=("spec",),
     columns=(
-        NAME,
+        Column("Name", NAME.description, cell="ingressclass.name", format="name"),
         Column("Controller", "Controller that is responsible for handling this class", path="spec.controller"),
         Column("Parameters", "A reference to a resource with additional parameters", cell="ingressclass.parameters"),
         AGE,

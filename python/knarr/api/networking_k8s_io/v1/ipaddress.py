@@ -1,7 +1,8 @@
 """IPAddress: records who owns a cluster IP, and is named after that IP. A controller creates one per Service."""
 
+from knarr.api._shared.shorthands import UNCHANGED
 from knarr.declare import NAME, Column, Kind
-from knarr.declare.rules import at, is_set, meta_create, meta_update, name, native, required, text, when
+from knarr.declare.rules import at, is_set, meta_create, meta_update, name, required, text, when
 
 _PARENT = at(
     "spec.parentRef",
@@ -20,7 +21,7 @@ KIND = Kind(
     version="v1",
     kind="IPAddress",
     create=(meta_create("ip", namespaced=False), _PARENT),
-    update=(meta_update(), _PARENT, at("spec.parentRef", native("sameParent"))),
+    update=(meta_update(), _PARENT, at("spec.parentRef", UNCHANGED)),
     behavior="ipAddress",
     columns=(NAME, Column("ParentRef", of="spec.parentRef", cell="ipaddress.parent")),
 )

@@ -16,6 +16,7 @@ from knarr.declare.rules import (
     meta_update,
     native,
     one_of,
+    ratchet,
     when,
 )
 
@@ -71,20 +72,12 @@ KIND = Kind(
     kind="NetworkPolicy",
     types=(SPEC,),
     create=(meta_create(), at("spec", apply("NetworkPolicySpec"))),
-    update=(meta_update(), at("spec", apply("NetworkPolicySpec"))),
+    update=(meta_update(), ratchet(at("spec", apply("NetworkPolicySpec")))),
     warnings=(native("networkWarnings"),),
     generation=("spec",),
     columns=(
         NAME,
-        Column(
-            "Pod-Selector",
-            "Selects the pods to which this NetworkPolicy object applies.  The array of ingress rules is applied to "
-            "any pods selected by this field. Multiple network policies can select the same set of pods.  In this "
-            "case, the ingress rules for each are combined additively. This field is NOT optional and follows "
-            "standard label selector semantics. An empty podSelector matches all pods in this namespace.",
-            path="spec.podSelector",
-            cell="workload.selector",
-        ),
+        Column("Pod-Selector", path="spec.podSelector", cell="workload.selector"),
         AGE,
     ),
 )

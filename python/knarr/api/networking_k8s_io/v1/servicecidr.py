@@ -10,6 +10,7 @@ KIND = Kind(
     kind="ServiceCIDR",
     create=(meta_create(namespaced=False), at("spec.cidrs", native("serviceCidrs"))),
     update=(meta_update(), at("spec.cidrs", native("serviceCidrsUpdate"))),
+    has_status=True,
     prepare_status=steps.KEEP_METADATA,
     subresources=(status(meta_update()),),
     behavior="serviceCidr",

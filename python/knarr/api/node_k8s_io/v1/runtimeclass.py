@@ -1,18 +1,18 @@
 """RuntimeClass: a handler of the nodes' container runtime, its overhead per pod, and the nodes that support it."""
 
 from knarr.api._shared.scheduling import TOLERATION
+from knarr.api._shared.shorthands import UNCHANGED
 from knarr.declare import AGE, NAME, Column, Kind
-from knarr.declare.rules import apply, at, immutable, labels, meta_create, meta_update, native, text
+from knarr.declare.rules import apply, at, labels, meta_create, meta_update, name, native
 
 _RULES = (
-    at("handler", text("dns1123Label", empty=True)),
     at("overhead", native("podOverhead")),
     at(
         "scheduling",
         at("nodeSelector", labels()),
-        at("tolerations", at("[*]", apply("Toleration")), report="tolerations.tolerations"),
-        at("tolerations", native("classTolerations")),
+        at("tolerations", at("[*]", apply("Toleration")), native("classTolerations")),
     ),
+    at("handler", name("shortName")),
 )
 
 KIND = Kind(
@@ -21,7 +21,7 @@ KIND = Kind(
     kind="RuntimeClass",
     types=(TOLERATION,),
     create=(meta_create(namespaced=False), *_RULES),
-    update=(meta_update(), *_RULES, at("handler", immutable())),
+    update=(meta_update(), *_RULES, at("handler", UNCHANGED)),
     warnings=(at("scheduling.nodeSelector", native("nodeLabelWarnings")),),
     create_on_update=True,
     unconditional_update=False,

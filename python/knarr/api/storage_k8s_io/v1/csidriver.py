@@ -1,11 +1,15 @@
 """CSIDriver: the requirements and capabilities of a storage driver."""
 
+from knarr.api._shared.shorthands import if_present, unless_unchanged
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to, steps
 from knarr.declare.rules import (
+    all_of,
     apply,
     at,
     between,
+    fail,
     immutable,
+    is_set,
     is_unset,
     meta_create,
     meta_update,
@@ -14,6 +18,7 @@ from knarr.declare.rules import (
     ratchet,
     required,
     unique,
+    when,
 )
 
 _FS_GROUP_POLICIES = ("File", "None", "ReadWriteOnceWithFSType")
@@ -29,6 +34,7 @@ SPEC = TypeRules(
         set_to("volumeLifecycleModes", ["Persistent"], zero=True),
         set_to("requiresRepublish", False),
         set_to("seLinuxMount", False),
+        set_to("preventPodSchedulingIfMissing", False),
     ),
     rules=(
         at("attachRequired", required(pointer=True), report="attachedRequired"),
@@ -46,11 +52,25 @@ SPEC = TypeRules(
         ),
         at("volumeLifecycleModes", native("lifecycleModes")),
         at("seLinuxMount", required(pointer=True)),
+        at("nodeAllocatableUpdatePeriodSeconds", between(10, detail="must be greater than or equal to 10 seconds")),
+        when(
+            is_unset("tokenRequests"),
+            if_present(
+                "serviceAccountTokenInSecrets",
+                fail("invalid", "serviceAccountTokenInSecrets is set but no tokenRequests are specified"),
+            ),
+        ),
     ),
 )
 
-# This field is dropped, because its feature gate is off.
-_PERIOD = "spec.nodeAllocatableUpdatePeriodSeconds"
+_TOKEN_WARNING = when(
+    all_of(is_set("spec.tokenRequests"), is_unset("spec.serviceAccountTokenInSecrets", pointer=True)),
+    fail(
+        "invalid",
+        "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent "
+        "possible logging of tokens in volume attributes",
+    ),
+)
 
 KIND = Kind(
     group="storage.k8s.io",
@@ -64,10 +84,11 @@ KIND = Kind(
         at("spec.attachRequired", immutable(), report="attachedRequired"),
         at("spec.volumeLifecycleModes", immutable()),
     ),
+    warnings=(unless_unchanged("spec.tokenRequests", _TOKEN_WARNING),),
     generation=("spec",),
-    prepare_create=(steps.clear("metadata.generation"), steps.clear(_PERIOD)),
-    prepare_update=(steps.clear(_PERIOD, when=is_unset(f"old:{_PERIOD}", pointer=True)),),
+    prepare_create=(steps.clear("metadata.generation"),),
     unconditional_update=False,
+    returns_deleted=True,
     columns=(
         NAME,
         Column("AttachRequired", path="spec.attachRequired", type="boolean"),

@@ -11,9 +11,11 @@ KIND = Kind(
     kind="CSINode",
     create=(meta_create(namespaced=False), _DRIVERS),
     update=(meta_update(), _DRIVERS),
+    has_status=True,
     prepare_create=(steps.native("noDrivers"),),
     prepare_update=(steps.native("noDrivers"),),
     unconditional_update=False,
+    returns_deleted=True,
     columns=(
         NAME,
         Column(

@@ -1,9 +1,9 @@
 """StorageClass: which provisioner creates volumes for claims, and how."""
 
-from knarr.api._shared.shorthands import fail_at, has_changed
+from knarr.api._shared.shorthands import UNCHANGED
 from knarr.declare import AGE, Column, Kind, set_to
 from knarr.declare.columns import NAME
-from knarr.declare.rules import at, immutable, meta_create, meta_update, native, one_of, ratchet, required, when
+from knarr.declare.rules import at, meta_create, meta_update, native, one_of, ratchet, required
 
 _RULES = (
     at("provisioner", required(), native("provisionerName")),
@@ -22,15 +22,13 @@ KIND = Kind(
     update=(
         meta_update(),
         ratchet(*_RULES),
-        *(
-            when(has_changed(field), fail_at(field, "forbidden", f"updates to {field} are forbidden."))
-            for field in ("parameters", "provisioner", "reclaimPolicy")
-        ),
-        at("volumeBindingMode", immutable()),
+        *(at(field, UNCHANGED) for field in ("provisioner", "parameters", "reclaimPolicy", "volumeBindingMode")),
     ),
     warnings=(at("allowedTopologies[*].matchLabelExpressions[*].key", native("topologyKeyWarning")),),
+    behavior="storageClass",
+    returns_deleted=True,
     columns=(
-        Column("Name", NAME.description, cell="storageClass.name", format="name"),
+        NAME,
         Column("Provisioner", path="provisioner"),
         Column("ReclaimPolicy", path="reclaimPolicy"),
         Column("VolumeBindingMode", path="volumeBindingMode"),

@@ -2,14 +2,16 @@
 the result."""
 
 from knarr.api._shared.persistent_sources import ONE_SOURCE
-from knarr.api._shared.shorthands import fail_at, if_present
+from knarr.api._shared.shorthands import UNCHANGED, fail_at, if_present
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, steps
 from knarr.declare.kind import status
 from knarr.declare.rules import (
     all_of,
     apply,
     at,
+    between,
     fail,
+    first,
     forbidden,
     forbidden_pointer,
     is_set,
@@ -77,19 +79,18 @@ _SOURCE = when(
 )
 
 _RULES = (
-    at("spec.attacher", required()),
     at("spec.source", _SOURCE),
     at("spec.nodeName", text("dns1123Subdomain", empty=True)),
     at(
         "status",
         at("attachmentMetadata", native("attachedMetadata")),
-        at("attachError", native("attachmentError")),
-        at("detachError", native("attachmentError")),
+        *(
+            at(field, native("attachmentError"), at("errorCode", between(0, 2**31 - 1)))
+            for field in ("attachError", "detachError")
+        ),
     ),
+    at("spec.source.persistentVolumeName", text_pointer("dns1123Subdomain")),
 )
-
-#: The field is dropped, because its feature gate (MutableCSINodeAllocatableCount) is off.
-_DROP_ERROR_CODES = tuple(steps.clear(f"status.{error}.errorCode") for error in ("attachError", "detachError"))
 
 KIND = Kind(
     group="storage.k8s.io",
@@ -99,14 +100,14 @@ KIND = Kind(
     create=(
         meta_create(namespaced=False),
         *_RULES,
-        at("spec.attacher", native("driverName")),
-        at("spec.source.persistentVolumeName", text_pointer("dns1123Subdomain")),
+        at("spec.attacher", first(required(), native("attacherName"))),
     ),
-    update=(meta_update(), ratchet(*_RULES), at("spec", native("sameAttachment"))),
+    update=(meta_update(), ratchet(at("spec.attacher", native("driverName")), *_RULES), at("spec", UNCHANGED)),
     has_status=True,
-    prepare_status=(*_DROP_ERROR_CODES, *steps.KEEP_METADATA),
+    prepare_status=steps.KEEP_METADATA,
     subresources=(status(meta_update(), ratchet(*_RULES)),),
     unconditional_update=False,
+    returns_deleted=True,
     columns=(
         NAME,
         Column("Attacher", path="spec.attacher", format="name"),

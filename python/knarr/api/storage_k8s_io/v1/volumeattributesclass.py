@@ -17,5 +17,6 @@ KIND = Kind(
         at("parameters", immutable(_IMMUTABLE, forbidden=True)),
         *_RULES,
     ),
+    returns_deleted=True,
     columns=(NAME, Column("DriverName", path="driverName"), AGE),
 )

@@ -1,0 +1,44 @@
+//! Rules that templates stored by earlier releases may break. They do not apply to the objects that a workload creates
+//! from its template, because the workload could then no longer replace its pods.
+
+use knarr_schema::rules::Scope;
+use knarr_schema::{FieldError, check_format, formats};
+use knarr_value::Value;
+
+use crate::text;
+
+const WORKLOADS: [(&str, &str); 7] = [
+    ("apps/v1", "DaemonSet"),
+    ("apps/v1", "Deployment"),
+    ("apps/v1", "ReplicaSet"),
+    ("apps/v1", "StatefulSet"),
+    ("batch/v1", "CronJob"),
+    ("batch/v1", "Job"),
+    ("v1", "ReplicationController"),
+];
+
+/// Whether the object under validation has a built-in workload as its first owner, as those from a template have.
+fn is_created_by_workload(scope: &Scope<'_>) -> bool {
+    let mut root = scope.frame;
+    while let Some(parent) = root.parent {
+        root = parent;
+    }
+    let is_workload = |owner: &Value| WORKLOADS.contains(&(text(owner, "apiVersion"), text(owner, "kind")));
+    root.value.list_at(&["metadata", "ownerReferences"]).first().is_some_and(is_workload)
+}
+
+/// Validates the IP address of a name server or a host alias.
+pub fn validate_address(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let format =
+        if is_created_by_workload(scope) { formats::validate_legacy_ip } else { formats::validate_unambiguous_ip };
+    check_format(format, scope.value.as_str().unwrap_or(""), scope.path, errors);
+}
+
+/// Validates a resize policy of an init container that is not a sidecar.
+pub fn validate_init_resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let policy = scope.text("restartPolicy");
+    if policy == "RestartContainer" && !is_created_by_workload(scope) {
+        let detail = "must not be set to 'RestartContainer' for non-sidecar initContainers";
+        errors.push(FieldError::invalid(scope.path.child("restartPolicy"), policy, detail));
+    }
+}
