@@ -183,6 +183,10 @@ class Question(NamedTuple):
     body: str = ""
 
 
+class MetadataList(Question):
+    """A request for a list whose items have only their metadata."""
+
+
 class Unanswered(Exception):
     """A reconcile needs responses that it has not received yet."""
 
@@ -337,6 +341,8 @@ def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tu
                     identity = view.subscribe("containing", [*fields, path], argument=path, text=text)
                 case Itself() | Every():
                     identity = view.subscribe("itself", fields)
+                case ItsNamespace(containing=(path, text)):
+                    identity = view.subscribe("namespace", [*fields, path], argument=path, text=text)
                 case ItsNamespace():
                     identity = view.subscribe("namespace", fields)
                 case ItsController(kind=kind):

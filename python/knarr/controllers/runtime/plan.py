@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from knarr.client.errors import ApiError
 from knarr.client.events import Event
 from knarr.client.protocol import Object, PatchType, Resource
 
@@ -53,6 +54,7 @@ class Plan:
     requeue_after: float | None = None  # Seconds until the key is reconciled again, even if nothing changes.
     report: list[str] = field(default_factory=list)  # Explains the decision, and what the plan waits for.
     failed: Callable[[str], list[Write]] | None = None  # Gets a failed write's error, and returns follow-up writes.
+    executed: Callable[[ApiError | None], None] | None = None  # Gets the first failure of the writes, or None.
 
 
 def slow_start(count: int) -> list[int]:

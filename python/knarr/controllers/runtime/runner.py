@@ -24,6 +24,7 @@ from knarr.controllers.runtime.declare import (
     Controller,
     Identity,
     Lens,
+    MetadataList,
     Outdated,
     Question,
     Unanswered,
@@ -34,7 +35,7 @@ from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.shares import NamespaceThrottle, has_namespace_keys
-from knarr.controllers.runtime.sources import Source
+from knarr.controllers.runtime.sources import METADATA_ONLY, Source
 from knarr.controllers.runtime.steps import write_to_step
 from knarr.controllers.runtime.wakes import Every, Itself, Wakes
 from knarr.kits import clock
@@ -268,6 +269,8 @@ class Runner:
             self._debounced_until[key] = now + delay
         status_delay = self._throttle_status_writes(key, plan)
         failure = await self._execute(key, plan) if plan.writes or plan.events else None
+        if plan.executed is not None:
+            plan.executed(failure)
         if failure is None:
             self.queue.forget(key)
             if status_delay is not None:
@@ -326,6 +329,8 @@ class Runner:
             path, body = question
             try:
                 client = await self._connect()
+                if isinstance(question, MetadataList):
+                    return dict(json.loads(await client.request("GET", path, accept=METADATA_ONLY.format("List"))))
                 return await client.call("POST" if body else "GET", path, None, json.loads(body) if body else None)
             except ApiError as error:
                 return error

@@ -24,7 +24,7 @@ from knarr.controllers.runtime.plan import Event, reference
 
 _log = logging.getLogger(__name__)
 
-_METADATA_ONLY: Final = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1,application/json"
+METADATA_ONLY: Final = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1,application/json"
 _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garbage collector
 _UNWATCHED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are numerous, and expire
 _REQUIRED_VERBS: Final = frozenset({"list", "watch", "delete"})
@@ -50,8 +50,8 @@ class Source:
             resource,
             view,
             self.dispatch,
-            accept=_METADATA_ONLY.format("") if metadata_only else "application/json",
-            list_accept=_METADATA_ONLY.format("List") if metadata_only else "",
+            accept=METADATA_ONLY.format("") if metadata_only else "application/json",
+            list_accept=METADATA_ONLY.format("List") if metadata_only else "",
             page=_LARGE_OBJECTS_PAGE if resource.group_resource in ("configmaps", "secrets") else _PAGE,
         )
 

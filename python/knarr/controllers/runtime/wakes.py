@@ -31,6 +31,8 @@ class Itself(Wakes):
 class ItsNamespace(Wakes):
     """Wakes the key of the changed object's namespace: `/NAMESPACE`."""
 
+    containing: tuple[str, str] | None = field(default=None, kw_only=True)  # As for `Itself`.
+
 
 @dataclass(frozen=True, slots=True)
 class ItsController(Wakes):

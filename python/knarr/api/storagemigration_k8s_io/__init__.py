@@ -1,0 +1,1 @@
+"""Built-in kinds of the group storagemigration.k8s.io."""

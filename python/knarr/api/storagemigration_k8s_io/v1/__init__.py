@@ -1,0 +1,1 @@
+"""Built-in kinds of storagemigration.k8s.io/v1."""
