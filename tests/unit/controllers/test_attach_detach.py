@@ -112,7 +112,7 @@ def test_only_a_shared_volume_is_attached_to_two_nodes(mode: str, count: int, vi
         run_pod(w, node)
     w.settle()
     assert len(attached_to(w)) == count
-    assert any(message.startswith("Multi-Attach error") for _, message in w.events) == (count == 1)
+    assert any(message.startswith("Waiting for detach") for _, message in w.events) == (count == 1)
 
 
 def test_a_volume_moves_only_after_it_is_unmounted_and_detached() -> None:

@@ -310,7 +310,8 @@ def test_a_claim_does_not_get_a_volume_of_another_class_by_naming_it(volume_firs
 def test_an_ephemeral_claim_waits_only_for_its_own_pod_until_that_stops(grace: int, is_own: bool, stays: bool) -> None:
     w = world()
     metadata = {"name": "p", "namespace": "a", "finalizers": ["foregroundDeletion"]}
-    pod = w.put(PODS, {"metadata": metadata, "spec": {"nodeName": "n1", "volumes": [{"name": "v", "ephemeral": {}}]}})
+    volumes = [{"name": "v", "ephemeral": {"volumeClaimTemplate": {}}}]
+    pod = w.put(PODS, {"metadata": metadata, "spec": {"nodeName": "n1", "volumes": volumes}})
     made = claim(w, "p-v")
     made["metadata"]["ownerReferences"] = [controller_reference(PODS, "p", pod["metadata"]["uid"] if is_own else "old")]
     w.end(made, PERSISTENT_VOLUME_CLAIMS)
@@ -410,3 +411,33 @@ def test_a_foreign_claim_in_the_way_of_an_ephemeral_one_is_reported_and_replaced
     w.settle()
     owners = [each["metadata"]["ownerReferences"][0]["name"] for each in w.of(PERSISTENT_VOLUME_CLAIMS)]
     assert owners == ([] if is_deleted else ["my-pod"])
+
+
+def test_a_bound_claim_says_whether_a_pod_needs_it() -> None:
+    def conditions() -> dict[str, str]:
+        w.settle()
+        return {each["type"]: each["status"] for each in w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"]["conditions"]}
+
+    w = world()
+    claim(w, "c", cls="")
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", status={"conditions": [{"type": "Other", "status": "True"}]})
+    assert "Unused" not in conditions()
+    volume(w, "v")
+    assert conditions() == {"Other": "True", "Unused": "True"}
+    spec = {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]}
+    running = {"containerStatuses": [{"state": {"running": {"startedAt": "2026-01-01T00:00:00Z"}}}]}
+    deleted = {"deletionGracePeriodSeconds": 30}
+    for meta, status, unused in (
+        ({}, {}, False),
+        ({}, {"phase": "Failed"}, True),
+        (deleted, running, False),
+        (deleted, {}, True),
+    ):
+        w.put(PODS, {"metadata": {"namespace": "a", "name": "p"} | meta, "spec": spec, "status": status})
+        assert conditions()["Unused"] == str(unused)
+
+
+def test_pods_without_claims_do_not_wake_the_protection_of_claims() -> None:
+    w = World(pvc_protection.CONTROLLER)
+    w.put(PODS, {"metadata": {"namespace": "a", "name": "p"}, "spec": {"volumes": [{"name": "v", "emptyDir": {}}]}})
+    assert not w.told()

@@ -4,6 +4,7 @@ controllers together on plain dicts; the test acts as the user, the scheduler an
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
@@ -171,7 +172,7 @@ def test_a_claim_is_lost_when_its_volume_disappears_and_bound_when_it_returns() 
     w = bound()
     w.remove(PERSISTENT_VOLUMES, "", "v")
     w.settle()
-    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"] == {"phase": "Lost"}
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"] == {"phase": "Lost", "conditions": [ANY]}
     assert w.events == [("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!")]
     volume(w, "v")
     w.settle()
@@ -364,6 +365,7 @@ def test_a_claim_follows_the_access_modes_of_its_volume_but_the_size_only_on_req
         "phase": "Bound",
         "accessModes": modes,
         "capacity": {"storage": "1Gi"},
+        "conditions": [ANY],
     }
     change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"resources": {"requests": {"storage": "2Gi"}}})
     w.settle()

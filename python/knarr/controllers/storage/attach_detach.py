@@ -155,9 +155,12 @@ def _create_attachments(views: Views, plan: Plan, key: str, all_desired: list[De
         if exclusive and (desired.unique_name in taken or _is_attached_elsewhere(views, desired)):
             blocked.add(mark := (desired.unique_name, desired.node, *(pod.uid for pod in desired.pods)))
             if mark not in views.memory.get(f"blocked {key}", ()):
-                why = "Volume is already exclusively attached to one node and can't be attached to another"
+                why = (
+                    "Volume is already exclusively attached to one node, "
+                    "waiting on detach before it can be attached to another node"
+                )
                 plan.events += desired.events(
-                    "FailedAttachVolume", f'Multi-Attach error for volume "{desired.volume.name}" {why}'
+                    "FailedAttachVolume", f'Waiting for detach for volume "{desired.volume.name}" {why}'
                 )
             requeue(plan, _RETRY_SECONDS)
         else:

@@ -363,7 +363,9 @@ CONTROLLER = Controller(
             ("get", "patch"),
             fields=("spec.volumeName", "spec.storageClassName", "metadata.annotations"),
         ),
-        Writes(PERSISTENT_VOLUME_CLAIMS, ("patch",), "status", ("status",)),
+        Writes(
+            PERSISTENT_VOLUME_CLAIMS, ("patch",), "status", ("status.phase", "status.accessModes", "status.capacity")
+        ),
     ),
     reconcile=reconcile,
 )

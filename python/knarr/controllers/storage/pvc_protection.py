@@ -1,27 +1,34 @@
-"""A deleted claim is removed only when no pod uses it any more. Source: kubernetes
-`pkg/controller/volume/pvcprotection`."""
+"""A deleted claim is removed only when no pod uses it any more. A bound claim's condition Unused says since when no
+pod needs it. Source: kubernetes `pkg/controller/volume/pvcprotection`."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated, Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
+from knarr.controllers._plans import patch_status
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import split
-from knarr.controllers.runtime.plan import Plan
+from knarr.controllers.runtime.objects import condition_status, set_condition, split
+from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsNamespace
 from knarr.controllers.storage._protection import FinalizerRow, add_finalizer, awaits_finalizer, remove_finalizer
 from knarr.controllers.storage._rows import controller_uid
+from knarr.kits.text.timestamps import format_time
 
 FINALIZER: Final = "kubernetes.io/pvc-protection"
 _RETRY_SECONDS: Final = 5.0
+_UNUSED: Final = {"status": "True", "reason": "NoPodsUsingPVC", "message": "No pods are currently referencing this PVC"}
+_USED: Final = {"status": "False", "reason": "PodUsingPVC", "message": "A pod is currently referencing this PVC"}
 
 
 class Claim(FinalizerRow):
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
+    phase: Annotated[str | None, "status.phase"]
+    conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
 
 
 class Pod(ObjectRow):
@@ -30,22 +37,50 @@ class Pod(ObjectRow):
     grace: Annotated[int | None, "metadata.deletionGracePeriodSeconds"]
 
 
+class PodState(Pod):
+    phase: Annotated[str | None, "status.phase"]
+    running_since: Annotated[str | None, "status.containerStatuses[max].state.running.startedAt"]
+    init_running_since: Annotated[str | None, "status.initContainerStatuses[max].state.running.startedAt"]
+
+    @property
+    def has_ended(self) -> bool:
+        is_stopped = self.grace is not None and not self.running_since and not self.init_running_since
+        return is_stopped or self.phase in ("Succeeded", "Failed")
+
+
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """Sync the protection finalizers of all claims in a namespace, with one list of pods. The key is `/namespace`."""
+    """Sync the finalizers and the Unused conditions of all claims in a namespace. The key is `/namespace`."""
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
     writes = [write for claim in claims for write in add_finalizer(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]
+    writes += _update_conditions(views, namespace, claims, now)
     terminating = [claim for claim in claims if awaits_finalizer(claim, FINALIZER)]
-    unused = _unused_claims(terminating, views[Pod].in_namespace(namespace)) if terminating else []
+    unused = _removable_claims(terminating, views[PodState].in_namespace(namespace)) if terminating else []
     if not unused:
         return Plan(writes)
     # Confirm with the server: the view may lack a new pod, and deleting the claim may delete its data.
     (pods,) = views.ask(Question(PODS.path(namespace)))
     if isinstance(pods, ApiError):
         return Plan(writes, requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
-    unused = _unused_claims(unused, [_pod_row(pod) for pod in pods["items"]])
+    unused = _removable_claims(unused, [_pod_row(pod) for pod in pods["items"]])
     writes += [remove_finalizer(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER) for claim in unused]
     return Plan(writes, requeue_after=_RETRY_SECONDS if len(unused) < len(terminating) else None)
+
+
+def _update_conditions(views: Views, namespace: str, claims: list[Claim], now: datetime) -> list[Write]:
+    bound = [claim for claim in claims if claim.phase == "Bound" and claim.deleted is None]
+    if not bound:
+        return []
+    pods = (pod for pod in views[PodState].in_namespace(namespace) if not pod.has_ended)
+    unused = {claim.name for claim in _unused_claims(bound, pods)}
+    writes = []
+    for claim in bound:
+        wanted = _UNUSED if claim.name in unused else _USED
+        if condition_status(claim.conditions, "Unused") != wanted["status"]:
+            new = {"type": "Unused", "lastTransitionTime": format_time(now)} | wanted
+            body = {"status": {"conditions": set_condition(claim.conditions or [], new)}}
+            writes.append(patch_status(PERSISTENT_VOLUME_CLAIMS, claim, body, revision=claim.revision, missing_ok=True))
+    return writes
 
 
 def _pod_row(pod: Object) -> Pod:
@@ -54,11 +89,15 @@ def _pod_row(pod: Object) -> Pod:
     return Pod(*identity, spec.get("nodeName"), spec.get("volumes"), metadata.get("deletionGracePeriodSeconds"))
 
 
-def _unused_claims(claims: list[Claim], pods: list[Pod]) -> list[Claim]:
+def _removable_claims(claims: list[Claim], pods: Iterable[Pod]) -> list[Claim]:
     """The claims that no scheduled pod uses. An unscheduled pod gets no node while its claim is being deleted."""
+    return _unused_claims(claims, (pod for pod in pods if pod.node))
+
+
+def _unused_claims(claims: list[Claim], pods: Iterable[Pod]) -> list[Claim]:
     named, ephemeral = set(), set()
     for pod in pods:
-        for volume in (pod.volumes or ()) if pod.node else ():
+        for volume in pod.volumes or ():
             if "persistentVolumeClaim" in volume:
                 named.add(volume["persistentVolumeClaim"]["claimName"])
             elif "ephemeral" in volume and pod.grace != 0:
@@ -76,9 +115,13 @@ CONTROLLER = Controller(
     account="pvc-protection-controller",
     watches=(
         Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (ItsNamespace(),)),
-        # A pod's volumes never change, so only its creation and deletion matter.
-        Watch(PODS, Pod, (ItsNamespace(fields=("spec.volumes", "metadata.deletionGracePeriodSeconds")),)),
+        # The text matches persistentVolumeClaim and volumeClaimTemplate, so other pods cost nothing.
+        Watch(PODS, PodState, (ItsNamespace(containing=("spec.volumes", "Claim")),)),
     ),
-    writes=(Writes(PERSISTENT_VOLUME_CLAIMS, ("patch",), fields=("metadata.finalizers",)), Writes(PODS, ("list",))),
+    writes=(
+        Writes(PERSISTENT_VOLUME_CLAIMS, ("patch",), fields=("metadata.finalizers",)),
+        Writes(PERSISTENT_VOLUME_CLAIMS, ("patch",), "status", ("status.conditions",)),
+        Writes(PODS, ("list",)),
+    ),
     reconcile=reconcile,
 )

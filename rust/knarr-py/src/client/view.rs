@@ -108,7 +108,7 @@ impl View {
     }
 
     /// Subscribe to changes. `word` names the mapping from objects to keys: itself, namespace, controller, label, field
-    /// or containing. `argument` is its kind, label or path, and `text` is what `containing` looks for.
+    /// or containing. `argument` is its kind, label or path, and `text` is what the field must contain.
     #[pyo3(signature = (word, fields, *, argument = "", text = ""))]
     fn subscribe(&self, word: &str, fields: Vec<String>, argument: &str, text: &str) -> PyResult<usize> {
         let mut view = self.feed.view();
@@ -117,7 +117,11 @@ impl View {
             "containing" => {
                 Mapping::Containing { slot: view.slots(&[argument]).map_err(view_error)?[0], text: text.into() }
             }
-            "namespace" => Mapping::Namespace,
+            "namespace" if argument.is_empty() => Mapping::Namespace,
+            "namespace" => {
+                let slot = view.slots(&[argument]).map_err(view_error)?[0];
+                Mapping::NamespaceContaining { slot, text: text.into() }
+            }
             "controller" => Mapping::Controller { kind: argument.into() },
             "label" => Mapping::Label { name: argument.into() },
             "field" => Mapping::Field { slot: view.slots(&[argument]).map_err(view_error)?[0] },

@@ -94,13 +94,13 @@ impl View {
     fn map_to_keys(&self, record: &Record, mapping: &Mapping) -> Vec<String> {
         let namespace = || self.namespace(record);
         match mapping {
-            Mapping::Containing { slot, text }
+            Mapping::Containing { slot, text } | Mapping::NamespaceContaining { slot, text }
                 if memchr::memmem::find(self.pool.text(record.slots[*slot]), text.as_bytes()).is_none() =>
             {
                 Vec::new()
             }
             Mapping::Itself | Mapping::Containing { .. } => vec![format!("{}/{}", namespace(), record.name)],
-            Mapping::Namespace => vec![format!("/{}", namespace())],
+            Mapping::Namespace | Mapping::NamespaceContaining { .. } => vec![format!("/{}", namespace())],
             Mapping::Controller { kind } => self
                 .owners(record)
                 .iter()

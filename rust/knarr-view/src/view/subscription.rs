@@ -20,6 +20,8 @@ pub enum Mapping {
     Controller { kind: Box<str> },
     /// The key of its namespace: `/namespace`.
     Namespace,
+    /// The key of its namespace, but only while the JSON of a field contains `text`.
+    NamespaceContaining { slot: usize, text: Box<str> },
     /// The value of a field: `/value`.
     Field { slot: usize },
     /// `namespace/value`, with the value of one of its labels.
