@@ -20,11 +20,12 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
+from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers._plans import patch_object, patch_status, reference_to
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
-from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
@@ -38,6 +39,7 @@ _GRACE: Final = 50.0  # seconds without heartbeat
 _CHECK_FRACTION: Final = 0.6
 _STARTUP_GRACE: Final = 60.0  # grace period in seconds for a node that has never reported
 _BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
+_LEASE_NAMESPACE: Final = "kube-node-lease"
 _REASON: Final = "NodeNotReady"
 _KUBELET_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDPressure")
 _NOT_READY: Final = "node.kubernetes.io/not-ready"
@@ -112,7 +114,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan.requeue_after = _POLL_SECONDS if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
     if left < 0 and state != "Unknown":
         # Taints and pods are handled once the view has this write, because the node may report meanwhile.
-        plan.writes.append(_mark_unknown(node, now))
+        if _is_lease_current(views, node):
+            plan.writes.append(_mark_unknown(node, now))
         return plan
     unhealthy = state in ("False", "Unknown")  # a new node has its grace period to report
     wait = _eviction_delay(views, node, now) if unhealthy else 0.0
@@ -128,6 +131,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if state == "Unknown":  # a node that still reports knows best whether its pods are ready
         plan.writes += _mark_pods_not_ready(views, node, now)
     return plan
+
+
+def _is_lease_current(views: Views, node: Node) -> bool:
+    """Whether the server confirms that the view has missed no heartbeat. A stalled watch must not evict pods."""
+    (live,) = views.ask(Question(LEASES.path(_LEASE_NAMESPACE, node.name)))
+    if isinstance(live, ApiError):
+        return isinstance(live, NotFound)
+    cached = views[Lease].get(_LEASE_NAMESPACE, node.name)
+    return cached is not None and cached.renewed == (live.get("spec") or {}).get("renewTime")
 
 
 def _mark_unknown(node: Node, now: datetime) -> Write:
@@ -172,7 +184,7 @@ def _grace_seconds(views: Views) -> float:
 def _remaining_grace(views: Views, node: Node, health: dict[str, NodeHealth], key: str, now: datetime) -> float:
     """Seconds left of the node's grace period; negative once it has expired. First seeing a node counts as a heartbeat,
     unless it has neither a status nor a Lease."""
-    lease = views[Lease].get("kube-node-lease", node.name)
+    lease = views[Lease].get(_LEASE_NAMESPACE, node.name)
     ready = condition(node.conditions, "Ready") or {}
     before = health[key] if key in health and health[key].uid == node.uid else None
     # A deleted Lease does not count as a heartbeat.
@@ -286,6 +298,7 @@ CONTROLLER = Controller(
         Watch(PODS, Pod, indexes=("spec.nodeName",)),
     ),
     writes=(
+        Writes(LEASES, ("get",)),
         Writes(NODES, ("patch",), fields=("spec.taints", *(f"metadata.labels['{key}']" for key in _BETA_LABELS))),
         Writes(NODES, ("patch",), "status", ("status.conditions",)),
         Writes(PODS, ("patch",), "status"),
