@@ -403,3 +403,42 @@ def test_an_unusable_response_of_an_adapter_changes_nothing(values: list[str], w
     look(w, target)
     assert target.replicas == 2
     assert why in condition(w, "ScalingActive")[2]
+
+
+QUEUE = {"minReplicas": 0, "metrics": [{"type": "External", "external": {"metric": {"name": "q"}} | average("2")}]}
+
+
+def scaled_to_zero() -> tuple[World, Adapted, Plan]:
+    w, target = made(QUEUE), Adapted(2, f"{EXTERNAL}/q", ["0"])
+    look(w, target)
+    plan = look(w, target, 301)
+    assert target.replicas == 0 and condition(w, "ScaledToZero")[0] == "True"
+    return w, target, plan
+
+
+def test_a_target_is_scaled_to_zero_and_back() -> None:
+    w, target, _ = scaled_to_zero()
+    look(w, target)
+    assert not look(w, target).writes
+    target.values = ["5"]
+    look(w, target)
+    assert target.replicas == 3 and condition(w, "ScaledToZero")[:2] == ("False", "NotScaledToZero")
+    target.replicas = 0  # by a user
+    look(w, target)
+    assert target.replicas == 0 and condition(w, "ScalingActive")[1] == "ScalingDisabled"
+
+
+def test_scaling_to_zero_is_recorded_before_it_is_done() -> None:
+    mark, scale, _ = scaled_to_zero()[2].writes
+    assert mark.body["status"]["conditions"][-1]["reason"] == "ScaledToZero"
+    assert scale.subresource == "scale" and mark.group < scale.group
+
+
+@pytest.mark.parametrize("metrics", [QUEUE["metrics"], [CPU]])
+def test_a_raised_minimum_is_observed_at_zero_replicas(metrics: list[Object]) -> None:
+    w, target, _ = scaled_to_zero()
+    (hpa,) = w.of(HORIZONTAL_POD_AUTOSCALERS)
+    w.put(HORIZONTAL_POD_AUTOSCALERS, hpa | {"spec": hpa["spec"] | {"minReplicas": 6, "metrics": metrics}})
+    look(w, target)
+    assert target.replicas == 6
+    assert [each["status"]["observedGeneration"] for each in (hpa, *w.of(HORIZONTAL_POD_AUTOSCALERS))] == [1, 2]

@@ -15,6 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
+from knarr.controllers.runtime.plan import Write
 from knarr.controllers.workloads import deployment, replicaset
 
 from tests.unit.controllers.support import World, make_ready, settle
@@ -210,3 +211,34 @@ def test_it_settles_whatever_fails_and_then_writes_nothing(
     assert w.plan("deployment", "n/web").writes == []
     status = w.of(DEPLOYMENTS)[0]["status"]
     assert [status.get(f) for f in ("replicas", "updatedReplicas", "availableReplicas")] == [replicas] * 3
+
+
+def terminating_replicas(w: World) -> list[int | None]:
+    w.settle()
+    return [item["status"].get("terminatingReplicas") for item in (*w.of(DEPLOYMENTS), *w.of(REPLICA_SETS))]
+
+
+def test_terminating_pods_are_counted_until_they_end() -> None:
+    w = world()
+    w.put(DEPLOYMENTS, body(3))
+    settle(w)
+    assert terminating_replicas(w) == [0, 0]
+    deleted = [w.end(pod, grace=30) for pod in w.of(PODS)[:2]]
+    assert terminating_replicas(w) == [2, 2]
+    w.put(PODS, deleted[0] | {"status": {"phase": "Failed"}})
+    assert terminating_replicas(w) == [1, 1]
+
+
+def test_a_server_that_drops_terminating_replicas_causes_no_loop() -> None:
+    class Upgrading(World):
+        def write(self, write: Write) -> dict[str, Any]:
+            if write.subresource == "status":
+                del write.body["status"]["terminatingReplicas"]
+            return super().write(write)
+
+    w = Upgrading(deployment.CONTROLLER, replicaset.CONTROLLER)
+    w.put(DEPLOYMENTS, body(3))
+    settle(w)
+    w.end(w.of(PODS)[0], grace=30)
+    assert terminating_replicas(w) == [None, None]
+    assert w.plan("replicaset", f"n/{w.of(REPLICA_SETS)[0]['metadata']['name']}").requeue_after is None

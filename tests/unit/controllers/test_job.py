@@ -412,3 +412,24 @@ def test_a_large_job_rests_between_two_looks() -> None:
     w.now += timedelta(seconds=1)
     w.step("job", KEY)
     assert status(w)["succeeded"] == 10
+
+
+def test_a_suspended_job_loses_its_start_time_and_resumes_with_its_new_template() -> None:
+    w = world()
+    w.settle()
+    w.put(JOBS, the_job(w) | {"spec": spec(suspend=True)})
+    w.settle()
+    assert "Suspended" in conditions(w) and "startTime" not in status(w)
+    resumed = spec()
+    resumed["template"]["spec"]["nodeSelector"] = {"queue": "a"}
+    w.put(JOBS, the_job(w) | {"spec": resumed})
+    w.settle()
+    assert status(w)["startTime"] and [pod["spec"]["nodeSelector"] for pod in pods(w)] == [{"queue": "a"}]
+
+
+def test_restarts_by_container_rules_do_not_fail_a_job_whose_pods_never_restart() -> None:
+    w = world(backoffLimit=0)
+    w.settle()
+    w.put(PODS, pods(w)[0] | {"status": {"phase": "Running", "containerStatuses": [{"name": "c", "restartCount": 9}]}})
+    w.settle()
+    assert status(w)["active"] == 1 and not conditions(w)

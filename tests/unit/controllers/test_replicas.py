@@ -70,6 +70,7 @@ def test_pods_are_made_from_the_template_and_counted(case: Case) -> None:
     assert [pod["metadata"]["ownerReferences"] for pod in pods] == [[owner]] * 3
     assert all(pod["metadata"]["labels"] == LABELS and pod["spec"]["containers"][0]["image"] == "a" for pod in pods)
     status = w.of(case.resource)[0]["status"]
+    assert status.pop("terminatingReplicas", None) == (0 if case.resource.kind == "ReplicaSet" else None)
     assert status == {
         "replicas": 3,
         "fullyLabeledReplicas": 3,

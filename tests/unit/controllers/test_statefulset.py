@@ -64,7 +64,7 @@ def test_pods_are_made_one_after_the_other() -> None:
     status = w.of(STATEFUL_SETS)[0]["status"]
     assert [status[f"{what}Replicas"] for what in ("ready", "available", "current", "updated")] == [3] * 4
     assert status["currentRevision"] == status["updateRevision"] == w.of(CONTROLLER_REVISIONS)[0]["metadata"]["name"]
-    assert w.events[0] == ("SuccessfulCreate", "create Pod db-0 in StatefulSet db successful")
+    assert w.events[0] == ("SuccessfulCreate", "Create Pod db-0 in StatefulSet db successful")
 
 
 def test_a_pod_has_an_identity_of_its_own() -> None:
@@ -375,3 +375,33 @@ def test_it_settles_whatever_fails_and_then_writes_nothing(
     assert w.plan("statefulset", "n/db").writes == []
     status = w.of(STATEFUL_SETS)[0]["status"]
     assert [status.get(f, 0) for f in ("replicas", "readyReplicas", "availableReplicas")] == [replicas] * 3
+
+
+def being_replaced(w: World) -> list[str]:
+    w.settle()
+    return [name for name in names(w) if "deletionTimestamp" in pod(w, name)["metadata"]]
+
+
+@pytest.mark.parametrize("policy", ["OrderedReady", "Parallel"])
+@pytest.mark.parametrize(("limit", "partition", "count"), [(2, 0, 2), ("70%", 0, 3), ("1%", 0, 1), (9, 3, 2)])
+def test_max_unavailable_pods_are_updated_at_once(policy: str, limit: int | str, partition: int, count: int) -> None:
+    strategy = {"rollingUpdate": {"partition": partition, "maxUnavailable": limit}}
+    w = world(5, podManagementPolicy=policy)
+    settle(w)
+    change(w, 5, "b", podManagementPolicy=policy, updateStrategy=strategy)
+    assert being_replaced(w) == names(w)[-count:]
+    make_ready(w)
+    assert not being_replaced(w), "the new pods are not ready yet"
+    settle(w)
+    assert [images(w)[name] for name in names(w)] == ["a"] * partition + ["b"] * (5 - partition)
+
+
+@pytest.mark.parametrize("strategy", [ROLLING["updateStrategy"], {"type": "RollingUpdate"}])
+def test_a_parallel_set_replaces_its_unavailable_pod_first(strategy: Object) -> None:
+    w = world(3, podManagementPolicy="Parallel")
+    settle(w)
+    w.put(PODS, pod(w, "db-0") | {"status": {"phase": "Running"}})
+    change(w, 3, "b", podManagementPolicy="Parallel", updateStrategy=strategy)
+    assert being_replaced(w) == ["db-0"]
+    make_ready(w)
+    assert not being_replaced(w) and images(w) == {"db-0": "b", "db-1": "a", "db-2": "a"}

@@ -72,7 +72,7 @@ def test_a_claim_that_is_being_deleted_is_reported_ever_more_rarely() -> None:
     w.now += timedelta(seconds=8)
     plan = w.step("statefulset", "n/db")
     assert names(w) == [] and plan.requeue_after == pytest.approx(8, abs=0.1)
-    message = "create Pod db-0 in StatefulSet db failed error: pvc data-db-0 is being deleted"
+    message = "Create Pod db-0 in StatefulSet db failed error: pvc data-db-0 is being deleted"
     assert w.events == [("FailedCreate", message)]
 
 

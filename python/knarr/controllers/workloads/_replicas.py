@@ -16,7 +16,7 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object, Resource
-from knarr.client.resources import PODS
+from knarr.client.resources import PODS, REPLICA_SETS
 from knarr.controllers._ownership import confirm_adoptable, in_same_namespace
 from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers._pods import (
@@ -33,6 +33,7 @@ from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile
+_ENDED: Final = ("Succeeded", "Failed")
 _COUNTS: Final = ("replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration")
 _POD_FIELDS: Final = (
     "metadata.deletionTimestamp",
@@ -140,10 +141,11 @@ class ReplicaReconciler:
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
             return Plan(claims)  # the counts depend on these writes, which wake the key again
         state = _ReconcileState(self.resource, views, plan, found, selector, now)
-        active = [pods for pods in views.counts(PodGroup).of(found.uid, selector, found.namespace) if _is_active(pods)]
+        groups = views.counts(PodGroup).of(found.uid, selector, found.namespace)
+        active = [pods for pods in groups if _is_active(pods)]
         if found.deleted is None:
             _scale_pods(state, sum(pods.number for pods in active))
-        _write_status(state, active)
+        _write_status(state, active, sum(pods.number for pods in groups if pods.deleted and pods.phase not in _ENDED))
         return plan
 
     def _adopt_and_release(self, views: Views, found: Owner, selector: dict[str, Any] | None) -> list[Write]:
@@ -177,7 +179,7 @@ class _ReconcileState:
 
 
 def _is_active(pod: Pod | PodGroup | ReadyGroup) -> bool:
-    return pod.deleted is None and pod.phase not in ("Succeeded", "Failed")
+    return pod.deleted is None and pod.phase not in _ENDED
 
 
 def _scale_pods(state: _ReconcileState, active: int) -> None:
@@ -278,7 +280,7 @@ def _count_available(state: _ReconcileState, ready: int) -> int:
     return sum(number for wait, number in waits if wait == 0.0)
 
 
-def _write_status(state: _ReconcileState, active: list[PodGroup]) -> None:
+def _write_status(state: _ReconcileState, active: list[PodGroup], terminating: int) -> None:
     resource, plan, found, now = state.resource, state.plan, state.found, state.now
     template = (((found.template or {}).get("metadata") or {}).get("labels") or {}).items()
     ready = sum(pods.number for pods in active if pods.ready == "True")
@@ -290,16 +292,19 @@ def _write_status(state: _ReconcileState, active: list[PodGroup]) -> None:
         "observedGeneration": found.generation or 0,
     }
     before = found.status or {}
+    if resource == REPLICA_SETS:
+        status["terminatingReplicas"] = terminating
+    # The server omits a zero in _COUNTS, but stores one in terminatingReplicas.
+    stale = any(before.get(field, 0 if field in _COUNTS else None) != value for field, value in status.items())
     creating = any(write.verb == "create" for write in plan.writes)
     conditions = before.get("conditions") or []
     # Keep the ReplicaFailure condition only while pods are still being created.
     kept = conditions if creating else [c for c in conditions if c.get("type") != "ReplicaFailure"]
-    if any(before.get(field, 0) != status[field] for field in _COUNTS) or kept != conditions:
+    if stale or kept != conditions:
         plan.writes.append(_status_write(resource, found, status | {"conditions": kept}, group=99 if creating else 2))
 
     def failed(error: str) -> list[Write]:
         if condition(conditions, "ReplicaFailure"):
-            stale = any(before.get(field, 0) != status[field] for field in _COUNTS)
             return [_status_write(resource, found, status | {"conditions": conditions}, group=0)] if stale else []
         failure = {
             "type": "ReplicaFailure",

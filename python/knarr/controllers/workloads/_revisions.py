@@ -89,7 +89,7 @@ def revision_data(template: dict[str, Any] | None) -> Object:
 
 
 def _without_nulls(value: Any) -> Any:
-    """Drop null fields for comparison: Kubernetes before 1.34 wrote `creationTimestamp: null` into revisions."""
+    """Drop null fields for comparison: older Kubernetes wrote `creationTimestamp: null` into revisions."""
     if isinstance(value, dict):
         return {key: _without_nulls(content) for key, content in value.items() if content is not None}
     return [_without_nulls(content) for content in value] if isinstance(value, list) else value

@@ -357,13 +357,11 @@ def _write_status(state: _ReconcileState, *, rolling: bool) -> None:
     if rolling:
         new = state.new.name if state.new else state.created
         state.plan.requeue_after = status.set_rollout_conditions(deployment, new, state.sets, after, state.now)
-    if state.awaits_old_pods:  # poll, because no ReplicaSet changes when the last old pod is gone
+    if state.awaits_old_pods:  # poll, because a ReplicaSet's status may not count the last old pod
         state.plan.requeue_after = _OLD_PODS_PERIOD
     before = deployment.status or {}
-    same = (
-        all((before.get(field) or 0) == value for field, value in after.items() if field != "conditions")
-        and (before.get("conditions") or []) == after["conditions"]
-    )
+    omitted: Object = {"conditions": [], "terminatingReplicas": None}  # Any other missing field means 0.
+    same = all(before.get(field, omitted.get(field, 0)) == value for field, value in after.items())
     if state.collisions != int(before.get("collisionCount") or 0):
         after["collisionCount"] = state.collisions
         same = False

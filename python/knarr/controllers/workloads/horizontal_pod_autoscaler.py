@@ -9,7 +9,7 @@ Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 from urllib.parse import quote
@@ -29,7 +29,7 @@ from knarr.codec import Quantity
 from knarr.controllers._discovery import find_resource
 from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, set_condition, split
+from knarr.controllers.runtime.objects import condition, condition_status, set_condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.controllers.workloads._autoscaler.custom import Workload, replicas_for_metric
@@ -57,11 +57,15 @@ _BUILT_IN_TARGETS: Final = {
     (each.group, each.kind): each for each in (DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS, REPLICATION_CONTROLLERS)
 }
 _FAILURE_MESSAGE: Final = "the HPA controller was unable to get the target's current scale: "
+_BELOW_MINIMUM: Final = "Current number of replicas below Spec.MinReplicas"
+_SCALED_TO_ZERO: Final = ("True", "ScaledToZero", "the HPA controller scaled the workload to zero")
+_NOT_SCALED_TO_ZERO: Final = ("False", "NotScaledToZero", "the HPA controller did not scale the workload to zero")
 _RESOURCE_METRICS: Final = ("Resource", "ContainerResource")
 
 
 class Autoscaler(ObjectRow):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
+    generation: Annotated[int | None, "metadata.generation"]
     spec: Annotated[dict[str, Any], "spec"]
     status: Annotated[dict[str, Any] | None, "status"]
 
@@ -104,6 +108,7 @@ class Evaluation:
         after: Object = dict(before)
         if current is not None:
             after = {
+                "observedGeneration": self.hpa.generation or 0,
                 "currentReplicas": current,
                 "desiredReplicas": before.get("desiredReplicas", 0) if desired is None else desired,
                 "currentMetrics": metrics or None,
@@ -113,7 +118,7 @@ class Evaluation:
         plan = Plan(events=self.events)
         if _without_empty_fields(after) != _without_empty_fields(before):
             body = {"status": after}
-            plan.writes.append(patch_status(HORIZONTAL_POD_AUTOSCALERS, self.hpa, body, group=1, missing_ok=True))
+            plan.writes.append(patch_status(HORIZONTAL_POD_AUTOSCALERS, self.hpa, body, group=2, missing_ok=True))
         return plan
 
 
@@ -145,26 +150,31 @@ def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
     check.set_condition("AbleToScale", "True", "SucceededGetScale", message)
     current, low, high = scale["spec"].get("replicas", 0), spec.get("minReplicas", 1), spec["maxReplicas"]
     metrics: list[Object] = []
-    if not current and low:
+    # A target that a user has scaled to zero stays there.
+    if not current and condition_status(check.conditions, "ScaledToZero") != "True":
         message = "scaling is disabled since the replica count of the target is zero"
         check.set_condition("ScalingActive", "False", "ScalingDisabled", message)
         return check.plan(current, 0, None, scaled=False)
     if current > high:
         desired, why = high, "Current number of replicas above Spec.MaxReplicas"
-    elif current < low:
-        desired, why = low, "Current number of replicas below Spec.MinReplicas"
+    elif 0 < current < low:
+        desired, why = low, _BELOW_MINIMUM
     else:
         found = _propose_replicas(views, key, check, scale)
         metrics = found.statuses
         history = _updated_history(views, key, current, now)
         if found.replicas is None:
             check.warn("FailedComputeMetricsReplicas", found.error)
+            if current < low:  # Metrics of pods stay unavailable until there is a pod.
+                return _rescale(check, target, current, low, metrics, _BELOW_MINIMUM)
             return check.plan(current, None, metrics, scaled=False)
-        why = f"{found.name} above target" if found.replicas > current else "All metrics below target"
+        why = "All metrics below target" if current else _BELOW_MINIMUM
+        if found.replicas > current:
+            why = f"{found.name} above target"
         limited = limit_recommendation(history, spec, current, found.replicas, now)
         check.set_condition("AbleToScale", "True", *limited.able)
         check.set_condition("ScalingLimited", str(limited.limited), *limited.limit)
-        desired = limited.replicas
+        desired = max(limited.replicas, low)
     if desired == current:
         return check.plan(current, current, metrics, scaled=False)
     _updated_history(views, key, current, now).tried = (current, desired, now)
@@ -173,7 +183,10 @@ def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
 
 def _rescale(check: Evaluation, target: Resource, current: int, desired: int, metrics: list[Object], why: str) -> Plan:
     """Plan the scale write, then the status write. If scaling is rejected, the status reports the error."""
+    marking = [] if desired else _mark_scaled_to_zero(check)
     hpa, before = check.hpa, list(check.conditions)
+    if desired:
+        check.set_condition("ScaledToZero", *_NOT_SCALED_TO_ZERO)
     message = f"the HPA controller was able to update the target scale to {desired}"
     check.set_condition("AbleToScale", "True", "SucceededRescale", message)
     plan = check.plan(current, desired, metrics, scaled=True)
@@ -185,10 +198,11 @@ def _rescale(check: Evaluation, target: Resource, current: int, desired: int, me
         hpa.spec["scaleTargetRef"]["name"],
         {"spec": {"replicas": desired}},
         "scale",
+        group=1,
         on_success=Event(check.regarding(), "SuccessfulRescale", size),
         on_failure=Event(check.regarding(), "FailedRescale", size + "; error: {error}", "Warning"),
     )
-    plan.writes.insert(0, write)
+    plan.writes = [*marking, write, *plan.writes]
 
     def failed(error: str) -> list[Write]:
         check.conditions = before
@@ -198,6 +212,14 @@ def _rescale(check: Evaluation, target: Resource, current: int, desired: int, me
 
     plan.failed = failed
     return plan
+
+
+def _mark_scaled_to_zero(check: Evaluation) -> list[Write]:
+    """Set ScaledToZero before the target is scaled. If it were lost afterwards, the target would never start again."""
+    stored = Evaluation(check.hpa, check.now, list((check.hpa.status or {}).get("conditions") or ()))
+    for each in (check, stored):
+        each.set_condition("ScaledToZero", *_SCALED_TO_ZERO)
+    return [replace(write, group=0) for write in stored.plan(None, None, None, scaled=False).writes]
 
 
 def _updated_history(views: Views, key: str, current: int, now: datetime) -> ScalingHistory:
@@ -253,7 +275,7 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
     current = scale["spec"].get("replicas", 0)
     _updated_history(views, key, current, check.now).pods = frozenset(pod["metadata"]["uid"] for pod in pods)
     if others := _overlapping_autoscalers(views, key, hpa):
-        message = f"pods by selector {selector} are controlled by multiple HPAs: [{' '.join(others)}]"
+        message = f"pods by selector {selector} are controlled by more than one HPA (e.g. [{' '.join(others[:2])}])"
         check.warn("AmbiguousSelector", message)
         check.set_condition("ScalingActive", "False", "AmbiguousSelector", message)
         return ReplicaProposal(None, "", [], message)

@@ -2,7 +2,7 @@
 
     missing ordinals          ->  created from the first to the last; ordered: each when all before it are available
     ordinals beyond the size  ->  deleted from the last to the first, when all of the former are available
-    pods of an old template   ->  deleted from the last down to the partition, one at a time, and then created again
+    pods of an old template   ->  deleted from the last down to the partition, maxUnavailable at a time, and created again
 
 An ordered set does only the first of these that is needed, and waits for its effect. The former templates are in
 ControllerRevisions, and a label on each pod names its revision. Source: kubernetes
@@ -57,7 +57,7 @@ class _ReconcileState:
     condemned: list[Member] = field(default_factory=list)  # the members to remove, highest first
     templates: dict[str, dict[str, Any]] = field(default_factory=dict)
     owners: dict[str, list[Write]] = field(default_factory=dict)  # the patches of each member's claims
-    replaced: Member | None = None  # the member that is deleted for an update
+    replaced: set[str] = field(default_factory=set)  # the names of the pods that are deleted for an update
     group: int = _FIRST  # the write group that waits for the new pods
     creations_left: int = 0
 
@@ -74,7 +74,7 @@ class _ReconcileState:
         """The event for a pod operation. `action` is create, update or delete."""
         found = self.found
         regarding = reference_to(STATEFUL_SETS, found)
-        what = f"{action} Pod {member.name} in StatefulSet {found.name}"
+        what = f"{action.title()} Pod {member.name} in StatefulSet {found.name}"
         if error:
             return Event(regarding, f"Failed{action.title()}", f"{what} failed error: {error}", "Warning")
         return Event(regarding, f"Successful{action.title()}", f"{what} successful")
@@ -282,21 +282,22 @@ def _scale_down(state: _ReconcileState) -> bool:
 
 
 def _rolling_update(state: _ReconcileState, update: str) -> None:
-    """Delete the last pod with an old template; the next reconcile creates it again."""
+    """Delete pods with an old template, highest first, within maxUnavailable. A later reconcile creates them again.
+    Unavailable ones go at once, which costs no availability. An ordered set only gets here if it has none."""
     found = state.found
     if not found.rolling or len(state.kept) < found.replicas:
         return
+    budget = found.max_unavailable - sum(map(state.is_unavailable, state.kept))
     for member in reversed(state.kept[found.partition or 0 :]):
         pod = member.pod
-        if pod is None or pod.ended:
-            return
-        if member.template != update and pod.deleted is None:
-            state.delete(member)
-            state.replaced = member
-            return
-        if state.is_unavailable(member):
-            state.plan.report.append(f"waiting for {member.name} to be available")
-            return
+        if pod is None or pod.ended or pod.deleted is not None or member.template == update:
+            continue
+        if not state.is_unavailable(member):
+            budget -= 1
+            if budget < 0:
+                continue
+        state.delete(member)
+        state.replaced.add(member.name)
 
 
 def _write_status(state: _ReconcileState, current: str, newest: LatestRevision) -> None:
@@ -308,7 +309,7 @@ def _write_status(state: _ReconcileState, current: str, newest: LatestRevision) 
     if later := [wait for wait in waits if wait]:
         requeue(state.plan, min(later) + 0.01)
     # Without a partition, currentReplicas decides the next pod's template, so it must fall before the old pod goes.
-    staying = [member.template for member, pod in pods if pod.deleted is None and member is not state.replaced]
+    staying = [member.template for member, pod in pods if pod.deleted is None and member.name not in state.replaced]
     status: Object = {
         "observedGeneration": found.generation or 0,
         "replicas": len(pods),

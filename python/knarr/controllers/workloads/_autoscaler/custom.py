@@ -78,7 +78,7 @@ def _measure_object(views: Views, source: Object, workload: Workload) -> tuple[i
             count = f"the custom metrics API server returned {len(values)} results when we asked for exactly one"
             raise MetricsError(_FETCH_FAILED + count)
     except MetricsError as error:
-        why = f"unable to get metric {name}: {about['kind']} on {workload.namespace} {about['name']}/{error}"
+        why = f"unable to get metric {name} on {about['kind']} {workload.namespace}/{about['name']}: {error}"
         raise MetricsError(why) from None
     if per_pod:
         return _replicas_for_average(values[0][1], source, workload)

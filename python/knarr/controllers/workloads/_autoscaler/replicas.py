@@ -175,9 +175,10 @@ def requests_by_pod(pods: Sequence[Object], resource: str, container: str) -> di
             continue
         sidecars = [each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always"]
         found[name] = 0
-        for each in (*spec["containers"], *sidecars):
-            if container and each["name"] != container:
-                continue
+        counted = [each for each in (*spec["containers"], *sidecars) if container in ("", each["name"])]
+        if not counted:
+            raise MetricsError(f"container {container} not found in Pod {name}")
+        for each in counted:
             amount = ((each.get("resources") or {}).get("requests") or {}).get(resource)
             if amount is None:
                 raise MetricsError(f"missing request for {resource} in container {each['name']} of Pod {name}")

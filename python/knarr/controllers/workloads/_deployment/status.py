@@ -47,6 +47,7 @@ def calculate_status(
         "readyReplicas": sum(row.status_count("readyReplicas") for row in sets),
         "availableReplicas": available,
         "unavailableReplicas": max(0, sum(row.replicas for row in sets) - available),
+        "terminatingReplicas": _count_terminating(sets),
     }
     if available >= min_available(deployment):
         found = ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
@@ -54,6 +55,13 @@ def calculate_status(
         found = ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
     status["conditions"] = with_condition(conditions, new_condition("Available", *found, now))
     return status
+
+
+def _count_terminating(sets: list[ReplicaSet]) -> int | None:
+    """The terminating pods of all sets. None if a set's controller has written a status without that count."""
+    if any(row.status_count("observedGeneration") and "terminatingReplicas" not in (row.status or {}) for row in sets):
+        return None
+    return sum(row.status_count("terminatingReplicas") for row in sets)
 
 
 def is_complete(deployment: Deployment, status: Object) -> bool:

@@ -211,7 +211,9 @@ def accounting_writes(
     start = state.status.get("startTime")
     # The server requires a finished Job to have a start time, unless `completions` is 0.
     started = not state.spec.get("suspend") or (ending is not None and state.completions != 0)
-    if change == "Resumed" or (start is None and started):
+    if change == "Suspended":
+        start = None
+    elif change == "Resumed" or (start is None and started):
         start = now
     common: Object = {
         "active": counts.active or None,

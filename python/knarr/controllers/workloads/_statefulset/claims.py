@@ -81,8 +81,8 @@ def create_missing(views: Views, found: StatefulSet, member: Member, group: int)
             metadata["ownerReferences"] = owners
         body = with_kind(PERSISTENT_VOLUME_CLAIMS, metadata=metadata, spec=template["spec"])
         of = f"Pod {member.name} in StatefulSet {found.name}"
-        created = Event(regarding, "SuccessfulCreate", f"create Claim {name} {of} success")
-        failed = Event(regarding, "FailedCreate", f"create Claim {name} for {of} failed error: {{error}}", "Warning")
+        created = Event(regarding, "SuccessfulCreate", f"Create Claim {name} {of} success")
+        failed = Event(regarding, "FailedCreate", f"Create Claim {name} for {of} failed error: {{error}}", "Warning")
         writes.append(
             Write(
                 "create",

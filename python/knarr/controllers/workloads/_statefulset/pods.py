@@ -52,6 +52,12 @@ class StatefulSet(RevisionOwner):
         return None if given is None else int(given.get("partition") or 0)
 
     @property
+    def max_unavailable(self) -> int:
+        """How many pods may be unavailable during an update. A percentage is rounded down, but not to 0."""
+        given = ((self.spec_field("updateStrategy") or {}).get("rollingUpdate") or {}).get("maxUnavailable") or 1
+        return max(1, int(given.removesuffix("%")) * self.replicas // 100 if isinstance(given, str) else int(given))
+
+    @property
     def claims(self) -> list[dict[str, Any]]:
         """The claim templates for each pod."""
         return self.spec_field("volumeClaimTemplates") or []
@@ -101,7 +107,8 @@ def desired_and_surplus_members(
     by_ordinal = {ordinal: pod for pod in pods if (ordinal := ordinal_of(found, pod.name)) is not None}
     kept = found.partition
     if kept is None:
-        kept = int((found.status or {}).get("currentReplicas") or 0) if found.rolling else 0
+        # A parallel set replaces unavailable old pods at once, so creating one would repeat forever.
+        kept = int((found.status or {}).get("currentReplicas") or 0) if found.rolling and found.ordered else 0
 
     def member(ordinal: int) -> Member:
         pod = by_ordinal.get(ordinal)
