@@ -34,7 +34,7 @@ from tests.unit.controllers.support import World
 REAL = AsyncMock(**{"probe_tcp.return_value": None})  # a runtime that leaves probes to the agent
 UNSUPPORTED_VOLUMES = """
     awsElasticBlockStore azureDisk azureFile cephfs cinder fc flexVolume flocker gcePersistentDisk gitRepo glusterfs
-    image iscsi photonPersistentDisk portworxVolume quobyte rbd scaleIO storageos vsphereVolume
+    iscsi photonPersistentDisk portworxVolume quobyte rbd scaleIO storageos vsphereVolume
 """.split()  # noqa: SIM905
 
 

@@ -10,3 +10,7 @@ class AgentError(Exception):
         super().__init__(f"{message}\nhint: {hint}" if hint else message)
         self.message = message
         self.hint = hint
+
+
+class ImageMissing(AgentError):
+    """The runtime does not have an image."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from knarr.client import Connection, HttpClient, load_kubeconfig
 from knarr.client.informer import Informer, ObjectSink, VersionSink
 from knarr.client.resources import NODES, PODS, SERVICES
+from knarr.kits.prometheus import render_text
 from knarr.kits.tasks import Latch, TaskSet
 
 from .companion import Companion
@@ -26,7 +27,9 @@ from .host.cgroups import Cgroups
 from .host.pid_shares import PidShares
 from .host.resolv_conf import read_resolv_conf
 from .images.pull import ImagePuller
+from .images.pull_records import PullRecords
 from .images.registries import Registries
+from .images.unpacked import UnpackedImages
 from .local_volumes import LocalVolumes
 from .log_store.collector import LogCollector
 from .log_store.search import LogSearches
@@ -62,6 +65,8 @@ from .server.access import Access
 from .server.dispatch import NodeApi
 from .server.handlers import Handlers
 from .volumes.csi.manager import CsiManager
+from .volumes.pod_certificates import PodCertificates
+from .volumes.trust_bundles import TrustBundles
 
 if TYPE_CHECKING:
     from .node.networking import Networking
@@ -149,6 +154,9 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     pools, services = Pools(node.machine.memory, config.max_pods), ObjectSink(keep=service_link_fields)
     closing((objects := ObjectCache(FairClient(connection, share=8), table.objects_changed, pools)).close)
     closing((csi := CsiManager(client, name, kubelet_directories.root(config), config.pods_dir)).close)
+    closing((trust_bundles := TrustBundles(watch_client, table.objects_changed)).close)
+    closing((certificates := PodCertificates(client, lambda: node.node, table.objects_changed)).close)
+    unpacked_images, pull_records = UnpackedImages(config), _open_pull_records(config, runtime)
     on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, volumes_changed.set)
     volumes = LocalVolumes(config.data_dir, config.volumes_path, on_change=on_change)
     volume_report = VolumeReport(client, name, volumes, volumes_changed)
@@ -171,7 +179,10 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         runtime=runtime,
         client=client,
         recorder=recorder,
-        images=ImagePuller(runtime, registries=registries),
+        images=ImagePuller(runtime, registries=registries, records=pull_records),
+        unpacked_images=unpacked_images,
+        trust_bundles=trust_bundles,
+        certificates=certificates,
         objects=objects,
         tokens=TokenCache(client),
         cgroups=cgroups,
@@ -200,7 +211,19 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     pods = PodManager(config, shared, table, node, admit_handlers, orphans, tasks, pods_changed.set)
     disk, workers = DiskAccounting(config.data_dir, runtime, facts, volumes, cgroups), table.all_workers
     keeper = Housekeeper(
-        config, runtime, workers, facts, recorder, cgroups, disk, disk_shares, node, pressures, pods.remove_dead
+        config,
+        runtime,
+        workers,
+        facts,
+        recorder,
+        cgroups,
+        disk,
+        disk_shares,
+        node,
+        pressures,
+        pods.remove_dead,
+        unpacked_images,
+        pull_records,
     )
     disk_monitor = DiskMonitor(
         shares=disk_shares,
@@ -218,7 +241,9 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         facts,
         table.all_workers,
         lambda: node.machine,
-        lambda: node_metrics.render(config, table, recorder.dropped, logs.metrics()),
+        lambda: (
+            node_metrics.render(config, table, recorder.dropped, logs.metrics()) + render_text([certificates.metrics()])
+        ),
         volumes,
         configz=node_metrics.configz(config, info.cgroup_driver),
         sandbox_image="" if config.cri_endpoint else config.sandbox_image,
@@ -280,6 +305,14 @@ def _prepare_host(config: AgentConfig, registries: Registries) -> None:
         registries.load()
     if config.own_network:
         cni.recover_after_boot(config.cni_dir / "ipam", config.bridge)
+
+
+def _open_pull_records(config: AgentConfig, runtime: Runtime) -> PullRecords | None:
+    if not config.real:
+        return None
+    from .images.sync import loaded_image_ids
+
+    return PullRecords(config.data_dir / "agent" / "image-pulls", runtime, partial(loaded_image_ids, config))
 
 
 async def _start_containerd(config: AgentConfig, stack: AsyncExitStack) -> Containerd | None:

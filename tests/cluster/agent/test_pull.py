@@ -7,86 +7,26 @@ this image, and one uses an image that does not exist there. A second registry h
 from __future__ import annotations
 
 import base64
-import http.server
 import json
-import re
-import ssl
-import tarfile
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from knarr._core import PAUSE
 from knarr.agent.images.registries import FILE
 from knarr.agent.runtime import SandboxSpec
 from knarr.cluster.pki.host_certificates import ensure_authority
 from knarr.kits.crypto.certificates import PEM, CertificateSpec, make_key, pem_of_key, sign
+from knarr.kits.oci import Archive, add_file
 
 from tests.cluster.agent.node import TestNode, images, own_containerd
-
-LOGIN = "reader:secret"
-
-
-@contextmanager
-def registry(certificate: Path | None = None) -> Iterator[tuple[str, list[str]]]:
-    """(its address, the requests that it received). It has one image, busybox:1 or cache/mirrored:1. certificate: a
-    file with a certificate and its key, for a registry that is served by HTTPS and wants a login."""
-    with tarfile.open(images()) as archive:
-        contents = {each.name: archive.extractfile(each).read() for each in archive if each.isfile()}  # type: ignore[union-attr]
-    entries = json.loads(contents["index.json"])["manifests"]
-    (image,) = (e for e in entries if e["annotations"]["io.containerd.image.name"] == "knarr.dev/busybox:1")
-    asked: list[str] = []
-
-    class Handler(http.server.BaseHTTPRequestHandler):
-        # containerd 2 tries TLS first, and falls back only if the error has a status line, as a real registry's has.
-        default_request_version = "HTTP/1.0"
-
-        def do_GET(self) -> None:
-            asked.append(self.path)
-            login = base64.b64decode(self.headers.get("Authorization", "").removeprefix("Basic ")).decode()
-            if certificate is not None and login != LOGIN:
-                self.send_response(401)
-                self.send_header("WWW-Authenticate", 'Basic realm="registry"')
-                self.send_header("Content-Length", "0")
-                self.end_headers()
-                return
-            path = self.path.partition("?")[0]  # containerd tells a mirror whose images it wants
-            kind, _, name = re.sub(r"^/v2/(busybox|cache/mirrored)/", "", path).partition("/")
-            digest = image["digest"] if name == "1" else name
-            body = contents.get("blobs/" + digest.replace(":", "/"))
-            if body is None:
-                self.send_error(404)
-                return
-            self.send_response(200)
-            self.send_header("Content-Type", image["mediaType"] if kind == "manifests" else "application/octet-stream")
-            self.send_header("Content-Length", str(len(body)))
-            self.send_header("Docker-Content-Digest", digest)
-            self.end_headers()
-            if self.command == "GET":
-                self.wfile.write(body)
-
-        do_HEAD = do_GET
-
-        def log_message(self, *_: object) -> None:
-            """Nothing is printed."""
-
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        if certificate is not None:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            context.load_cert_chain(certificate)
-            server.socket = context.wrap_socket(server.socket, server_side=True)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        try:
-            yield f"127.0.0.1:{server.server_address[1]}", asked
-        finally:
-            server.shutdown()
+from tests.cluster.agent.test_image_volumes import until_waiting
+from tests.support.registry import LOGIN, serve_archive
 
 
 @pytest.mark.parametrize("runtime", ["cri", "docker"])
 async def test_an_image_is_pulled_from_its_registry(tmp_path: Path, runtime: str) -> None:
     sleep = {"command": ["sleep", "1000"], "imagePullPolicy": "IfNotPresent"}
-    with registry() as (address, asked):
+    with serve_archive(images()) as (address, asked):
         async with TestNode(tmp_path, runtime) as node:
             node.run("p", {"image": f"{address}/busybox:1", **sleep})
             await node.until_ready("p")
@@ -100,6 +40,12 @@ async def test_an_image_is_pulled_from_its_registry(tmp_path: Path, runtime: str
                 return reason in ("ErrImagePull", "ImagePullBackOff")
 
             await node.api.until(refused)
+
+
+def put_login(node: TestNode, address: str) -> None:
+    login = {"auths": {address: {"auth": base64.b64encode(LOGIN.encode()).decode()}}}
+    secret = base64.b64encode(json.dumps(login).encode()).decode()
+    node.api.put("secrets", {"metadata": {"name": "login"}, "data": {".dockerconfigjson": secret}})
 
 
 def certificates(folder: Path) -> tuple[Path, Path]:
@@ -116,14 +62,12 @@ def certificates(folder: Path) -> tuple[Path, Path]:
 async def test_a_registry_with_its_own_ca_and_logins_and_a_mirror(tmp_path: Path, runtime: str) -> None:
     ca, server = certificates(tmp_path)
     sleep = {"command": ["sleep", "1000"], "imagePullPolicy": "IfNotPresent"}
-    with registry(server) as (address, asked):
+    with serve_archive(images(), certificate=server, aliases={"cache/mirrored": "busybox"}) as (address, asked):
         data = tmp_path / "data"
         data.mkdir()
         (data / FILE).write_text(f"{address}: {{ca: {ca}}}\n")
         async with TestNode(data, runtime) as node:
-            login = {"auths": {address: {"auth": base64.b64encode(LOGIN.encode()).decode()}}}
-            secret = base64.b64encode(json.dumps(login).encode()).decode()
-            node.api.put("secrets", {"metadata": {"name": "login"}, "data": {".dockerconfigjson": secret}})
+            put_login(node, address)
             node.run("refused", {"image": f"{address}/busybox:1", **sleep})
             await node.api.until(lambda: "ErrImagePull" in str(node.api.events("refused")) or asked)
             node.run("p", {"image": f"{address}/busybox:1", **sleep}, imagePullSecrets=[{"name": "login"}])
@@ -138,10 +82,35 @@ async def test_a_registry_with_its_own_ca_and_logins_and_a_mirror(tmp_path: Path
             await node.until_ready("r")
 
 
+@pytest.mark.parametrize("runtime", ["cri", "docker"])
+async def test_only_pods_with_a_login_use_a_private_image(tmp_path: Path, runtime: str) -> None:
+    ca, server = certificates(tmp_path)
+    archive, secrets = Archive(), [{"name": "login"}]
+    archive.image("example.invalid/private:1", [archive.layer(lambda tar: add_file(tar, "app", PAUSE))], Cmd=["/app"])
+    archive.write(tmp_path / "private.tar")
+    async with TestNode(tmp_path / "data", runtime) as node:
+        with serve_archive(tmp_path / "private.tar", certificate=server) as (address, _):
+            (tmp_path / "data" / FILE).write_text(f"{address}: {{ca: {ca}}}\n")
+            put_login(node, address)
+            image = f"{address}/private:1"
+            volumes, mounts = [{"name": "v", "image": {"reference": image}}], [{"name": "v", "mountPath": "/v"}]
+            node.run("owner", {"image": image, "volumeMounts": mounts}, volumes=volumes, imagePullSecrets=secrets)
+            await node.until_ready("owner")
+        node.api.delete("secrets", "login")
+        await node.stop_agent()
+        await node.start_agent()
+        node.run("container", {"image": image, "imagePullPolicy": "Never"})
+        node.run("volume", {"volumeMounts": mounts}, volumes=volumes)
+        await node.agent.runtime.stop_container(node.container("owner")["containerID"].partition("://")[2], 0)
+        await node.api.until(lambda: node.container("owner")["restartCount"] == 1 and node.ready("owner"))
+        assert image in await until_waiting(node, "container", "ErrImageNeverPull")
+        assert image in await until_waiting(node, "volume", "ImagePullBackOff")
+
+
 async def test_images_are_pulled_and_loaded_without_overlayfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As for a data directory inside a container."""
     monkeypatch.setattr("knarr.agent.daemons.containerd.snapshotter", lambda _directory: "native")
-    with registry() as (address, _):
+    with serve_archive(images()) as (address, _):
         async with own_containerd(tmp_path) as runtime:
             pulled = await runtime.pull_image(f"{address}/busybox:1", None, SandboxSpec("p", "default", "uid", 0))
             assert await runtime.image(pulled) is not None

@@ -126,3 +126,26 @@ async def test_mounts_propagate_between_containers_on_a_private_data_directory(t
             assert mounts.mount_points(pods) == [str(pods)]
     finally:
         mounts.unmount_below(pods)
+
+
+def test_an_image_with_many_layers_is_mounted_whole(tmp_path: Path) -> None:
+    layers = [tmp_path / str(number) for number in range(mounts.LAYERS_MAX)]
+    for layer in layers:
+        (layer / layer.name).mkdir(parents=True)
+    source = mounts.MountSource("overlay", "overlay", ("lowerdir=" + ":".join(map(str, layers)),))
+    mounts.mount_read_only(source, tmp_path / "merged")
+    try:
+        assert len(os.listdir(tmp_path / "merged")) == len(layers)
+    finally:
+        mounts.unmount_below(tmp_path)
+
+
+def test_a_broken_subpath_mount_is_replaced(tmp_path: Path) -> None:
+    (tmp_path / "volume/part/file").mkdir(parents=True)
+    (target := tmp_path / "target").mkdir()
+    with open("/dev/fuse", "r+b", buffering=0) as daemon:
+        mounts.mount("test", str(target), "fuse", data=f"fd={daemon.fileno()},rootmode=40000,user_id=0,group_id=0")
+    try:
+        assert os.listdir(subpath.bind(tmp_path / "volume", "part", target)) == ["file"]
+    finally:
+        mounts.unmount_below(tmp_path)

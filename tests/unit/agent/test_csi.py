@@ -141,7 +141,7 @@ class Node:
         metadata = {"name": "p", "namespace": "default", "uid": uid}
         pod = {"metadata": metadata, "spec": {"serviceAccountName": "sa", "volumes": volumes, **spec}}
         claimed = partial(volume_of, self.client, pod)
-        more = {"mounts": False, "warn": record, "inform": record, "csi": self.csi}
+        more = {"mounts": False, "warn": record, "inform": record, "reject": record, "csi": self.csi}
         return PodVolumes(Context(pod, self.root / "pods" / uid, Sources, token, claimed, **more))
 
 

@@ -48,3 +48,10 @@ async def test_an_inline_volume_has_its_secret_attributes_and_token(
     assert (sent["secrets"], sent["volume_context"]["a"]) == ({"key": "value"}, "b")
     assert sent["volume_capability"]["mount"]["fs_type"] == "xfs"
     token.assert_awaited_with("vault", 700)
+
+
+async def test_a_driver_can_ask_for_tokens_among_its_secrets(node: Node) -> None:
+    await node.prepare({"tokenRequests": [{"audience": "vault"}], "serviceAccountTokenInSecrets": True})
+    assert await node.pod().setup() == {}
+    (sent,) = node.requests(PUBLISH)
+    assert TOKEN in sent["secrets"]["csi.storage.k8s.io/serviceAccount.tokens"] and "volume_context" not in sent

@@ -84,13 +84,13 @@ async def test_pods_share_a_pull_only_with_the_same_logins() -> None:
 )
 def test_keys_of_pull_secrets_match_as_in_kubelet(key: str, image: str, matches: bool) -> None:
     login = {"username": "u", "password": "p"}
-    assert credentials(image, [secret_with({"auths": {key: login}})]) == ([login] if matches else [])
+    assert credentials(image, [secret_with({"auths": {key: login}})]) == ([(login, "")] if matches else [])
 
 
 def test_malformed_pull_secrets_do_not_hide_a_good_one() -> None:
     entries = [5, {"auth": "x"}, {"auth": 5}, {"username": ["u"]}, {"auth": "dTpwcA"}]
     documents = [[], {"auths": []}, *({"auths": {"reg.example": entry}} for entry in entries)]
-    assert credentials(IMAGE, [secret_with(each) for each in documents]) == [{"username": "u", "password": "pp"}]
+    assert credentials(IMAGE, [secret_with(each) for each in documents]) == [({"username": "u", "password": "pp"}, "")]
 
 
 async def test_stalled_pulls_hold_up_only_their_own_namespace():
@@ -152,4 +152,4 @@ async def test_pull_secrets_beyond_a_limit_fail_the_pull(secrets, message):
 
 
 def test_a_secret_that_is_named_many_times_counts_once():
-    assert credentials(IMAGE, [secret("u")] * 10_000) == [{"username": "u", "password": "p"}]
+    assert credentials(IMAGE, [secret("u")] * 10_000) == [({"username": "u", "password": "p"}, "")]

@@ -115,7 +115,8 @@ def test_files(tmp_path: Path, plugin: str, volume: dict[str, Any], expected: di
             "configmap references non-existent config key: z",
         ),
         ({"configMap": {"name": "m", "items": [{"key": "a", "path": "../z"}]}}, "invalid path"),
-        ({"hostPath": {"path": "/proc/version", "type": "Directory"}}, "is not a directory"),
+        ({"hostPath": {"path": "/proc/version", "type": "Directory"}}, "is not a directory, it's a File"),
+        ({"hostPath": {"path": "/no/such", "type": "File"}}, 'its type: path "/no/such" does not exist'),
         ({"iscsi": {}}, "no volume plugin matched: iscsi"),
     ],
 )

@@ -6,8 +6,11 @@ import ctypes
 import errno
 import os
 import re
+from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
+from knarr.kits import tree
 from knarr.kits.system.netns import mount_table
 
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_REMOUNT = 1, 2, 4, 8, 32
@@ -15,9 +18,18 @@ MS_BIND, MS_REC, MS_PRIVATE, MS_SHARED = 4096, 16384, 1 << 18, 1 << 20
 MNT_DETACH, UMOUNT_NOFOLLOW = 2, 8
 
 OVERMOUNTS_MAX = 8
+LAYERS_MAX = 180
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _OCTAL = re.compile(r"\\([0-7]{3})")
+
+
+class MountSource(NamedTuple):
+    """What to mount, as in /etc/fstab."""
+
+    kind: str
+    source: str
+    options: tuple[str, ...] = ()
 
 
 def mount(source: str, target: str, kind: str = "", flags: int = 0, data: str = "") -> None:
@@ -36,6 +48,30 @@ def mount_tmpfs(target: Path, *options: str) -> None:
         if error.errno != errno.EINVAL:
             raise
         mount("tmpfs", str(target), "tmpfs", data=",".join(options))
+
+
+def mount_read_only(source: MountSource, target: Path) -> None:
+    """Create a directory, and mount a file system there, read-only and without its devices. Raises OSError."""
+    target.mkdir(parents=True, exist_ok=True)
+    if source.kind == "bind":
+        mount(source.source, str(target), flags=MS_BIND)
+        mount("none", str(target), flags=MS_PRIVATE)  # Mounts below it must not reach other users of the source.
+        mount("none", str(target), flags=MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NODEV)
+        return
+    with ExitStack() as descriptors:
+        options = ",".join(_with_short_paths(option, descriptors) for option in source.options)
+        mount(source.source, str(target), source.kind, MS_RDONLY | MS_NODEV, options)
+
+
+def _with_short_paths(option: str, descriptors: ExitStack) -> str:
+    """Name the layers of an overlay by descriptors, because all options must fit into one page."""
+    name, _, paths = option.partition("=")
+    if name != "lowerdir":
+        return option
+    layers = [descriptors.enter_context(tree.open_nofollow(path)) for path in paths.split(":")]
+    if len(layers) > LAYERS_MAX:  # The kernel would silently cut off the options.
+        raise OSError(f"cannot mount more than {LAYERS_MAX} layers")
+    return "lowerdir=" + ":".join(map(tree.descriptor_path, layers))
 
 
 def unmount(target: str) -> None:

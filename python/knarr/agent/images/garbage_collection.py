@@ -35,9 +35,24 @@ def update_records(
 
 def bytes_to_free(disk: Observation) -> int:
     """Return the bytes to free to bring the disk down to 80 % used, or 0 if it is below 85 %."""
-    if not disk.capacity or 100 - disk.available * 100 // disk.capacity < HIGH_PERCENT:
+    if not disk.capacity or _used_percent(disk) < HIGH_PERCENT:
         return 0
     return max(disk.capacity * (100 - LOW_PERCENT) // 100 - disk.available, 0)
+
+
+def shortage_message(disk: Observation, freed: int) -> str:
+    """The text of the Event FreeDiskSpaceFailed."""
+    power = min((disk.capacity.bit_length() - 1) // 10, 4)
+    size = f"{disk.capacity / 1024**power:.1f} {'KMGT'[power - 1]}iB" if power else f"{disk.capacity} B"
+    return (
+        f"Insufficient free disk space on the node's image filesystem ({_used_percent(disk)}% of {size} used). "
+        f"Failed to free sufficient space by deleting unused images (freed {freed} bytes). "
+        "Investigate disk usage, as it could be used by active images, logs, volumes, or other data."
+    )
+
+
+def _used_percent(disk: Observation) -> int:
+    return 100 - disk.available * 100 // disk.capacity
 
 
 def select_images(

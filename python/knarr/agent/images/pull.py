@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,7 +16,8 @@ from knarr.kits.shares import TENANT, FairSlots
 from knarr.kits.text.image_references import is_reference
 
 from ..runtime import Image, Runtime, RuntimeCallError, SandboxSpec
-from .pull_secrets import TooManyLogins, credentials, registry_of
+from .pull_records import PullRecords
+from .pull_secrets import SecretLogin, TooManyLogins, credentials, registry_of
 from .registries import Registries
 
 BACKOFF_FIRST, BACKOFF_LAST = 10.0, 300.0
@@ -82,9 +83,14 @@ class ImagePuller:
     the back-off is per pod and image."""
 
     def __init__(
-        self, runtime: Runtime, clock: Callable[[], float] = time.time, registries: Registries | None = None
+        self,
+        runtime: Runtime,
+        clock: Callable[[], float] = time.time,
+        registries: Registries | None = None,
+        records: PullRecords | None = None,
     ) -> None:
         self._runtime, self._clock, self._registries = runtime, clock, registries
+        self._records = records
         self._pulls: dict[PullKey, _Pull] = {}
         self._slots = FairSlots(PULLS_MAX, NAMESPACE_PULLS_MAX)
         self._failed: dict[tuple[str, str], _Failure] = {}
@@ -111,18 +117,32 @@ class ImagePuller:
             reference = with_default_tag(name)
         except ValueError as error:
             raise failure("InvalidImageName", f'Failed to apply default image tag "{name}": {error}') from None
+        policy = container.get("imagePullPolicy") or default_policy(name)
         try:
             present = await self._runtime.image(reference)
+            is_usable = (
+                policy != "Always" and present is not None and await self._may_use(uid, reference, present, secrets)
+            )
         except RuntimeCallError as error:
             raise failure("ImageInspectError", f'Failed to inspect image "{name}": {error}') from None
-        policy = container.get("imagePullPolicy") or default_policy(name)
-        if policy != "Always" and present is not None:
-            record_event("Normal", "Pulled", f'Container image "{name}" already present on machine')
+        if is_usable and present is not None:
+            message = f'Container image "{name}" already present on machine and can be accessed by the pod'
+            record_event("Normal", "Pulled", message)
             return present.id, present
         if policy == "Never":
             message = f'Container image "{name}" is not present with pull policy of Never'
             raise failure("ErrImageNeverPull", message, "ErrImageNeverPull")
         return await self._pull(uid, name, reference, sandbox, secrets, record_event)
+
+    async def _may_use(
+        self, uid: str, reference: str, image: Image, secrets: Sequence[Mapping[str, Any] | None]
+    ) -> bool:
+        if self._records is None or self._records.is_public(image):
+            return True
+        logins = []
+        with suppress(TooManyLogins):  # The pull reports it.
+            logins = credentials(reference, secrets)
+        return await self._records.permits(uid, reference, image, logins)
 
     async def _pull(
         self,
@@ -144,10 +164,8 @@ class ImagePuller:
             logins = credentials(reference, secrets)
             if self._registries is not None:
                 await asyncio.to_thread(self._registries.refresh)
-                if (own := self._registries.login(registry_of(reference))) is not None:
-                    logins.append(own)
             used = await self._pull_shared(reference, logins, sandbox)
-        except (RuntimeCallError, TooManyLogins) as error:
+        except (RuntimeCallError, TooManyLogins, OSError) as error:
             # The back-off is per pod, because pods may have different pull secrets.
             record_event("Warning", "Failed", f'Failed to pull image "{name}": {error}')
             delay = min(failed.delay * 2, BACKOFF_LAST) if failed is not None else BACKOFF_FIRST
@@ -161,11 +179,11 @@ class ImagePuller:
         record_event("Normal", "Pulled", text)
         return image.id if image is not None else used, image
 
-    async def _pull_shared(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
+    async def _pull_shared(self, reference: str, logins: Sequence[SecretLogin], sandbox: SandboxSpec) -> str:
         """Start a pull, or join an identical one. The pull is cancelled when the last pod stops waiting."""
-        key = (TENANT.get(), reference, tuple((login["username"], login["password"]) for login in logins))
+        key = (TENANT.get(), reference, tuple((login["username"], login["password"]) for login, _ in logins))
         if (pull := self._pulls.get(key)) is None:
-            pull = self._pulls[key] = _Pull(asyncio.create_task(self._pull_with_logins(reference, logins, sandbox)))
+            pull = self._pulls[key] = _Pull(asyncio.create_task(self._pull_and_record(reference, logins, sandbox)))
         pull.waiters += 1
         try:
             return await asyncio.shield(pull.task)
@@ -175,10 +193,24 @@ class ImagePuller:
                 del self._pulls[key]
                 pull.task.cancel()
 
-    async def _pull_with_logins(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
-        """Try each login until the pull succeeds. Raises the error of the last login."""
-        async with self._slots.hold():
-            for login in logins[:-1]:
-                with suppress(RuntimeCallError):
-                    return await self._runtime.pull_image(reference, login, sandbox)
-            return await self._runtime.pull_image(reference, logins[-1] if logins else None, sandbox)
+    async def _pull_and_record(self, reference: str, logins: Sequence[SecretLogin], sandbox: SandboxSpec) -> str:
+        records = self._records
+        async with self._slots.hold(), records.private_pull(reference) if records and logins else nullcontext():
+            pulled, used = await self._pull_with_logins(reference, logins, sandbox)
+            if records is not None:
+                await records.record(reference, pulled, used)
+            return pulled
+
+    async def _pull_with_logins(
+        self, reference: str, logins: Sequence[SecretLogin], sandbox: SandboxSpec
+    ) -> tuple[str, SecretLogin | None]:
+        """Try the pod's logins, then the node's. Returns the image, and the pod's login if one has worked. Raises the
+        error of the last login."""
+        own = None if self._registries is None else self._registries.login(registry_of(reference))
+        for each in logins:
+            try:
+                return await self._runtime.pull_image(reference, each.login, sandbox), each
+            except RuntimeCallError:
+                if own is None and each is logins[-1]:
+                    raise
+        return await self._runtime.pull_image(reference, own, sandbox), None

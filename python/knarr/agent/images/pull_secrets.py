@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
-from typing import Any
+from typing import Any, NamedTuple
 
 from knarr.containerd import full_name
 
@@ -23,24 +23,33 @@ LABEL_LENGTH_MAX = 63
 Login = dict[str, str]
 
 
+class SecretLogin(NamedTuple):
+    login: Login
+    secret_uid: str
+
+
 class TooManyLogins(Exception):
     """A pod's pull secrets exceed a limit."""
 
 
 def registry_of(image: str) -> str:
-    return _repository_of(image).partition("/")[0]
+    return repository_of(image).partition("/")[0]
 
 
-def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list[Login]:
+def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list[SecretLogin]:
     """The logins in dockerconfigjson and dockercfg Secrets whose keys match the image, the most specific first. Raises
     TooManyLogins."""
-    files = dict.fromkeys(filter(None, map(_docker_config_of, secrets)))
+    files = {
+        file: (secret.get("metadata") or {}).get("uid", "")
+        for secret in secrets
+        if secret and (file := _docker_config_of(secret))
+    }
     if sum(len(content) for _, content in files) > BYTES_MAX:
         raise TooManyLogins(f"the pod's imagePullSecrets have more than {BYTES_MAX >> 20} MiB")
-    entries = [entry for name, content in files for entry in _parse_auth_entries(name, content)]
+    entries = [(*entry, uid) for file, uid in files.items() for entry in _parse_auth_entries(*file)]
     if len(entries) > ENTRIES_MAX:
         raise TooManyLogins(f"the pod's imagePullSecrets have more than {ENTRIES_MAX} logins")
-    repository = _repository_of(image)
+    repository = repository_of(image)
     matching = [(key, login) for key, login in _parse_logins(entries) if _key_matches_repository(key, repository)]
     if len(matching) > MATCHES_MAX:
         raise TooManyLogins(f"the pod's imagePullSecrets have more than {MATCHES_MAX} logins for this image")
@@ -48,14 +57,14 @@ def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list
     return [login for _, login in sorted(matching, key=lambda pair: pair[0], reverse=True)]
 
 
-def _repository_of(image: str) -> str:
+def repository_of(image: str) -> str:
     """Return the image's name with its registry, and without tag or digest."""
     return full_name(image.partition("@")[0]).rpartition(":")[0]
 
 
-def _docker_config_of(secret: Mapping[str, Any] | None) -> tuple[str, str] | None:
+def _docker_config_of(secret: Mapping[str, Any]) -> tuple[str, str] | None:
     """Return the key and the base64 content of a Secret's Docker config."""
-    data = (secret or {}).get("data") or {}
+    data = secret.get("data") or {}
     return next(((name, data[name] or "") for name in (".dockerconfigjson", ".dockercfg") if name in data), None)
 
 
@@ -67,9 +76,9 @@ def _parse_auth_entries(name: str, content: str) -> list[tuple[str, Any]]:
         return []
 
 
-def _parse_logins(entries: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, Login]]:
+def _parse_logins(entries: Sequence[tuple[str, Any, str]]) -> Iterator[tuple[str, SecretLogin]]:
     """Yield the normalized server and the login of each well-formed entry."""
-    for server, entry in entries:
+    for server, entry, secret_uid in entries:
         try:
             username, password = entry.get("username") or "", entry.get("password") or ""
             if entry.get("auth"):
@@ -77,7 +86,7 @@ def _parse_logins(entries: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, Log
         except (ValueError, TypeError, AttributeError):
             continue
         if isinstance(username, str) and isinstance(password, str):
-            yield _normalize_server(server), {"username": username, "password": password}
+            yield _normalize_server(server), SecretLogin({"username": username, "password": password}, secret_uid)
 
 
 def _decode_base64(text: str) -> str:

@@ -8,28 +8,39 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import re
+import tempfile
+import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Protocol
 
 from knarr.containerd import ArchiveError, Client, Error, NoSpace, NotFound
 from knarr.containerd.archive import Archive, read
-from knarr.containerd.images import tag
+from knarr.containerd.images import chain_ids, read_blob, tag
 from knarr.containerd.layout import repack
+from knarr.kits import tree
+from knarr.kits.system.paths import short_id, sync_directory
 
 from ..config import AgentConfig
 from ..daemons.containerd import NAMESPACE, Containerd
-from ..errors import AgentError
+from ..errors import AgentError, ImageMissing
+from ..host.mounts import MountSource
+from ..pools import threads
 from ..runtime import RuntimeCallError, ignore_not_found
 from ..runtime.cri import CALL_SECONDS, CriRuntime
+from ..runtime.disk import flush_images
 from ..runtime.docker import convert
 from ..runtime.docker.engine import Engine, quote_image_name
+from . import layers
 
 CHUNK_BYTES = 1 << 20
 ARCHIVE_SECONDS, ARCHIVE_BYTES_PER_SECOND_MIN = 300.0, 200_000
 EXPORT_STALL_SECONDS = 3600.0
 """The timeout is long, because Docker assembles a whole archive before it sends the first byte."""
+_ROOT = "root"
+UNPACK_THREADS = threads(1, "image-layers")
 Progress = Callable[[int], None]
 """Called with the number of bytes sent so far."""
 
@@ -54,6 +65,13 @@ class ImageStore(Protocol):
 
     def export(self, name: str) -> AsyncIterator[bytes]:
         """Stream an image as an archive."""
+
+    async def unpack(self, image_id: str, directory: Path) -> MountSource:
+        """Keep an image's files until `release`, and return how to mount them. Repeating it is harmless. `directory`
+        identifies them, and the store may write there. Raises ImageMissing, OSError."""
+
+    async def release(self, directory: Path) -> None:
+        """Undo `unpack`. The caller then removes the directory."""
 
     async def close(self) -> None: ...
 
@@ -100,6 +118,39 @@ class ContainerdStore:
             async for piece in self._client.export(name):
                 yield piece
 
+    async def unpack(self, image_id: str, directory: Path) -> MountSource:
+        """Make a read-only view of the image's snapshot. Nothing is copied."""
+        snapshots, key = self._client.snapshots, _view_key(directory)
+        async with _runtime_call("containerd"):
+            if (name := (await self._runtime.info()).name) != "containerd":
+                raise AgentError(f"image volumes need containerd or Docker, and this node has {name}")
+            snapshotter = await self._cri_snapshotter()
+            try:
+                found = (await snapshots.mounts(snapshotter=snapshotter, key=key)).mounts
+            except NotFound:
+                parent, labels = await self._top_snapshot(image_id), {"containerd.io/gc.root": "knarr"}
+                found = (await snapshots.view(snapshotter=snapshotter, key=key, parent=parent, labels=labels)).mounts
+        if len(found) != 1:
+            raise AgentError(f"image volumes do not work with the snapshotter {snapshotter}")
+        return MountSource(found[0].type, found[0].source, tuple(found[0].options))
+
+    async def _top_snapshot(self, image_id: str) -> str:
+        try:
+            config = json.loads(await read_blob(self._client, image_id))
+        except NotFound:
+            raise ImageMissing(f"containerd has no image {image_id}") from None
+        if not (chain := chain_ids((config.get("rootfs") or {}).get("diff_ids") or ())):
+            raise AgentError(f"{image_id} is not a container image with layers")
+        return chain[-1]
+
+    async def release(self, directory: Path) -> None:
+        async with _runtime_call("containerd"):
+            if (await self._runtime.info()).name == "containerd":
+                with contextlib.suppress(NotFound):
+                    await self._client.snapshots.remove(
+                        snapshotter=await self._cri_snapshotter(), key=_view_key(directory)
+                    )
+
     async def close(self) -> None:
         await self._client.__aexit__()
         await self._runtime.close()
@@ -132,7 +183,7 @@ class DockerStore:
     async def image_id(self, name: str) -> str:
         with _convert_errors("Docker"), ignore_not_found():
             return str((await self._engine.call("GET", f"/images/{quote_image_name(name)}/json"))["Id"])
-        raise AgentError(f"Docker has no image {name}", "`docker images` shows them")
+        raise ImageMissing(f"Docker has no image {name}", "`docker images` shows them")
 
     async def remove(self, name: str) -> None:
         with _convert_errors("Docker"), ignore_not_found():
@@ -145,8 +196,46 @@ class DockerStore:
             ):
                 yield piece
 
+    async def unpack(self, image_id: str, directory: Path) -> MountSource:
+        """Copy the image's files out of Docker, where `docker system prune` could delete them under a running pod."""
+        root = directory / _ROOT
+        if not root.exists():
+            await self.image_id(image_id)  # raises ImageMissing
+            scratch, cancelled = await asyncio.to_thread(_new_scratch_directory, directory), threading.Event()
+            with tempfile.TemporaryFile(dir=scratch) as archive:
+                async for piece in self.export(image_id):
+                    await asyncio.to_thread(archive.write, piece)
+                try:
+                    loop = asyncio.get_running_loop()
+                    await loop.run_in_executor(UNPACK_THREADS, layers.unpack, archive, scratch / _ROOT, cancelled)
+                except OSError:
+                    await asyncio.to_thread(tree.remove, scratch)
+                    raise
+                finally:
+                    cancelled.set()
+            await asyncio.to_thread(flush_images, str(scratch))
+            (scratch / _ROOT).rename(root)
+        return MountSource("bind", str(root))
+
+    async def release(self, directory: Path) -> None:
+        """Rename the copy, so that a half-removed one is never taken for the image."""
+        with contextlib.suppress(FileNotFoundError):
+            (directory / _ROOT).rename(directory / "released")
+        await asyncio.to_thread(sync_directory, directory)
+
     async def close(self) -> None:
         await self._engine.close()
+
+
+def _view_key(directory: Path) -> str:
+    return f"knarr-volume-{short_id(str(directory.parent))}-{directory.name}"
+
+
+def _new_scratch_directory(directory: Path) -> Path:
+    """Remove what earlier attempts have left. Each gets a new name, because a cancelled one may still be writing."""
+    for leftover in directory.iterdir():
+        tree.remove(leftover)
+    return Path(tempfile.mkdtemp(dir=directory))
 
 
 def store_of(config: AgentConfig) -> ImageStore:

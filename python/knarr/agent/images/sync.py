@@ -39,6 +39,7 @@ from .sync_status import TransferReporter
 log = logging.getLogger(__name__)
 
 NAMESPACE, LIST = "kube-system", "knarr-images"
+STATE_FILE = "loaded-images.json"
 EXPORTS_MAX = 4
 """How many nodes are served at the same time; others ask another node, or retry."""
 RETRY_FIRST, RETRY_LAST = 1.0, 30.0
@@ -97,6 +98,11 @@ def read_local_images(path: Path) -> LocalImages:
     return {name: (digest, image_id) for name, (digest, image_id) in found.items()}
 
 
+def loaded_image_ids(config: AgentConfig) -> set[str]:
+    """The runtime's ids of the listed images on this node."""
+    return {image_id for _, image_id in read_local_images(config.data_dir / "agent" / STATE_FILE).values()}
+
+
 def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
     """Check that the archive holds only this image, and return its name there. Raises ArchiveError.
 
@@ -141,7 +147,7 @@ class LoadedImages:
         report: Callable[[Mapping[str, str]], Awaitable[None]],
     ) -> None:
         self._client, self._node, self._store = client, node, store
-        self._folder, self._state_file = folder, folder / "loaded-images.json"
+        self._folder, self._state_file = folder, folder / STATE_FILE
         self._peers, self._fetch, self._report = peers, fetch, report
         self._entries: dict[str, Entry] = {}
         self._keys: Collection[str] = ()

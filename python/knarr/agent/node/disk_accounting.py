@@ -68,8 +68,8 @@ class DiskAccounting:
     def record_users(self, workers: Iterable[PodWorker]) -> None:
         """Record which namespaces use each image. They are charged until the image is removed, even without pods."""
         for worker in workers:
-            for container in worker.containers.values():
-                self._image_users[container.image_ref].add(worker.namespace)
+            for image_id in worker.image_ids():
+                self._image_users[image_id].add(worker.namespace)
 
     def record_images(self, images: Iterable[Image], exempt_tags: Collection[str]) -> None:
         """Divide the size of each image equally among its namespaces."""

@@ -22,6 +22,8 @@ from ..events import NodeRecorder
 from ..host.cgroups import Cgroups, root_path
 from ..images import garbage_collection
 from ..images.garbage_collection import ImageRecord
+from ..images.pull_records import PullRecords
+from ..images.unpacked import UnpackedImages
 from ..pods.podspec import NodeFacts, cgroup
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Runtime, RuntimeCallError
@@ -54,7 +56,10 @@ class Housekeeper:
         node: NodeStatus,
         pressures: pressure.Pressures,
         remove_dead_containers: Callable[[], Awaitable[None]],
+        unpacked_images: UnpackedImages,
+        pull_records: PullRecords | None,
     ) -> None:
+        self._unpacked_images, self._pull_records = unpacked_images, pull_records
         self._runtime, self._workers, self._facts, self._recorder = runtime, workers, facts, recorder
         self._config, self._cgroups, self._node = config, cgroups, node
         self._thresholds = eviction_thresholds(config)
@@ -91,7 +96,7 @@ class Housekeeper:
         if now - self._collected_at >= COLLECT_SECONDS:
             self._collected_at, self._state_without_victims = now, None
             async with self._collecting:
-                await self._remove_unused_images(garbage_collection.bytes_to_free(seen["imagefs.available"]))
+                await self._remove_unused_images(seen["imagefs.available"])
         running = [w for w in self._workers() if not w.ended and any(s.ready for s in w.sandboxes.values())]
         limited = [w for w in running if pressure.has_storage_limit(w.pod)]
         stats = {s.id: s for s in await self._runtime.stats()} if signals or limited else {}
@@ -125,7 +130,7 @@ class Housekeeper:
         async with self._collecting:
             self._disk.record_users(self._workers())
             await self._remove_dead_containers()
-            return await self._remove_unused_images(math.inf)
+            return await self._remove_unused_images(None)
 
     async def _measure_signals(self) -> dict[str, Observation]:
         machine = measure(self._config.data_dir)
@@ -197,12 +202,16 @@ class Housekeeper:
         processes = self._cgroups.processes(cgroup(worker.pod, self._facts())) if self._cgroups is not None else 0
         return Usage(worker.pod, memory, processes=processes)
 
-    async def _remove_unused_images(self, wanted: float) -> bool:
-        """Remove unused images to free `wanted` bytes. Returns whether any was removed."""
+    async def _remove_unused_images(self, disk: Observation | None) -> bool:
+        """Remove unused images until this disk has room, or all of them. Returns whether any was removed."""
+        wanted = math.inf if disk is None else garbage_collection.bytes_to_free(disk)
         now = time.monotonic()
         images = await self._runtime.images()
         named = {name: image.id for image in images for name in (image.id, *image.tags, *image.digests)}
         used = {named.get(name, name) for c in await self._runtime.containers() for name in (c.image, c.image_ref)}
+        used |= await self._unpacked_images.prune()
+        if self._pull_records is not None:
+            await self._pull_records.prune(images)
         self._images = garbage_collection.update_records(self._images, images, used, now)
         kept = {self._config.sandbox_image, *self._node.loaded}
         self._disk.record_images(images, kept)
@@ -220,9 +229,6 @@ class Housekeeper:
             log.info("unused image removed", extra={"image": name, "bytes": image.size})
             removed.append(image)
         freed = sum(image.size for image in removed)
-        if freed < wanted < math.inf:
-            text = f"Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, "
-            self._recorder.node(
-                "Warning", "FreeDiskSpaceFailed", f"{text}but only found {freed} bytes eligible to free."
-            )
+        if disk is not None and freed < wanted:
+            self._recorder.node("Warning", "FreeDiskSpaceFailed", garbage_collection.shortage_message(disk, freed))
         return bool(removed)

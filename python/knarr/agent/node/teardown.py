@@ -15,6 +15,7 @@ from ..daemons.containerd import Containerd
 from ..host import kubelet_directories, mounts
 from ..host.cgroups import Cgroups
 from ..images import registries
+from ..images.unpacked import UnpackedImages
 from ..log_store.collector import collect_last_lines
 from ..pods.podspec import AGENT_LABEL
 from ..runtime import Runtime, RuntimeCallError, Sandbox
@@ -53,6 +54,7 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
     try:
         collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
         sandboxes = await remove_sandboxes(runtime, {AGENT_LABEL: instance_id(config)}, collect_logs)
+        await UnpackedImages(config).release_all()
         if own is not None:
             for sandbox in sandboxes:
                 own.remove_shim_socket(sandbox.id)
@@ -75,6 +77,7 @@ async def _remove_docker_pods(config: AgentConfig) -> None:
         await remove_sandboxes(runtime, {AGENT_LABEL: instance_id(config)}, collect_logs)
     finally:
         await runtime.close()
+    await UnpackedImages(config).release_all()
     await asyncio.to_thread(registries.remove_docker_certificates)
 
 

@@ -114,13 +114,28 @@ class PodActions:
                 await check_node_affinity(shared.client, found, shared.facts().name)
             return found
 
+        def reject(reason: str, message: str) -> None:
+            self._warn(reason, message)
+            self._rejection = self._rejection or Rejection(reason, f"Pod was rejected: {message}")
+            self._latch.set()
+
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
         context = Context(
             self.pod, folder, self._sources, token, volume, None, mounts, mounts, self._warn, self._shares_claim
         )
         return replace(
-            context, inform=partial(self._record_event, "Normal"), csi=shared.csi, local=shared.local_volumes
+            context,
+            inform=partial(self._record_event, "Normal"),
+            csi=shared.csi,
+            local=shared.local_volumes,
+            images=shared.unpacked_images,
+            trust_bundles=shared.trust_bundles,
+            certificates=shared.certificates,
+            reject=reject,
         )
+
+    def image_ids(self) -> list[str]:
+        return [*(container.image_ref for container in self.containers.values()), *self._volumes.image_ids()]
 
     async def volume_statistics(self) -> list[dict[str, Any]]:
         return [] if self._cleaned else await self._volumes.statistics()

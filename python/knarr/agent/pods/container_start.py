@@ -15,8 +15,9 @@ from knarr.kits import tree
 from ..host.files import read_or_empty
 from ..images.pull import ImageError, ImagePuller, RecordEvent
 from ..pools import Pools
-from ..runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
+from ..runtime import Container, ContainerSpec, Image, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
 from ..volumes import MountLost, PodVolumes
+from ..volumes.errors import ImageMountError
 from . import env_files, isolation
 from .env import ConfigError, FileName, is_binary
 from .podspec import (
@@ -94,9 +95,12 @@ class ContainerStarter:
         try:
             names = dict.fromkeys(each.get("name", "") for each in pod["spec"].get("imagePullSecrets") or ())
             secrets = [facts.sources.secrets.get(each) for each in names]
-            reference, image = await self._images.ensure(
-                pod["metadata"]["uid"], container, sandbox_request, secrets, record_event
-            )
+
+            async def pull(source: Mapping[str, Any], record: RecordEvent) -> tuple[str, Image | None]:
+                return await self._images.ensure(pod["metadata"]["uid"], source, sandbox_request, secrets, record)
+
+            await self._volumes.mount_images(container, pull)
+            reference, image = await pull(container, record_event)
         except ImageError as error:
             missing = ", ".join(each for each in names if each and facts.sources.secrets.get(each) is None)
             if missing and error.reason == "ErrImagePull":
@@ -104,7 +108,7 @@ class ContainerStarter:
                 record_event("Warning", "FailedToRetrieveImagePullSecret", f"{text} may not succeed.")
             record_event("Warning", "Failed", f"Error: {error.reason}")
             raise StartFailed(error.reason, error.message, error.retry_at) from None
-        except ConfigError as error:
+        except (ConfigError, ImageMountError) as error:
             raise _report_config_error(error, record_event) from None
 
         async def build_spec(mounts: tuple[Mount, ...], facts: NodeFacts) -> ContainerSpec:
@@ -132,7 +136,7 @@ class ContainerStarter:
             wanted = env_files.wanted_keys(container) if facts.real else {}
             async with self._holding_env_files if wanted else nullcontext():
                 container_id = await create(await self._with_env_files(facts, wanted) if wanted else facts)
-        except (OSError, RuntimeCallError) as error:
+        except (OSError, RuntimeCallError, ImageMountError) as error:
             raise _report_config_error(error, record_event) from None
         record_event("Normal", "Created", "Container created")
         try:
@@ -199,7 +203,8 @@ def _report_config_error(error: Exception, record_event: RecordEvent) -> StartFa
         record_event("Warning", "FailedMount", str(error))
     else:
         record_event("Warning", "Failed", f"Error: {error}")
-    return StartFailed("CreateContainerConfigError", str(error))
+    reason = "CreateContainerError" if isinstance(error, ImageMountError) else "CreateContainerConfigError"
+    return StartFailed(reason, str(error))
 
 
 def _hosts_mount(pod: Mapping[str, Any], sandbox: Sandbox, facts: NodeFacts) -> Mount:

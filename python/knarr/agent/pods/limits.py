@@ -17,6 +17,7 @@ VOLUMES_MAX = 1000
 MOUNTS_MAX = 10_000
 REFERENCES_MAX = 1000
 TOKENS_MAX = 100
+CERTIFICATES_MAX = 32
 WORKER_BYTES = 32 << 10
 
 
@@ -33,7 +34,7 @@ class PodSize:
         self._holder = pod["metadata"]["namespace"], pod["metadata"]["uid"]
         containers, volumes = every_container(pod), pod["spec"].get("volumes") or ()
         mounts = [mount for container in containers for mount in container.get("volumeMounts") or ()]
-        sources = (source for volume in volumes for source in (volume.get("projected") or {}).get("sources") or ())
+        sources = [source for volume in volumes for source in (volume.get("projected") or {}).get("sources") or ()]
         self.references = object_references(pod)
         counts = (
             ("containers", len(containers), CONTAINERS_MAX),
@@ -42,6 +43,7 @@ class PodSize:
             ("volume mounts", len(mounts), MOUNTS_MAX),
             ("ConfigMaps and Secrets", sum(kind != "RuntimeClass" for kind, _ in self.references), REFERENCES_MAX),
             ("projected tokens", sum("serviceAccountToken" in source for source in sources), TOKENS_MAX),
+            ("projected certificates", sum("podCertificate" in source for source in sources), CERTIFICATES_MAX),
         )
         beyond = (f"the pod has {count} {what}; the limit is {limit}" for what, count, limit in counts if count > limit)
         self.excess = next(beyond, "")

@@ -179,7 +179,7 @@ class ObjectCache:
         watched = self._watched[key]
         self._set_content(key, None)
         if item is not None:  # Drop managedFields and annotations, which are larger than the data.
-            item = item | {"metadata": {"namespace": key[1], "name": key[2]}}
+            item = item | {"metadata": {"namespace": key[1], "name": key[2], "uid": item["metadata"].get("uid", "")}}
         watched.size = 0 if item is None else _memory_bytes(item)
         if not self._limit_error(key):
             self._set_content(key, item)

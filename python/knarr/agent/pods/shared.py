@@ -13,11 +13,14 @@ from ..events import NodeRecorder
 from ..host.cgroups import Cgroups
 from ..host.pid_shares import PidShares
 from ..images.pull import ImagePuller
+from ..images.unpacked import UnpackedImages
 from ..local_volumes import LocalVolumes
 from ..log_store.collector import LogCollector
 from ..pools import Pools
 from ..runtime import Runtime
 from ..volumes.csi.manager import CsiManager
+from ..volumes.pod_certificates import PodCertificates
+from ..volumes.trust_bundles import TrustBundles
 from .observed import Rejection
 from .pleg import Pleg
 from .podspec import NodeFacts
@@ -48,6 +51,9 @@ class WorkerContext:
     mounts: bool
     csi: CsiManager
     backoff_max: float
+    unpacked_images: UnpackedImages | None = None
+    trust_bundles: TrustBundles | None = None
+    certificates: PodCertificates | None = None
     clock: Callable[[], float] = time.time
     check_disk_share: Callable[[Mapping[str, Any]], str] = lambda _: ""
     """Returns why a new pod must wait for disk space, or ""."""

@@ -27,9 +27,10 @@ from .claim import Claim
 from .csi.volume import CsiVolume
 from .disk_queue import WRITE_THREADS, DiskQueue, in_disk_thread
 from .empty_dir import EmptyDir
-from .errors import VolumeError
+from .errors import AttachLimitExceeded, ImageMountError, VolumeError
 from .files import PLUGINS, FilesVolume
 from .host_path import HostPath
+from .image import ImageVolume, Pull
 from .nfs import Nfs
 
 __all__ = [
@@ -72,6 +73,8 @@ def create_volume(volume: Mapping[str, Any], context: Context) -> Volume:
         return EmptyDir(name, volume.get("emptyDir") or {}, context)
     if "csi" in volume:
         return CsiVolume.inline(name, volume["csi"], context)
+    if "image" in volume:
+        return ImageVolume(name, volume["image"], context)
     if "nfs" in volume:
         return Nfs(name, volume["nfs"], (), bool(volume["nfs"].get("readOnly")), context)
     raise VolumeError(f"no volume plugin matched: {', '.join(k for k in volume if k != 'name')}")
@@ -124,6 +127,11 @@ class PodVolumes:
                         await made.fetch(budget)
                         if self._context.files:
                             await self.disk.run(made.setup)
+            except AttachLimitExceeded as error:
+                volumes = f"unmounted volumes=[{name}], unattached volumes=[{name}], failed to process volumes=[]"
+                message = f"Node has reached its volume attachment limit, rejecting pod. {volumes}: {error}"
+                self._context.reject("VolumeAttachmentLimitExceeded", message)
+                return str(error)
             except (VolumeError, ConfigError, OSError, ValueError) as error:  # ValueError: a null byte in a path
                 if isinstance(failed := self._volumes.get(name), FilesVolume) and failed.has_files():
                     self._ready.add(name)  # Keep the files that an earlier agent wrote under other limits.
@@ -149,7 +157,10 @@ class PodVolumes:
         return self._context.pod["metadata"].get("namespace", ""), (self._context.pod_dir, name)
 
     def release(self) -> None:
-        """Return the size of the removed files to the namespace's share."""
+        """Return the size of the removed files to the namespace's share, and stop updating them."""
+        for source in (self._context.trust_bundles, self._context.certificates):
+            if source is not None:
+                source.forget(self._context.pod["metadata"]["uid"])
         for name in self._volumes:
             self._pools.file_bytes.set(*self._quota_key(name), 0)
 
@@ -188,6 +199,10 @@ class PodVolumes:
     def is_ready(self, name: str) -> bool:
         return name in self._ready
 
+    def path_of(self, name: str) -> Path | None:
+        """The volume's directory on the host, or None if it is not ready."""
+        return self._volumes[name].path if name in self._ready else None
+
     def renew_at(self) -> float:
         return min((v.renew_at() for v in self._volumes.values()), default=math.inf)
 
@@ -208,10 +223,20 @@ class PodVolumes:
         groups = (volume.group() for volume in self._volumes.values() if isinstance(volume, Claim))
         return sorted(group for group in groups if group is not None)
 
+    async def mount_images(self, container: Mapping[str, Any], pull: Pull) -> None:
+        """Pull and mount a container's image volumes. Raises ImageError, ImageMountError."""
+        for name in dict.fromkeys(mount["name"] for mount in container.get("volumeMounts") or ()):
+            if isinstance(volume := self._volumes.get(name), ImageVolume):
+                await volume.mount(pull, self.disk)
+
+    def image_ids(self) -> list[str]:
+        return [each.image_id for each in self._volumes.values() if isinstance(each, ImageVolume) and each.image_id]
+
     def container_mounts(
         self, container: Mapping[str, Any], sources: Sources, others: Sequence[Mount] = ()
     ) -> tuple[Mount, ...]:
-        """Prepare the volume mounts of a container, and append `others` to them. Blocks. Raises ConfigError."""
+        """Prepare the volume mounts of a container, and append `others` to them. Blocks. Raises ConfigError,
+        ImageMountError."""
         made = []
         variables = cache(lambda: environment(self._context.pod, container, sources))
         root_of = cache(self._mount_source)
@@ -226,9 +251,16 @@ class PodVolumes:
             part = wanted_subpath(mount, variables)
             if part:
                 mount_point = self._context.pod_dir / "volume-subpaths" / mount["name"] / container["name"] / str(index)
+                is_image = isinstance(volume, ImageVolume)
                 try:
-                    host = subpath.bind(root, part, mount_point) if self._context.mounts else root / part
+                    host = (
+                        subpath.bind(root, part, mount_point, create=not is_image)
+                        if self._context.mounts
+                        else root / part
+                    )
                 except (VolumeError, OSError) as error:
+                    if is_image:
+                        raise ImageMountError(mount["name"], error) from None
                     where = f'volumeMount "{mount["name"]}" of container "{container["name"]}"'
                     raise ConfigError(f"failed to prepare subPath for {where}: {error}") from None
             path = mount["mountPath"]

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import stat
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
@@ -56,6 +56,16 @@ def write(folder: Path, payload: Mapping[str, File], prepare: Callable[[Path], N
         if name.startswith("..") and name not in (DATA, version):
             tree.remove(folder / name)
     return changed
+
+
+def read(folder: Path, path: str, bytes_max: int) -> bytes:
+    """Read a file of the visible version. Raises OSError."""
+    *parents, name = PurePosixPath(path).parts
+    with (
+        tree.open_directory(folder, [_current_version(folder), *parents]) as parent,
+        tree.open_file(name, parent) as file,
+    ):
+        return file.read(bytes_max)
 
 
 def _current_version(folder: Path) -> str:
@@ -105,10 +115,10 @@ def _publish_version(folder: Path, files: Mapping[PurePosixPath, File], prepare:
     return name
 
 
-def _sync_links(folder: Path, paths: Iterable[PurePosixPath]) -> None:
+def _sync_links(folder: Path, files: Mapping[PurePosixPath, File]) -> None:
     """Create the links that containers open, and remove all others. Directories and files stay, because other volumes
     are mounted there."""
-    links = {_link_path(folder, path) for path in paths}
+    links = {_link_path(folder, path): file.uid for path, file in files.items()}
     targets = {link: "../" * (len(link.parts) - 1) + f"{DATA}/{link}" for link in links}
     desired = {(link.name, target) for link, target in targets.items()}
     for parent, name, status in tree.walk(folder):
@@ -117,6 +127,8 @@ def _sync_links(folder: Path, paths: Iterable[PurePosixPath]) -> None:
     for link, target in targets.items():
         with tree.open_directory(folder, link.parent.parts) as parent, suppress(FileExistsError):
             os.symlink(target, link.name, dir_fd=parent)
+            if (owner := links[link]) is not None:
+                os.chown(link.name, owner, -1, dir_fd=parent, follow_symlinks=False)
 
 
 def _link_path(folder: Path, path: PurePosixPath) -> PurePosixPath:

@@ -10,11 +10,14 @@ from typing import Any, NamedTuple
 
 from knarr._released import accepts_legacy_order
 
+from ..images.unpacked import UnpackedImages
 from ..local_volumes import LocalVolumes
 from ..pods.env import Sources
 from ..pools import Pools
 from .csi.manager import CsiManager
 from .errors import VolumeError
+from .pod_certificates import PodCertificates
+from .trust_bundles import TrustBundles
 
 
 class File(NamedTuple):
@@ -95,6 +98,10 @@ class Context:
     csi: CsiManager | None = None
     local: LocalVolumes | None = None  # the node's `local-path` volumes
     _: KW_ONLY
+    images: UnpackedImages | None = None
+    trust_bundles: TrustBundles | None = None
+    certificates: PodCertificates | None = None
+    reject: Callable[[str, str], None] = lambda _reason, _message: None  # fails the pod
 
     @property
     def fs_group(self) -> int | None:

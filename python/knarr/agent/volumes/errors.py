@@ -18,3 +18,14 @@ class DriverError(VolumeError):
     def is_final(self) -> bool:
         """Whether the call has certainly failed. Otherwise the driver may have done the work, or still be doing it."""
         return self.code not in _UNKNOWN_OUTCOME_CODES
+
+
+class AttachLimitExceeded(VolumeError):
+    """The driver can attach no more volumes to this node."""
+
+
+class ImageMountError(Exception):
+    """An image volume cannot be mounted into a container."""
+
+    def __init__(self, volume: str, cause: object) -> None:
+        super().__init__(f'ImageVolumeMountFailed: volume "{volume}": {cause}')

@@ -61,7 +61,7 @@ class FilesVolume(Volume):
 
     async def _payload(self, mode: int, budget: Budget) -> tuple[dict[str, File], float]:
         if self._kind == "projected":
-            return await projected.payload(self._spec, self._context, mode, budget)
+            return await projected.payload(self._spec, self.path, self._context, mode, budget)
         async with budget.computing():
             sources = self._context.sources()
             if self._kind == "configMap":

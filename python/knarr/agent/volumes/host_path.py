@@ -8,6 +8,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.text.gofmt import quoted
+
 from .base import Volume
 from .errors import VolumeError
 
@@ -41,11 +43,16 @@ class HostPath(Volume):
                 os.close(os.open(self.path, os.O_CREAT | os.O_WRONLY, 0o644))
         check, what = _CHECKS[self._kind]
         try:
-            good = check(self.path.stat().st_mode)
+            mode = self.path.stat().st_mode
         except FileNotFoundError:
-            good = False
-        if not good:
-            raise VolumeError(f"hostPath type check failed: {self.path} is not {what}")
+            why = f"path {quoted(str(self.path))} does not exist"
+        else:
+            if check(mode):
+                return
+            if actual := next((kind for kind, (matches, _) in _CHECKS.items() if matches(mode)), ""):
+                raise VolumeError(f"hostPath type check failed: {self.path} is not {what}, it's a {actual}")
+            why = "only recognise file, directory, socket, block device and character device"
+        raise VolumeError(f"hostPath type check failed, {self.path} is not {what}, unable to determine its type: {why}")
 
     def verify(self) -> None:
         """Check the path before each container starts, or the runtime would create it. Raises VolumeError."""

@@ -21,7 +21,13 @@ from .files import PLUGINS
 
 log = logging.getLogger(__name__)
 
-_PLUGINS: Final = PLUGINS | {"emptyDir": "empty-dir", "hostPath": "host-path", "local": "local-volume", "nfs": "nfs"}
+_PLUGINS: Final = PLUGINS | {
+    "image": "image",
+    "emptyDir": "empty-dir",
+    "hostPath": "host-path",
+    "local": "local-volume",
+    "nfs": "nfs",
+}
 
 
 def plugin_name(source: Mapping[str, Any], is_registered: Callable[[str], bool]) -> str:

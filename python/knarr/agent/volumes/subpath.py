@@ -68,15 +68,17 @@ def open_below(base: Path, target: Path) -> int:
         return os.dup(found)
 
 
-def bind(volume: Path, path: str, mount_point: Path) -> Path:
+def bind(volume: Path, path: str, mount_point: Path, create: bool = True) -> Path:
     """Bind-mount VOLUME/path at `mount_point` and return that. Repeating it is harmless. Raises VolumeError, OSError.
 
-    Missing directories are created with the volume's own group and mode.
+    With `create`, missing directories are created with the volume's own group and mode.
     """
     base, target = volume.resolve(), resolve(volume, path)
     try:
         descriptor = open_below(base, target)
     except FileNotFoundError:
+        if not create:
+            raise VolumeError(f"subpath {path!r} does not exist") from None
         root = base.stat()
         tree.make_directories(base, target.relative_to(base).parts, stat.S_IMODE(root.st_mode), root.st_gid)
         descriptor = open_below(base, target)
@@ -91,11 +93,13 @@ def _bind_descriptor(descriptor: int, mount_point: Path) -> None:
     """Bind-mount the open file at `mount_point`. An old mount stays only if it has the same file, because an update
     of a ConfigMap or Secret replaces its files."""
     source = os.fstat(descriptor)
-    if mounts.is_mount_point(mount_point):
-        if os.path.samestat(mount_point.stat(), source):
+    try:
+        if mounts.is_mount_point(mount_point) and os.path.samestat(mount_point.stat(), source):
             return
-        while mounts.is_mount_point(mount_point):
-            mounts.unmount(str(mount_point))
+    except OSError:  # The old mount is broken, as after a restart of its FUSE daemon.
+        mounts.unmount_below(mount_point)
+    while mounts.is_mount_point(mount_point):
+        mounts.unmount(str(mount_point))
     if mount_point.is_dir():
         mount_point.rmdir()
     else:

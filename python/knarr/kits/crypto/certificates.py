@@ -10,18 +10,30 @@ import datetime
 import hashlib
 import ipaddress
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 LEAF_DAYS = 365
 CLOCK_SKEW = datetime.timedelta(minutes=5)  # another machine's clock may be behind this one's
 PEM = serialization.Encoding.PEM
+_EMPTY_REQUEST = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
+
+PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
+KEY_TYPES: dict[str, Callable[[], PrivateKey]] = {
+    "RSA3072": lambda: rsa.generate_private_key(65537, 3072),
+    "RSA4096": lambda: rsa.generate_private_key(65537, 4096),
+    "ECDSAP256": lambda: ec.generate_private_key(ec.SECP256R1()),
+    "ECDSAP384": lambda: ec.generate_private_key(ec.SECP384R1()),
+    "ECDSAP521": lambda: ec.generate_private_key(ec.SECP521R1()),
+    "ED25519": ed25519.Ed25519PrivateKey.generate,
+}
+"""The keys that a pod can ask for."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,8 +104,20 @@ def sign(
 
 def create_signing_request(key: ec.EllipticCurvePrivateKey) -> str:
     """Create a signing request (PEM) for this key. It has no subject, because the signer chooses that."""
-    made = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
-    return made.public_bytes(PEM).decode()
+    return _empty_request(key).public_bytes(PEM).decode()
+
+
+def make_key_and_request(key_type: str) -> tuple[bytes, bytes]:
+    """Generate a key of one of the KEY_TYPES. Returns it as PEM, and its signing request as DER."""
+    key = KEY_TYPES[key_type]()
+    return pem_of_key(key), _empty_request(key).public_bytes(serialization.Encoding.DER)
+
+
+def _empty_request(key: PrivateKey) -> x509.CertificateSigningRequest:
+    digest = None if isinstance(key, ed25519.Ed25519PrivateKey) else hashes.SHA256()
+    if isinstance(key, ec.EllipticCurvePrivateKey) and key.key_size > 256:  # the same hashes as in Go
+        return _EMPTY_REQUEST.sign(key, hashes.SHA384() if key.key_size == 384 else hashes.SHA512())
+    return _EMPTY_REQUEST.sign(key, digest)
 
 
 def requested_key(text: str) -> ec.EllipticCurvePublicKey:
@@ -157,7 +181,7 @@ def key_hash(certificate: bytes) -> str:
     return f"sha256:{hashlib.sha256(spki).hexdigest()}"
 
 
-def pem_of_key(key: ec.EllipticCurvePrivateKey, *, sec1: bool = False) -> bytes:
+def pem_of_key(key: PrivateKey, *, sec1: bool = False) -> bytes:
     """Encode a private key as PKCS #8 or, with `sec1`, as `EC PRIVATE KEY`."""
     form = serialization.PrivateFormat.TraditionalOpenSSL if sec1 else serialization.PrivateFormat.PKCS8
     return key.private_bytes(PEM, form, serialization.NoEncryption())

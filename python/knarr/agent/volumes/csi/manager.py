@@ -26,7 +26,7 @@ from knarr.kits.text.csi_names import attachment_name, unique_volume_name
 
 from ...host import mounts
 from ..disk_queue import in_disk_thread
-from ..errors import DriverError, VolumeError
+from ..errors import AttachLimitExceeded, DriverError, VolumeError
 from . import records
 from .driver import Driver
 from .node_info import NODE_IDS, announce
@@ -36,6 +36,7 @@ from .registry import Registry
 DRIVER_SECONDS = 5.0
 """How long a pod waits for its driver's registration before that is reported as a failure."""
 ATTACH_SECONDS = 120.0
+RESOURCE_EXHAUSTED = 8  # a status code of gRPC
 
 Request = Mapping[str, Any]
 
@@ -56,7 +57,9 @@ class CsiManager:
         self._reporting = asyncio.Lock()
         self._usage_changed = Latch()
         self._state_changed = asyncio.Event()
-        self._registry = Registry(root / "plugins_registry", partial(announce, client, node_name), self._wake_waiters)
+        self._registry = Registry(
+            client, root / "plugins_registry", partial(announce, client, node_name), self._wake_waiters
+        )
 
     async def close(self) -> None:
         await self._operations.close()
@@ -137,6 +140,15 @@ class CsiManager:
         if attachment["metadata"].get("deletionTimestamp") or not status.get("attached"):
             raise VolumeError("the volume is being detached from this node")
         return dict(status.get("attachmentMetadata") or {})
+
+    async def check_attach_limit(self, record: Record) -> None:
+        """If the driver has no room for the volume, refresh its limit and raise AttachLimitExceeded."""
+        with suppress(ApiError):  # The caller reports that the volume is not attached.
+            attachment = await self.client.get(VOLUME_ATTACHMENTS, attachment_name(*record.volume, self.node_name))
+            error = (attachment.get("status") or {}).get("attachError") or {}
+            if error.get("errorCode") == RESOURCE_EXHAUSTED:
+                await self._registry.refresh_limit(record.driver)
+                raise AttachLimitExceeded(error.get("message", ""))
 
     async def publish(self, record: Record, driver: Driver, stage: Request | None, publish: Request) -> None:
         """Stage and publish a volume with the given requests. Raises VolumeError, OSError."""

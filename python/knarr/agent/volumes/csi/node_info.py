@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
-from knarr.client import NotFound
+from knarr.client import Invalid, NotFound
 from knarr.client.protocol import Client
 from knarr.client.resources import CSI_NODES, NODES
 
@@ -68,7 +69,10 @@ async def _write_csi_node(client: Client, node: Mapping[str, Any], entries: list
     except NotFound:
         await client.create(CSI_NODES, body(entries))
         return
-    # An entry is immutable, so one that has changed is removed first.
+    with suppress(Invalid):
+        await client.patch(CSI_NODES, name, body(entries))
+        return
+    # Only an entry's volume limit is mutable, so one with other changes is removed first.
     unchanged = [entry for entry in entries if entry in ({k: v for k, v in each.items() if v} for each in old)]
     if len(unchanged) < len(old):
         await client.patch(CSI_NODES, name, body(unchanged))

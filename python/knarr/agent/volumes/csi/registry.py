@@ -12,11 +12,15 @@ import re
 import stat
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from knarr.client import ApiError
-from knarr.kits.tasks import Backoff, TaskSet
+from knarr.client.informer import Informer, ObjectSink
+from knarr.client.protocol import Client
+from knarr.client.resources import CSI_DRIVERS
+from knarr.kits.tasks import Backoff, Latch, TaskSet
 
 from ..errors import DriverError, VolumeError
 from .driver import Driver, call
@@ -51,12 +55,17 @@ class Registry:
     """Tracks drivers. `announce` reports them to the API, and raises ApiError, or VolumeError to reject a driver."""
 
     def __init__(
-        self, directory: Path, announce: Callable[[Mapping[str, Driver]], Awaitable[None]], changed: Callable[[], None]
+        self,
+        client: Client,
+        directory: Path,
+        announce: Callable[[Mapping[str, Driver]], Awaitable[None]],
+        changed: Callable[[], None],
     ) -> None:
         self._directory, self._announce, self._changed = directory, announce, changed
+        self._client = client
         self._registered: dict[Socket, Driver] = {}
         self._announcing = asyncio.Lock()
-        self._is_stale = False  # the API may list a driver that is not registered
+        self._is_stale = False  # the API may differ from the registered drivers
 
     @property
     def drivers(self) -> dict[str, Driver]:
@@ -82,11 +91,11 @@ class Registry:
                 # Sleep before withdrawing, so that running drivers can register again after an agent restart.
                 await asyncio.sleep(SCAN_SECONDS)
                 if self._is_stale:
-                    await self._withdraw_stale_drivers()
+                    await self._announce_registered()
         finally:
             await tasks.close()
 
-    async def _withdraw_stale_drivers(self) -> None:
+    async def _announce_registered(self) -> None:
         try:
             async with self._announcing:
                 await self._announce(self.drivers)
@@ -99,10 +108,38 @@ class Registry:
         while True:
             try:
                 await self._register(socket)
-                return
+                break
             except (ApiError, VolumeError) as error:
                 log.warning("could not register a plugin", extra={"socket": socket.path, "error": error})
             await asyncio.sleep(backoff.next())
+        await self._refresh_limit_periodically(self._registered[socket].name)
+
+    async def _refresh_limit_periodically(self, name: str) -> None:
+        changed = Latch()
+        sink = ObjectSink(lambda *_: changed.set())
+        informer = Informer(self._client, CSI_DRIVERS, sink, field_selector=f"metadata.name={name}")
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(informer.run())
+            while True:
+                spec = sink.objects.get(("", name), {}).get("spec") or {}
+                if not await changed.wait(spec.get("nodeAllocatableUpdatePeriodSeconds")):
+                    await self.refresh_limit(name)
+
+    async def refresh_limit(self, name: str) -> None:
+        """Ask a driver how many volumes it can attach, and announce a change."""
+        if (driver := self.drivers.get(name)) is None:
+            return
+        try:
+            volumes_max = int((await driver.call("NodeGetInfo")).get("max_volumes_per_node", 0))
+        except DriverError as error:
+            log.warning("could not refresh a CSI driver's volume limit", extra={"driver": name, "error": error})
+            return
+        if volumes_max != driver.volumes_max:
+            async with self._announcing:
+                updated = replace(driver, volumes_max=volumes_max)
+                self._registered = {key: updated if each is driver else each for key, each in self._registered.items()}
+                self._is_stale = True
+            await self._announce_registered()
 
     async def _register(self, socket: Socket) -> None:
         info = await call(socket.path, "GetInfo", {}, REGISTRAR_SECONDS)

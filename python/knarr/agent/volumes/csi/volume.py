@@ -100,7 +100,7 @@ class CsiVolume(Volume):
         record = self._record or Record(self._uid, self._name, name, handle, self.path, staging, attached)
         common = {
             "volume_id": handle,
-            "publish_context": await manager.wait_for_attachment(record) if record.attached else {},
+            "publish_context": await self._wait_for_attachment(record) if record.attached else {},
             "staging_target_path": self._staging_path(record),
             "volume_capability": self._volume_capability(),
         }
@@ -108,15 +108,25 @@ class CsiVolume(Volume):
         stage = None
         if common["staging_target_path"] and self._record is None:
             stage = {**common, "secrets": await self._read_secret("nodeStageSecretRef"), "volume_context": attributes}
-        publish = {
+        publish: dict[str, Any] = {
             **common,
             "target_path": str(self.path),
             "readonly": self.read_only,
             "secrets": await self._read_secret("nodePublishSecretRef"),
-            "volume_context": {**attributes, **self._pod_info(), **await self._token_attributes()},
+            "volume_context": {**attributes, **self._pod_info()},
         }
+        token_field = "secrets" if self._driver_spec.get("serviceAccountTokenInSecrets") else "volume_context"
+        publish[token_field] |= await self._token_attributes()
         await manager.publish(record, driver, stage, publish)
         self._record, self._in_use = record, bool(self._claim) and self._context.is_in_use(self._claim)
+
+    async def _wait_for_attachment(self, record: Record) -> dict[str, str]:
+        try:
+            return await self._manager.wait_for_attachment(record)
+        except VolumeError:
+            if self._driver_spec.get("nodeAllocatableUpdatePeriodSeconds"):
+                await self._manager.check_attach_limit(record)
+            raise
 
     async def _expand(self, size_bytes: int) -> None:
         assert self._record is not None

@@ -1,0 +1,95 @@
+"""The unpacked images that pods mount as volumes. Their files stay even if the image is removed from the runtime.
+
+    agent/pods/UID/image-volumes/VOLUME    a file with the id of the volume's image
+    agent/image-volumes/DIGEST/            exists while the store keeps the image's files
+
+The pod's file is written first, and goes with the pod's directory. So both are right after a crash or a reboot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
+
+from knarr.kits import tree
+from knarr.kits.system.paths import make_directory
+
+from ..config import AgentConfig
+from ..errors import AgentError
+from ..host.mounts import MountSource
+from ..pools import slots
+
+if TYPE_CHECKING:
+    from .store import ImageStore
+
+log = logging.getLogger(__name__)
+
+DIRECTORY = "image-volumes"
+
+
+def _digest(image_id: str) -> str:
+    """The id without `sha256:`, because a colon separates paths in mount options."""
+    return image_id.rpartition(":")[2]
+
+
+class UnpackedImages:
+    def __init__(self, config: AgentConfig) -> None:
+        self._config, self._directory = config, config.data_dir.resolve() / "agent" / DIRECTORY
+        self._locks: WeakValueDictionary[Path, asyncio.Lock] = WeakValueDictionary()
+        self._slots = slots(2)
+
+    async def acquire(self, image_id: str) -> MountSource:
+        """Unpack an image that a pod's file names, unless that has been done. Raises AgentError, OSError."""
+        directory = self._directory / _digest(image_id)
+        async with self._slots.hold(), self._locked_store(directory) as store:
+            await asyncio.to_thread(make_directory, directory)
+            return await store.unpack(image_id, directory)
+
+    async def prune(self) -> set[str]:
+        """Release the images that no pod uses. Returns the ids of those in use."""
+        directories = list(self._directory.glob("*"))
+        used = await asyncio.to_thread(self._images_in_use) if directories else set()
+        for directory in directories:
+            if directory.name not in map(_digest, used) and directory not in self._locks:
+                async with self._locked_store(directory) as store:
+                    # Read again: a pod may have mounted it while another image was released.
+                    if directory.name not in map(_digest, await asyncio.to_thread(self._images_in_use)):
+                        await _release(store, directory)
+        return used
+
+    def _images_in_use(self) -> set[str]:
+        found = set()
+        for pod in self._config.pods_dir.glob("*"):
+            with suppress(FileNotFoundError):  # The pod is being removed.
+                found |= {path.read_text(errors="replace") for path in (pod / DIRECTORY).glob("[!.]*")}
+        return found
+
+    async def release_all(self) -> None:
+        """Release all images, after the node's containers have been removed."""
+        for directory in list(self._directory.glob("*")):
+            async with self._locked_store(directory) as store:
+                await _release(store, directory)
+
+    @asynccontextmanager
+    async def _locked_store(self, directory: Path) -> AsyncIterator[ImageStore]:
+        from .store import store_of  # Hollow nodes need no runtime clients.
+
+        async with self._locks.setdefault(directory, asyncio.Lock()):
+            store = store_of(self._config)
+            try:
+                yield store
+            finally:
+                await store.close()
+
+
+async def _release(store: ImageStore, directory: Path) -> None:
+    try:
+        await store.release(directory)
+        await asyncio.to_thread(tree.remove, directory)
+    except (AgentError, OSError) as error:
+        log.warning("could not release the image of a volume", extra={"path": directory, "error": error})

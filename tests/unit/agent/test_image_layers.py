@@ -1,0 +1,72 @@
+"""Goal: layers are merged as in overlayfs, and cannot touch files outside of their directory. Method: tars in memory."""
+
+from __future__ import annotations
+
+import io
+import os
+import tarfile
+import threading
+from contextlib import suppress
+from pathlib import Path
+from tarfile import CHRTYPE, DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
+
+import pytest
+from knarr.agent.images.layers import ZSTD_MAGIC, apply_layer
+
+Entry = str | tuple[str, bytes, str]
+"""The name of a file, or a name, type and link target."""
+
+
+def apply(root: Path, *entries: Entry) -> None:
+    root.mkdir(exist_ok=True)
+    with tarfile.open(fileobj=(layer := io.BytesIO()), mode="w:gz") as tar:
+        for entry in entries:
+            info = tarfile.TarInfo()
+            info.name, info.type, info.linkname = (entry, REGTYPE, "") if isinstance(entry, str) else entry
+            info.uid, info.gid, info.mode, info.mtime = os.getuid(), os.getgid(), 0o2750, 1000
+            tar.addfile(info)
+    layer.seek(0)
+    apply_layer(layer, root, threading.Event())
+
+
+@pytest.mark.parametrize(
+    ("lower", "upper", "expected"),
+    [
+        (["a/b", "c"], [".wh.a"], "c"),
+        (["a/b"], ["a/c", "a/.wh..wh..opq"], "a a/c"),
+        (["a/b"], [("a", DIRTYPE, ""), "./a/c"], "a a/b a/c"),
+        (["a/b"], ["a"], "a"),
+        (["a"], ["a/b/c"], "a a/b a/b/c"),
+        (["a"], [("b", LNKTYPE, "a"), ("device", CHRTYPE, "")], "a b"),
+    ],
+)
+def test_an_upper_layer_changes_the_lower_one(
+    tmp_path: Path, lower: list[Entry], upper: list[Entry], expected: str
+) -> None:
+    apply(tmp_path, *lower)
+    apply(tmp_path, *upper)
+    assert " ".join(sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*"))) == expected
+    assert {(p.stat().st_mode, p.stat().st_mtime) for p in tmp_path.rglob("*") if p.is_file()} == {(0o102750, 1000)}
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        *("../outside/file", "dir/file", "dir/new", "file", "dir/.wh.file", "dir/.wh..wh..opq", ".wh.dir", ".wh..."),
+        *(("dir", DIRTYPE, ""), ("x", LNKTYPE, "dir/file"), ("x", LNKTYPE, "file"), ("x", LNKTYPE, "../outside/file")),
+    ],
+)
+def test_a_layer_stays_in_its_directory(tmp_path: Path, entry: Entry) -> None:
+    outside, file = tmp_path / "outside", tmp_path / "outside/file"
+    outside.mkdir()
+    file.write_text("kept")
+    before = outside.stat(), file.stat()
+    apply(tmp_path / "root", ("dir", SYMTYPE, str(outside)), ("file", SYMTYPE, str(file)))
+    with suppress(OSError):
+        apply(tmp_path / "root", entry)
+    assert (outside.stat(), file.stat()) == before and os.listdir(outside) == ["file"]
+
+
+def test_an_unsupported_compression_is_named(tmp_path: Path) -> None:
+    with pytest.raises(OSError, match="compressed with zstd"):
+        apply_layer(io.BytesIO(ZSTD_MAGIC), tmp_path, threading.Event())
