@@ -17,6 +17,8 @@
 #       CSI drivers of Kubernetes and cert-manager, and the sidecar that registers them; always built from the Go module
 #   helm, traefik, argocd, redis-server
 #       the programs of tests/manual.sh clients; only from conda-forge
+#   prebuilt-kube-scheduler
+#       the newest kube-scheduler that conda-forge has; never built
 #   weed
 #       SeaweedFS, an S3 server; only from conda-forge: its releases are not versions of a Go module
 #   prometheus
@@ -44,6 +46,7 @@ etcdctl) go_package=go.etcd.io/etcd/etcdctl/v3 ;;
 kubectl) conda_package=kubernetes-client go_package=$kubernetes/cmd/$name ;;
 kubelet | kube-proxy) conda_package=kubernetes-node go_package=$kubernetes/cmd/$name ;;
 kube-apiserver | kube-controller-manager | kube-scheduler) conda_package=kubernetes-server go_package=$kubernetes/cmd/$name ;;
+prebuilt-kube-scheduler) name=kube-scheduler conda_package=kubernetes-server && set -- $name "${2:-1.34.3}" ;;
 kustomize) conda_package=$name go_package=sigs.k8s.io/kustomize/kustomize/v5 ;;
 e2e.test) go_package=$kubernetes/test/e2e ;;
 ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;

@@ -82,7 +82,7 @@ def _check_rule(file: KubeFile, rule: dict[str, Any], at: FieldSteps) -> None:
             raise file.error((*at, "nonResourceURLs", index), "must begin with /, and may have a * only at its end")
     for index, each in enumerate(rule.get("resources", ())):
         group = each.get("group", "")
-        if group and (len(group) > 253 or not _GROUP.fullmatch(group)):
+        if group not in ("", "*") and (len(group) > 253 or not _GROUP.fullmatch(group)):
             problem = f'{json.dumps(group)} is not an API group, such as apps, or "" for the core group'
             raise file.error((*at, "resources", index, "group"), problem)
         if each.get("resourceNames") and not each.get("resources"):

@@ -13,6 +13,7 @@ from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from knarr.codec import yaml_dump
 from knarr.files.documents import check_types, documents
 from knarr.kits.objects import Object
 from knarr.kubectl.credential_policy import CredentialPolicy

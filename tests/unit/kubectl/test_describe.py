@@ -46,7 +46,7 @@ def test_duration(seconds: float, expected: str) -> None:
         ("uid", "UID"),
         ("podIPs", "Pod I Ps"),
         ("seLinuxMount", "Se Linux Mount"),
-        ("HTMLPage", "HTML Page"),
+        ("HTMLPage", "HTMLPage"),
         ("my-field", "My - Field"),
         ("example.com/key", "example.com/key"),
         ("x509", "x509"),

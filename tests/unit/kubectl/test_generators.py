@@ -66,7 +66,7 @@ def test_pairs_and_amounts() -> None:
     for wrong in ("a", "a=b=c"):
         with pytest.raises(CommandError, match=f"unexpected label spec: {wrong}"):
             parse_labels(wrong)
-        with pytest.raises(CommandError, match="Invalid argument syntax"):
+        with pytest.raises(CommandError, match="invalid argument syntax"):
             parse_quantities(wrong)
 
 

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from knarr.client.errors import ApiError, Forbidden
 from knarr.codec import Quantity
-from knarr.kubectl.describe.amounts import ZERO, Amounts, pod_limits, pod_requests, sum_amounts
+from knarr.kits.pod_amounts import Amounts, sum_amounts
+from knarr.kubectl.describe.amounts import ZERO, pod_limits, pod_requests
 from knarr.kubectl.describe.containers import describe_resources
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events_about, find_events, write_labels, write_probed_conditions
