@@ -29,10 +29,15 @@ _SELECTOR_MISMATCH: Final = ("NodeSelectorMismatch", "correct the nodeSelector o
 #: first match is about the nodes that came closest. Source: kube-scheduler `pkg/scheduler/framework/plugins`.
 _SCHEDULER_FAILURES: Final = (
     ("the pod has more than", "Unschedulable", "shorten that list in the pod's spec"),
+    ("required features", "Unschedulable", "upgrade the nodes, or remove the newer fields from the pod's spec"),
     ("anti-affinity", "PodAntiAffinity", "add nodes, run fewer replicas, or make the anti-affinity a preference"),
     ("pod affinity", "PodAffinity", "start the pods that its podAffinity selects, or make it a preference"),
     ("topology spread", "TopologySpread", "add or label nodes, raise maxSkew, or use ScheduleAnyway"),
-    ("volume|free storage|disk|[Cc]laim|pvc", "VolumeUnavailable", "provide a volume on a node where the pod may run"),
+    (
+        "volume|free storage|disk|CSI driver|[Cc]laim|pvc",
+        "VolumeUnavailable",
+        "provide a volume on a node where the pod may run",
+    ),
     ("Insufficient |Too many pods", "InsufficientResources", "request less, remove other pods, or add a node"),
     ("free ports", "HostPortInUse", "use another hostPort or a Service, or add a node"),
     ("taint", "UntoleratedTaint", "add a toleration to the pod, or remove the taint"),

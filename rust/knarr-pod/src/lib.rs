@@ -1,6 +1,6 @@
 //! The resources that a pod requests, and the nodes on which it may run.
 //!
-//! Knows: the spec of a pod; a node's name, labels and taints. Does not know: which pods are on a node, the time, the
+//! Knows: the spec of a pod; a node's name, labels, taints and features. Does not know: which pods are on a node, the time, the
 //! caller. The scheduler, the API's rules for pods, the controllers and the node's agent all use this crate (Python
 //! through `_core`), so they always agree.
 //!
@@ -8,12 +8,14 @@
 
 #![forbid(unsafe_code)]
 
+mod features;
 mod placement;
 mod ports;
 pub mod qos;
 mod references;
 pub mod resources;
 
+pub use features::{NodeFeatures, has_old_agent};
 pub use placement::{NodeSelectorTerm, Placement, Requirement, Taint, Toleration, labels_of, taints_of};
 pub use ports::{HostPort, host_ports};
 pub use references::{ReferenceKind, refers_to, visit_references};

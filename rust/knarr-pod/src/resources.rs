@@ -12,6 +12,9 @@ pub const DEFAULT_MILLI_CPU: i64 = 100;
 /// The memory request in bytes assumed for scoring if a container has none (`DefaultMemoryRequest`).
 pub const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
 
+const REQUESTS: &[&str] = &["resources", "requests"];
+const ALLOCATED: &[&str] = &["allocatedResources"];
+
 /// Amounts that can be added over the containers of a pod.
 pub trait Amounts: Clone + Default {
     fn add(&mut self, other: &Self);
@@ -207,18 +210,49 @@ pub fn quantity_to_i64(value: &Value, milli: bool) -> i64 {
 /// `defaults` is the CPU and memory assumed for a container without a request. Pass (0, 0) for the actual requests.
 /// Source: k8s.io/component-helpers/resource, PodRequests.
 pub fn pod_requests(spec: &Value, defaults: (i64, i64)) -> Resources {
-    pod_total(spec, "requests", |container| {
-        let list = container.path(&["resources", "requests"]);
-        let mut found = Resources::from_list(list);
-        let has = |name: &str| list.and_then(|l| l.get(name)).is_some();
-        if !has("cpu") {
-            found.milli_cpu = defaults.0;
-        }
-        if !has("memory") {
-            found.memory = defaults.1;
-        }
-        found
-    })
+    pod_total(spec, "requests", |container| with_defaults(container.path(REQUESTS), defaults))
+}
+
+/// Like [`pod_requests`], but for a Pod that may be in a resize. It occupies the largest of what it requests, what its
+/// node has allocated, and what is in effect. The requests of an infeasible resize do not count.
+pub fn occupied_resources(pod: &Value, defaults: (i64, i64)) -> Resources {
+    let Some(spec) = pod.get("spec") else { return Resources::default() };
+    let requested = pod_requests(spec, defaults);
+    let was_changed = pod.path(&["metadata", "generation"]).and_then(Value::as_i64) != Some(1);
+    let Some(status) = pod.get("status").filter(|_| was_changed) else { return requested };
+    let is_infeasible = list_field(status, "conditions")
+        .iter()
+        .any(|each| each.str_at(&["type"]) == "PodResizePending" && each.str_at(&["reason"]) == "Infeasible");
+    let statuses = list_field(status, "containerStatuses").iter().chain(list_field(status, "initContainerStatuses"));
+    let statuses: BTreeMap<&str, &Value> = statuses.map(|each| (each.str_at(&["name"]), each)).collect();
+    let has_pod_totals = status.path(ALLOCATED).is_some() && status.path(REQUESTS).is_some();
+    let mut most = if is_infeasible { Resources::default() } else { requested };
+    for path in [ALLOCATED, REQUESTS] {
+        let reported = if has_pod_totals {
+            Resources::from_list(status.path(path)) // These include the overhead.
+        } else {
+            pod_total(spec, "requests", |container| {
+                let status = statuses.get(container.str_at(&["name"]));
+                let list = status.and_then(|status| status.path(path).or(status.path(ALLOCATED)));
+                with_defaults(list.or(container.path(REQUESTS).filter(|_| !is_infeasible)), defaults)
+            })
+        };
+        most.raise_to(&reported);
+    }
+    most
+}
+
+/// Parses a ResourceList, with default amounts for cpu and memory.
+fn with_defaults(list: Option<&Value>, defaults: (i64, i64)) -> Resources {
+    let mut found = Resources::from_list(list);
+    let has = |name: &str| list.and_then(|l| l.get(name)).is_some();
+    if !has("cpu") {
+        found.milli_cpu = defaults.0;
+    }
+    if !has("memory") {
+        found.memory = defaults.1;
+    }
+    found
 }
 
 /// The total limits of a pod, like [`pod_requests`]. A container without a limit counts as 0, so the sum is a limit

@@ -2,9 +2,9 @@
 
 use knarr_value::{Str, Value};
 
-use crate::HashMap;
 use crate::multiset::{self, Multiset};
 use crate::pod::Pod;
+use crate::{HashMap, HashSet};
 
 /// The namespace and name of a PersistentVolumeClaim.
 pub type ClaimName = (Str, Str);
@@ -19,6 +19,10 @@ pub struct Attachments {
     users: Multiset<ClaimName>,
     /// Each node's attach limit per CSI driver, from its CSINode.
     limits: HashMap<Str, Vec<(Str, i64)>>,
+    /// The CSI drivers of each node, from its CSINode.
+    installed: HashMap<Str, Vec<Str>>,
+    /// The CSI drivers that set `preventPodSchedulingIfMissing`.
+    required: HashSet<Str>,
     /// VolumeAttachments by name: (node, volume).
     attached: HashMap<Str, (Str, Str)>,
     by_node: HashMap<Str, Vec<Str>>,
@@ -43,9 +47,15 @@ impl Attachments {
         self.users.contains_key(claim)
     }
 
-    /// Updates a node's attach limits from its CSINode, or removes them if `object` is None.
+    /// Updates a node's drivers and attach limits from its CSINode, or removes them if `object` is None.
     pub fn put_limits(&mut self, node: &str, object: Option<&Value>) {
         let drivers = object.and_then(|object| object.path(&["spec", "drivers"])).and_then(Value::as_list);
+        match drivers {
+            Some(all) => {
+                self.installed.insert(node.into(), all.iter().map(|each| each.str_at(&["name"]).into()).collect())
+            }
+            None => self.installed.remove(node),
+        };
         let limit = |driver: &Value| {
             let count = driver.path(&["allocatable", "count"])?.as_i64()?;
             Some((Str::from(driver.str_at(&["name"])), count))
@@ -56,6 +66,17 @@ impl Attachments {
         } else {
             self.limits.insert(Str::from(node), limits);
         }
+    }
+
+    /// Sets whether a driver's volumes need a node that has the driver. Returns whether that changed.
+    pub fn set_driver_required(&mut self, driver: &str, required: bool) -> bool {
+        if required { self.required.insert(driver.into()) } else { self.required.remove(driver) }
+    }
+
+    /// Finds a required driver of the `wanted` volumes that the node lacks.
+    pub fn find_missing_driver<'w>(&self, node: &str, wanted: &'w [Attachment]) -> Option<&'w Str> {
+        let mut required = wanted.iter().map(|(driver, _)| driver).filter(|driver| self.required.contains(*driver));
+        required.find(|driver| self.installed.get(node).is_none_or(|installed| !installed.contains(driver)))
     }
 
     /// Adds or updates a VolumeAttachment, or removes it if `object` is None.

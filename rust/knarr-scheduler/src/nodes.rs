@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use fixedbitset::FixedBitSet;
 use knarr_pod::resources::quantity_to_i64;
-use knarr_pod::{NodeSelectorTerm, Resources, Taint, labels_of, taints_of};
+use knarr_pod::{NodeFeatures, NodeSelectorTerm, Resources, Taint, labels_of, taints_of};
 use knarr_value::{Str, Value};
 
 use crate::HashMap;
@@ -53,6 +53,7 @@ pub struct Nodes {
     /// Nodes with PreferNoSchedule taints.
     pub prefer_no_schedule: FixedBitSet,
     pub unschedulable: Vec<bool>,
+    pub missing_features: Vec<NodeFeatures>,
     pub milli_cpu: Vec<i64>,
     pub memory: Vec<i64>,
     pub storage: Vec<i64>,
@@ -132,7 +133,9 @@ impl Nodes {
             self.prefer_no_schedule.set(i, self.taints[i].iter().any(|taint| taint.effect == "PreferNoSchedule"));
             self.record_change(at);
         }
-        moved || loads_changed
+        let missing = NodeFeatures::missing_on(object);
+        let features_changed = std::mem::replace(&mut self.missing_features[i], missing) != missing;
+        moved || loads_changed || features_changed
     }
 
     pub fn cordon(&mut self, at: Ordinal) {
@@ -236,6 +239,7 @@ impl Nodes {
                 self.labels.push(Vec::new());
                 self.taints.push(Vec::new());
                 self.unschedulable.push(false);
+                self.missing_features.push(NodeFeatures::default());
                 for column in [
                     &mut self.milli_cpu,
                     &mut self.memory,

@@ -7,8 +7,8 @@ pub mod spread;
 
 use std::sync::Arc;
 
-use knarr_pod::resources::{DEFAULT_MEMORY, DEFAULT_MILLI_CPU, pod_requests};
-use knarr_pod::{HostPort, NodeSelectorTerm, Placement, Resources, host_ports, labels_of};
+use knarr_pod::resources::{DEFAULT_MEMORY, DEFAULT_MILLI_CPU, occupied_resources};
+use knarr_pod::{HostPort, NodeFeatures, NodeSelectorTerm, Placement, Resources, host_ports, labels_of};
 use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value};
 
@@ -45,6 +45,8 @@ pub struct SchedulingConstraints {
     pub zones: Vec<(Str, Vec<Str>)>,
     /// Whether the pod has `resourceClaims`.
     pub devices: bool,
+    /// The features that the pod needs from its node.
+    pub features: NodeFeatures,
 }
 
 /// The nodes that can access the volume of a bound claim.
@@ -106,7 +108,7 @@ pub struct Pod {
     pub claims: Vec<PodClaim>,
     pub constraints: Arc<SchedulingConstraints>,
     pub inter_pod: Arc<InterPodSpec>,
-    /// The images of all its containers, with a tag.
+    /// The images of all its containers and volumes, with a tag.
     pub images: Arc<Vec<Str>>,
     /// The pod group that this pod is scheduled with.
     pub gang: Option<Gang>,
@@ -128,7 +130,7 @@ impl Pod {
         let deleting = object.path(&["metadata", "deletionTimestamp"]).is_some();
         let labels = labels_of(object.path(&["metadata", "labels"]));
         let inter_pod = parse_inter_pod_spec(object, spec, &labels);
-        let constraints = parse_constraints(spec);
+        let constraints = parse_constraints(object, spec);
         let lengths = [
             ("pod affinity terms", inter_pod.terms.len()),
             ("topology spread constraints", inter_pod.spread.len()),
@@ -154,7 +156,7 @@ impl Pod {
             constraints: Arc::new(constraints),
             overlong_list: lengths.into_iter().find(|(_, length)| *length > LIST_MAX).map(|(list, _)| list),
             inter_pod: Arc::new(inter_pod),
-            images: Arc::new(container_images(spec)),
+            images: Arc::new(pod_images(spec)),
             gang: Gang::from_pod(object),
             of_daemon_set: controller_reference(object).is_some_and(|owner| owner.str_at(&["kind"]) == "DaemonSet"),
             plugin_results: None,
@@ -212,8 +214,8 @@ fn parse_claims(pod: &str, spec: &Value) -> Vec<PodClaim> {
     list_field(spec, "volumes").iter().filter_map(claim).filter(|claim| names.insert(claim.name.clone())).collect()
 }
 
-fn parse_constraints(spec: &Value) -> SchedulingConstraints {
-    let nonzero = pod_requests(spec, (DEFAULT_MILLI_CPU, DEFAULT_MEMORY));
+fn parse_constraints(object: &Value, spec: &Value) -> SchedulingConstraints {
+    let nonzero = occupied_resources(object, (DEFAULT_MILLI_CPU, DEFAULT_MEMORY));
     let preferred = spec
         .path(&["affinity", "nodeAffinity"])
         .map(|a| list_field(a, "preferredDuringSchedulingIgnoredDuringExecution"))
@@ -222,7 +224,7 @@ fn parse_constraints(spec: &Value) -> SchedulingConstraints {
         .filter_map(|each| Some((each.get("weight")?.as_i64()?, NodeSelectorTerm::from_value(each.get("preference")?))))
         .collect();
     SchedulingConstraints {
-        requests: pod_requests(spec, (0, 0)),
+        requests: occupied_resources(object, (0, 0)),
         nonzero: (nonzero.milli_cpu, nonzero.memory),
         // The node name is left out, so that pods on different nodes share a class.
         placement: Placement { node_name: Str::default(), ..Placement::from_spec(spec) },
@@ -232,6 +234,7 @@ fn parse_constraints(spec: &Value) -> SchedulingConstraints {
         disks: parse_inline_disks(spec),
         zones: Vec::new(),
         devices: !list_field(spec, "resourceClaims").is_empty(),
+        features: NodeFeatures::required_to_run(spec),
     }
 }
 
@@ -239,10 +242,12 @@ pub(crate) fn list_field<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 
-/// The images of all containers, with a tag.
-fn container_images(spec: &Value) -> Vec<Str> {
+/// The images of all containers and volumes, with a tag.
+fn pod_images(spec: &Value) -> Vec<Str> {
     let containers = list_field(spec, "initContainers").iter().chain(list_field(spec, "containers"));
-    containers.map(|container| with_default_tag(container.str_at(&["image"]))).collect()
+    let volumes =
+        list_field(spec, "volumes").iter().filter_map(|volume| volume.path(&["image", "reference"])?.as_str());
+    containers.map(|container| container.str_at(&["image"])).chain(volumes).map(with_default_tag).collect()
 }
 
 fn with_default_tag(image: &str) -> Str {

@@ -7,8 +7,8 @@ use crate::pod::spread::{self, SpreadConstraint};
 /// The plugins, in the order in which nodes are filtered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plugin {
-    NodeUnschedulable,
     NodeName,
+    NodeUnschedulable,
     TaintToleration,
     NodeAffinity,
     NodePorts,
@@ -23,29 +23,31 @@ pub enum Plugin {
     DefaultPreemption,
     NodeResourcesBalancedAllocation,
     ImageLocality,
+    NodeDeclaredFeatures,
 }
 
-const PLUGIN_COUNT: usize = 16;
+const PLUGIN_COUNT: usize = 17;
 
 /// All plugins, with kube-scheduler's names and the weights of the default profile (`getDefaultPlugins`). 0: the plugin
 /// does not score.
 pub static PLUGINS: [(Plugin, &str, i64); PLUGIN_COUNT] = [
-    (Plugin::NodeUnschedulable, "NodeUnschedulable", 0),
     (Plugin::NodeName, "NodeName", 0),
+    (Plugin::NodeUnschedulable, "NodeUnschedulable", 0),
     (Plugin::TaintToleration, "TaintToleration", 3),
     (Plugin::NodeAffinity, "NodeAffinity", 2),
     (Plugin::NodePorts, "NodePorts", 0),
     (Plugin::NodeResourcesFit, "NodeResourcesFit", 1),
     (Plugin::VolumeRestrictions, "VolumeRestrictions", 0),
     (Plugin::NodeVolumeLimits, "NodeVolumeLimits", 0),
-    (Plugin::VolumeBinding, "VolumeBinding", 0),
+    (Plugin::VolumeBinding, "VolumeBinding", 1),
     (Plugin::VolumeZone, "VolumeZone", 0),
     (Plugin::PodTopologySpread, "PodTopologySpread", 2),
     (Plugin::InterPodAffinity, "InterPodAffinity", 2),
-    (Plugin::DynamicResources, "DynamicResources", 0),
+    (Plugin::DynamicResources, "DynamicResources", 2),
     (Plugin::DefaultPreemption, "DefaultPreemption", 0),
     (Plugin::NodeResourcesBalancedAllocation, "NodeResourcesBalancedAllocation", 1),
     (Plugin::ImageLocality, "ImageLocality", 1),
+    (Plugin::NodeDeclaredFeatures, "NodeDeclaredFeatures", 0),
 ];
 
 /// A profile of KubeSchedulerConfiguration.
@@ -68,6 +70,8 @@ pub struct Profile {
     pub candidates_percent: usize,
     /// How long a pod waits on its node until its claims are bound (`bindTimeoutSeconds`).
     pub bind_timeout_seconds: u64,
+    /// VolumeBinding's score as points of (percent of the storage used, score), in ascending order (`shape`).
+    pub storage_shape: Vec<(i64, i64)>,
 }
 
 /// The arguments of InterPodAffinity and PodTopologySpread.
@@ -122,6 +126,7 @@ impl Default for Profile {
             candidates_min: 100,
             candidates_percent: 10,
             bind_timeout_seconds: 600,
+            storage_shape: vec![(0, 100), (100, 0)],
         }
     }
 }

@@ -15,6 +15,7 @@ pub enum RejectionReason {
     DiskInUse,
     ClaimInUse,
     TooManyVolumes,
+    DriverMissing(Str),
     VolumeElsewhere,
     VolumeMissing,
     NoVolume,
@@ -26,6 +27,7 @@ pub enum RejectionReason {
     PodAntiAffinity,
     ExistingAntiAffinity,
     Devices,
+    Features,
     /// The message of an external plugin.
     Other(Str),
 }
@@ -46,6 +48,7 @@ impl std::fmt::Display for RejectionReason {
                  another pod"
             }
             RejectionReason::TooManyVolumes => "node(s) exceed max volume count",
+            RejectionReason::DriverMissing(name) => return write!(f, "{name} CSI driver is not installed on the node"),
             RejectionReason::VolumeElsewhere => "node(s) didn't match PersistentVolume's node affinity",
             RejectionReason::NoVolume => "node(s) didn't find available persistent volumes to bind",
             RejectionReason::VolumeMissing => {
@@ -61,6 +64,7 @@ impl std::fmt::Display for RejectionReason {
             RejectionReason::PodAntiAffinity => "node(s) didn't match pod anti-affinity rules",
             RejectionReason::ExistingAntiAffinity => "node(s) didn't satisfy existing pods anti-affinity rules",
             RejectionReason::Devices => "cannot allocate all claims",
+            RejectionReason::Features => "node(s) didn't match Pod's required features",
             RejectionReason::Other(why) => why.as_str(),
         })
     }
@@ -70,8 +74,8 @@ impl RejectionReason {
     /// Whether the node may become suitable if pods there are evicted.
     pub fn is_resolvable(&self) -> bool {
         use RejectionReason::{
-            ClaimInUse, DiskInUse, ExistingAntiAffinity, Insufficient, PodAntiAffinity, Ports, Skewed, TooManyPods,
-            TooManyVolumes,
+            ClaimInUse, DiskInUse, DriverMissing, ExistingAntiAffinity, Insufficient, PodAntiAffinity, Ports, Skewed,
+            TooManyPods, TooManyVolumes,
         };
         matches!(
             self,
@@ -81,6 +85,7 @@ impl RejectionReason {
                 | DiskInUse
                 | ClaimInUse
                 | TooManyVolumes
+                | DriverMissing(_)
                 | Skewed
                 | PodAntiAffinity
                 | ExistingAntiAffinity

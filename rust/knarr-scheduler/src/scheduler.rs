@@ -438,23 +438,26 @@ impl Scheduler {
                 Err(message) => Err(self.preempt(own.as_ref(), &pod, None, message, false)),
             };
             self.add_nominated_load(&lower, 1);
+            let mut displaced = Vec::new();
             match placed {
                 Ok((at, reservations)) => {
                     self.assume(&key, &pod, at);
                     self.requeue_woken_pods();
                     outcomes.push(self.assign(key, &pod, at, reservations, None, now));
                 }
-                Err(why) => {
+                Err(mut why) => {
                     self.queue.record_failure(&key, now);
                     match why.nominated.clone().or(own.map(|own| own.node)) {
                         Some(node) if node.is_empty() => self.retry_unschedulable(), // what was reserved for it is free
                         Some(node) => self.add_nomination(&key, node, pod.clone()),
                         None => {}
                     }
+                    displaced = self.requeue_unbound_victims(&mut why.victims, now);
                     outcomes.push(Outcome::Unschedulable(why));
                 }
             }
             searched(&pod.scheduler, &outcomes[before..]);
+            outcomes.append(&mut displaced);
         }
         outcomes
     }

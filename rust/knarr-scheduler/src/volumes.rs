@@ -110,20 +110,22 @@ impl Volumes {
         };
     }
 
-    /// Updates a CSIDriver; None removes it. Returns whether more volumes can be created now.
+    /// Updates a CSIDriver; None removes it. Returns whether more pods may fit now.
     pub fn put_driver(&mut self, name: &str, object: Option<&Value>) -> bool {
-        if object.and_then(|object| object.path(&["spec", "storageCapacity"])?.as_bool()) == Some(true) {
+        let is_on = |field: &str| object.and_then(|object| object.path(&["spec", field])?.as_bool()) == Some(true);
+        let changed = self.attachments.set_driver_required(name, is_on("preventPodSchedulingIfMissing"));
+        if is_on("storageCapacity") {
             self.publishing.insert(Str::from(name));
-            return false;
+            return changed;
         }
-        self.publishing.remove(name)
+        self.publishing.remove(name) || changed
     }
 
     /// Updates a CSIStorageCapacity; None removes it. Returns whether more volumes can be created now.
     pub fn put_capacity(&mut self, namespace: &str, name: &str, object: Option<&Value>) -> bool {
         let key = Str::from(format!("{namespace}/{name}"));
         let before = self.capacities.remove(&key);
-        if let Some(Capacity { class, terms, limit }) = &before {
+        if let Some(Capacity { class, terms, limit, .. }) = &before {
             self.capacity_index.remove(class, terms.as_deref(), &(*limit, key.clone()));
         }
         let Some(now) = object.and_then(Capacity::from_object) else { return false };

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use knarr_base::{Instant, SeededRng};
+use knarr_scheduler::changes::watched_kind_of;
 use knarr_scheduler::{Options, Outcome, Scheduler};
 use knarr_value::{Value, json};
 
@@ -17,14 +18,8 @@ fn cases() -> Vec<Value> {
 }
 
 fn put(scheduler: &mut Scheduler, object: &Value) {
-    match object.str_at(&["kind"]) {
-        "Node" => scheduler.put_node(object),
-        "Pod" => scheduler.put_pod(object),
-        kind => {
-            let (namespace, name) = (object.str_at(&["metadata", "namespace"]), object.str_at(&["metadata", "name"]));
-            scheduler.put_owner(kind, namespace, name, Some(object));
-        }
-    }
+    let (namespace, name) = (object.str_at(&["metadata", "namespace"]), object.str_at(&["metadata", "name"]));
+    scheduler.apply_change(watched_kind_of(object).expect("the scheduler reads it"), namespace, name, Some(object));
 }
 
 /// What differs in one case.

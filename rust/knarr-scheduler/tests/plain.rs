@@ -162,11 +162,14 @@ fn plain(nodes: &BTreeMap<String, Node>, placed: &BTreeMap<String, PodSpec>, pod
         let balanced = if want_cpu == 0 && want_memory == 0 {
             0
         } else if node.cpu == 0 || node.memory_mi == 0 {
-            100
+            75
         } else {
-            let c = ((cpu + want_cpu) as f64 / node.cpu as f64).min(1.0);
-            let m = ((memory + want_memory) as f64 / (node.memory_mi * MI) as f64).min(1.0);
-            ((1.0 - ((c - m) / 2.0).abs()) * 100.0) as i64
+            let balance = |cpu: i64, memory: i64| {
+                let c = (cpu as f64 / node.cpu as f64).min(1.0);
+                let m = (memory as f64 / (node.memory_mi * MI) as f64).min(1.0);
+                ((1.0 - ((c - m) / 2.0).abs()) * 100.0) as i64
+            };
+            (150 + balance(cpu + want_cpu, memory + want_memory) - balance(cpu, memory)) / 2
         };
         let dislikes = node.taints.iter().filter(|(k, e)| e == "PreferNoSchedule" && !tolerated(k, e)).count() as i64;
         let likes = pod.prefers.map_or(0, |(weight, zone)| if zone == node.zone { weight } else { 0 });
@@ -379,7 +382,7 @@ fn reasons_are_counted_in_kube_schedulers_words() {
     assert_eq!(
         message(scheduler.schedule(later, 1)),
         "0/4 nodes are available: 1 node(s) didn't match Pod's node affinity/selector, 1 node(s) were unschedulable, \
-         2 Insufficient cpu. no new claims to deallocate, \
+         2 Insufficient cpu. \
          preemption: 0/4 nodes are available: 4 Preemption is not helpful for scheduling."
     );
     scheduler.put_pod(&value(

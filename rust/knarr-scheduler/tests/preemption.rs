@@ -73,14 +73,14 @@ fn the_least_important_end_and_their_room_is_kept() {
     ends(&mut scheduler, "two", 1, 2, "a");
     ends(&mut scheduler, "three", 2, 3, "a");
     scheduler.remove_pod("ns", "two");
-    let waits = "high: 0/1 nodes are available: 1 Insufficient cpu. no new claims to deallocate, \
+    let waits = "high: 0/1 nodes are available: 1 Insufficient cpu. \
                  preemption: not eligible due to a terminating pod on the nominated node.";
     assert_eq!(round(&mut scheduler, 2), [waits]);
     // What took their place finds the room taken, though nobody is there yet.
     scheduler.remove_pod("ns", "three");
     scheduler.put_pod(&pod("late", 2, 2, "", ""));
     scheduler.put_pod(&pod("small", 2, 1, "", ""));
-    let late = "late: 0/1 nodes are available: 1 Insufficient cpu. no new claims to deallocate, \
+    let late = "late: 0/1 nodes are available: 1 Insufficient cpu. \
                 preemption: 0/1 nodes are available: 1 No preemption victims found for incoming pod.";
     assert_eq!(round(&mut scheduler, 3), ["high on a", late, "small on a"]);
 }

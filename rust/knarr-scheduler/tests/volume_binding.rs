@@ -163,7 +163,7 @@ impl World {
             }
             Outcome::Unschedulable(why) => {
                 self.message = why.message;
-                let reasons = self.message.split(" no new claims").next().unwrap_or_default();
+                let reasons = self.message.split(" preemption: ").next().unwrap_or_default();
                 reasons.trim_start_matches("0/3 nodes are available: ").to_owned()
             }
             Outcome::Released(release) => panic!("{release:?}"),
@@ -540,4 +540,37 @@ fn no_volume_gets_two_claims_however_late_the_scheduler_sees_changes() {
         }
         assert_eq!(placed.len() as u64, COUNT, "seed {seed}: every pod runs, with a disk of its own");
     }
+}
+
+#[test]
+fn the_shape_decides_whether_roomy_or_tight_volumes_are_preferred() {
+    let packing =
+        b"{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration, profiles: [{pluginConfig:
+        [{name: VolumeBinding, args: {shape: [{utilization: 20, score: 0}, {utilization: 90, score: 10}]}}]}]}";
+    let packing = configuration::parse(packing).expect("it is valid");
+    for (options, expected) in [(Options::default(), "p chose b x=roomy"), (packing, "p chose c x=tight")] {
+        let mut world = World::with(options);
+        world.disk("half", "a", "2Gi").disk("roomy", "b", "9Gi").disk("tight", "c", "1Gi").claim("x", "static", "1Gi");
+        assert_eq!(world.pod("p", &["x"]).patch("p", r#"{"spec":{"affinity":null}}"#).round(), [expected]);
+    }
+}
+
+#[test]
+fn a_pod_waits_for_a_node_with_its_required_driver() {
+    let mut world = with_driver();
+    world.patch("driver", r#"{"spec":{"storageCapacity":false,"preventPodSchedulingIfMissing":true}}"#);
+    assert_eq!(world.round(), ["3 driver CSI driver is not installed on the node."]);
+    let drivers = value!({ "spec": { "drivers": [{ "name": "driver" }] } });
+    world.scheduler.apply_change(WatchedKind::VolumeLimits, "", "c", Some(&drivers));
+    assert_eq!(world.round(), ["p chose c data=new"]);
+}
+
+#[test]
+fn a_victim_that_waits_for_its_volume_is_scheduled_again() {
+    let fills_a = r#"{"spec":{"nodeSelector":{"host":"a"},"containers":[{"resources":{"requests":{"cpu":"4"}}}]}}"#;
+    let mut world = World::new();
+    assert_eq!(world.claim("x", "dynamic", "1Gi").pod("p", &["x"]).patch("p", fills_a).round(), ["p chose a x=new"]);
+    world.pod("high", &[]).patch("high", fills_a).patch("high", r#"{"spec":{"priority":9}}"#);
+    assert_eq!(world.round()[1], "p failed: preempted by DefaultPreemption");
+    assert_eq!(world.round()[0], "high on a");
 }

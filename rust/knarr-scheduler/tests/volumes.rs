@@ -63,7 +63,7 @@ fn round(scheduler: &mut Scheduler, at: u64) -> Vec<String> {
             format!("{} chose {} for {}", assignment.name, assignment.node, claims.join(","))
         }
         Outcome::Unschedulable(why) => {
-            let reason = why.message.split(" no new claims").next().unwrap_or_default();
+            let reason = why.message.split(" preemption: ").next().unwrap_or_default();
             format!("{}: {reason}", why.name)
         }
         other => panic!("{other:?}"),

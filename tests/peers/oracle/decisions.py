@@ -148,6 +148,94 @@ def pod(random: Random, name: str, related: float) -> Object:
     }
 
 
+def require_feature(random: Random, probe: Object, nodes: list[Object]) -> None:
+    rule = {"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [1]}}
+    probe["spec"]["containers"][0] |= {"restartPolicy": "Never", "restartPolicyRules": [rule]}
+    for each in random.sample(nodes, random.randrange(len(nodes))):
+        each["status"]["declaredFeatures"] = ["RestartAllContainersOnContainerExits"]
+
+
+def require_preemption(probe: Object, victim: Object) -> None:
+    """Let the pod want the victim's host port, on the victim's node."""
+    for each in (probe, victim):
+        each["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 82}]
+    probe["spec"] |= {"priority": 1, "nodeSelector": {HOSTNAME: victim["spec"]["nodeName"]}}
+
+
+def add_resize(random: Random, placed: Object) -> None:
+    """Give the pod a status with other resources than its spec."""
+    allocated, in_effect = (
+        {"cpu": f"{random.randint(1, 9)}00m", "memory": f"{random.randint(1, 9)}00Mi"} for _ in range(2)
+    )
+    amounts = {"allocatedResources": allocated, "resources": {"requests": in_effect}}
+    pending = {"type": "PodResizePending", "status": "True", "reason": random.choice(("Infeasible", "Deferred"))}
+    placed["status"] = {"conditions": [pending]} | random.choice(
+        (amounts, {"containerStatuses": [{"name": "c"} | amounts]})
+    )
+
+
+def add_storage(random: Random, probe: Object, nodes: list[Object]) -> list[Object]:
+    """Give the pod unbound claims. Returns them with their class and driver, and what the nodes have for them."""
+    driver, namespace = probe["metadata"]["name"], probe["metadata"]["namespace"]
+    objects: list[Object] = []
+
+    def add(kind: str, name: str, namespace: str | None = None, **fields: Any) -> None:
+        version = "v1" if kind.startswith("Persistent") else "storage.k8s.io/v1"
+        objects.append(
+            {"apiVersion": version, "kind": kind, "metadata": present(name=name, namespace=namespace)} | fields
+        )
+
+    add("StorageClass", driver, provisioner=driver, volumeBindingMode="WaitForFirstConsumer")
+    add("CSIDriver", driver, spec={"storageCapacity": True, "preventPodSchedulingIfMissing": random.random() < 0.3})
+    common = {"storageClassName": driver, "accessModes": ["ReadWriteOnce"]}
+    for host in (each["metadata"]["name"] for each in nodes):
+        here = {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}
+        if random.random() < 0.5:
+            add("CSINode", host, spec={"drivers": [{"name": driver, "nodeID": host}]})
+        if random.random() < 0.8:
+            add(
+                "CSIStorageCapacity",
+                host,
+                namespace,
+                storageClassName=driver,
+                nodeTopology=here,
+                capacity=f"{random.randint(1, 30)}Gi",
+            )
+        for index in range(random.choice((0, 0, 1, 2))):
+            disk = {"capacity": {"storage": f"{random.randint(1, 12)}Gi"}, "local": {"path": "/d"}}
+            affinity = {"nodeAffinity": {"required": {"nodeSelectorTerms": [here]}}}
+            add("PersistentVolume", f"{host}-{index}", spec=common | disk | affinity, status={"phase": "Available"})
+    for size in random.sample(range(1, 6), random.randint(1, 2)):
+        name = f"{driver}-{size}"
+        add(
+            "PersistentVolumeClaim",
+            name,
+            namespace,
+            spec=common | {"resources": {"requests": {"storage": f"{size}Gi"}}},
+        )
+        probe["spec"].setdefault("volumes", []).append({"name": name, "persistentVolumeClaim": {"claimName": name}})
+    return objects
+
+
+def add_rare_features(random: Random, probe: Object, nodes: list[Object], placed: list[Object]) -> list[Object]:
+    """Change the objects of a case. Returns additional ones."""
+    if random.random() < 0.25:
+        require_feature(random, probe, nodes)
+    if random.random() < 0.3:
+        probe["spec"].setdefault("volumes", []).append({"name": "i", "image": {"reference": "db:1"}})
+    if random.random() < 0.3:
+        others = {"namespaceSelector": {"matchExpressions": [{"key": "team", "operator": "NotIn", "values": ["a"]}]}}
+        terms = [{"weight": 10, "podAffinityTerm": term(random) | others}]
+        probe["spec"]["affinity"] = {"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": terms}}
+    for there in placed if random.random() < 0.4 else ():
+        add_resize(random, there)
+    if random.random() < 0.55:
+        return add_storage(random, probe, nodes)
+    if placed and random.random() < 0.4:
+        require_preemption(probe, placed[0])
+    return []
+
+
 def case(seed: int) -> tuple[list[Object], Object]:
     """Objects in the order in which they are created, and the pod that needs a node."""
     random = Random(seed)
@@ -169,4 +257,6 @@ def case(seed: int) -> tuple[list[Object], Object]:
         there = pod(random, f"p{index}", related)
         there["spec"]["nodeName"] = random.choice(nodes)["metadata"]["name"]
         placed.append(there)
-    return nodes + services + placed, pod(random, f"probe-{seed}", max(related, 0.1))
+    probe = pod(random, f"probe-{seed}", max(related, 0.1))
+    storage = add_rare_features(random, probe, nodes, placed) if seed % 4 == 0 else []
+    return nodes + services + storage + placed, probe

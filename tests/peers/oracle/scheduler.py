@@ -1,6 +1,6 @@
 """Record the decisions of an unmodified kube-scheduler for random clusters, and compare knarr's scheduler with them.
 
-usage: python -m tests.peers.oracle.scheduler [--cases 200] [--seed 1] [--out FILE]
+usage: python -m tests.peers.oracle.scheduler [--cases 280] [--seed 1] [--out FILE]
 
 Needs no root. Without --out, the decisions go to a temporary file, and `cargo test` compares them.
 rust/knarr-scheduler/testdata/decisions.json was made with --out; each run of the Rust tests compares with it.
@@ -23,6 +23,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TextIO
 
+from tests.peers.differential.record import path as collection_path
 from tests.peers.oracle.decisions import NAMESPACES, Object, case
 from tests.support.http2 import Connection
 from tests.support.peer import APISERVER, ETCD, SCHEDULER, Peer
@@ -32,11 +33,14 @@ DEADLINE_SECONDS = 120.0
 SEEN_SECONDS = 0.05
 """kube-scheduler handles nodes, pods with a node and pods without one separately. After this time it has seen what was
 created before."""
+REGRESSIONS = (4994, 7617, 8127)
+"""Seeds for which knarr once decided differently. Every run includes them."""
 SCORE = re.compile(r'"Calculated node\'s final score for pod" pod="([^"]+)" node="([^"]+)" score=(-?\d+)')
-PLURALS = {"Node": "nodes", "Pod": "pods", "Service": "services", "Namespace": "namespaces"}
 FLAGS = {
     ETCD: ["--unsafe-no-fsync"],
-    APISERVER: ["--disable-admission-plugins=ServiceAccount,TaintNodesByCondition"],
+    APISERVER: [
+        "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition,Priority,StorageObjectInUseProtection"
+    ],
 }
 
 
@@ -51,10 +55,15 @@ class Server:
         return code, json.loads(content)
 
     def create(self, item: Object) -> None:
-        namespace = item["metadata"].get("namespace")
-        folder = f"/namespaces/{namespace}" if namespace else ""
-        code, answer = self.call("POST", f"/api/v1{folder}/{PLURALS[item['kind']]}", item)
+        code, answer = self.call("POST", collection_path(item), item)
         assert code == 201, answer
+        if "status" in item and item["kind"] != "Node":
+            code, answer = self.call("PUT", f"{object_path(item)}/status", answer | {"status": item["status"]})
+            assert code == 200, answer
+
+
+def object_path(item: Object) -> str:
+    return f"{collection_path(item)}/{item['metadata']['name']}"
 
 
 @contextmanager
@@ -87,30 +96,32 @@ def decide(server: Server, log: TextIO, seed: int) -> Object:
     time.sleep(SEEN_SECONDS)
     server.create(pod)
     meta = pod["metadata"]
-    path = f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}"
     end = time.monotonic() + DEADLINE_SECONDS
     decision: Object = {}
     while not decision:
         assert time.monotonic() < end, f"case {seed}: kube-scheduler does not decide"
-        found = server.call("GET", path)[1]
+        found = server.call("GET", object_path(pod))[1]
         conditions = found.get("status", {}).get("conditions", [])
         if found["spec"].get("nodeName"):
             decision = {"node": found["spec"]["nodeName"]}
         elif conditions:
             decision = {"message": conditions[0]["message"]}
+        elif found["status"].get("nominatedNodeName"):  # The pod waits there for its volumes.
+            decision = {"node": found["status"]["nominatedNodeName"]}
+        else:
+            time.sleep(0.01)
     name = f"{meta['namespace']}/{meta['name']}"
     scores = {node: int(score) for of, node, score in SCORE.findall(log.read()) if of == name}
     for namespace in NAMESPACES:
         server.call("DELETE", f"/api/v1/namespaces/{namespace}/pods?gracePeriodSeconds=0")
     for item in others:
-        folder = f"namespaces/{item['metadata']['namespace']}/" if item["kind"] == "Service" else ""
-        server.call("DELETE", f"/api/v1/{folder}{PLURALS[item['kind']]}/{item['metadata']['name']}")
+        server.call("DELETE", object_path(item))
     return {"seed": seed, "objects": objects, "pod": pod, **decision, "scores": scores}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--cases", type=int, default=200)
+    parser.add_argument("--cases", type=int, default=280)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--out", type=Path)
     given = parser.parse_args()
@@ -119,7 +130,8 @@ def main() -> int:
         with kubernetes(Path(folder)) as (server, log):
             for name, labels in NAMESPACES.items():
                 server.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
-            cases = [decide(server, log, seed) for seed in range(given.seed, given.seed + given.cases)]
+            seeds = sorted({*range(given.seed, given.seed + given.cases), *REGRESSIONS})
+            cases = [decide(server, log, seed) for seed in seeds]
         lines = ",\n".join(json.dumps(each, separators=(",", ":")) for each in cases)
         out.write_text(f"[\n{lines}\n]\n")
         placed = sum("node" in each for each in cases)

@@ -223,11 +223,18 @@ impl SchedulerDriver {
         }
     }
 
-    /// Sets `claimRef` on the chosen volumes, and the selected node on the claims that need provisioning.
+    /// Sets the pod's nominated node, `claimRef` on the chosen volumes, and the selected node on the other claims.
     fn write_reservations(&mut self, term: Term, choice: PendingAssignment) {
         let PendingAssignment { assignment, reservations } = choice;
         if !self.scheduler.is_binding(&assignment) {
             return;
+        }
+        // Wait for this write, so that it cannot overtake the binding. The pod is bound even if it fails. A gang's
+        // members are not nominated, because a gang that has to wait again must hold no nodes.
+        if self.scheduler.is_binding_alone(&assignment) {
+            let Assignment { namespace, name, uid, node } = &assignment;
+            let nomination = status_patch(namespace, name, uid, value!({"nominatedNodeName": node}));
+            self.runtime.block_on(self.cluster.write(term, nomination));
         }
         for reservation in reservations {
             let Some(patch) = reservation.patch(&assignment.node) else { continue };
@@ -248,7 +255,7 @@ impl SchedulerDriver {
     fn report_failure(&mut self, term: Term, failure: BindingFailure) {
         self.recorder.record_binding(&failure.assignment, false, self.clock.now());
         let BindingFailure { assignment: Assignment { namespace, name, uid, .. }, message } = failure;
-        let why = Unschedulable { namespace, name, uid, message, nominated: None, victims: Vec::new() };
+        let why = Unschedulable { namespace, name, uid, message, nominated: Some(Str::default()), victims: Vec::new() };
         self.report_unschedulable(term, why, "SchedulerError");
     }
 

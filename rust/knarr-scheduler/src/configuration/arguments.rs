@@ -37,10 +37,15 @@ pub fn read_plugin_config(item: &Field<'_>, profile: &mut Profile, problems: &mu
             }
         }
         "VolumeBinding" => {
-            for field in args.read_known_fields(&with_type(&["bindTimeoutSeconds"]), problems) {
+            for field in args.read_known_fields(&with_type(&["bindTimeoutSeconds", "shape"]), problems) {
                 if field.has_name("bindTimeoutSeconds") {
                     profile.bind_timeout_seconds =
                         field.read_integer(0, i64::from(i32::MAX), BIND_TIMEOUT_MESSAGE, problems) as u64;
+                } else if field.has_name("shape") {
+                    let shape = read_shape(&field, problems);
+                    if !shape.is_empty() {
+                        profile.storage_shape = shape;
+                    }
                 }
             }
         }
@@ -64,6 +69,27 @@ pub fn read_plugin_config(item: &Field<'_>, profile: &mut Profile, problems: &mu
         }
         _ => item.report(problems, format!("Invalid value: {name:?}: knarr supports no arguments for this plugin")),
     }
+}
+
+/// Reads points of (utilization, score), and scales the scores from 0..10 to 0..100.
+fn read_shape(shape: &Field<'_>, problems: &mut Problems) -> Vec<(i64, i64)> {
+    let mut points: Vec<(i64, i64)> = Vec::new();
+    for item in shape.read_items(problems) {
+        let (mut utilization, mut score) = (0, 0);
+        for field in item.read_known_fields(&["utilization", "score"], problems) {
+            if field.has_name("score") {
+                score = 10 * field.read_integer(0, 10, "not in valid range [0, 10]", problems);
+            } else {
+                utilization = field.read_integer(0, 100, PERCENT_RANGE_MESSAGE, problems);
+            }
+        }
+        if points.last().is_some_and(|(previous, _)| *previous >= utilization) {
+            let message = format!("Invalid value: {utilization}: values must be sorted in increasing order");
+            problems.push(Problem { field: format!("{}.utilization", item.path), message });
+        }
+        points.push((utilization, score));
+    }
+    points
 }
 
 fn read_spread_args(args: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {

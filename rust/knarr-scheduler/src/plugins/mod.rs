@@ -11,6 +11,7 @@ pub mod dynamic_resources;
 pub mod image_locality;
 pub mod inter_pod_affinity;
 pub mod node_affinity;
+pub mod node_declared_features;
 pub mod node_name;
 pub mod node_ports;
 pub mod node_resources_fit;
@@ -75,7 +76,9 @@ pub fn passes_load_filters(state: &ClusterState, at: Ordinal, request: &Scheduli
         && (constraints.disks.is_empty() && request.exclusive.is_empty()
             || !profile.is_enabled(Plugin::VolumeRestrictions)
             || volume_restrictions::rejection_reason(state, at, request).is_none())
-        && (!profile.is_enabled(Plugin::NodeVolumeLimits) || node_volume_limits::passes(state, at, request))
+        && (!profile.is_enabled(Plugin::NodeVolumeLimits)
+            || node_volume_limits::rejection_reason(state, at, request).is_none())
+        && (!profile.is_enabled(Plugin::NodeDeclaredFeatures) || node_declared_features::passes(nodes, at, constraints))
         && volume_binding::unbound_claims_rejection(state, at, request).is_none()
         && request.rejecting_plugin(at).is_none()
 }
@@ -89,8 +92,9 @@ pub fn rejection_reasons(state: &ClusterState, at: Ordinal, request: &Scheduling
             Plugin::NodePorts => (!node_ports::passes(nodes, at, constraints)).then_some(RejectionReason::Ports),
             Plugin::NodeResourcesFit => return node_resources_fit::insufficient_resources(nodes, at, constraints),
             Plugin::VolumeRestrictions => volume_restrictions::rejection_reason(state, at, request),
-            Plugin::NodeVolumeLimits => {
-                (!node_volume_limits::passes(state, at, request)).then_some(RejectionReason::TooManyVolumes)
+            Plugin::NodeVolumeLimits => node_volume_limits::rejection_reason(state, at, request),
+            Plugin::NodeDeclaredFeatures => {
+                (!node_declared_features::passes(nodes, at, constraints)).then_some(RejectionReason::Features)
             }
             Plugin::VolumeBinding => {
                 let bound = volume_binding::bound_claims_rejection(nodes, at, constraints);

@@ -76,6 +76,27 @@ impl Scheduler {
         self.binding.contains_key(&pod_key(&assignment.namespace, &assignment.name))
     }
 
+    /// Whether the pod waits for its volumes, and not as a member of a gang.
+    pub fn is_binding_alone(&self, assignment: &Assignment) -> bool {
+        let binding = self.binding.get(&pod_key(&assignment.namespace, &assignment.name));
+        binding.is_some_and(|binding| binding.gang_binding.is_none())
+    }
+
+    /// Takes the pods that still wait for their volumes out of `victims`. They are scheduled again, not deleted.
+    pub(super) fn requeue_unbound_victims(&mut self, victims: &mut Vec<Assignment>, now: Instant) -> Vec<Outcome> {
+        let waiting: Vec<_> = victims.extract_if(.., |victim| self.is_binding(victim)).collect();
+        let requeue = |victim: Assignment| {
+            if self.is_binding(&victim) {
+                self.forget(&victim, now);
+            }
+            Outcome::Failed(BindingFailure::from_volume_error(
+                victim,
+                "binding volumes: preempted by DefaultPreemption",
+            ))
+        };
+        waiting.into_iter().map(requeue).collect()
+    }
+
     /// Ends a pod's wait but keeps its reserved volumes. Used in snapshots, which have no volume binder.
     pub(crate) fn keep_volumes(&mut self, assignment: &Assignment) {
         self.binding.remove(&pod_key(&assignment.namespace, &assignment.name));

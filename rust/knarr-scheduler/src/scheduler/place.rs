@@ -11,7 +11,7 @@ use crate::class::{Class, StateVersion};
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::{
     self, allocated, balanced_allocation, image_locality, inter_pod_affinity, node_affinity, node_resources_fit,
-    pod_topology_spread, taint_toleration,
+    pod_topology_spread, taint_toleration, volume_binding,
 };
 use crate::pod::{Pod, SchedulingConstraints};
 use crate::profile::{Plugin, Profile};
@@ -65,6 +65,7 @@ impl Scheduler {
         let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.constraints);
         let needs_only_resources = !request.has_pod_specific_constraints()
             && request.constraints.ports.is_empty()
+            && request.constraints.features.is_empty()
             && request.constraints.disks.is_empty();
         // Resize first: writing by index is twice as fast as pushing.
         feasible.resize(wanted, Ordinal(0));
@@ -138,7 +139,7 @@ impl Scheduler {
 
     /// Adds the scores that do not depend on the load of the nodes.
     fn add_scores(&mut self, request: &SchedulingRequest) {
-        let ClusterState { profile, nodes, relations, .. } = &mut self.state;
+        let ClusterState { profile, nodes, relations, volumes } = &mut self.state;
         let ScratchBuffers { feasible, scores, column, .. } = &mut self.scratch;
         let constraints = &*request.constraints;
         for result in request.plugin_results.iter().flat_map(|all| all.iter()) {
@@ -174,6 +175,15 @@ impl Scheduler {
         };
         let weight = profile.weight(Plugin::ImageLocality);
         if weight > 0 && image_locality::score(nodes, &request.images, feasible, column) {
+            add(weight, column);
+        }
+        let weight = profile.weight(Plugin::VolumeBinding);
+        if weight > 0 && !request.unbound.is_empty() {
+            let score = |at: &Ordinal| {
+                volume_binding::score(&profile.storage_shape, volumes, &request.unbound, nodes.host(*at))
+            };
+            column.clear();
+            column.extend(feasible.iter().map(score));
             add(weight, column);
         }
         let spread = profile.weight(Plugin::PodTopologySpread);

@@ -15,7 +15,9 @@ use super::{Assignment, PodEntry, Scheduler, Unschedulable};
 use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::default_preemption::{self as preemption, PreemptionCost};
-use crate::plugins::{self, RejectionReason, node_ports, node_resources_fit, passes_load_filters, volume_binding};
+use crate::plugins::{
+    self, RejectionReason, node_declared_features, node_ports, node_resources_fit, passes_load_filters, volume_binding,
+};
 use crate::pod::Pod;
 use crate::profile::Plugin;
 use crate::queue::Key;
@@ -110,11 +112,12 @@ impl Scheduler {
         is_cacheable: bool,
     ) -> Unschedulable {
         let without_preemption = |message| Unschedulable::new(pod, message);
+        let without_nomination =
+            |message| Unschedulable { nominated: own.map(|_| Str::default()), ..without_preemption(message) };
         if self.state.nodes.is_empty() || !self.state.profile.is_enabled(Plugin::DefaultPreemption) {
-            return without_preemption(why);
+            return without_nomination(why);
         }
-        let devices = if pod.constraints.devices { "" } else { "no new claims to deallocate, " };
-        let add = |detail: &str| format!("{why} {devices}preemption: {detail}");
+        let add = |detail: &str| format!("{why} preemption: {detail}");
         if !pod.preempts {
             return without_preemption(add("not eligible due to preemptionPolicy=Never."));
         }
@@ -124,9 +127,11 @@ impl Scheduler {
         match self.best_victims(request, pod.priority, is_cacheable) {
             Ok((at, victims)) => {
                 let node = self.state.nodes.name[at.index()].clone();
-                Unschedulable { nominated: Some(node), victims, ..without_preemption(why) }
+                let count = victims.len();
+                let detail = format!("found a potential placement for pod on node {node}, preempting {count} victims");
+                Unschedulable { nominated: Some(node), victims, ..without_preemption(add(&detail)) }
             }
-            Err(detail) => Unschedulable { nominated: own.map(|_| Str::default()), ..without_preemption(add(&detail)) },
+            Err(detail) => without_nomination(add(&detail)),
         }
     }
 
@@ -175,10 +180,11 @@ impl Scheduler {
                         && (request.rules.is_empty()
                             || !passes_load_filters(state, at, request)
                             || state.relations.may_allow_after_preemption(&request.rules, at.index()));
-                // Skip nodes that lack a volume: evicting pods does not free volumes.
-                let no_volume = volume_binding::unbound_claims_rejection(state, at, request).is_some()
+                // Skip nodes that lack a volume or a feature: evicting pods provides neither.
+                let is_unresolvable = (volume_binding::unbound_claims_rejection(state, at, request).is_some()
+                    || !node_declared_features::passes(&state.nodes, at, &request.constraints))
                     && !plugins::rejection_reasons(state, at, request).iter().all(RejectionReason::is_resolvable);
-                if !helps || no_volume {
+                if !helps || is_unresolvable {
                     continue;
                 }
                 examined += 1;

@@ -3,9 +3,11 @@
 //! A claim takes the volume that names it, otherwise the smallest free one that fits, otherwise a new one.
 //! Source: kube-scheduler's `FindPodVolumes`, and `FindMatchingVolume` of component-helpers.
 
+use std::collections::BTreeMap;
+
 use knarr_value::Str;
 
-use super::objects::{Claim, Class, Volume};
+use super::objects::{Capacity, Claim, Class, Volume};
 use super::{Host, Volumes};
 use crate::attachments::ClaimName;
 use crate::reason::RejectionReason;
@@ -27,6 +29,27 @@ impl Volumes {
             chosen.push(volume);
         }
         Ok(chosen)
+    }
+
+    /// Returns, for each class, the percentage of its storage that the claims would use on a node. That storage is the
+    /// existing volumes that they get. If they get none, it is the capacity for new volumes.
+    pub fn utilization_by_class(&self, unbound: &[ClaimName], host: Host<'_>) -> Vec<i64> {
+        let chosen = self.choose_volumes(unbound, host).unwrap_or_default();
+        let provisions_all = chosen.iter().all(Option::is_none);
+        let mut bytes: BTreeMap<&Str, (i128, i128)> = BTreeMap::new();
+        for (claim, volume) in unbound.iter().filter_map(|key| self.claims.get(key)).zip(chosen) {
+            let size = if provisions_all {
+                self.check_provisioning(claim, host).ok().flatten().map(|found| found.total.unwrap_or(found.limit))
+            } else {
+                volume.and_then(|name| self.volumes.get(name)).map(|volume| volume.storage)
+            };
+            let Some(size) = size.map(|size| i128::from(size.as_i64_ceil())) else { continue };
+            let (requested, available) = bytes.entry(&claim.class).or_default();
+            *requested += i128::from(claim.size().as_i64_ceil());
+            *available = if provisions_all { size } else { *available + size };
+        }
+        let percent = |(requested, available): (i128, i128)| (requested * 100).checked_div(available).unwrap_or(100);
+        bytes.into_values().map(|each| percent(each).clamp(0, 100) as i64).collect()
     }
 
     /// The node for which the claim's volume is being provisioned. Ignored for classes without a provisioner: earlier
@@ -65,15 +88,17 @@ impl Volumes {
     }
 
     /// Whether the claim's class can create its volume for this node. Each claim is compared with the capacity by itself,
-    /// because only the driver knows how volumes add up.
-    fn check_provisioning(&self, claim: &Claim, host: Host<'_>) -> Result<(), RejectionReason> {
+    /// because only the driver knows how volumes add up. Returns that capacity, if the driver publishes any.
+    fn check_provisioning(&self, claim: &Claim, host: Host<'_>) -> Result<Option<&Capacity>, RejectionReason> {
         let can = |class: &&Class| class.has_provisioner() && host.matches(class.topologies.as_deref());
         let class = self.classes.get(&claim.class).filter(can).ok_or(RejectionReason::NoVolume)?;
-        let Some(size) = claim.storage.filter(|_| self.publishing.contains(&class.provisioner)) else { return Ok(()) };
+        let Some(size) = claim.storage.filter(|_| self.publishing.contains(&class.provisioner)) else {
+            return Ok(None);
+        };
         let is_here = |name: &Str| self.capacities.get(name).is_some_and(|each| host.matches(each.terms.as_deref()));
         self.capacity_index
             .find_smallest_fit(&claim.class, host, size, is_here)
-            .map(|_| ())
+            .map(|name| self.capacities.get(name))
             .ok_or(RejectionReason::NoStorage)
     }
 }

@@ -197,6 +197,8 @@ pub struct Capacity {
     pub terms: Option<Vec<NodeSelectorTerm>>,
     /// The largest volume that can be created.
     pub limit: Quantity,
+    /// The free storage in all, if the driver reports it.
+    pub total: Option<Quantity>,
 }
 
 impl Capacity {
@@ -210,6 +212,7 @@ impl Capacity {
             class: Str::from(object.str_at(&["storageClassName"])),
             terms: (!term.labels.is_empty()).then(|| vec![term]),
             limit: quantity_at(object, &["maximumVolumeSize"]).or_else(|| quantity_at(object, &["capacity"]))?,
+            total: quantity_at(object, &["capacity"]),
         })
     }
 }
