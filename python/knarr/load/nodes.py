@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any, Final
 
 from knarr import _core
+from knarr.agent.node.features import DECLARED_FEATURES
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
@@ -168,6 +169,7 @@ def _default_node(name: str, labels: Mapping[str, str]) -> Object:
             "capacity": {"cpu": "8", "memory": "32Gi", "ephemeral-storage": "100Gi", "pods": "110"},
             "addresses": [{"type": "Hostname", "address": name}],
             "conditions": [{"type": "Ready", "lastTransitionTime": now, "lastHeartbeatTime": now} | ready],
+            "declaredFeatures": list(DECLARED_FEATURES),
             "nodeInfo": {"containerRuntimeVersion": "hollow://1"},  # its metrics then come from annotations
         },
     }

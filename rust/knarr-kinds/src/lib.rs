@@ -23,9 +23,11 @@ mod config_data;
 mod daemon_set;
 mod definition;
 mod devices;
+mod disabled_fields;
 mod disruption_budget;
 mod endpoints;
 mod event;
+mod feature_levels;
 mod flow_control;
 mod ingress;
 mod job;
@@ -34,6 +36,7 @@ mod match_conditions;
 mod namespace;
 mod network_policy;
 mod node;
+mod node_features;
 mod pod;
 mod pod_security;
 mod priority_class;
@@ -45,6 +48,7 @@ mod service_account;
 mod service_cidr;
 mod stateful_set;
 mod storage;
+mod storage_migration;
 mod volume;
 mod volume_sources;
 mod webhook;
@@ -61,9 +65,11 @@ const FILES: &[&Natives] = &[
     &daemon_set::NATIVES,
     &definition::NATIVES,
     &devices::NATIVES,
+    &disabled_fields::NATIVES,
     &disruption_budget::NATIVES,
     &endpoints::NATIVES,
     &event::NATIVES,
+    &feature_levels::NATIVES,
     &flow_control::NATIVES,
     &ingress::NATIVES,
     &job::NATIVES,
@@ -72,6 +78,7 @@ const FILES: &[&Natives] = &[
     &namespace::NATIVES,
     &network_policy::NATIVES,
     &node::NATIVES,
+    &node_features::NATIVES,
     &pod::NATIVES,
     &pod_security::NATIVES,
     &priority_class::NATIVES,
@@ -83,6 +90,7 @@ const FILES: &[&Natives] = &[
     &service_cidr::NATIVES,
     &stateful_set::NATIVES,
     &storage::NATIVES,
+    &storage_migration::NATIVES,
     &volume::NATIVES,
     &volume_sources::NATIVES,
     &webhook::NATIVES,

@@ -1,17 +1,46 @@
 //! Graceful deletion of pods, and Bindings, which set a pod's node.
 
 use knarr_base::WallTime;
-use knarr_schema::behavior::{Behavior, Refusal};
+use knarr_pod::NodeFeatures;
+use knarr_schema::behavior::{Behavior, Cluster, Refusal};
 use knarr_schema::error::quote;
 use knarr_schema::metadata;
 use knarr_value::{Map, TypeTable, Value, value};
 
+use crate::node_features::old_agent_objection;
+
+/// The labels that a pod gets from its node.
+const TOPOLOGY_LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
 const SPEC: &str = "io.k8s.api.core.v1.PodSpec";
 const STATUS: &str = "io.k8s.api.core.v1.PodStatus";
 
 pub struct PodBehavior;
 
 impl Behavior for PodBehavior {
+    /// Copies the node's topology labels to a Binding, or to a new pod that names its node (PodTopologyLabels).
+    fn mutate(&self, cluster: &dyn Cluster, new: &mut Value, old: Option<&Value>, subresource: &str, _: WallTime) {
+        let node = match subresource {
+            "" if old.is_none() => new.str_at(&["spec", "nodeName"]),
+            "binding" if new.str_at(&["target", "kind"]) == "Node" => new.str_at(&["target", "name"]),
+            _ => "",
+        };
+        if !node.is_empty() {
+            for (key, value) in cluster.labels("nodes", node, &TOPOLOGY_LABELS) {
+                new.set_path(&["metadata", "labels", key.as_str()], value);
+            }
+        }
+    }
+
+    /// Refuses a binding to an old agent that lacks a feature. The Node is parsed only if the pod needs one.
+    fn validate_parent(&self, cluster: &dyn Cluster, pod: &Value) -> Result<(), Refusal> {
+        let required = pod.get("spec").map(NodeFeatures::required_to_run).unwrap_or_default();
+        if required.is_empty() {
+            return Ok(());
+        }
+        let node = cluster.object("nodes", pod.str_at(&["spec", "nodeName"]));
+        node.and_then(|node| old_agent_objection(required, &node)).map_or(Ok(()), |why| Err(Refusal::Conflict(why)))
+    }
+
     /// Chooses the grace period, like CheckGracefulDelete. An unscheduled or finished pod gets none.
     fn grace_seconds(&self, pod: &Value, asked: Option<i64>) -> Option<i64> {
         let unscheduled = pod.str_at(&["spec", "nodeName"]).is_empty();
@@ -24,9 +53,8 @@ impl Behavior for PodBehavior {
         Some(if seconds < 0 { 1 } else { seconds })
     }
 
-    /// Binds a pod: sets its node, the Binding's annotations, and PodScheduled (BindingREST.setPodNodeAndMetadata). The
-    /// nominated node and managedFields do not change. The Binding's labels are not copied, because
-    /// PodTopologyLabelsAdmission is alpha in 1.34.
+    /// Binds a pod: sets its node, the Binding's labels and annotations, and PodScheduled, and clears its nominated
+    /// node (BindingREST.setPodNodeAndMetadata). Its managedFields do not change.
     fn create_subresource(
         &self,
         subresource: &str,
@@ -73,10 +101,13 @@ impl Behavior for PodBehavior {
             return Err(Refusal::Conflict(why));
         }
         metadata::insert_in_order(types, SPEC, pod.make_map().entry("spec").make_map(), "nodeName", node);
-        let annotations = binding.path(&["metadata", "annotations"]).and_then(Value::as_map);
-        for (key, value) in annotations.into_iter().flat_map(Map::iter) {
-            pod.set_path(&["metadata", "annotations", key], value.clone());
+        for field in ["labels", "annotations"] {
+            let entries = binding.path(&["metadata", field]).and_then(Value::as_map);
+            for (key, value) in entries.into_iter().flat_map(Map::iter) {
+                pod.set_path(&["metadata", field, key], value.clone());
+            }
         }
+        pod.remove_path(&["status", "nominatedNodeName"]);
         mark_scheduled(types, pod.make_map().entry("status").make_map(), now);
         Ok(())
     }

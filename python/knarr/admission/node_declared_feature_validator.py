@@ -1,0 +1,6 @@
+"""NodeDeclaredFeatureValidator: refuses a resize that the pod's node cannot apply, and a pod that an old agent would
+start wrongly."""
+
+from knarr.declare import Plugin
+
+PLUGIN = Plugin("NodeDeclaredFeatureValidator", order=87, resources=frozenset({"/pods"}), reads=("nodes",))

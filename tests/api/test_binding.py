@@ -1,0 +1,172 @@
+"""Goal: a pod gets its node's topology labels, and stays off a node that lacks one of its features, however it comes to
+that node. Method: a server with its scheduler, and Node objects as old agents and kubelets write them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from knarr import Cluster
+from knarr.errors import Conflict, Forbidden
+from knarr.kits.api_level import KUBERNETES
+from knarr.sdk.sync import SyncClient
+
+from tests.support.polling import eventually
+
+Object = dict[str, Any]
+PODS, MERGE = "/api/v1/namespaces/default/pods", "application/strategic-merge-patch+json"
+TOPOLOGY = {"topology.kubernetes.io/zone": "z", "topology.kubernetes.io/region": "r"}
+OLD_AGENT = {"nodeInfo": {"kubeletVersion": "v1.34.2"}}
+CONTAINER = {"name": "c", "image": "i"}
+FROM_FILE = {"env": [{"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": "v", "path": "p", "key": "A"}}}]}
+SCRATCH = [{"name": "v", "emptyDir": {}}]
+
+
+def projected(**source: Object) -> Object:
+    return {"volumes": [{"name": "v", "projected": {"sources": [source]}}]}
+
+
+FEATURES = {
+    "ClusterTrustBundleProjection": projected(clusterTrustBundle={"name": "b", "path": "p"}),
+    "ContainerRestartRules": {"containers": [CONTAINER | {"restartPolicy": "Never"}]},
+    "EnvFiles": {"containers": [CONTAINER | FROM_FILE], "volumes": SCRATCH},
+    "HostnameOverride": {"hostnameOverride": "h"},
+    "ImageVolume": {"volumes": [{"name": "v", "image": {"reference": "i"}}]},
+    "PodCertificateRequest": projected(
+        podCertificate={"signerName": "a.b/c", "keyType": "ED25519", "credentialBundlePath": "p"}
+    ),
+    "UserNamespacesSupport": {"hostUsers": False},
+}
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster(controllers=()) as running:
+        yield running
+
+
+@pytest.fixture
+def api(cluster: Cluster) -> SyncClient:
+    return cluster.client
+
+
+def add_node(api: SyncClient, **status: Any) -> str:
+    status["capacity"] = {"cpu": "8", "memory": "8Gi", "pods": "99"}
+    node = {"metadata": {"generateName": "n", "labels": TOPOLOGY | {"other": "x"}}, "status": status}
+    return api.http.call("POST", "/api/v1/nodes", body=node)["metadata"]["name"]
+
+
+def add_pod(api: SyncClient, **spec: Any) -> str:
+    spec = {"containers": [CONTAINER], "schedulerName": "none", "tolerations": [{"operator": "Exists"}]} | spec
+    return api.http.call("POST", PODS, body={"metadata": {"generateName": "p"}, "spec": spec})["metadata"]["name"]
+
+
+def schedule_on(api: SyncClient, node: str, **spec: Any) -> str:
+    terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
+    return add_pod(api, schedulerName="default-scheduler", affinity=affinity, **spec)
+
+
+def bind(api: SyncClient, pod: str, node: str, **metadata: Any) -> None:
+    binding = {"metadata": {"name": pod} | metadata, "target": {"kind": "Node", "name": node}}
+    api.http.call("POST", f"{PODS}/{pod}/binding", body=binding)
+
+
+def patch(api: SyncClient, path: str, **body: Any) -> Object:
+    return api.http.call("PATCH", path, body=body, content_type=MERGE)
+
+
+def wait_for_node(api: SyncClient, pod: str, node: str) -> None:
+    eventually(lambda: api.get("pod", pod)["spec"].get("nodeName") == node)
+
+
+def test_a_pod_gets_the_zone_and_region_of_its_node(api: SyncClient) -> None:
+    node = add_node(api)
+    named, scheduled, bound = add_pod(api, nodeName=node), schedule_on(api, node), add_pod(api)
+    bind(api, bound, node, labels={"topology.kubernetes.io/zone": "wrong", "z": "own"})
+    wait_for_node(api, scheduled, node)
+    for name, labels in ((named, TOPOLOGY), (scheduled, TOPOLOGY), (bound, TOPOLOGY | {"z": "own"})):
+        pod = api.http.call("GET", f"{PODS}/{name}")
+        assert pod["metadata"]["labels"] == labels
+        assert api.http.call("PUT", f"{PODS}/{name}", body=pod) == pod
+    assert "labels" not in api.get("pod", add_pod(api, nodeName="unknown"))["metadata"]
+
+
+def test_a_binding_clears_the_nominated_node(api: SyncClient) -> None:
+    pod = add_pod(api)
+    assert patch(api, f"{PODS}/{pod}/status", status={"nominatedNodeName": "a"})["status"]["nominatedNodeName"] == "a"
+    bind(api, pod, "b")
+    assert "nominatedNodeName" not in api.get("pod", pod)["status"]
+
+
+def test_a_pod_that_waits_for_its_volume_shows_the_chosen_node(api: SyncClient) -> None:
+    named, node = {"metadata": {"name": "late"}}, add_node(api)
+    waits = {"provisioner": "a.b", "volumeBindingMode": "WaitForFirstConsumer"}
+    api.create({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass"} | named | waits)
+    spec = {"storageClassName": "late", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1"}}}
+    api.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": spec} | named)
+    pod = schedule_on(api, node, volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "late"}}])
+    eventually(lambda: api.get("pod", pod)["status"].get("nominatedNodeName") == node)
+    api.delete("node", node)
+    eventually(lambda: "nominatedNodeName" not in api.get("pod", pod)["status"])
+
+
+@pytest.mark.parametrize("feature", FEATURES)
+def test_a_pod_stays_off_an_old_agent_until_its_upgrade(api: SyncClient, feature: str) -> None:
+    node, spec = add_node(api, **OLD_AGENT), FEATURES[feature]
+    why = f'pod requires features {feature} which are not available on node "{node}"; upgrade that node'
+    with pytest.raises(Forbidden, match=why):
+        add_pod(api, nodeName=node, **spec)
+    unbound = add_pod(api, **spec)
+    with pytest.raises(Conflict, match=why):
+        bind(api, unbound, node)
+    pod = schedule_on(api, node, **spec)
+    eventually(lambda: "1 node(s) didn't match Pod's required features" in str(api.get("pod", pod)["status"]))
+    patch(api, f"/api/v1/nodes/{node}/status", status={"nodeInfo": {"kubeletVersion": f"v{KUBERNETES}"}})
+    wait_for_node(api, pod, node)
+
+
+def test_an_old_agent_gets_sidecars_but_no_debug_container_with_an_env_file(api: SyncClient) -> None:
+    node, sidecar = add_node(api, **OLD_AGENT), CONTAINER | {"name": "s", "restartPolicy": "Always"}
+    pod = schedule_on(api, node, initContainers=[sidecar], volumes=SCRATCH)
+    wait_for_node(api, pod, node)
+    with pytest.raises(Forbidden, match="requires features EnvFiles"):
+        patch(
+            api,
+            f"{PODS}/{pod}/ephemeralcontainers",
+            spec={"ephemeralContainers": [CONTAINER | FROM_FILE | {"name": "e"}]},
+        )
+
+
+def test_kubelets_and_hollow_nodes_are_not_taken_for_old_agents(cluster: Cluster, api: SyncClient) -> None:
+    kubelet, [hollow] = add_node(api, **OLD_AGENT, runtimeHandlers=[{"name": "runc"}]), cluster.add_nodes(1)
+    wait_for_node(api, schedule_on(api, kubelet, **FEATURES["ImageVolume"]), kubelet)
+    rules = [{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [1]}}]
+    containers = [CONTAINER | {"restartPolicy": "Never", "restartPolicyRules": rules}]
+    wait_for_node(api, schedule_on(api, hollow, containers=containers), hollow)
+
+
+def cpu(amount: str) -> Object:
+    return {"resources": {"requests": {"cpu": amount}}}
+
+
+@pytest.mark.parametrize(
+    ("feature", "status", "change"),
+    [
+        ("InPlacePodLevelResourcesVerticalScaling", {}, cpu("4")),
+        ("InPlacePodVerticalScalingInitContainers", {}, {"initContainers": [{"name": "init"} | cpu("2")]}),
+        ("InPlacePodLevelResourcesVerticalScaling", OLD_AGENT, {"containers": [{"name": "c"} | cpu("2")]}),
+    ],
+)
+def test_a_resize_needs_a_node_that_declares_it(api: SyncClient, feature: str, status: Object, change: Object) -> None:
+    node, container = add_node(api, **status), CONTAINER | cpu("1")
+    pod = add_pod(api, nodeName=node, containers=[container], initContainers=[container | {"name": "init"}], **cpu("3"))
+    with pytest.raises(Forbidden, match=f"pod update requires features {feature} which are not available on node"):
+        patch(api, f"{PODS}/{pod}/resize", spec=change)
+    patch(
+        api,
+        f"/api/v1/nodes/{node}/status",
+        status={"declaredFeatures": [feature], "nodeInfo": {"kubeletVersion": f"v{KUBERNETES}"}},
+    )
+    assert patch(api, f"{PODS}/{pod}/resize", spec=change)["metadata"]["generation"] == 2
