@@ -1,4 +1,4 @@
-"""The common parts of device claims and classes. The expressions that select devices are stored unchanged, for the
+"""The common parts of the kinds for devices. The expressions that select devices are stored unchanged, for the
 component that allocates devices."""
 
 from knarr.api._shared.shorthands import fail_at, if_present
@@ -9,6 +9,8 @@ from knarr.declare.rules import (
     apply,
     at,
     at_most,
+    count_of,
+    entries,
     fail,
     first,
     is_set,
@@ -30,16 +32,45 @@ _EMPTY = (
     "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}"
 )
 _EXPRESSION = when(is_set(), at_most(_EXPRESSION_MAX), otherwise=[fail("invalid", _EMPTY, value="")])
-_EFFECTS = ("NoExecute", "NoSchedule")
+_EFFECTS = ("NoExecute", "NoSchedule", "None")
+
+
+def within_limit(path: str, limit: int, *rules: Node) -> Node:
+    """Report a list or map with more than `limit` entries, and apply `rules` to any other."""
+    return at(path, when(entries(".", limit + 1), at_most(limit), otherwise=rules))
 
 
 def bounded_list(path: str, limit: int, *rules: Node, key: str = "") -> Node:
     """Validate a list of at most `limit` items. If `key` is given, that field must be unique."""
-    return at(path, at("[*]", *rules), at_most(limit), *((unique(key, report=key),) if key else ()))
+    return within_limit(path, limit, at("[*]", *rules), *((unique(key, show="item"),) if key else ()))
 
 
 #: A list of references to requests, by name.
-REQUESTS = at("requests", at("[*]", native("deviceRequestRef")), at_most(32), unique())
+REQUESTS = within_limit("requests", 32, at("[*]", native("deviceRequestRef")), unique())
+
+LABEL_NAME = at("name", text("dns1123Label", empty=True))
+
+TAINT = (
+    at("key", text("qualifiedName", empty=True)),
+    at("value", text("labelValue")),
+    at("effect", one_of(*_EFFECTS, required=True)),
+)
+
+
+def _binding_conditions(field: str, other: str) -> tuple[Node, ...]:
+    missing = fail("invalid", f"{field} are required to use {other}", value_at="nothing")
+    return (
+        bounded_list(field, 4, text("qualifiedName", empty=True)),
+        at(field, unique()),
+        when(all_of(is_unset(field), is_set(other)), at(field, missing)),
+    )
+
+
+BINDING_CONDITIONS = (
+    *_binding_conditions("bindingConditions", "bindingFailureConditions"),
+    *_binding_conditions("bindingFailureConditions", "bindingConditions"),
+    native("deviceBindingOverlap"),
+)
 
 SELECTORS = bounded_list("selectors", 32, at("cel", first(required(pointer=True), at("expression", _EXPRESSION))))
 
@@ -47,7 +78,7 @@ SELECTORS = bounded_list("selectors", 32, at("cel", first(required(pointer=True)
 CONFIGURATION = at(
     "opaque",
     required(pointer=True),
-    when(is_set(pointer=True), at("driver", native("driverName")), at("parameters", native("deviceParameters"))),
+    when(is_set(pointer=True), at("driver", native("deviceDriver")), at("parameters", native("deviceParameters"))),
 )
 
 TOLERATION = TypeRules(
@@ -82,7 +113,6 @@ def _count_defaults(type_: str) -> TypeRules:
 DEVICES = TypeRules(
     "RequestedDevices",
     rules=(
-        at("deviceClassName", name()),
         SELECTORS,
         when(
             all_of(is_value("allocationMode", "All"), is_set("count", pointer=True)),
@@ -99,39 +129,31 @@ DEVICES = TypeRules(
 )
 
 _EXACTLY_ONE = "exactly one of `exactly` or `firstAvailable` is required"
+_NO_ATTRIBUTE = 'exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set'
+_ATTRIBUTES = ("matchAttribute", "distinctAttribute")
+
+_REQUEST = first(
+    when(all_of(is_unset("exactly", pointer=True), is_unset("firstAvailable")), fail("required", _EXACTLY_ONE)),
+    when(
+        all_of(is_set("exactly", pointer=True), is_set("firstAvailable")),
+        fail("invalid", f"{_EXACTLY_ONE}, but multiple fields are set", value_at="nothing"),
+    ),
+    if_present("exactly", at("deviceClassName", name()), apply("RequestedDevices")),
+    bounded_list(
+        "firstAvailable", 8, LABEL_NAME, at("deviceClassName", name("longName")), apply("RequestedDevices"), key="name"
+    ),
+)
 
 CLAIM = TypeRules(
     "DeviceClaim",
     rules=(
-        bounded_list(
-            "requests",
-            32,
-            at("name", text("dns1123Label", empty=True)),
-            at("firstAvailable", when(is_set(), at_most(8), unique("name", report="name"))),
-            at("firstAvailable[*]", at("name", text("dns1123Label", empty=True)), apply("RequestedDevices")),
-            if_present("exactly", apply("RequestedDevices")),
-            when(all_of(is_unset("exactly", pointer=True), is_unset("firstAvailable")), fail("required", _EXACTLY_ONE)),
-            when(
-                all_of(is_set("exactly", pointer=True), is_set("firstAvailable")),
-                fail("invalid", f"{_EXACTLY_ONE}, but multiple fields are set", value_at="nothing"),
-            ),
-            key="name",
-        ),
+        bounded_list("requests", 32, LABEL_NAME, _REQUEST, key="name"),
         bounded_list(
             "constraints",
             32,
             REQUESTS,
-            when(
-                is_set("matchAttribute", pointer=True),
-                at("matchAttribute", native("deviceAttributeName", full=True)),
-                otherwise=[
-                    when(
-                        is_set("distinctAttribute", pointer=True),
-                        at("distinctAttribute", native("deviceAttributeName", full=True)),
-                        otherwise=[fail_at("matchAttribute", "required")],
-                    )
-                ],
-            ),
+            *(if_present(field, native("deviceAttributeName", full=True)) for field in _ATTRIBUTES),
+            when(count_of(_ATTRIBUTES, 1), otherwise=[fail("required", _NO_ATTRIBUTE)]),
         ),
         bounded_list("config", 32, REQUESTS, CONFIGURATION),
     ),
