@@ -11,7 +11,7 @@ use super::Level;
 use crate::{list, text};
 
 /// The newest version (1.x) in which a check was added or changed.
-const NEWEST_MINOR: u32 = 34;
+const NEWEST_MINOR: u32 = 37;
 
 /// A failed check, with a short reason and details.
 pub struct Violation {
@@ -53,13 +53,14 @@ const CHECKS: &[SecurityCheck] = &[
     baseline_check("hostPorts", check_host_ports),
     SecurityCheck { since: 34, ..baseline_check("probeHosts", check_probe_hosts) },
     baseline_check("privileged", check_privileged),
-    baseline_check("procMount", check_proc_mount),
+    baseline_check("procMount", check_proc_mount_with_host_users),
     baseline_check("seLinuxOptions", check_se_linux),
     baseline_check("seccompProfile", check_seccomp),
     baseline_check("sysctls", check_sysctls),
     baseline_check("windowsHostProcess", check_windows_host_process),
     restricted_check("allowPrivilegeEscalation", 8, "", check_privilege_escalation),
     restricted_check("noCapabilities", 22, "capabilities", check_capabilities_dropped),
+    restricted_check("defaultProcMount", 35, "procMount", check_proc_mount),
     restricted_check("volumes", 0, "hostPathVolumes", check_volumes),
     restricted_check("runAsNonRoot", 0, "", check_run_as_non_root),
     restricted_check("runAsUser", 23, "", check_run_as_user),
@@ -88,6 +89,11 @@ impl<'v> PodUnderCheck<'v> {
     /// The names of the containers for which a condition holds.
     fn containers_where(self, condition: &dyn Fn(&Value) -> bool) -> Vec<&'v str> {
         self.containers().filter(|container| condition(container)).map(|container| text(container, "name")).collect()
+    }
+
+    /// Whether the pod has a user namespace, and this version of the standards allows more for such pods.
+    fn has_own_users(self, version: u32) -> bool {
+        version >= 35 && self.spec.get("hostUsers").and_then(Value::as_bool) == Some(false)
     }
 
     fn is_windows_pod(self) -> bool {
@@ -261,6 +267,10 @@ fn check_privileged(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     new_violation("privileged", format!("{} must not set securityContext.privileged=true", describe_containers(&names)))
 }
 
+fn check_proc_mount_with_host_users(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
+    check_proc_mount(pod, version).filter(|_| !pod.has_own_users(version))
+}
+
 fn check_proc_mount(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     fn forbidden_value(container: &Value) -> Option<&str> {
         security_context_field(container, "procMount").as_str().filter(|kind| *kind != "Default")
@@ -366,6 +376,8 @@ fn check_sysctls(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
         ("net.ipv4.tcp_keepalive_probes", 29),
         ("net.ipv4.tcp_rmem", 32),
         ("net.ipv4.tcp_wmem", 32),
+        ("net.ipv4.tcp_slow_start_after_idle", 37),
+        ("net.ipv4.tcp_notsent_lowat", 37),
     ];
     let is_allowed = |name: &str| ALLOWED.iter().any(|(known, since)| *known == name && *since <= version);
     let set = security_context_field(pod.spec, "sysctls").items();
@@ -440,8 +452,11 @@ fn check_volumes(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     new_violation("restricted volume types", format!("{volumes} {names} {verb} {noun} {}", join_quoted(kinds)))
 }
 
-fn check_run_as_non_root(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
+fn check_run_as_non_root(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
     const REASON: &str = "runAsNonRoot != true";
+    if pod.has_own_users(version) {
+        return None;
+    }
     let runs_as_non_root = |holder: &Value| security_context_field(holder, "runAsNonRoot").as_bool();
     let setters = describe_pod_and_containers(
         runs_as_non_root(pod.spec) == Some(false),
@@ -457,7 +472,10 @@ fn check_run_as_non_root(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
     new_violation(REASON, format!("pod or {} must set securityContext.runAsNonRoot=true", describe_containers(&unset)))
 }
 
-fn check_run_as_user(pod: PodUnderCheck<'_>, _: u32) -> Option<Violation> {
+fn check_run_as_user(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> {
+    if pod.has_own_users(version) {
+        return None;
+    }
     let is_root = |holder: &Value| security_context_field(holder, "runAsUser").as_i64() == Some(0);
     let setters = describe_pod_and_containers(is_root(pod.spec), &pod.containers_where(&is_root));
     if setters.is_empty() { None } else { new_violation("runAsUser=0", format!("{setters} must not set runAsUser=0")) }
@@ -479,4 +497,37 @@ fn check_seccomp_set(pod: PodUnderCheck<'_>, version: u32) -> Option<Violation> 
         describe_containers(&unset)
     );
     new_violation("seccompProfile", detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use knarr_value::value;
+
+    use super::*;
+
+    #[test]
+    fn newer_versions_allow_more_sysctls_and_root_in_a_user_namespace() {
+        let mut pod = value!({ "spec": {
+            "hostUsers": false,
+            "securityContext": {
+                "runAsUser": 0,
+                "seccompProfile": { "type": "RuntimeDefault" },
+                "sysctls": [{ "name": "net.ipv4.tcp_notsent_lowat" }, { "name": "net.ipv4.tcp_slow_start_after_idle" }]
+            },
+            "containers": [{ "name": "c", "securityContext": {
+                "procMount": "Unmasked", "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] }
+            } }]
+        } });
+        let reasons = |pod: &Value, level, version| -> Vec<String> {
+            violations(pod, level, version).into_iter().map(|each| each.reason).collect()
+        };
+        let (sysctls, non_root, root) = ("forbidden sysctls", "runAsNonRoot != true", "runAsUser=0");
+        assert_eq!(reasons(&pod, Level::Restricted, Some(34)), ["procMount", sysctls, non_root, root]);
+        assert_eq!(reasons(&pod, Level::Restricted, Some(35)), [sysctls, "procMount"]);
+        assert_eq!(reasons(&pod, Level::Baseline, Some(36)), [sysctls]);
+        assert!(reasons(&pod, Level::Baseline, None).is_empty());
+        pod.set_path(&["spec", "hostUsers"], true);
+        assert_eq!(reasons(&pod, Level::Restricted, None), ["procMount", non_root, root]);
+        assert_eq!(reasons(&pod, Level::Baseline, None), ["procMount"]);
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! pod-security.kubernetes.io/enforce: baseline            refuses pods that violate this level
-//! pod-security.kubernetes.io/enforce-version: v1.34       with the checks of this version; default: the newest
+//! pod-security.kubernetes.io/enforce-version: v1.30       with the checks of this version; default: the newest
 //! pod-security.kubernetes.io/warn: restricted             warns whoever creates such pods or templates
 //! pod-security.kubernetes.io/audit: restricted            notes violations in the audit event
 //! ```
