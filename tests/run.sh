@@ -39,9 +39,8 @@ kubernetes=$(kubernetes_version)
 GO_MODULES="$(printf "k8s.io/%s@v0.${kubernetes#1.} " api apimachinery apiextensions-apiserver kube-aggregator metrics)k8s.io/kubernetes@v$kubernetes"
 CLUSTER_PROGRAMS='victoria-logs fluentforward'
 [ -n "${KUBECTL:-}" ] || CLUSTER_PROGRAMS="kubectl $CLUSTER_PROGRAMS"
-[ -n "${KUBE_SCHEDULER:-}" ] || CLUSTER_PROGRAMS="kube-scheduler $CLUSTER_PROGRAMS"
-# Without micromamba, the tests of S3 are skipped.
-! command -v micromamba >/dev/null || CLUSTER_PROGRAMS="weed $CLUSTER_PROGRAMS"
+# Without micromamba, the tests of S3 and of a stock kube-scheduler are skipped.
+! command -v micromamba >/dev/null || CLUSTER_PROGRAMS="weed prebuilt-kube-scheduler $CLUSTER_PROGRAMS"
 
 # is_selected STAGE ...: whether one of them will run
 is_selected() {

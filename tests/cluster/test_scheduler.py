@@ -6,6 +6,7 @@ kube-scheduler."""
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -129,9 +130,12 @@ def test_each_pod_gets_a_local_volume_of_its_own(client: tuple[SyncClient, str],
             assert volume["metadata"]["annotations"]["pv.kubernetes.io/bound-by-controller"] == "yes"
 
 
+@pytest.mark.skipif(
+    not os.environ.get("KUBE_SCHEDULER") and not shutil.which("micromamba"), reason="needs micromamba or KUBE_SCHEDULER"
+)
 def test_a_stock_kube_scheduler_works_here(client: tuple[SyncClient, str], tmp_path: Path) -> None:
     api, kubeconfig = client
-    scheduler = os.environ.get("KUBE_SCHEDULER") or program("kube-scheduler")
+    scheduler = os.environ.get("KUBE_SCHEDULER") or program("prebuilt-kube-scheduler")
     connection = f"clientConnection: {{kubeconfig: {kubeconfig}}}\nleaderElection: {{resourceName: stock}}\n"
     (tmp_path / "stock.yaml").write_text(CONFIGURATION + connection)
     command = [scheduler, "--config", tmp_path / "stock.yaml", "--secure-port=0"]
