@@ -11,6 +11,8 @@ from bench.harness import main as benchmarks
 
 GENERATORS = {
     "schema": ("tools.gen_schema", "the tables of Kubernetes' API types, from its Go sources"),
+    "gates": ("tools.gen_gates", "the page of feature gates, and the fields of those that are off"),
+    "policy": ("tools.gen_policy", "the bootstrap roles and bindings, from Kubernetes' Go sources"),
     "cri": ("tools.gen_cri", "the messages of the container runtime interface, from proto/"),
     "csi": ("tools.gen_csi", "the messages of CSI drivers and their registration"),
     "containerd": ("tools.gen_containerd", "the client of containerd's API, from proto/containerd/"),

@@ -13,7 +13,7 @@ from knarr._released import accepts_legacy_signature
 from knarr.api.scheduling_k8s_io.v1 import priorityclass
 from knarr.apiserver.bootstrap import flow, policy
 from knarr.apiserver.local import Local
-from knarr.errors import AlreadyExists
+from knarr.errors import AlreadyExists, Conflict
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
@@ -42,7 +42,7 @@ def _ensure_and_publish(local: Local, service_address: str, dns_address: str, ma
 def ensure(local: Local, services: IPv4Network | IPv6Network, port: int) -> None:
     """Create the missing objects. `services` is the Service range, and `port` is the masters' API port."""
     _ensure_defaults(local)
-    create_missing(local, service_range(services))
+    _ensure_service_range(local, services)
     create_missing(local, kubernetes_service(str(services[1]), port))
     create_missing(local, dns_service(str(services[10])))
 
@@ -130,6 +130,15 @@ def add_missing_entries(found: Object, wanted: Object) -> Object | None:
     # Items of a list have no apiVersion and kind.
     type_meta = {key: wanted[key] for key in ("apiVersion", "kind")}
     return found | type_meta | {field: [*(found.get(field) or []), *missing]}
+
+
+def _ensure_service_range(local: Local, services: IPv4Network | IPv6Network) -> None:
+    wanted = service_range(services)
+    create_missing(local, wanted)
+    found = local.get(wanted)
+    if found is not None and not found.get("status"):
+        with contextlib.suppress(Conflict):  # The controller also marks the range as ready.
+            local.update(found | {"status": wanted["status"]}, "status")
 
 
 def service_range(services: IPv4Network | IPv6Network) -> Object:

@@ -1,11 +1,10 @@
-"""Reads the bootstrap roles and bindings from `policy.txt`. They come from `kubectl get` of a Kubernetes 1.34
-control plane; those named `knarr:` are knarr's own.
+"""Reads the bootstrap roles and bindings from `policy.txt`. It has Kubernetes' own, and then knarr's.
 
-    role NAME [LABEL=VALUE ...] [<- LABEL=VALUE]     a ClusterRole, or NAMESPACE/NAME a Role
-                                                     `<-`: aggregates the roles with this label
-      VERBS GROUPS RESOURCES [NAMES]                 a rule; `core` is the core group
-      VERBS /PATHS                                   a rule for non-resource URLs
-    bind NAME KIND:ROLE SUBJECT ...                  SUBJECT: User:NAME, Group:NAME, ServiceAccount:NAMESPACE/NAME
+role NAME [LABEL=VALUE ...] [<- LABEL=VALUE]     a ClusterRole, or NAMESPACE/NAME a Role
+                                                 `<-`: aggregates the roles with this label
+  VERBS GROUPS RESOURCES [NAMES]                 a rule; `core` is the core group
+  VERBS /PATHS                                   a rule for non-resource URLs
+bind NAME KIND:ROLE SUBJECT ...                  SUBJECT: User:NAME, Group:NAME, ServiceAccount:NAMESPACE/NAME
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ AUTOUPDATE = "rbac.authorization.kubernetes.io/autoupdate"
 
 
 def objects() -> list[Object]:
-    """Every role and binding as an object, roles first."""
+    """Every role and binding as an object. A role precedes its bindings."""
     text = package_file("apiserver/bootstrap/policy.txt").read_text()
     found: list[Object] = []
     for line in text.splitlines():
