@@ -68,6 +68,23 @@ def ensure(target: Target, path: str, name: str, **fields: Any) -> None:
     assert response.code in (201, 409), response.body
 
 
+def grant(target: Target, user: str, *rules: Object) -> None:
+    """Give a user these rules in the whole cluster, and wait until they apply."""
+    verb = rules[-1]["verbs"][0]
+    name = f"{user}-{verb}"
+    ensure(target, f"{RBAC}/clusterroles", name, rules=rules)
+    role, subjects = {"kind": "ClusterRole", "name": name}, [{"kind": "User", "name": user}]
+    ensure(target, f"{RBAC}/clusterrolebindings", name, roleRef=role, subjects=subjects)
+    review = ("POST /apis/authorization.k8s.io/v1/selfsubjectrulesreviews", {"spec": {"namespace": "a"}})
+    eventually(lambda: rules[-1] in send(target, user, *review).json()["status"]["resourceRules"])
+
+
+def pod_token(target: Target) -> str:
+    """A token of the pod a/mine."""
+    spec = {"boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "mine"}}
+    return str(target.post("/api/v1/namespaces/a/serviceaccounts/mine/token", {"spec": spec})["status"]["token"])
+
+
 def populate(target: Target) -> None:
     _define_things(target)
     for namespace in "ab":

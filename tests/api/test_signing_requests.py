@@ -92,6 +92,13 @@ def test_an_approval_is_one_true_condition(shared: Target, statuses: list[str], 
     assert send(shared, "", f"PATCH {CSRS}/pending/status", body).code == 422
 
 
+def test_a_request_is_not_both_approved_and_denied(shared: Target) -> None:
+    ensure(shared, CSRS, "pending", spec=spec_of(ADA))
+    body = {"status": {"conditions": [APPROVED, APPROVED | {"type": "Denied"}]}}
+    ending = 'must specify at most one of: `conditions[{"type": "Approved"}]`, `conditions[{"type": "Denied"}]`'
+    assert send(shared, "", f"PATCH {CSRS}/pending/approval", body).message.endswith(ending)
+
+
 def test_only_the_approval_changes_a_decision(shared: Target) -> None:
     ensure(shared, CSRS, "approved", spec=spec_of(ADA))
     first = APPROVED | {"reason": "first", "lastTransitionTime": "2020-01-01T00:00:00Z"}

@@ -71,7 +71,9 @@ def published(master: Cluster) -> dict[str, int]:
 
     extension = data("kube-system", "configmaps", "extension-apiserver-authentication")
     info = re.search(r"authority-data: (\S+)", data("kube-public", "configmaps", "cluster-info")["kubeconfig"])[1]
+    trusted = master.http("GET", "/apis/certificates.k8s.io/v1/clustertrustbundles")[1]["items"]
     bundles = {
+        "trusted": "".join(each["spec"]["trustBundle"] for each in trusted),
         "root": data("default", "configmaps", "kube-root-ca.crt")["ca.crt"],
         "secret": base64.b64decode(data("default", "secrets", "permanent")["ca.crt"]).decode(),
         "info": base64.b64decode(info).decode(),

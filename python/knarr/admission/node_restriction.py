@@ -1,5 +1,5 @@
-"""NodeRestriction: a kubelet may write only its own Node and Lease and the status of its pods, and get tokens only
-for these pods."""
+"""NodeRestriction: a kubelet may write only its own Node and Lease and the status of its pods, and get tokens and
+certificates only for these pods."""
 
 from knarr.declare import Plugin
 
@@ -12,10 +12,11 @@ PLUGIN = Plugin(
             "/nodes",
             "/serviceaccounts",
             "/persistentvolumeclaims",
+            "certificates.k8s.io/podcertificaterequests",
             "coordination.k8s.io/leases",
             "storage.k8s.io/csinodes",
             "resource.k8s.io/resourceslices",
         }
     ),
-    reads=("nodes", "pods"),
+    reads=("nodes", "pods", "serviceaccounts"),
 )

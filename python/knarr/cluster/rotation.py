@@ -145,6 +145,11 @@ def _objects_behind(config: Config, state: Rotation) -> Iterator[Laggard]:
             is_current = (item.get("data") or {}).get("ca.crt") == "".join(state.authorities)
             if not is_current and item["metadata"]["namespace"] not in ending:
                 yield Laggard("ConfigMap", name(item), "is not updated")
+        with suppress(NotFound):  # The kind is served only once all masters know it.
+            selector = "spec.signerName=kubernetes.io/kube-apiserver-serving"
+            for item in _list_all(config, "/apis/certificates.k8s.io/v1/clustertrustbundles", fieldSelector=selector):
+                if item["spec"]["trustBundle"] != "".join(state.authorities):
+                    yield Laggard("ClusterTrustBundle", item["metadata"]["name"], "is not replaced")
     if old := state.old_token_keys:
         for item in _list_all(config, "/api/v1/secrets", fieldSelector="type=kubernetes.io/service-account-token"):
             if key_id_of_secret((item.get("data") or {}).get("token")) in old:

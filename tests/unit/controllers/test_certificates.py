@@ -97,8 +97,11 @@ def test_an_approval_with_status_false_is_not_signed() -> None:
     assert "certificate" not in decide(w, "Approved", "False")
 
 
-@pytest.mark.parametrize(("signer", "minutes", "kept"), [("a.b/c", 9999, True), (CLIENT, 9, True), (CLIENT, 11, False)])
-def test_an_approved_request_stays_until_its_certificate_expires(signer: str, minutes: int, kept: bool) -> None:
+@pytest.mark.parametrize(
+    ("signer", "minutes", "kept"),
+    [("a.b/c", 1439, True), ("a.b/c", 1441, False), (CLIENT, 9, True), (CLIENT, 11, False)],
+)
+def test_an_approved_request_stays_a_day_or_until_it_expires(signer: str, minutes: int, kept: bool) -> None:
     w = World(certificate_signing.CONTROLLER, settings=authority())
     put(w, asked("ada", "staff"), signer, expirationSeconds=600)
     decide(w, "Approved")

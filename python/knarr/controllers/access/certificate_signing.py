@@ -17,7 +17,7 @@ from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
-from knarr.controllers.access._certificates import CLIENT, KUBELET_CLIENT, KUBELET_SERVING
+from knarr.controllers.access._certificates import CLIENT, KUBELET_CLIENT, KUBELET_SERVING, SIGNERS_RULE
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Plan, Write
@@ -25,9 +25,8 @@ from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
-_SIGNERS_RULE: Final = {"apiGroups": ["certificates.k8s.io"], "resources": ["signers"]}
 _DECIDED_TTL: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
-_PENDING_TTL: Final = timedelta(hours=24)
+_PENDING_TTL: Final = timedelta(hours=24)  # how long it may wait for its approval, and then for its signer
 _REVIEW_SECONDS: Final = 30.0  # the delay before an unauthorized sender is reviewed again
 
 
@@ -86,12 +85,14 @@ def _condition_timestamps(now: datetime) -> Object:
 
 
 def _seconds_until_deletion(csr: Request, now: datetime) -> float | None:
-    """Seconds until the request is deleted, or None if it is kept, for example while it waits for its signer."""
+    """Seconds until the request is deleted, or None if it is kept: it has only unknown conditions."""
     periods = [] if csr.conditions else [(time_or_none(csr.created), _PENDING_TTL)]
     for each in csr.conditions or ():
         issued = csr.certificate if each.get("type") == "Approved" else None
         if issued or each.get("type") in ("Denied", "Failed"):
             periods.append((time_or_none(each.get("lastUpdateTime")), _DECIDED_TTL))
+        elif each.get("type") == "Approved":
+            periods.append((time_or_none(each.get("lastUpdateTime")), _PENDING_TTL))
         if issued:
             from knarr.controllers.access._certificates import signers
 
@@ -110,8 +111,8 @@ CONTROLLER = Controller(
     ),
     reconcile=reconcile,
     extra_rules=(
-        _SIGNERS_RULE | {"resourceNames": list(_SIGNERS), "verbs": ["sign"]},
-        _SIGNERS_RULE | {"resourceNames": [KUBELET_CLIENT], "verbs": ["approve"]},
+        SIGNERS_RULE | {"resourceNames": list(_SIGNERS), "verbs": ["sign"]},
+        SIGNERS_RULE | {"resourceNames": [KUBELET_CLIENT], "verbs": ["approve"]},
         {"apiGroups": ["authorization.k8s.io"], "resources": ["subjectaccessreviews"], "verbs": ["create"]},
     ),
 )

@@ -1,5 +1,5 @@
 //! NodeRestriction: a kubelet may change only its own Node, its own Lease and the pods bound to it, and request tokens
-//! only for these pods. The rules that need the authorizer or X.509 are in the gateway.
+//! and certificates only for these pods. The rules that need the authorizer are in the gateway.
 
 use std::collections::BTreeSet;
 
@@ -73,6 +73,15 @@ impl Plugin for NodeRestriction {
                     reads.push(ObjectQuery::new("", "pods", request.namespace, pod));
                 }
             }
+            ("podcertificaterequests", "", Operation::Create) => {
+                reads.push(ObjectQuery::new("", "nodes", "", node));
+                for (resource, field) in [("pods", "podName"), ("serviceaccounts", "serviceAccountName")] {
+                    let name = value.str_at(&["spec", field]);
+                    if !name.is_empty() {
+                        reads.push(ObjectQuery::new("", resource, request.namespace, name));
+                    }
+                }
+            }
             _ => {}
         }
     }
@@ -93,6 +102,7 @@ impl Plugin for NodeRestriction {
                 Err(request.forbidden(value, "can only access CSINode with the same name as the requesting node"))
             }
             ("resource.k8s.io", "resourceslices") => admit_resource_slice(request, node, value),
+            ("certificates.k8s.io", "podcertificaterequests") => admit_pod_certificate(request, node, value, reads),
             _ => Ok(()),
         }
     }
@@ -310,6 +320,65 @@ fn admit_token(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads:
         return deny("node requested token bound to a pod scheduled on a different node".into());
     }
     Ok(())
+}
+
+/// Checks that a PodCertificateRequest names the requesting node, one of its pods, and that pod's ServiceAccount.
+fn admit_pod_certificate(
+    request: &AdmissionRequest<'_>,
+    node: &str,
+    value: &Value,
+    reads: Reads<'_>,
+) -> Result<(), Denial> {
+    let deny = |why: String| Err(request.forbidden(value, why));
+    match request.operation {
+        Operation::Create => {}
+        Operation::Update => return deny("unexpected operation UPDATE".into()),
+        Operation::Delete => return deny("unexpected operation DELETE".into()),
+    }
+    let spec = |field: &str| value.str_at(&["spec", field]);
+    let qualified = |field: &str| quote(&format!("{}/{}", request.namespace, spec(field)));
+    let pod_name = qualified("podName");
+    let subject = format!("PodCertificateRequest for pod {pod_name}");
+    // A missing or replaced object gives 500 and not 403, which tells a kubelet that a retry may succeed.
+    let outdated = |message: String| Denial { code: 500, reason: "", message, ..not_found("", "") };
+    let find = |singular: &str, field: &str, shown: String| {
+        find_object(reads, &format!("{singular}s"), spec(field)).ok_or_else(|| {
+            let missing = not_found(singular, spec(field));
+            outdated(format!("while retrieving {shown} named in the PodCertificateRequest: {missing}"))
+        })
+    };
+    let differing_uids = |field: &str, object: &Value| {
+        let uid = object.str_at(&["metadata", "uid"]);
+        (spec(field) != uid).then(|| (quote(spec(field)), quote(uid)))
+    };
+    if spec("nodeName") != node {
+        let named = quote(spec("nodeName"));
+        return deny(format!("PodCertificateRequest.Spec.NodeName={named}, which is not the requesting node {node:?}"));
+    }
+    if let Some((named, uid)) = differing_uids("nodeUID", find("node", "nodeName", format!("node {node:?}"))?) {
+        return Err(outdated(format!("{subject} names node UID {named}, inconsistent with the running node ({uid})")));
+    }
+    let pod = find("pod", "podName", format!("pod {pod_name}"))?;
+    if let Some((named, uid)) = differing_uids("podUID", pod) {
+        return Err(outdated(format!("{subject} contains pod UID ({named}) which differs from running pod {uid}")));
+    }
+    if pod.str_at(&["spec", "nodeName"]) != node {
+        return deny(format!("pod {pod_name} is not running on node {node:?} named in the PodCertificateRequest"));
+    }
+    if pod.path(&["metadata", "annotations", MIRROR]).is_some() {
+        return deny(format!("pod {pod_name} is a mirror pod"));
+    }
+    let (named, used) = (quote(spec("serviceAccountName")), quote(pod.str_at(&["spec", "serviceAccountName"])));
+    if named != used {
+        return deny(format!("{subject} contains serviceAccountName ({named}) that differs from running pod ({used})"));
+    }
+    let shown = format!("service account {}", qualified("serviceAccountName"));
+    match differing_uids("serviceAccountUID", find("serviceaccount", "serviceAccountName", shown)?) {
+        Some((named, uid)) => Err(outdated(format!(
+            "{subject} names service account UID {named}, which differs from the running service account ({uid})"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn admit_lease(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denial> {

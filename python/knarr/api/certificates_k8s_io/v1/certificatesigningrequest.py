@@ -173,14 +173,15 @@ def _validate_decision(request: Object, new: Object, old: Object | None) -> list
         seen[one["type"]] += 1
         if seen[one["type"]] > max(1, allowed[one["type"]]):
             errors.append({"field": f"status.conditions[{index}].type", "reason": "Duplicate", "value": one["type"]})
-    if all(of_type(now, kind) for kind in _DECISIONS):
-        why = "Approved and Denied conditions are mutually exclusive"
-        errors.append({"field": "status.conditions", "reason": "Invalid", "value": "Denied", "detail": why})
     if before.get("certificate") and now.get("certificate") != before["certificate"]:
         refuse("certificate", "updates may not modify existing certificate content")
     elif now.get("certificate") != before.get("certificate") and (fault := _certificate_error(now.get("certificate"))):
         value = "<certificate data>"
         errors.append({"field": "status.certificate", "reason": "Invalid", "value": value, "detail": fault})
+    if all(of_type(now, kind) for kind in _DECISIONS):
+        approved, denied = (f'conditions[{{"type": "{kind}"}}]' for kind in _DECISIONS)
+        value, why = f"{{{approved}, {denied}}}", f"must specify at most one of: `{approved}`, `{denied}`"
+        errors.append({"field": "status.conditions", "reason": "Invalid", "value": value, "detail": why})
     return errors
 
 

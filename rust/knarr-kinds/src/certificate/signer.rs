@@ -1,24 +1,15 @@
-//! CertificateSigningRequest: validation of the signer name, and table cells.
+//! The names of signers.
 
 use knarr_schema::error::quote;
-use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
-use knarr_schema::table::{Row, human_duration};
-use knarr_schema::{FieldError, Natives, formats};
-use knarr_value::Value;
-
-pub const NATIVES: Natives = Natives {
-    rules: &[("signerName", Rule::Plain(validate_signer_name))],
-    cells: &[("certificate.condition", condition_cell), ("certificate.duration", duration_cell)],
-    ..Natives::NONE
-};
+use knarr_schema::{FieldError, formats};
 
 const DOMAIN_BYTES_MAX: usize = 253;
 /// The maximum length of a signer name, enough for `DOMAIN/NAMESPACE.NAME`.
 const SIGNER_BYTES_MAX: usize = 571;
 
 /// Checks that a signer name has the form `DOMAIN/PATH`. Source: kubernetes `pkg/apis/core/validation/names.go`.
-fn validate_signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or_default();
     let invalid = |shown: &str, detail: &str| FieldError::invalid(scope.path.text(), shown, detail);
     let Some((domain, path)) = name.split_once('/').filter(|(_, path)| !path.contains('/')) else {
@@ -42,17 +33,8 @@ fn validate_signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Shows the approval state and the outcome, such as `Approved,Issued`.
-fn condition_cell(row: &Row<'_>) -> Value {
-    let conditions = row.object.list_at(&["status", "conditions"]);
-    let has = |kind: &str| conditions.iter().any(|condition| condition.str_at(&["type"]) == kind);
-    let decision = ["Denied", "Approved"].into_iter().find(|kind| has(kind)).unwrap_or("Pending");
-    let failed = if has("Failed") { ",Failed" } else { "" };
-    let issued = if row.object.str_at(&["status", "certificate"]).is_empty() { "" } else { ",Issued" };
-    format!("{decision}{failed}{issued}").into()
-}
-
-fn duration_cell(row: &Row<'_>) -> Value {
-    let seconds = row.object.path(&["spec", "expirationSeconds"]).and_then(Value::as_i64);
-    seconds.map_or_else(|| "<none>".to_owned(), human_duration).into()
+/// Whether the signer's domain is reserved for the Kubernetes project.
+pub fn is_kubernetes_signer(name: &str) -> bool {
+    let domain = name.split('/').next().unwrap_or_default();
+    domain == "kubernetes.io" || domain.ends_with(".kubernetes.io")
 }
