@@ -75,7 +75,19 @@ def test_generated_requests_get_no_more_than_from_kube_apiserver(shared: Target)
         ("admin", f"PATCH {A}/pods/mine/status", {"status": {"resourceClaimStatuses": [{"name": "c"}]}}, 422),
         ("admin", f"POST {A}/pods/mine/eviction?dryRun=true", named("mine"), 422),
         ("admin", f"POST {A}/pods/mine/eviction", named("mine", deleteOptions="dryRun"), 400),
+        ("admin", f"POST {A}/pods/mine/eviction", named("mine", deleteOptions={"dryRun": "All"}), 400),
+        ("admin", f"POST {A}/pods/mine/eviction", named("mine", deleteOptions={"preconditions": {"uid": 1}}), 400),
+        ("admin", f"POST {A}/pods/mine/eviction", named("mine", deleteOptions={"gracePeriodSeconds": "9"}), 400),
+        ("root", f"POST {REVIEWS}/subjectaccessreviews", {"spec": {"groups": [1], "resourceAttributes": {}}}, 400),
+        ("root", f"POST {REVIEWS}/selfsubjectaccessreviews", {"spec": {"resourceAttributes": {"name": 1}}}, 400),
+        ("root", f"POST {REVIEWS}/namespaces/a/localsubjectaccessreviews", {"spec": {"extra": {"a": "b"}}}, 400),
+        ("root", f"POST {REVIEWS}/selfsubjectrulesreviews", {"spec": {"namespace": "a"}, "metadata": []}, 400),
+        ("root", "POST /apis/authentication.k8s.io/v1/tokenreviews", {"spec": {"token": "t", "audiences": "a"}}, 400),
+        ("root", "POST /apis/authentication.k8s.io/v1/selfsubjectreviews", {"status": 1}, 400),
         ("admin", f"POST {TOKEN}", {"spec": {"audiences": "vault"}}, 400),
+        ("admin", f"POST {TOKEN}", {"spec": {"expirationSeconds": "600"}}, 400),
+        ("admin", f"POST {TOKEN}", {"spec": {"attestations": {"a": ["b"]}}}, 422),
+        (NODE, "PATCH /apis/events.k8s.io/v1/namespaces/a/events/none", {}, 404),
         ("admin", f"POST {TOKEN}", {"metadata": {"uid": "another"}, "spec": {}}, 409),
         ("admin", f"POST {TOKEN}", {"spec": {"boundObjectRef": {"kind": "Pod", "name": "mine", "uid": 5}}}, 400),
         ("admin", f"POST {TOKEN}", {"spec": {"boundObjectRef": {"kind": "Pod", "name": "other", "uid": "x"}}}, 400),
@@ -214,12 +226,11 @@ def test_annotations_of_pods_and_templates_are_validated(shared: Target, key: st
 
 def test_fields_of_disabled_features_are_dropped(shared: Target) -> None:
     spec = {
-        "hostnameOverride": "a\n10.0.0.1 b",
         "containers": [CONTAINER | {"lifecycle": {"stopSignal": "SIGINT"}}],
-        "volumes": [{"name": "v", "projected": {"sources": [{"clusterTrustBundle": {"name": "x", "path": "x"}}]}}],
+        "volumes": [{"name": "v", "downwardAPI": {"defaultUser": 1}}],
     }
     pod = send(shared, "admin", f"POST {A}/pods", named("new", spec=spec)).json()
     path = "/apis/apps/v1/namespaces/a/deployments/mine"
     deployment = send(shared, "admin", f"PATCH {path}", {"spec": {"template": {"spec": spec}}}).json()
-    for field in ("hostnameOverride", "stopSignal", "clusterTrustBundle"):
+    for field in ("stopSignal", "defaultUser"):
         assert field not in str([pod["spec"], deployment["spec"]])

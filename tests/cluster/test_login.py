@@ -4,7 +4,9 @@ manual."""
 
 from __future__ import annotations
 
+import hashlib
 import json
+import re
 import shutil
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -44,6 +46,12 @@ def providers(master: Cluster) -> list[dict]:
     return master.http("GET", "/knarr/v1/login")[1]["providers"]
 
 
+def fetch_metrics(master: Cluster, issuer: str) -> str:
+    """The samples about the keys of an issuer."""
+    label = f'jwt_issuer_hash="sha256:{hashlib.sha256(issuer.encode()).hexdigest()}"'
+    return "\n".join(line for line in master.ok("get", "--raw", "/metrics").splitlines() if label in line)
+
+
 def test_tokens_are_decided_as_in_kubernetes(master: Cluster, idp: Provider) -> None:
     cases.check_tokens(master, idp)
     cases.check_reviews(master, idp)
@@ -64,10 +72,14 @@ def test_a_token_with_distributed_groups_is_rejected(master: Cluster, idp: Provi
 
 
 def test_a_new_key_works_at_once_and_a_withdrawn_one_stops(master: Cluster, idp: Provider) -> None:
+    key_set = re.compile(r'jwks_fetch_last_key_set_info\{hash="(sha256:\w{64})"')
+    (before,) = key_set.findall(fetch_metrics(master, f"{idp.url}/email"))
     idp.keys["next"] = new_key("p256")
     idp.published = ["rsa", "p256", "next"]
     assert eventually(lambda: whoami(master, idp.token("email", cases.MAIL, key="next")))
     assert whoami(master, idp.token("email", cases.MAIL, key="p384")) is None
+    (after,) = key_set.findall(fetch_metrics(master, f"{idp.url}/email"))
+    assert after != before
 
 
 def test_a_failing_provider_affects_only_tokens_with_unknown_keys(master: Cluster, idp: Provider) -> None:
@@ -90,6 +102,8 @@ def test_a_failing_provider_affects_only_tokens_with_unknown_keys(master: Cluste
             assert waiting.result() is None
         eventually(lambda: any("503" in each["error"] for each in providers(master)))
         check_others("while it fails")
+        times = dict(re.findall(r'result="(\w+)"\} (\S+)', fetch_metrics(master, f"{idp.url}/claims")))
+        assert float(times["failure"]) > float(times["success"])
         done = run(KNARR, "status", "--data-dir", master.data_dir)
         assert done.code == 1 and "signing keys, FAILING)" in done.out and "503 Service Unavailable" in done.err
     finally:

@@ -3,8 +3,7 @@
 //! What a node's pods refer to is read from [`Objects`] when the node first asks, and again after its pods have
 //! changed. Pods with the same template refer to the same objects, so equal sets of references are stored once.
 //!
-//! Source: kubernetes `plugin/pkg/auth/authorizer/node`, with the feature AuthorizeNodeWithSelectors (on by default in
-//! 1.34). Admission checks the *contents* of what a node writes.
+//! Source: kubernetes `plugin/pkg/auth/authorizer/node`. Admission checks the *contents* of what a node writes.
 
 use std::sync::Arc;
 
@@ -26,8 +25,8 @@ const NODE_LEASES: &str = "kube-node-lease";
 pub trait Objects: Send + Sync {
     /// `spec.nodeName` of a pod; None if the pod does not exist.
     fn node_of_pod(&self, namespace: &str, name: &str) -> Option<String>;
-    /// `spec.nodeName` of a cluster-scoped object; None if the object does not exist.
-    fn node_of_object(&self, group: &str, plural: &str, name: &str) -> Option<String>;
+    /// `spec.nodeName` of any other object; None if the object does not exist.
+    fn node_of_object(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<String>;
     /// The pods that are bound to a node.
     fn pods_of_node(&self, node: &str) -> Vec<Value>;
     /// Namespace and name of the claim that is bound to a PersistentVolume.
@@ -44,7 +43,7 @@ impl Objects for () {
         None
     }
 
-    fn node_of_object(&self, _: &str, _: &str, _: &str) -> Option<String> {
+    fn node_of_object(&self, _: &str, _: &str, _: &str, _: &str) -> Option<String> {
         None
     }
 
@@ -175,8 +174,10 @@ pub(crate) fn authorize(
     let own_pod = || {
         allow_if_related(!name.is_empty() && objects.node_of_pod(namespace, name).is_some_and(|bound| bound == node))
     };
-    let own_object =
-        || allow_if_related(objects.node_of_object(group, resource, name).is_some_and(|owner| owner == node));
+    let own_object = || {
+        allow_if(!name.is_empty(), "No Object name found")?;
+        allow_if_related(objects.node_of_object(group, resource, namespace, name).is_some_and(|owner| owner == node))
+    };
     let only_get = || {
         allow_if(verb == "get", "can only get individual resources of this type")?;
         allow_if(subresource.is_empty(), "cannot get subresource")
@@ -193,6 +194,16 @@ pub(crate) fn authorize(
                 "can only list/watch/deletecollection resourceslices with nodeName field selector",
             ),
             _ => Err(String::new()),
+        },
+        ("certificates.k8s.io", "podcertificaterequests") => match (subresource, verb) {
+            ("", "create") => Ok(()),
+            ("", "get") => own_object(),
+            ("", "list" | "watch") => allow_if(
+                node_name == Some(node),
+                "can only list/watch podcertificaterequests with nodeName field selector",
+            ),
+            ("", _) => Err(format!("nodes may not {verb} podcertificaterequests")),
+            _ => Err("nodes may not access the status subresource of PodCertificateRequests".to_owned()),
         },
         ("", "secrets") => read(ReferenceKind::Secret).or_else(|why| {
             let is_one = !namespace.is_empty() && !name.is_empty() && subresource.is_empty();
@@ -234,8 +245,9 @@ pub(crate) fn authorize(
             )
         }
         ("storage.k8s.io", "csinodes") => {
-            allow_if(is_single_object_verb, "can only get, create, update, patch, or delete a CSINode")?;
+            allow_if(subresource != "status", "CSINode status access requires CSIVolumeHealth feature")?;
             allow_if(subresource.is_empty(), "cannot authorize CSINode subresources")?;
+            allow_if(is_single_object_verb, "can only get, create, update, patch, or delete a CSINode")?;
             allow_if(
                 verb == "create" || name == node,
                 "can only access CSINode with the same name as the requesting node",
@@ -294,12 +306,14 @@ pub(crate) fn static_node_rules() -> Vec<Rule> {
         ),
         Rule::for_resources(&read, "", &["services"]),
         Rule::for_resources(&["create", "update", "patch"], "", &["events"]),
+        Rule::for_resources(&["create", "update", "patch"], "events.k8s.io", &["events"]),
         Rule::for_resources(&["get"], "", &["endpoints"]),
         Rule::for_resources(
             &["create", "get", "list", "watch"],
             "certificates.k8s.io",
             &["certificatesigningrequests"],
         ),
+        Rule::for_resources(&read, "certificates.k8s.io", &["clustertrustbundles"]),
         Rule::for_resources(&read, "storage.k8s.io", &["csidrivers"]),
         Rule::for_resources(&read, "node.k8s.io", &["runtimeclasses"]),
     ]
@@ -313,9 +327,12 @@ fn references_of_pod(pod: &Value) -> Vec<Reference> {
     if annotations.and_then(|map| map.get(knarr_pod::MIRROR)).is_some() {
         return found;
     }
-    visit_references(pod, |kind, name| {
-        found.push(Reference { kind, namespace: namespace.to_owned(), name: name.to_owned() });
-    });
+    let mut add =
+        |kind, name: &str| found.push(Reference { kind, namespace: namespace.to_owned(), name: name.to_owned() });
+    visit_references(pod, &mut add);
+    if let Some(claim) = pod.path(&["status", "extendedResourceClaimStatus"]) {
+        add(ReferenceKind::ResourceClaim, claim.str_at(&["resourceClaimName"]));
+    }
     found.sort_unstable();
     found.dedup();
     found

@@ -29,7 +29,7 @@ impl Objects for Held {
         (namespace == "ns" && name == "mine").then(|| "n1".to_owned())
     }
 
-    fn node_of_object(&self, _: &str, _: &str, name: &str) -> Option<String> {
+    fn node_of_object(&self, _: &str, _: &str, _: &str, name: &str) -> Option<String> {
         (name == "mine").then(|| "n1".to_owned())
     }
 

@@ -115,8 +115,8 @@ impl Objects for NodeObjects {
         Some(stored::decode(&record.value).ok()?.field("spec.nodeName")?.to_owned())
     }
 
-    fn node_of_object(&self, group: &str, plural: &str, name: &str) -> Option<String> {
-        Some(self.0.read(group, plural, "", name)?.str_at(&["spec", "nodeName"]).to_owned())
+    fn node_of_object(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<String> {
+        Some(self.0.read(group, plural, namespace, name)?.str_at(&["spec", "nodeName"]).to_owned())
     }
 
     fn pods_of_node(&self, node: &str) -> Vec<Value> {
@@ -144,7 +144,8 @@ impl Gateway {
         // Start the aggregator first, so that it sees each change before anyone who waits on `definitions`.
         let aggregator = Aggregator::start(&**machinery.store())?;
         let definitions = DefinitionTracker::start(&**machinery.store());
-        machinery.set_guard(Arc::new(EscalationGuard(authorizer.clone())));
+        let guard = EscalationGuard { authorizer: authorizer.clone(), machinery: Arc::downgrade(&machinery) };
+        machinery.set_guard(Arc::new(guard));
         let mut keys = vec![config.signer.public_key()];
         keys.extend(config.older_keys);
         let login = OidcAuthenticator::new(config.audiences.clone(), clock.clone());
@@ -215,6 +216,7 @@ impl Gateway {
         use std::sync::atomic::Ordering::Relaxed;
         let mut out = self.metrics.render();
         self.flow.write_metrics(&mut out);
+        self.login.write_metrics(&mut out);
         write_header(&mut out, "apiserver_longrunning_requests", "gauge", "Open watches.");
         write_sample(&mut out, "apiserver_longrunning_requests", "verb=\"WATCH\"", self.watches.open.load(Relaxed));
         let mut write = |name, kind, help, value: u64| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 use hashbrown::{Equivalent, HashMap};
 pub use knarr_metrics::write_header;
-use knarr_metrics::{Histogram, write_process_metrics, write_sample};
+use knarr_metrics::{Family, Histogram, exponential_bounds, write_process_metrics, write_sample};
 use parking_lot::RwLock;
 
 /// The upper bounds of the buckets in seconds: kube-apiserver's, and four finer ones up to 10 ms.
@@ -32,6 +32,7 @@ const CERTIFICATE_BUCKETS: [f64; 14] = [
     15_552_000.0,
     31_104_000.0,
 ];
+const IMPERSONATION_BUCKETS: [f64; 15] = exponential_bounds(0.001);
 /// The two latency histograms. They are identical here, whereas Kubernetes' SLI excludes queues and webhooks.
 const DURATIONS: [(&str, &str); 2] = [
     ("apiserver_request_duration_seconds", "Time until the response was ready to be sent."),
@@ -88,13 +89,15 @@ pub type Source = Box<dyn Fn(&mut String) + Send + Sync>;
 pub struct Metrics {
     series: RwLock<HashMap<Key, Series, FixedState>>,
     client_certificates: Histogram,
+    impersonations: Family<Histogram, 2>,
     sources: RwLock<Vec<Source>>,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
         let client_certificates = Histogram::new(&CERTIFICATE_BUCKETS);
-        Self { series: RwLock::default(), client_certificates, sources: RwLock::default() }
+        let impersonations = Family::new(["decision", "mode"], || Histogram::new(&IMPERSONATION_BUCKETS));
+        Self { series: RwLock::default(), client_certificates, impersonations, sources: RwLock::default() }
     }
 }
 
@@ -123,6 +126,12 @@ impl Metrics {
         self.client_certificates.observe(seconds_left as f64);
     }
 
+    /// Counts an attempt to impersonate. Only a successful one has a mode.
+    pub fn record_impersonation(&self, mode: Option<&str>, duration: Duration) {
+        let labels = mode.map_or(["denied", ""], |mode| ["allowed", mode]);
+        self.impersonations.with(labels, |series| series.observe(duration.as_secs_f64()));
+    }
+
     /// Lets another part of the server add lines to /metrics.
     pub fn add_source(&self, source: Source) {
         self.sources.write().push(source);
@@ -135,6 +144,12 @@ impl Metrics {
         let name = "apiserver_client_certificate_expiration_seconds";
         write_header(&mut out, name, "histogram", "Remaining lifetime of the client certificates of requests.");
         self.client_certificates.write(&mut out, name, "");
+        let name = "apiserver_impersonation_attempts_total";
+        write_header(&mut out, name, "counter", "Attempts to impersonate, by decision and mode.");
+        self.impersonations.for_each(|labels, series| write_sample(&mut out, name, labels, series.count()));
+        let name = "apiserver_impersonation_attempts_duration_seconds";
+        write_header(&mut out, name, "histogram", "Time to authorize an impersonation.");
+        self.impersonations.for_each(|labels, series| series.write(&mut out, name, labels));
         write_process_metrics(&mut out);
         for source in self.sources.read().iter() {
             source(&mut out);

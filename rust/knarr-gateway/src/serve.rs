@@ -25,7 +25,7 @@ use knarr_store::KeySpace;
 
 use crate::aggregator::proxy::ProxyRequest;
 use crate::audit::{self, PendingRequest, Trail, Verdict};
-use crate::authn::impersonate::impersonate;
+use crate::authn::impersonate::{impersonate, requested_user};
 use crate::cold::ColdRequest;
 use crate::conn::listen::{Peer, PeerCertificate};
 use crate::gateway::Gateway;
@@ -185,17 +185,26 @@ impl Gateway {
         open: bool,
         trail: Option<&Trail>,
     ) -> Result<Arc<User>, Status> {
-        let user = impersonate(sender.clone(), &parts.headers, &self.authorizer)?;
         let attributes = info.attributes();
+        let user = match requested_user(&parts.headers)? {
+            None => sender.clone(),
+            Some(mut wanted) => {
+                let started = Instant::now();
+                let permitted = impersonate(&self.authorizer, sender, &mut wanted, &attributes);
+                self.metrics.record_impersonation(permitted.as_ref().ok().map(|mode| mode.name()), started.elapsed());
+                let mode = permitted?;
+                if let Some(trail) = trail {
+                    trail.record_impersonation(&wanted, mode.constraint().as_deref());
+                }
+                Arc::new(wanted)
+            }
+        };
         let (verdict, decided) = match if open { Ok(()) } else { self.authorize(&user, &attributes) } {
             Ok(()) => (Verdict::Allow, Ok(())),
             Err(_) if self.cold.handler_authorizes(parts.method.as_str(), info) => (Verdict::LeftToHandler, Ok(())),
             Err(denied) => (Verdict::Forbid, Err(denied)),
         };
         if let Some(trail) = trail {
-            if !Arc::ptr_eq(&user, sender) {
-                trail.record_impersonation(&user);
-            }
             trail.record_authorization(&user, &attributes, verdict);
         }
         decided.map(|()| user)

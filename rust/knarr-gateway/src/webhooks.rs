@@ -37,6 +37,8 @@ struct Destination {
 
 struct Connection {
     target: Arc<Target>,
+    /// The endpoint of a Service. Each call chooses one first, so that reused connections do not pin all calls to one.
+    address: Address,
     sender: Sender,
     idle_since: Instant,
 }
@@ -116,22 +118,23 @@ impl ConnectionPool {
             request.map_err(|error| error.to_string())
         };
         // Try the next connection after an error: the webhook may close an idle connection just as it is reused.
-        while let Some(mut sender) = self.take_idle_connection(target) {
+        while let Some(mut sender) = self.take_idle_connection(target, &to.address) {
             if sender.ready().await.is_ok()
                 && let Ok(response) = sender.send_request(request()?).await
             {
-                return self.read_and_release(target, sender, response).await;
+                return self.read_and_release(target, &to.address, sender, response).await;
             }
         }
         let config = tls::config_with_ca(&target.ca).map_err(|error| error.to_string())?;
         let mut sender = outbound::connect(&to.address, &to.name, config).await?;
         let response = sender.send_request(request()?).await.map_err(|error| error.to_string())?;
-        self.read_and_release(target, sender, response).await
+        self.read_and_release(target, &to.address, sender, response).await
     }
 
     async fn read_and_release(
         &self,
         target: &Arc<Target>,
+        address: &Address,
         sender: Sender,
         response: Response<Incoming>,
     ) -> Result<(StatusCode, Bytes), String> {
@@ -140,15 +143,20 @@ impl ConnectionPool {
         let body = body.map_err(|error| error.to_string())?.to_bytes();
         let mut idle = self.idle.lock();
         if idle.len() < IDLE_MAX {
-            idle.push(Connection { target: Arc::clone(target), sender, idle_since: Instant::now() });
+            idle.push(Connection {
+                target: Arc::clone(target),
+                address: address.clone(),
+                sender,
+                idle_since: Instant::now(),
+            });
         }
         Ok((code, body))
     }
 
-    fn take_idle_connection(&self, target: &Target) -> Option<Sender> {
+    fn take_idle_connection(&self, target: &Target, address: &Address) -> Option<Sender> {
         let mut idle = self.idle.lock();
         idle.retain(|connection| connection.idle_since.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
-        let at = idle.iter().rposition(|connection| *connection.target == *target)?;
+        let at = idle.iter().rposition(|connection| connection.address == *address && *connection.target == *target)?;
         Some(idle.swap_remove(at).sender)
     }
 

@@ -40,4 +40,6 @@ pub use quota::QuotaUsage;
 pub use registry::{KindEntry, Registry};
 pub use request::{Accept, Api, Encoding, FieldValidation, Form, Options, Preconditions, Request, Response, Verb};
 pub use status::{Cause, Details, Resource, Status};
+pub use write::body::to_causes;
+pub use write::mutating_policies::mutation_metrics;
 pub use write::webhooks::AdmissionSubject;

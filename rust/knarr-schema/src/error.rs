@@ -170,6 +170,25 @@ pub fn check_format(format: Format, value: &str, path: &Path<'_>, errors: &mut V
     }
 }
 
+/// Checks that the value is a domain-prefixed path such as `acme.io/foo`.
+pub fn check_domain_prefixed_path(given: &str, at: &Path<'_>, errors: &mut Vec<FieldError>) {
+    const PATH: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
+    let place = at.text();
+    if given.is_empty() {
+        return errors.push(FieldError::required(place, ""));
+    }
+    let Some((domain, path)) = given.split_once('/').filter(|(domain, path)| !domain.is_empty() && !path.is_empty())
+    else {
+        let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
+        return errors.push(FieldError::invalid(place, given, detail));
+    };
+    check_format(knarr_value::formats::validate_dns1123_subdomain, domain, at, errors);
+    if !path.bytes().all(|b| b.is_ascii_alphanumeric() || br"/-._~%!$&'()*+,;=:".contains(&b)) {
+        let detail = format!("Invalid path (regex used for validation is '{PATH}')");
+        errors.push(FieldError::invalid(place, path, detail));
+    }
+}
+
 /// Why a declaration cannot be compiled. This is a bug of the kind's author, never an error in a user's object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("declaration, at {at}: {what}")]

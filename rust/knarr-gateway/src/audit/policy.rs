@@ -159,7 +159,9 @@ impl Rule {
                     && (self.urls.is_empty() || self.urls.iter().any(matches))
             }
             Target::Resource { group, resource, subresource, namespace, name, .. } => {
-                let matches = |of: &GroupResources| of.group == group && of.matches(resource, subresource, name);
+                let matches = |of: &GroupResources| {
+                    (of.group == group || of.group == "*") && of.matches(resource, subresource, name)
+                };
                 self.urls.is_empty()
                     && is_empty_or_contains(&self.namespaces, namespace)
                     && (self.resources.is_empty() || self.resources.iter().any(matches))

@@ -122,11 +122,16 @@ impl Trail {
         trail
     }
 
-    pub(crate) fn record_impersonation(&self, user: &User) {
+    /// `constraint` is the verb that has permitted a constrained impersonation.
+    pub(crate) fn record_impersonation(&self, user: &User, constraint: Option<&str>) {
         let text = &mut self.details.lock().impersonated;
         text.clear();
         text.extend_from_slice(b",\"impersonatedUser\":");
         event::write_user(Some(user), text);
+        if let Some(verb) = constraint {
+            event::write_field(r#","authenticationMetadata":{"impersonationConstraint":"#, verb, text);
+            text.push(b'}');
+        }
     }
 
     /// Records the decision and its reason, replacing any earlier decision.

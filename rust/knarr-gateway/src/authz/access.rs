@@ -6,17 +6,24 @@ use knarr_machinery::{Request, Resource, Status};
 
 /// Authorizes a request. Errors: 403 with Kubernetes' message.
 pub fn require_permission(authorizer: &Authorizer, user: &User, attributes: &Attributes<'_>) -> Result<(), Status> {
-    let Decision::Denied(reason) = authorizer.authorize(user, attributes) else { return Ok(()) };
+    match authorizer.authorize(user, attributes) {
+        Decision::Allowed => Ok(()),
+        Decision::Denied(reason) => Err(forbidden(user, attributes, &reason)),
+    }
+}
+
+/// The 403 response to a request. The reason may be empty.
+pub fn forbidden(user: &User, attributes: &Attributes<'_>, reason: &str) -> Status {
     let mut why = forbidden_message(user, attributes);
     if !reason.is_empty() {
         why.push_str(": ");
-        why.push_str(&reason);
+        why.push_str(reason);
     }
     let (resource, name) = match attributes.target {
         Target::Resource { group, resource, name, .. } => (Resource { group, plural: resource }, name),
         Target::Path(_) => (Resource { group: "", plural: "" }, ""),
     };
-    Err(Status::forbidden(resource, name, why))
+    Status::forbidden(resource, name, why)
 }
 
 /// Returns the target to authorize. `node_name` is the node that the request's field selector requires.

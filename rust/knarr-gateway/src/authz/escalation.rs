@@ -1,20 +1,20 @@
-//! Checks writes of roles, bindings and CertificateSigningRequests before they are stored: users can grant only the
-//! permissions that they hold.
+//! Checks the writes that need more permissions than their own verb, before they are stored. Above all, users can grant
+//! only the permissions that they hold.
 //!
 //! Source: kubernetes `pkg/registry/rbac/{role,clusterrole,rolebinding,clusterrolebinding}/policybased/storage.go`.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use knarr_admission::{AuthorizationAttributes, Verdict};
 use knarr_authz::{Attributes, Authorizer, Decision, EscalationError, RoleRef, Rule, Target};
 use knarr_base::User;
-use knarr_machinery::{Guard, Request, RequestBody, Resource, Status};
+use knarr_machinery::{Guard, Machinery, Request, RequestBody, Resource, Status, to_causes};
+use knarr_schema::FieldError;
 use knarr_schema::rules::immutable::semantic_eq_except;
 use knarr_value::Value;
 
 use crate::audit;
-use crate::authz::access;
-use crate::authz::signing_requests;
+use crate::authz::{access, claim_status, node_restriction, signing_requests};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// Fields that need no escalation check, because the garbage collector changes them. Labels do need it: they can add a
@@ -22,24 +22,34 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 const UNCHECKED_FIELDS: [[&str; 2]; 3] =
     [["metadata", "ownerReferences"], ["metadata", "finalizers"], ["metadata", "managedFields"]];
 
-/// Checks with RBAC whether a user may write RBAC's own kinds, and approve or sign certificates.
-pub(crate) struct EscalationGuard(pub Arc<Authorizer>);
+/// Checks with RBAC whether a user may write RBAC's own kinds, certificates, and the status of a ResourceClaim.
+pub(crate) struct EscalationGuard {
+    pub authorizer: Arc<Authorizer>,
+    pub machinery: Weak<Machinery>,
+}
+
+fn forbidden(request: &Request, new: &Value, why: String) -> Status {
+    let kind = &request.kind.compiled;
+    Status::forbidden(Resource { group: &kind.group, plural: &kind.plural }, new.str_at(&["metadata", "name"]), why)
+}
+
+/// Fails with 422 if there are errors. Kubernetes reports some missing permissions in this way.
+fn reject_fields(request: &Request, errors: &[FieldError]) -> Result<(), Status> {
+    let kind = &request.kind.compiled;
+    match errors {
+        [] => Ok(()),
+        _ => Err(Status::invalid(&kind.group, &kind.kind, &request.name, to_causes(errors))),
+    }
+}
 
 impl Guard for EscalationGuard {
     fn may_write(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
         let (user, kind) = (&request.user, &request.kind.compiled);
-        let forbidden = |why: String| {
-            Status::forbidden(
-                Resource { group: &kind.group, plural: &kind.plural },
-                new.str_at(&["metadata", "name"]),
-                why,
-            )
-        };
         if kind.group == signing_requests::GROUP {
-            return match old {
-                Some(old) => signing_requests::check_signer_permission(&self.0, request, new, old).map_err(forbidden),
-                None => signing_requests::check_subject(user, new).map_err(forbidden),
-            };
+            return self.may_write_certificate(request, new, old);
+        }
+        if let Some(old) = old.filter(|_| kind.group == claim_status::GROUP && kind.kind == "ResourceClaim") {
+            return reject_fields(request, &claim_status::check_update(&self.authorizer, request, new, old));
         }
         if kind.group != GROUP || old.is_some_and(|old| semantic_eq_except(new, old, &UNCHECKED_FIELDS)) {
             return Ok(());
@@ -47,12 +57,12 @@ impl Guard for EscalationGuard {
         let checked = match kind.kind.as_str() {
             "Role" | "ClusterRole" => self.may_write_role(request, new, old),
             "RoleBinding" | "ClusterRoleBinding" => {
-                self.0.check_binding(user, &request.namespace, &RoleRef::from_binding(new))
+                self.authorizer.check_binding(user, &request.namespace, &RoleRef::from_binding(new))
             }
             _ => return Ok(()),
         };
         checked.map_err(|error| match error {
-            EscalationError::Forbidden(why) => forbidden(why),
+            EscalationError::Forbidden(why) => forbidden(request, new, why),
             // Kubernetes names the binding's resource here, with the role's name.
             EscalationError::RoleNotFound(role) => Status::not_found(request.kind.name(), &role),
         })
@@ -60,7 +70,7 @@ impl Guard for EscalationGuard {
 
     fn may_create(&self, request: &Request) -> Result<(), Status> {
         access::require_permission(
-            &self.0,
+            &self.authorizer,
             &request.user,
             &Attributes { verb: "create", target: access::target(request, None) },
         )
@@ -90,7 +100,7 @@ impl Guard for EscalationGuard {
                 node_name: access.node_name,
             },
         };
-        match self.0.authorize(user, &Attributes { verb: access.verb, target }) {
+        match self.authorizer.authorize(user, &Attributes { verb: access.verb, target }) {
             Decision::Denied(reason) => Verdict { allowed: false, reason },
             _ => Verdict { allowed: true, reason: String::new() },
         }
@@ -98,9 +108,30 @@ impl Guard for EscalationGuard {
 }
 
 impl EscalationGuard {
+    fn may_write_certificate(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
+        let (authorizer, user) = (&self.authorizer, &request.user);
+        let checked = match (request.kind.compiled.kind.as_str(), old) {
+            ("ClusterTrustBundle", Some(old)) if semantic_eq_except(new, old, &UNCHECKED_FIELDS) => Ok(()),
+            ("ClusterTrustBundle", _) => signing_requests::check_attestation(authorizer, user, new),
+            ("PodCertificateRequest", None) => {
+                let machinery =
+                    self.machinery.upgrade().ok_or_else(|| Status::unavailable("the server has stopped"))?;
+                node_restriction::check_signer(&machinery, authorizer, request, new)
+            }
+            ("PodCertificateRequest", Some(old)) => {
+                let error = signing_requests::check_pod_signer(authorizer, user, new, old);
+                return reject_fields(request, error.as_slice());
+            }
+            (_, None) => signing_requests::check_subject(user, new),
+            (_, Some(old)) => signing_requests::check_signer_permission(authorizer, request, new, old),
+        };
+        checked.map_err(|why| forbidden(request, new, why))
+    }
+
     fn may_write_role(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), EscalationError> {
         // The verb `escalate` applies to the name in the URL, so a POST needs it for all names.
-        let check = |rules: &[Rule]| self.0.check_role(&request.user, &request.namespace, &request.name, rules);
+        let check =
+            |rules: &[Rule]| self.authorizer.check_role(&request.user, &request.namespace, &request.name, rules);
         check(&Rule::list_from_role(new))?;
         let aggregates =
             |role: &Value| role.path(&["aggregationRule", "clusterRoleSelectors"]).is_some_and(|all| !all.is_empty());

@@ -1,8 +1,10 @@
 //! Connects the authorizer to requests and to the store, and checks the rules that need it.
 
 pub mod access;
+pub mod claim_status;
 pub mod escalation;
 pub mod feed;
 pub mod node_restriction;
 pub mod sessions;
 pub mod signing_requests;
+pub mod user_names;

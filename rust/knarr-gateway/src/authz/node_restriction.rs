@@ -1,11 +1,11 @@
-//! NodeRestriction's rule for the audiences of tokens, which needs the authorizer. Its rule for certificates is in
-//! `signing_requests.rs`; the others are a plugin in knarr-kinds.
+//! NodeRestriction's rules for the audiences of tokens and the signers of pods' certificates, which need the
+//! authorizer. Its rule for a node's own certificates is in `signing_requests.rs`; the others are in knarr-kinds.
 //!
 //! Source: kubernetes `plugin/pkg/admission/noderestriction`.
 
 use knarr_authz::{Attributes, Authorizer, Decision, Target, node_of};
 use knarr_base::User;
-use knarr_machinery::Machinery;
+use knarr_machinery::{Machinery, Request};
 use knarr_value::Value;
 
 /// A node may request a pod's token only for an audience that the pod uses, or that RBAC grants. `request` is a
@@ -33,11 +33,40 @@ pub fn check_audience(
         Target::Resource { group: "", resource: audience, subresource: "", namespace, name: account, node_name: None };
     match authorizer.authorize(user, &Attributes { verb: "request-serviceaccounts-token-audience", target }) {
         Decision::Allowed => Ok(()),
-        Decision::Denied(_) => Err(format!(
-            "audience {audience:?} not found in pod spec volume, {} is not authorized to request tokens for this audience",
-            user.name
-        )),
+        Decision::Denied(_) => {
+            Err(format!("{} is not authorized to request tokens for audience {audience:?}", user.name))
+        }
     }
+}
+
+/// A node may request a pod's certificate only from a signer that the pod uses, or that RBAC grants. `new` is a
+/// PodCertificateRequest. Errors: the reason for a 403.
+pub fn check_signer(
+    machinery: &Machinery,
+    authorizer: &Authorizer,
+    request: &Request,
+    new: &Value,
+) -> Result<(), String> {
+    if node_of(&request.user).is_none() {
+        return Ok(());
+    }
+    let [signer, pod, account] =
+        ["signerName", "podName", "serviceAccountName"].map(|field| new.str_at(&["spec", field]));
+    let namespace = request.namespace.as_str();
+    let found = machinery.read("", "pods", namespace, pod).unwrap_or_default();
+    let volumes = list_at(&found, &["spec", "volumes"]).iter();
+    let mut sources = volumes.flat_map(|volume| list_at(volume, &["projected", "sources"]));
+    if sources.any(|source| source.str_at(&["podCertificate", "signerName"]) == signer) {
+        return Ok(());
+    }
+    // A slash would mean a subresource in a role.
+    let (group, resource) = (&request.kind.compiled.group, &signer.replace('/', ":"));
+    let target = Target::Resource { group, resource, subresource: "", namespace, name: account, node_name: None };
+    let verb = "request-serviceaccounts-podcertificate-signer";
+    if authorizer.authorize(&request.user, &Attributes { verb, target }) == Decision::Allowed {
+        return Ok(());
+    }
+    Err(format!("pod \"{namespace}/{pod}\" does not mount a podCertificate projected volume for signer {signer:?}"))
 }
 
 fn uses_audience(machinery: &Machinery, pod: &Value, audience: &str) -> bool {

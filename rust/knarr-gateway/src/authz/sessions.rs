@@ -10,7 +10,7 @@ use crate::request_info::RequestInfo;
 
 impl Gateway {
     /// Requires the verb `create` (403 otherwise): a WebSocket begins with GET, but `get` must not open a shell.
-    /// Source: Kubernetes 1.37, `pkg/registry/core/pod/rest/authorize.go`.
+    /// Source: kubernetes `pkg/registry/core/pod/rest/authorize.go`.
     pub(crate) async fn authorize_session(&self, user: &User, info: &RequestInfo<'_>) -> Result<(), Status> {
         let attributes = Attributes { verb: "create", ..info.attributes() };
         if !matches!(attributes.target, Target::Resource { subresource: "exec" | "attach" | "portforward", .. }) {

@@ -1,23 +1,23 @@
-//! Who may request, approve and sign which certificates.
+//! Who may request, approve and sign which certificates, and who may publish a signer's CAs.
 //!
 //! Source: kubernetes `plugin/pkg/admission/{certificates,noderestriction}`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use knarr_authz::{Attributes, Authorizer, Decision, MASTERS, Target, node_of};
+use knarr_authz::{Attributes, Authorizer, Decision, Target, node_of};
 use knarr_base::User;
 use knarr_machinery::Request;
+use knarr_schema::FieldError;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_value::Value;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509CertificationRequest};
 
+use crate::authz::user_names::is_privileged_group;
+
 pub const GROUP: &str = "certificates.k8s.io";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 const NODE_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
-/// The prefix of reserved groups, which identify masters outside the API.
-const RESERVED_GROUPS: &str = "knarr:";
-/// The group of a token for masters. Whoever joins with it gets the CA's key.
-const JOINING_MASTERS: &str = "system:bootstrappers:knarr:masters";
 
 /// Checks the subject of a new, valid CertificateSigningRequest. Errors: the reason for a 403.
 pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
@@ -25,8 +25,7 @@ pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
     let subject = || Subject::parse(request.str_at(&["spec", "request"])).ok_or("failed to parse CSR");
     if signer == CLIENT_SIGNER {
         let groups = subject()?.organizations;
-        let reserved = |group: &str| group == MASTERS || group == JOINING_MASTERS || group.starts_with(RESERVED_GROUPS);
-        if let Some(group) = groups.iter().find(|group| reserved(group)) {
+        if let Some(group) = groups.iter().find(|group| is_privileged_group(group)) {
             return Err(format!("use of {signer} signer with {group} group is not allowed"));
         }
     }
@@ -51,14 +50,40 @@ pub fn check_signer_permission(
         _ => return Ok(()),
     };
     let signer = old.str_at(&["spec", "signerName"]);
+    if may_use_signer(authorizer, &request.user, verb, signer) {
+        return Ok(());
+    }
+    Err(format!("user not permitted to {verb} requests with signerName {signer:?}"))
+}
+
+/// Writing a ClusterTrustBundle of a signer requires the verb `attest` on that signer. Errors: the reason for a 403.
+pub fn check_attestation(authorizer: &Authorizer, user: &User, bundle: &Value) -> Result<(), String> {
+    let signer = bundle.str_at(&["spec", "signerName"]);
+    if signer.is_empty() || may_use_signer(authorizer, user, "attest", signer) {
+        return Ok(());
+    }
+    Err(format!("user not permitted to attest for signerName {signer:?}"))
+}
+
+/// Changing the status of a PodCertificateRequest requires the verb `sign` on its signer.
+pub fn check_pod_signer(authorizer: &Authorizer, user: &User, new: &Value, old: &Value) -> Option<FieldError> {
+    let signer = old.str_at(&["spec", "signerName"]);
+    let [now, before] = [new, old].map(|request| request.get("status").unwrap_or(&Value::Null));
+    if semantic_eq(now, before) || may_use_signer(authorizer, user, "sign", signer) {
+        return None;
+    }
+    let detail = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", user.name);
+    Some(FieldError::forbidden("spec.signerName", detail))
+}
+
+fn may_use_signer(authorizer: &Authorizer, user: &User, verb: &str, signer: &str) -> bool {
     // A role names one signer, or all of a domain: `example.com/*`.
     let domain = format!("{}/*", signer.split('/').next().unwrap_or(""));
-    let allowed = [signer, &domain].into_iter().any(|name| {
+    [signer, &domain].into_iter().any(|name| {
         let (group, resource) = (GROUP, "signers");
         let target = Target::Resource { group, resource, subresource: "", namespace: "", name, node_name: None };
-        authorizer.authorize(&request.user, &Attributes { verb, target }) == Decision::Allowed
-    });
-    if allowed { Ok(()) } else { Err(format!("user not permitted to {verb} requests with signerName \"{signer}\"")) }
+        authorizer.authorize(user, &Attributes { verb, target }) == Decision::Allowed
+    })
 }
 
 struct Subject {

@@ -88,18 +88,13 @@ fn parse_subject(review: &Value) -> Result<User, Status> {
 /// Checks that the review names either a resource or a path.
 fn validate_attributes(review: &Value) -> Result<(), Status> {
     let resource = review.path(&["spec", "resourceAttributes"]);
-    match (resource, review.path(&["spec", "nonResourceAttributes"])) {
-        (Some(_), Some(path)) => {
-            let wrong =
-                format!("{}: cannot be specified in combination with resourceAttributes", format_path_attributes(path));
-            Err(invalid_field_error("spec.nonResourceAttributes", &wrong))
-        }
-        (None, None) => {
-            let wrong = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
-            Err(invalid_field_error("spec.resourceAttributes", &format!("Invalid value: null: {wrong}")))
-        }
-        _ => Ok(()),
-    }
+    let shown = match (resource, review.path(&["spec", "nonResourceAttributes"])) {
+        (Some(_), Some(path)) => format_path_attributes(path),
+        (None, None) => "Invalid value: null".to_owned(),
+        _ => return Ok(()),
+    };
+    let wrong = format!("{shown}: exactly one of nonResourceAttributes or resourceAttributes must be specified");
+    Err(invalid_field_error("spec", &wrong))
 }
 
 fn fill_decision(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(), Status> {

@@ -1,4 +1,5 @@
-//! pods/eviction: a deletion that a PodDisruptionBudget may refuse. Source: kubernetes 1.37, `pkg/registry/core/pod/storage/eviction.go`.
+//! pods/eviction: a deletion that a PodDisruptionBudget may refuse.
+//! Source: kubernetes `pkg/registry/core/pod/storage/eviction.go`.
 //!
 //! An eviction decrements the budget's `disruptionsAllowed` before it deletes the pod. The write is conditional, so one
 //! of two concurrent evictions retries. The disruption controller recounts when the pod is gone.
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::{BoxFuture, User};
-use knarr_machinery::{Accept, Cause, Options, Request, Resource, Status, Verb};
+use knarr_machinery::{Accept, Options, Request, Resource, Status, Verb, to_causes};
 use knarr_schema::FieldError;
 use knarr_value::time::Timestamp;
 use knarr_value::{LabelSelector, Value, value};
@@ -83,9 +84,8 @@ fn reject_unsafe_deletion(eviction: &Value, name: &str) -> Result<(), Status> {
     }
     let field = format!("deleteOptions.{OPTION}");
     let detail = "can not be set for pod eviction, try after removing the option";
-    let error = FieldError::invalid(field.clone(), Value::Bool(true), detail);
-    let cause = Cause { reason: error.reason.cause().to_owned(), message: error.message(), field };
-    Err(Status::invalid("policy", "Eviction", name, vec![cause]))
+    let error = FieldError::invalid(field, Value::Bool(true), detail);
+    Err(Status::invalid("policy", "Eviction", name, to_causes(&[error])))
 }
 
 async fn evict(client: &NamespaceClient<'_>, name: &str, options: Value) -> Result<(), Status> {

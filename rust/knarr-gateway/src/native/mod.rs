@@ -9,7 +9,7 @@ mod token_request;
 use std::sync::{Arc, Weak};
 
 use knarr_base::BoxFuture;
-use knarr_machinery::{Cause, RequestBody, Status};
+use knarr_machinery::{RequestBody, Status, to_causes};
 use knarr_schema::FieldError;
 use knarr_value::{Value, protobuf, value};
 
@@ -98,8 +98,7 @@ fn is_dry_run(request: &ColdRequest) -> Result<bool, Status> {
         return Ok(values().next().is_some());
     }
     let error = FieldError::not_supported("dryRun", values().collect::<Value>(), &["All"]);
-    let cause = Cause { reason: error.reason.cause().to_owned(), message: error.message(), field: "dryRun".to_owned() };
-    Err(Status::invalid("meta.k8s.io", "CreateOptions", "", vec![cause]))
+    Err(Status::invalid("meta.k8s.io", "CreateOptions", "", to_causes(&[error])))
 }
 
 fn shutdown_message() -> String {
@@ -165,7 +164,7 @@ impl ObjectType {
             let short = version.rsplit('/').next().unwrap_or_default();
             return Err(Status::bad_request(format!(
                 "{kind} in version \"{short}\" cannot be handled as a {}: no kind \"{kind}\" is registered for version \
-                 \"{version}\" in scheme \"pkg/runtime/scheme.go:110\"",
+                 \"{version}\" in scheme \"pkg/runtime/scheme.go:111\"",
                 self.kind
             )));
         }

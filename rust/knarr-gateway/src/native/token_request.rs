@@ -58,6 +58,7 @@ fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) ->
             format!("the UID in the token request ({given}) does not match the UID of the service account ({uid})");
         return Err(Status::conflict(Resource { group: GROUP, plural: "TokenRequest" }, account, why));
     }
+    reject_attestations(wanted)?;
     check_expiration_seconds(seconds)?;
     let issued = gateway.now();
     let mut bound = value!({
@@ -112,6 +113,17 @@ fn check_name(wanted: &Value, name: &str) -> Result<(), Status> {
         return Err(invalid_request_error(name, "metadata.name", message));
     }
     Ok(())
+}
+
+/// Only tokens for admission webhooks have attestations, and their feature gate is off.
+fn reject_attestations(wanted: &Value) -> Result<(), Status> {
+    let Some(given) = wanted.path(&["spec", "attestations"]).filter(|given| !given.is_empty()) else { return Ok(()) };
+    if wanted.str_at(&["spec", "boundObjectRef", "kind"]).ends_with("WebhookConfiguration") {
+        return Ok(()); // The reference itself is rejected later.
+    }
+    let message =
+        format!("Invalid value: {given}: attestations may only be specified with a webhook bound object reference");
+    Err(invalid_request_error("", "spec.attestations", message))
 }
 
 fn check_expiration_seconds(seconds: i64) -> Result<(), Status> {

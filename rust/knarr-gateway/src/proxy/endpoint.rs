@@ -54,7 +54,7 @@ pub async fn proxy_to_pod(
         Status::bad_request(format!("invalid {kind} request {:?}", info.name))
     })?;
     let address = match of_service {
-        true => service_address(&gateway.machinery, &info.namespace, &info.name, &name)?,
+        true => service_address(&gateway.machinery, &info.namespace, &name)?,
         false => pod_address(&gateway.machinery, &info.namespace, &name)?,
     };
     let whole = target.path;
@@ -224,25 +224,15 @@ fn pod_address(machinery: &Machinery, namespace: &str, name: &ProxyName<'_>) -> 
     validate_address(pod_ip(&pod), port)
 }
 
-fn service_address(
-    machinery: &Machinery,
-    namespace: &str,
-    asked: &str,
-    name: &ProxyName<'_>,
-) -> Result<Address, Status> {
-    let found = locate::ready_addresses(machinery, namespace, asked, (name.name, name.port))?;
-    // Only connect to pods, because an Endpoints object may contain any other address.
-    let is_pod = |address: &Value| {
-        address.str_at(&["targetRef", "namespace"]) == namespace
-            && machinery
-                .read("", "pods", namespace, address.str_at(&["targetRef", "name"]))
-                .is_some_and(|pod| pod_ip(&pod) == address.str_at(&["ip"]))
+fn service_address(machinery: &Machinery, namespace: &str, name: &ProxyName<'_>) -> Result<Address, Status> {
+    // Only connect to pods, because a tenant can write any other address into a Service's endpoints.
+    let is_pod = |endpoint: &locate::Endpoint<'_>| {
+        let target = endpoint.target.filter(|target| target.str_at(&["namespace"]) == namespace);
+        let pod = target.and_then(|target| machinery.read("", "pods", namespace, target.str_at(&["name"])));
+        pod.is_some_and(|pod| pod_ip(&pod) == endpoint.host)
     };
-    let turn = locate::next_round_robin();
-    let chosen = (0..found.len()).map(|at| &found[(turn + at) % found.len()]).find(|(address, _)| is_pod(address));
-    let (address, port) =
-        chosen.ok_or_else(|| Status::unavailable(format!("no endpoints available for service {asked:?}")))?;
-    validate_address(address.str_at(&["ip"]), *port)
+    let Address { host, port } = locate::pick_endpoint(machinery, namespace, name.name, name.port, is_pod)?;
+    validate_address(&host, port)
 }
 
 #[cfg(test)]

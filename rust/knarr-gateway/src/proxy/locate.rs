@@ -1,6 +1,6 @@
 //! Finds the container, node and address of a pod.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::hash::{BuildHasher, RandomState};
 
 use knarr_machinery::{Machinery, Resource, Status};
 use knarr_value::Value;
@@ -24,10 +24,12 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// Rotates through the pods of a Service.
-pub fn next_round_robin() -> usize {
-    static TURN: AtomicUsize = AtomicUsize::new(0);
-    TURN.fetch_add(1, Ordering::Relaxed)
+/// A ready address behind a port of a Service.
+pub struct Endpoint<'v> {
+    pub host: &'v str,
+    port: u16,
+    /// The reference to the pod that has this address.
+    pub target: Option<&'v Value>,
 }
 
 /// Picks an endpoint of a webhook's or aggregated API's Service. Any address is allowed: administrators set these.
@@ -37,51 +39,18 @@ pub fn service_endpoint(machinery: &Machinery, namespace: &str, name: &str, port
     if service.str_at(&["spec", "type"]) == "ExternalName" {
         return Ok(Address { host: service.str_at(&["spec", "externalName"]).to_owned(), port });
     }
-    if machinery.read("", "endpoints", namespace, name).is_none() {
-        let found = slice_addresses(machinery, &service, port);
-        let chosen = found.get(next_round_robin() % found.len().max(1)).cloned();
-        return chosen.ok_or_else(|| format!("no endpoints available for service {name:?}"));
-    }
-    let port = port.to_string();
-    let found = ready_addresses(machinery, namespace, name, (name, &port));
-    let found = found.map_err(|status| status.message)?;
-    let (address, port) = &found[next_round_robin() % found.len()];
-    Ok(Address { host: address.str_at(&["ip"]).to_owned(), port: *port })
+    pick_endpoint(machinery, namespace, name, &port.to_string(), |_| true).map_err(|status| status.message)
 }
 
-/// The ready addresses of a Service whose owner writes EndpointSlices instead of Endpoints.
-fn slice_addresses(machinery: &Machinery, service: &Value, port: u16) -> Vec<Address> {
-    fn list<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
-        value.path(path).and_then(Value::as_list).unwrap_or_default()
-    }
-    let number = |port: &Value| u16::try_from(port.get("port")?.as_i64()?).ok();
-    let Some(port) = list(service, &["spec", "ports"]).iter().find(|known| number(known) == Some(port)) else {
-        return Vec::new();
-    };
-    let (namespace, name) = (service.str_at(&["metadata", "namespace"]), service.str_at(&["metadata", "name"]));
-    let slices = machinery.read_all("discovery.k8s.io", "endpointslices", namespace).unwrap_or_default();
-    let mut found = Vec::new();
-    for slice in
-        slices.iter().filter(|slice| slice.str_at(&["metadata", "labels", "kubernetes.io/service-name"]) == name)
-    {
-        let target = list(slice, &["ports"]).iter().find(|known| known.str_at(&["name"]) == port.str_at(&["name"]));
-        let Some(port) = target.and_then(number) else { continue };
-        let is_ready =
-            |endpoint: &&Value| endpoint.path(&["conditions", "ready"]).and_then(Value::as_bool) != Some(false);
-        let hosts = list(slice, &["endpoints"]).iter().filter(is_ready);
-        let hosts = hosts.filter_map(|endpoint| list(endpoint, &["addresses"]).first()?.as_str());
-        found.extend(hosts.map(|host| Address { host: host.to_owned(), port }));
-    }
-    found
-}
-
-/// Returns the ready addresses behind a port of a Service. Errors: 503 if there is none.
-pub fn ready_addresses(
+/// Picks an allowed endpoint of a Service at random. `port` is a name or a number. The Endpoints object comes first,
+/// because finding the EndpointSlices means reading all those of the namespace. Errors: 503 if neither has one.
+pub fn pick_endpoint(
     machinery: &Machinery,
     namespace: &str,
-    asked: &str,
-    (name, port): (&str, &str),
-) -> Result<Vec<(Value, u16)>, Status> {
+    name: &str,
+    port: &str,
+    is_allowed: impl Fn(&Endpoint<'_>) -> bool,
+) -> Result<Address, Status> {
     let port_name = match port.parse::<i64>() {
         Err(_) => port.to_owned(),
         Ok(number) => {
@@ -92,20 +61,41 @@ pub fn ready_addresses(
             found.ok_or_else(missing)?.str_at(&["name"]).to_owned()
         }
     };
-    let endpoints = read_core_object(machinery, "endpoints", namespace, name)?;
-    let mut found = Vec::new();
-    for subset in endpoints.path(&["subsets"]).and_then(Value::as_list).unwrap_or_default() {
-        let list = |field| subset.path(&[field]).and_then(Value::as_list).unwrap_or_default();
-        let port = list("ports").iter().find(|port| port.str_at(&["name"]) == port_name);
-        let port = port.and_then(|port| port.path(&["port"])?.as_i64()?.try_into().ok());
-        found.extend(
-            port.into_iter().flat_map(|port: u16| list("addresses").iter().map(move |one| (one.clone(), port))),
-        );
+    let pick = |found: Vec<Endpoint<'_>>| {
+        let (before, after) = found.split_at(RandomState::new().hash_one(name) as usize % found.len().max(1));
+        let chosen = after.iter().chain(before).find(|endpoint| is_allowed(endpoint))?;
+        Some(Address { host: chosen.host.to_owned(), port: chosen.port })
+    };
+    let endpoints = machinery.read("", "endpoints", namespace, name).unwrap_or_default();
+    let subsets = endpoints.list_at(&["subsets"]).iter();
+    if let Some(address) = pick(subsets.flat_map(|subset| subset_endpoints(subset, &port_name)).collect()) {
+        return Ok(address);
     }
-    if found.is_empty() {
-        return Err(Status::unavailable(format!("no endpoints available for service {asked:?}")));
-    }
-    Ok(found)
+    let mut slices = machinery.read_all("discovery.k8s.io", "endpointslices", namespace)?;
+    slices.retain(|slice| slice.str_at(&["metadata", "labels", "kubernetes.io/service-name"]) == name);
+    pick(slices.iter().flat_map(|slice| slice_endpoints(slice, &port_name)).collect())
+        .ok_or_else(|| Status::unavailable(format!("no endpoints available for service {name:?}")))
+}
+
+/// The number of a port of an EndpointSlice, or of a subset of an Endpoints object.
+fn port_number(owner: &Value, name: &str) -> Option<u16> {
+    let port = owner.list_at(&["ports"]).iter().find(|port| port.str_at(&["name"]) == name)?;
+    port.get("port")?.as_i64()?.try_into().ok()
+}
+
+fn subset_endpoints<'v>(subset: &'v Value, port_name: &str) -> impl Iterator<Item = Endpoint<'v>> {
+    let port = port_number(subset, port_name);
+    let ready = subset.list_at(&["addresses"]).iter();
+    ready.filter_map(move |one| Some(Endpoint { host: one.str_at(&["ip"]), port: port?, target: one.get("targetRef") }))
+}
+
+fn slice_endpoints<'v>(slice: &'v Value, port_name: &str) -> impl Iterator<Item = Endpoint<'v>> {
+    let port = port_number(slice, port_name);
+    let is_ready = |one: &&Value| one.path(&["conditions", "ready"]).and_then(Value::as_bool) != Some(false);
+    slice.list_at(&["endpoints"]).iter().filter(is_ready).filter_map(move |one| {
+        let host = one.list_at(&["addresses"]).first()?.as_str()?;
+        Some(Endpoint { host, port: port?, target: one.get("targetRef") })
+    })
 }
 
 /// Reads an object of the core group. Errors: 404.

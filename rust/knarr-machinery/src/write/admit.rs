@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use knarr_admission::param_access;
+use knarr_admission::{cel_extensions, param_access};
 use knarr_base::{Revision, User};
 use knarr_schema::admission::Operation;
+use knarr_schema::gates::NEEDS_UPGRADE;
+use knarr_schema::path::Path;
 use knarr_schema::{AdmissionRequest, CompiledKind, Denial, FieldError, HookSteps, ObjectQuery, Pass};
 use knarr_store::LEVEL_UNCHANGED;
 use knarr_value::{Str, Value};
@@ -17,6 +19,9 @@ use crate::request::{Request, Verb};
 use crate::status::{Cause, Status};
 use crate::write::commit::{PluginInputs, ReadSet, invalid_object_status};
 use crate::write::meta;
+
+/// The feature level from which all masters compile the expressions that `cel_extensions` finds.
+const LEVEL_CEL_EXTENSIONS: u32 = 6;
 
 /// Caches a request's hook results, so that a retry calls a hook again only if its input has changed.
 #[derive(Default)]
@@ -36,7 +41,23 @@ impl Machinery {
     ) -> Result<(), Status> {
         let admission = admission_request(request, operation, old, suffix);
         let found = self.read_plugin_inputs(&request.kind.compiled, Pass::Mutate, &admission, value, reads)?;
-        request.kind.compiled.admit_mutating(&admission, value, &found).map_err(denial_status)
+        request.kind.compiled.admit_mutating(&admission, value, &found).map_err(denial_status)?;
+        if operation != Operation::Delete {
+            self.mutate_by_behavior(&request.kind, value, old, &request.subresource);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn mutate_by_behavior(
+        &self,
+        entry: &KindEntry,
+        new: &mut Value,
+        old: Option<&Value>,
+        subresource: &str,
+    ) {
+        if let Some(behavior) = entry.compiled.behavior() {
+            behavior.mutate(self, new, old, subresource, self.clock.wall());
+        }
     }
 
     /// Runs the admission plugins on an object that is never stored, such as a TokenRequest. The tuple identifies the
@@ -182,14 +203,21 @@ impl Machinery {
         Ok(())
     }
 
-    /// Rejects a validated write that escalates privileges or names policy parameters the user cannot read.
+    /// Rejects a validated write that escalates privileges, names policy parameters the user cannot read, or has
+    /// expressions that not all masters can compile.
     pub(crate) fn check_escalation(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
         let (user, kind) = (&request.user, &request.kind.compiled);
         self.guard.get().map_or(Ok(()), |guard| guard.may_write(request, new, old))?;
-        if kind.group != "admissionregistration.k8s.io" {
+        if !matches!(kind.group.as_str(), "admissionregistration.k8s.io" | "apiextensions.k8s.io") {
             return Ok(());
         }
         let refused = param_access::check_param_access(&kind.kind, new, old, user, &AdmissionContext(self));
+        let refused = refused.or_else(|| {
+            let find = |object: &Value| cel_extensions::find_use(object, &Path::ROOT);
+            let is_held_back = self.store.standing().level < LEVEL_CEL_EXTENSIONS && old.and_then(find).is_none();
+            let path = is_held_back.then_some(new).and_then(find)?;
+            Some(FieldError::forbidden(path, format!("CEL's list extensions and names in backticks {NEEDS_UPGRADE}")))
+        });
         refused.map_or(Ok(()), |error| Err(invalid_object_status(&request.kind, meta::name(new), &[error])))
     }
 
@@ -269,6 +297,9 @@ pub(crate) fn admission_request<'a>(
 
 pub(crate) fn denial_status(denied: Denial) -> Status {
     let mut status = Status::other(denied.code, denied.reason, denied.message);
+    if denied.resource.is_empty() && denied.causes.is_empty() {
+        return status;
+    }
     let details = status.details.get_or_insert_default();
     details.name = denied.name.to_string();
     details.group = denied.group.to_string();

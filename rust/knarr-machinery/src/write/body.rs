@@ -31,7 +31,7 @@ pub(crate) struct DecodedBody {
     pub warnings: Vec<String>,
 }
 
-pub(crate) fn to_causes(errors: &[FieldError]) -> Vec<Cause> {
+pub fn to_causes(errors: &[FieldError]) -> Vec<Cause> {
     errors
         .iter()
         .map(|error| Cause {
@@ -280,7 +280,7 @@ pub(crate) fn kind_mismatch(registry: &Registry, expected: &KindEntry, value: &V
     if registry.by_kind(group, version, kind).is_none() {
         let (kind, version) = (quote(kind), quote(api_version));
         return Some(format!(
-            "no kind {kind} is registered for version {version} in scheme \"pkg/runtime/scheme.go:110\""
+            "no kind {kind} is registered for version {version} in scheme \"pkg/runtime/scheme.go:111\""
         ));
     }
     let package = wanted.group.split('.').next().filter(|group| !group.is_empty()).unwrap_or("core");
@@ -313,17 +313,26 @@ pub(crate) fn decode_typed(
     content_type: &str,
 ) -> Result<Value, Status> {
     check_size(body)?;
+    let types = &machinery.types;
+    let type_id =
+        types.id(type_name).ok_or_else(|| Status::internal(format_args!("{type_name} is not in the type table")))?;
     match body_encoding(content_type)? {
         Encoding::Protobuf => {
             let unknown = knarr_value::protobuf::unwrap(body)
                 .map_err(|error| Status::bad_request(format!("{error} ({})", body_preview(body))))?;
-            let type_id = machinery
-                .types
-                .id(type_name)
-                .ok_or_else(|| Status::internal(format_args!("{type_name} is not in the type table")))?;
-            knarr_value::protobuf::decode(&machinery.types, type_id, unknown.raw)
+            knarr_value::protobuf::decode(types, type_id, unknown.raw)
                 .map_err(|error| Status::bad_request(error.to_string()))
         }
-        text => Ok(parse_text(body, text, kind)?.value),
+        text => {
+            let value = parse_text(body, text, kind)?.value;
+            // Reject values of a wrong type. Ignoring one could skip a precondition, or scale to zero.
+            if !value.is_null() {
+                knarr_schema::decode::decode(types, type_id, kind, value.clone()).map_err(|error| match kind {
+                    "DeleteOptions" => Status::bad_request(error.to_string()),
+                    _ => decode_failure_status(kind, "v1", kind, &error),
+                })?;
+            }
+            Ok(value)
+        }
     }
 }

@@ -9,7 +9,10 @@ use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use knarr_base::{Clock, WallTime};
+use knarr_metrics::{write_header, write_sample};
 use knarr_value::{Value, json};
+use ring::digest::{SHA256, digest};
 use rustls::ClientConfig;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -49,6 +52,10 @@ struct FetchState {
     keys: Arc<Vec<Key>>,
     /// The error of the last fetch; empty if it succeeded.
     error: String,
+    /// The hash of the document that the keys came from.
+    hash: Option<String>,
+    succeeded_at: Option<WallTime>,
+    failed_at: Option<WallTime>,
 }
 
 struct KeyFetcher {
@@ -72,10 +79,10 @@ impl Drop for KeySet {
 }
 
 impl KeySet {
-    pub fn start(source: KeySource, runtime: &Handle) -> Self {
+    pub fn start(source: KeySource, clock: Arc<dyn Clock>, runtime: &Handle) -> Self {
         let fetched = watch::Sender::new(FetchState::default());
         let shared = Arc::new(KeyFetcher { source, requested: Notify::new(), started: AtomicU64::new(0), fetched });
-        let task = runtime.spawn(shared.clone().refresh_loop()).abort_handle();
+        let task = runtime.spawn(shared.clone().refresh_loop(clock)).abort_handle();
         Self { shared, waiting: Semaphore::new(WAITING_MAX), task }
     }
 
@@ -123,8 +130,34 @@ impl KeySet {
     }
 }
 
+fn hash_label(text: &[u8]) -> String {
+    digest(&SHA256, text).as_ref().iter().fold("sha256:".to_owned(), |label, byte| format!("{label}{byte:02x}"))
+}
+
+/// Appends the metrics of the last fetches of all providers.
+pub fn write_metrics<'a>(sets: impl Iterator<Item = &'a KeySet>, out: &mut String) {
+    const TIME: &str = "apiserver_authentication_jwt_authenticator_jwks_fetch_last_timestamp_seconds";
+    const INFO: &str = "apiserver_authentication_jwt_authenticator_jwks_fetch_last_key_set_info";
+    let mut hashes = String::new();
+    write_header(out, TIME, "gauge", "When fetching an OIDC provider's keys last succeeded, and last failed.");
+    write_header(&mut hashes, INFO, "gauge", "The hash of an OIDC provider's current keys.");
+    for set in sets {
+        let issuer = format!("jwt_issuer_hash=\"{}\"", hash_label(set.issuer().as_bytes()));
+        let fetched = set.shared.fetched.borrow();
+        for (result, time) in [("success", fetched.succeeded_at), ("failure", fetched.failed_at)] {
+            if let Some(time) = time {
+                write_sample(out, TIME, &format!("{issuer},result=\"{result}\""), time.0 as f64 / 1e6);
+            }
+        }
+        if let Some(hash) = &fetched.hash {
+            write_sample(&mut hashes, INFO, &format!("hash=\"{hash}\",{issuer}"), 1);
+        }
+    }
+    out.push_str(&hashes);
+}
+
 impl KeyFetcher {
-    async fn refresh_loop(self: Arc<Self>) {
+    async fn refresh_loop(self: Arc<Self>, clock: Arc<dyn Clock>) {
         loop {
             self.started.fetch_add(1, Ordering::SeqCst);
             let result = timeout(FETCH_TIMEOUT, self.source.fetch_keys()).await;
@@ -136,8 +169,11 @@ impl KeyFetcher {
             self.fetched.send_modify(|fetched| {
                 fetched.count += 1;
                 match result {
-                    Ok(keys) => (fetched.keys, fetched.error) = (Arc::new(keys), String::new()),
-                    Err(error) => fetched.error = error,
+                    Ok((keys, hash)) => {
+                        (fetched.keys, fetched.error) = (Arc::new(keys), String::new());
+                        (fetched.hash, fetched.succeeded_at) = (Some(hash), Some(clock.wall()));
+                    }
+                    Err(error) => (fetched.error, fetched.failed_at) = (error, Some(clock.wall())),
                 }
             });
             sleep(FETCH_INTERVAL_MIN).await;
@@ -156,25 +192,27 @@ impl KeySource {
         Self { issuer: issuer.to_owned(), discovery, tls }
     }
 
-    async fn fetch_keys(&self) -> Result<Vec<Key>, String> {
-        let discovery = self.fetch_document(&self.discovery).await?;
+    /// The keys, and the hash of their document.
+    async fn fetch_keys(&self) -> Result<(Vec<Key>, String), String> {
+        let (discovery, _) = self.fetch_document(&self.discovery).await?;
         let issuer = discovery.str_at(&["issuer"]);
         if issuer != self.issuer {
             return Err(format!("the provider calls itself {issuer:?}, not {:?}", self.issuer));
         }
         let url = discovery.str_at(&["jwks_uri"]);
-        let set = self.fetch_document(url).await?;
+        let (set, text) = self.fetch_document(url).await?;
         if set.get("keys").and_then(Value::as_list).is_none() {
             return Err(format!("GET {url:?}: not a set of keys"));
         }
-        Ok(list_at(&set, &["keys"]).iter().filter_map(Key::parse).collect())
+        Ok((list_at(&set, &["keys"]).iter().filter_map(Key::parse).collect(), hash_label(&text)))
     }
 
-    async fn fetch_document(&self, url: &str) -> Result<Value, String> {
-        self.follow_redirects(url.to_owned()).await.map_err(|why| format!("GET {url:?}: {why}"))
+    async fn fetch_document(&self, url: &str) -> Result<(Value, Bytes), String> {
+        let text = self.follow_redirects(url.to_owned()).await.map_err(|why| format!("GET {url:?}: {why}"))?;
+        Ok((json::from_slice(&text).map_err(|error| format!("GET {url:?}: not JSON: {error}"))?, text))
     }
 
-    async fn follow_redirects(&self, mut url: String) -> Result<Value, String> {
+    async fn follow_redirects(&self, mut url: String) -> Result<Bytes, String> {
         for _ in 0..=REDIRECTS_MAX {
             let (host, response) = self.get(&url).await?;
             let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
@@ -182,8 +220,7 @@ impl KeySource {
                 url = if location.starts_with('/') { format!("https://{host}{location}") } else { location.to_owned() };
             } else if response.status() == StatusCode::OK {
                 let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await;
-                let body = body.map_err(|error| error.to_string())?.to_bytes();
-                return json::from_slice(&body).map_err(|error| format!("not JSON: {error}"));
+                return Ok(body.map_err(|error| error.to_string())?.to_bytes());
             } else {
                 return Err(response.status().to_string());
             }

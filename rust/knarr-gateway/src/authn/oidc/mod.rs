@@ -109,7 +109,7 @@ impl OidcAuthenticator {
     /// Replaces the configuration, and starts to fetch keys on `runtime`.
     pub fn configure(&self, configuration: Configuration, algorithms: Vec<String>, runtime: &Handle) {
         let providers = configuration.issuers.into_iter().map(|(source, audiences, mapping)| Provider {
-            keys: KeySet::start(source, runtime),
+            keys: KeySet::start(source, self.clock.clone(), runtime),
             audiences,
             mapping,
             logged: AtomicI64::new(0),
@@ -121,6 +121,10 @@ impl OidcAuthenticator {
     /// For each provider: its issuer, the number of its keys, and the error of the last fetch or "".
     pub fn providers(&self) -> Vec<(String, usize, String)> {
         self.settings.load().providers.iter().map(|provider| provider.keys.status()).collect()
+    }
+
+    pub(crate) fn write_metrics(&self, out: &mut String) {
+        keys::write_metrics(self.settings.load().providers.iter().map(|provider| &provider.keys), out);
     }
 
     /// Whether anonymous requests may use this path. None if the configuration has no `anonymous` section.
