@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tools.gen_schema.gosource import GoField, GoPackage, GoType, markers, read_package
-from tools.gen_schema.sources import KUBERNETES, PACKAGES, Sources
+from tools.gen_schema.sources import KUBERNETES, PACKAGES, SourceError, Sources
 
 FORMAT = 1
 META = "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -242,6 +242,9 @@ def _shaken(shape: str, ids: dict[str, int]) -> str:
 def tables(sources: Sources) -> dict[str, Any]:
     """Both tables by file name, as plain data."""
     packages = {path: read_package(path, sources.folder(path)) for path in PACKAGES}
+    for path, package in packages.items():
+        if not any(declared.fields for declared in package.types.values()):
+            raise SourceError(f"{path} has no API types\nhint: if they have moved, edit tools/gen_schema/sources.py")
     builder = Builder(packages)
     types: dict[str, dict[str, Any]] = {}
     docs: dict[str, Any] = {}

@@ -199,6 +199,7 @@ class Kind:
     hooks: Mapping[str, Callable[..., Any]] = field(default_factory=dict)  # by step; only hooks take the GIL
     allocations: tuple[tuple[str, str], ...] = ()  # selects the behavior `service`, which allocates IPs and ports
     graceful: bool = False  # selects the behavior `pod`, which deletes with a grace period
+    feature_level: int = 0  # the kind is not served until all masters have this feature level
 
     def _behavior_name(self) -> str:
         """Return the name of the kind's behavior, or "". Raises ValueError if the fields imply several."""
@@ -275,6 +276,8 @@ class Kind:
             out["creates"] = dict(zip(("group", "plural", "subresource"), self.creates, strict=True))
         if self.storage:
             out["storage"] = asdict(self.storage) | {"fields": [list(pair) for pair in self.storage.fields]}
+        if self.feature_level:
+            out["featureLevel"] = self.feature_level
         if self.list_kind:
             out["listKind"] = self.list_kind
         if self.deprecation:

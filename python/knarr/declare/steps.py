@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from knarr.declare.json import Node, node
+from knarr.declare.rules import any_of
 
 
 def overwrite(path: str, value: Any, *, when: Node | None = None) -> Node:
@@ -34,4 +35,7 @@ KEEP_METADATA = tuple(
 
 def native(name: str) -> Node:
     """A step written in Rust (rust/knarr-kinds)."""
-    return node("step", "native", name=name)
+    # Earlier releases dropped the fields of feature gates by these two steps. The core does that for every kind.
+    if name == "disabledDeviceFields":
+        return clear("spec", when=any_of())  # never applies
+    return node("step", "native", name="lateDefaults" if name == "gatedFields" else name)

@@ -2,5 +2,5 @@
 
 KUBERNETES = "1.37.2"
 
-MAJOR, MINOR, PATCH = (int(part) for part in KUBERNETES.split("."))
+MAJOR, MINOR = (int(part) for part in KUBERNETES.split(".")[:2])
 API_LEVEL = f"{MAJOR}.{MINOR}"

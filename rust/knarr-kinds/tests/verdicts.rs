@@ -61,6 +61,7 @@ fn create(kind: &CompiledKind, given: &serde_json::Value) -> Result<Value, Verdi
     admit(kind, &mut object, None)?;
     object.set_path(&["metadata", "uid"], UID);
     kind.prepare_create(&mut object);
+    kind.gates.enforce(u32::MAX - 1, &mut object, None);
     let errors = kind.validate_create(&object);
     object.remove_path(&["metadata", "uid"]);
     if errors.is_empty() { Ok(object) } else { Err(Verdict::Causes(errors)) }
@@ -269,6 +270,7 @@ fn judge_updates(which: &str, subresource: &Subresource) {
         let (old, mut new) = (plain("given"), plain("new"));
         kind.apply_defaults(&mut new);
         admit(kind, &mut new, Some(&old)).unwrap();
+        kind.gates.enforce(u32::MAX - 1, &mut new, Some(&old));
         kind.prepare_update(&mut new, &old, subresource.clone());
         let errors = kind.validate_update(&new, &old, subresource.clone());
         let agreed = match case.get("causes") {

@@ -7,6 +7,7 @@ use crate::decode::{DecodeError, DecodedObject};
 use crate::defaults::Defaults;
 use crate::doc::{CreatesDoc, DefinedBy, DependentsPolicy, KindDoc, ScaleDoc, SelectableDoc, StorageDoc};
 use crate::error::{CompileError, FieldError};
+use crate::gates::Gates;
 use crate::library::{Conversion, Library};
 use crate::prepare::PrepareSteps;
 use crate::rules::{Builder, Rules};
@@ -104,6 +105,8 @@ pub struct CompiledKind {
     pub dependents: DependentsPolicy,
     pub delete_warning: String,
     pub virtual_kind: bool,
+    pub feature_level: u32,
+    pub gates: Gates,
     /// The schema of a custom kind, which has no type of its own.
     pub custom: Option<CustomKind>,
     pub defined_by: Option<DefinedBy>,
@@ -211,6 +214,8 @@ impl CompiledKind {
             dependents: doc.dependents,
             delete_warning: doc.delete_warning,
             virtual_kind: doc.virtual_kind,
+            feature_level: doc.feature_level,
+            gates: Gates::build(&library.gates, types, type_id),
             custom: custom.transpose()?,
             defined_by: doc.defined_by,
             deprecation: doc.deprecation,

@@ -95,6 +95,9 @@ pub struct KindDoc {
     /// The kind is create-only and handled by a Python route. Nothing is stored.
     #[serde(default)]
     pub virtual_kind: bool,
+    /// The kind is not served until all masters have this feature level.
+    #[serde(default)]
+    pub feature_level: u32,
     /// The schema of a custom kind. None for built-in kinds.
     pub custom: Option<CustomDoc>,
     /// The CRD that defines this kind. While it is being deleted, new objects of the kind are rejected.

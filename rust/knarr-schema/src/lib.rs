@@ -18,6 +18,7 @@ pub mod decode;
 pub mod defaults;
 pub mod doc;
 pub mod error;
+pub mod gates;
 pub mod library;
 pub mod metadata;
 pub mod ownership;

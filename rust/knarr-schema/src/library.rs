@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 use crate::admission::Plugin;
 use crate::behavior::Behavior;
 use crate::error::{CompileError, FieldError};
+use crate::gates::GatedField;
 use crate::rules::scope::Scope;
 use crate::table::Cell;
 
@@ -70,12 +71,22 @@ pub struct Natives {
     pub plugins: &'static [(&'static str, MakePlugin)],
     /// The behavior of kinds, built from the cluster's settings.
     pub behaviors: &'static [(&'static str, MakeBehavior)],
+    /// Gated fields. They apply to every kind that contains their type.
+    pub gates: &'static [GatedField],
 }
 
 impl Natives {
     /// No functions. Use `..Natives::NONE` to fill in omitted fields.
-    pub const NONE: Self =
-        Self { rules: &[], defaults: &[], steps: &[], cells: &[], conversions: &[], plugins: &[], behaviors: &[] };
+    pub const NONE: Self = Self {
+        rules: &[],
+        defaults: &[],
+        steps: &[],
+        cells: &[],
+        conversions: &[],
+        plugins: &[],
+        behaviors: &[],
+        gates: &[],
+    };
 }
 
 /// Functions with their names. A linear search is enough, because names are resolved only when a kind is compiled.
@@ -91,6 +102,7 @@ pub struct Library {
     conversions: NamedFunctions<Conversion>,
     plugins: NamedFunctions<MakePlugin>,
     behaviors: NamedFunctions<MakeBehavior>,
+    pub(crate) gates: Vec<GatedField>,
 }
 
 impl fmt::Debug for Library {
@@ -119,6 +131,7 @@ impl Library {
             add(&mut library.conversions, file.conversions);
             add(&mut library.plugins, file.plugins);
             add(&mut library.behaviors, file.behaviors);
+            library.gates.extend_from_slice(file.gates);
         }
         library
     }

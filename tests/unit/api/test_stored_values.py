@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from knarr import _core
 from knarr.api import all_kinds
+from knarr.declare import steps
 
 Object = dict[str, Any]
 
@@ -92,6 +93,7 @@ STORED = [
 @pytest.fixture(scope="module")
 def machinery(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_core.Machinery]:
     store = _core.Store.open(str(tmp_path_factory.mktemp("store")), fsync=False)
+    store.raise_level()
     yield _core.Machinery(store, files("knarr.api").joinpath("_tables", "types.json.zz").read_bytes())
     store.close()
 
@@ -151,3 +153,31 @@ def test_a_stored_error_excuses_no_other(machinery: _core.Machinery) -> None:
     assert errors(bad, worse) == ["template.spec.volumes[1].cinder.secretRef.name"]
     assert errors(good, bad, worse) == ["template.spec.volumes[2].cinder.secretRef.name"]
     assert errors(bad | {"name": "Bad"}) == ["template.spec.volumes[0].name"]
+
+
+def test_a_disabled_field_stays_only_in_stored_objects_and_their_copies(machinery: _core.Machinery) -> None:
+    (kind,) = (each for each in all_kinds() if each.kind == "ReplicaSet")
+    machinery.add_kinds([(kind.encode(), {})])
+    pod = {"containers": [CONTAINERS[0] | {"lifecycle": {"stopSignal": "SIGINT"}}], "os": {"name": "linux"}}
+    spec = {"selector": {"matchLabels": LABELS}, "template": {"metadata": {"labels": LABELS}, "spec": pod}}
+    owner = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d", "uid": "u", "controller": True}
+
+    def keeps_field(verb: str, name: str, *owners: Object) -> bool:
+        body = json.dumps({"metadata": {"name": name, "ownerReferences": owners}, "spec": spec}).encode()
+        target = {"namespace": "default", "name": "" if verb == "create" else name}
+        stored = json.loads(machinery.handle("ann", verb, "apps", "v1", "replicasets", **target, body=body)[2])
+        assert stored["metadata"].get("generation") == 1, stored
+        return "lifecycle" in stored["spec"]["template"]["spec"]["containers"][0]
+
+    assert not keeps_field("create", "own") and not keeps_field("update", "own")
+    assert keeps_field("create", "copy", owner) and keeps_field("update", "copy")
+
+
+def test_a_kind_can_name_the_steps_that_dropped_gated_fields(machinery: _core.Machinery) -> None:
+    (kind,) = (each for each in all_kinds() if each.kind == "Pod")
+    released = tuple(map(steps.native, ("gatedFields", "disabledDeviceFields")))
+    machinery.add_kinds([(replace(kind, prepare_create=released).encode(), {})])
+    spec = {"containers": [CONTAINERS[0] | {"lifecycle": {"stopSignal": "SIGINT"}}]}
+    body = json.dumps({"metadata": {"name": "released"}, "spec": spec}).encode()
+    stored = json.loads(machinery.handle("ann", "create", "", "v1", "pods", namespace="default", body=body)[2])
+    assert "lifecycle" not in stored["spec"]["containers"][0]

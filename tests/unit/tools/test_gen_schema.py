@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from knarr.kits.api_level import API_LEVEL
 
 from tools import gen_schema
 from tools.gen_schema.build import Builder, description
@@ -127,8 +128,8 @@ def test_descriptions_are_openapis(package: tuple[Builder, Any]) -> None:
 
 
 def _definitions() -> dict[str, Any]:
-    """The OpenAPI definitions of 1.34 that kubernetes-validate ships."""
-    file = "kubernetes_validate/kubernetes-json-schema/v1.34.0-local/_definitions.json"
+    """The OpenAPI definitions that kubernetes-validate ships."""
+    file = f"kubernetes_validate/kubernetes-json-schema/v{API_LEVEL}.0-local/_definitions.json"
     return dict(json.loads(importlib.metadata.distribution("kubernetes-validate").locate_file(file).read_text()))
 
 

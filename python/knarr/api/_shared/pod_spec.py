@@ -46,8 +46,8 @@ _POD_RESOURCES = when(
     ],
 )
 
-#: Drops the fields of a pod or its template whose feature gates are off.
-DROP_GATED = steps.native("gatedFields")
+#: The defaults of a pod or its template that must not change a stored object.
+LATE_DEFAULTS = steps.native("lateDefaults")
 
 POD_DNS = TypeRules(
     "PodSpec.dnsConfig",

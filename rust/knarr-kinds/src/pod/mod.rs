@@ -114,7 +114,6 @@ pub const NATIVES: Natives = Natives {
     ],
     steps: &[
         ("lateDefaults", late_defaults::apply),
-        ("gatedFields", late_defaults::apply),
         ("labelKeys", label_keys::merge_into_selectors),
         ("appArmorFields", profiles::apparmor_from_annotations),
         ("podHugePages", defaults::set_pod_level_huge_pages),

@@ -30,7 +30,7 @@ pub fn initialize_status(pod: &mut Value, _old: Option<&Value>) {
     }
 }
 
-/// Prepares a status update: keeps an omitted QoS class and generations, syncs the pod IPs, and drops gated fields.
+/// Prepares a status update: keeps an omitted QoS class and generations, and syncs the pod IPs.
 pub fn prepare_update(pod: &mut Value, old: Option<&Value>) {
     let class = old.map_or("", |old| old.str_at(&["status", "qosClass"])).to_string();
     let missing = pod.str_at(&["status", "qosClass"]).is_empty();
@@ -39,7 +39,6 @@ pub fn prepare_update(pod: &mut Value, old: Option<&Value>) {
     }
     sync_pod_ips(pod);
     if let Some(status) = pod.get_mut("status") {
-        super::feature_gates::drop_gated_status_fields(status);
         keep_observed_generations(status, old.and_then(|old| old.get("status")).unwrap_or(&NULL));
     }
 }

@@ -189,6 +189,7 @@ async fn admit_and_validate(
         }
     }
     compiled.prepare_create(value);
+    errors.extend(compiled.gates.enforce(machinery.store.standing().level, value, None));
     let step = HookSteps::PREPARE_CREATE;
     errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (&mut state.hooks, warnings)).await?);
     let claims = allocate::allocate(machinery, request, value, None)?;

@@ -208,6 +208,8 @@ async fn try_update(
     machinery.run_mutating_webhooks(request, &mut new, Some(&old), &suffix, &mut reads, warnings).await?;
     warnings.extend(meta::dedup_owners(&mut new));
     let subresource = Subresource::from_name(&request.subresource);
+    // Enforce the gates first, so that a dropped field does not raise the generation.
+    errors.extend(compiled.gates.enforce(machinery.store.standing().level, &mut new, Some(&old)));
     compiled.prepare_update(&mut new, &old, subresource.clone());
     let step = HookSteps::PREPARE_UPDATE;
     errors.extend(machinery.call_hook(request, step, verb, &mut new, Some(&old), (hooks, warnings)).await?);

@@ -1,6 +1,6 @@
 """DaemonSet: runs a pod on every node, or on those that its template selects."""
 
-from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_TEMPLATE
 from knarr.api._shared.shorthands import non_negative
 from knarr.api._shared.workload import COLLISIONS, long_running_template, template_columns, template_warnings
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to, steps
@@ -98,8 +98,8 @@ KIND = Kind(
     warnings=template_warnings("spec.template"),
     has_status=True,
     generation=("spec",),
-    prepare_create=(DROP_GATED, *_TEMPLATE_GENERATION),
-    prepare_update=(DROP_GATED, *_TEMPLATE_GENERATION),
+    prepare_create=(LATE_DEFAULTS, *_TEMPLATE_GENERATION),
+    prepare_update=(LATE_DEFAULTS, *_TEMPLATE_GENERATION),
     prepare_status=_TEMPLATE_GENERATION,
     subresources=(status(meta_update(), _STATUS),),
     columns=(

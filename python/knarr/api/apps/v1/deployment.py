@@ -1,6 +1,6 @@
 """Deployment: runs pods from a template, and replaces them step by step when it changes."""
 
-from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_TEMPLATE
 from knarr.api._shared.workload import (
     WORKLOAD_SELECTOR,
     WORKLOAD_WARNINGS,
@@ -95,8 +95,8 @@ KIND = Kind(
     generation=("spec", "metadata.annotations"),
     prepare_status=(steps.keep("metadata.labels"),),
     subresources=(status(meta_update(), _STATUS), scale()),
-    prepare_create=(DROP_GATED,),
-    prepare_update=(DROP_GATED,),
+    prepare_create=(LATE_DEFAULTS,),
+    prepare_update=(LATE_DEFAULTS,),
     columns=(
         NAME,
         Column("Ready", "Number of the pod with ready state", cell="deployment.ready"),

@@ -1,6 +1,6 @@
 """ReplicaSet: runs a number of pods from a template."""
 
-from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_TEMPLATE
 from knarr.api._shared.workload import (
     WORKLOAD_SELECTOR,
     WORKLOAD_WARNINGS,
@@ -49,7 +49,7 @@ KIND = Kind(
     generation=("spec",),
     subresources=(status(meta_update(), _STATUS), scale()),
     selectable=(Selectable("status.replicas", default="0"),),
-    prepare_create=(DROP_GATED,),
-    prepare_update=(DROP_GATED,),
+    prepare_create=(LATE_DEFAULTS,),
+    prepare_update=(LATE_DEFAULTS,),
     columns=replica_columns(Column("Selector", of="spec.selector", cell="workload.selector", priority=1)),
 )

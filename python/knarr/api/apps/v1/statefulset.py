@@ -1,7 +1,7 @@
 """StatefulSet: runs pods with stable names and volumes, which are started and replaced one after the other."""
 
 from knarr.api._shared.claim import CLAIM_SPEC
-from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_TEMPLATE
 from knarr.api._shared.shorthands import on_create
 from knarr.api._shared.workload import long_running_template, scale, status_counts, template_columns, template_warnings
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, clear, each, set_to, steps
@@ -113,8 +113,8 @@ KIND = Kind(
     ),
     has_status=True,
     generation=("spec",),
-    prepare_create=(DROP_GATED,),
-    prepare_update=(DROP_GATED,),
+    prepare_create=(LATE_DEFAULTS,),
+    prepare_update=(LATE_DEFAULTS,),
     subresources=(status(_STATUS, meta_update()), scale()),
     columns=(
         NAME,

@@ -1,7 +1,7 @@
 """CronJob: creates Jobs on a schedule."""
 
 from knarr.api._shared.job import JOB_SPEC, job_warnings
-from knarr.api._shared.pod_spec import DROP_GATED
+from knarr.api._shared.pod_spec import LATE_DEFAULTS
 from knarr.api._shared.shorthands import if_present, unless_unchanged
 from knarr.api._shared.workload import NAME_WARNING, template_columns
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
@@ -65,8 +65,8 @@ KIND = Kind(
     has_status=True,
     generation=("spec",),
     subresources=(status(),),
-    prepare_create=(DROP_GATED,),
-    prepare_update=(DROP_GATED,),
+    prepare_create=(LATE_DEFAULTS,),
+    prepare_update=(LATE_DEFAULTS,),
     columns=(
         NAME,
         Column("Schedule", path="spec.schedule"),

@@ -1,7 +1,7 @@
 """Job: runs pods until enough of them have succeeded."""
 
 from knarr.api._shared.job import JOB_SPEC, job_warnings
-from knarr.api._shared.pod_spec import DROP_GATED
+from knarr.api._shared.pod_spec import LATE_DEFAULTS
 from knarr.api._shared.shorthands import fail_at
 from knarr.api._shared.workload import NAME_WARNING, template_columns
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, TypeRules, set_to, steps
@@ -89,8 +89,8 @@ KIND = Kind(
     warnings=(NAME_WARNING, job_warnings("spec")),
     has_status=True,
     generation=("spec",),
-    prepare_create=(DROP_GATED, steps.native("jobSelector"), steps.native("jobLabels")),
-    prepare_update=(DROP_GATED, steps.native("jobLabels")),
+    prepare_create=(LATE_DEFAULTS, steps.native("jobSelector"), steps.native("jobLabels")),
+    prepare_update=(LATE_DEFAULTS, steps.native("jobLabels")),
     prepare_status=(steps.native("jobLabels"),),
     subresources=(status(meta_update(), native("jobStatusUpdate")),),
     selectable=(Selectable("status.successful", ("status.succeeded",), default="0"),),

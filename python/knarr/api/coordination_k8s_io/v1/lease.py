@@ -1,6 +1,6 @@
 """Lease: a renewable lock, used for leader election and node heartbeats."""
 
-from knarr.declare import AGE, NAME, Column, Kind, steps
+from knarr.declare import AGE, NAME, Column, Kind
 from knarr.declare.rules import at, between, meta_create, meta_update
 
 _SPEC = at(
@@ -15,9 +15,6 @@ KIND = Kind(
     kind="Lease",
     create=(meta_create(), _SPEC),
     update=(meta_update(), _SPEC),
-    # Coordinated leader election is behind a feature gate that is off: its fields are dropped.
-    prepare_create=(steps.clear("spec.strategy"), steps.clear("spec.preferredHolder")),
-    prepare_update=(steps.clear("spec.strategy"), steps.clear("spec.preferredHolder")),
     create_on_update=True,
     unconditional_update=False,
     renewed="spec.renewTime",

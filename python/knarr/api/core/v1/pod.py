@@ -1,7 +1,7 @@
 """Pod: containers that run together on one node."""
 
 from knarr.api._shared.container import CONTAINER, EPHEMERAL_CONTAINER
-from knarr.api._shared.pod_spec import DROP_GATED, POD_SPEC
+from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_SPEC
 from knarr.api._shared.security import MAX_ID
 from knarr.api._shared.shorthands import fail_at, if_present, on_create
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, native_default, set_to, steps
@@ -141,14 +141,14 @@ KIND = Kind(
     has_status=True,
     generation=("spec",),
     prepare_create=(
-        DROP_GATED,
+        LATE_DEFAULTS,
         steps.native("podLevelResources"),
         steps.native("labelKeys"),
         steps.native("appArmorFields"),
         steps.native("podStatus"),
         _GRACE,
     ),
-    prepare_update=(DROP_GATED, _GRACE, _keep_if_omitted("spec.resources")),
+    prepare_update=(LATE_DEFAULTS, _GRACE, _keep_if_omitted("spec.resources")),
     prepare_status=(
         steps.keep("metadata.deletionTimestamp"),
         steps.keep("metadata.ownerReferences"),
@@ -169,7 +169,7 @@ KIND = Kind(
                 at("spec", apply("PodSpec.ephemeral")),
             ),
             changes=("spec.ephemeralContainers",),
-            prepare=(*steps.KEEP_METADATA, DROP_GATED),
+            prepare=(*steps.KEEP_METADATA, LATE_DEFAULTS),
         ),
         Subresource(
             "resize",

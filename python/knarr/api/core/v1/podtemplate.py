@@ -1,6 +1,6 @@
 """PodTemplate: a standalone pod template for other programs to use."""
 
-from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_TEMPLATE
 from knarr.api._shared.shorthands import unless_unchanged
 from knarr.api._shared.workload import template_columns
 from knarr.declare import NAME, Column, Kind
@@ -17,8 +17,8 @@ KIND = Kind(
     update=(meta_update(), _TEMPLATE),
     warnings=(unless_unchanged("template", at("template", native("podWarnings"))),),
     generation=("template",),
-    prepare_create=(DROP_GATED,),
-    prepare_update=(DROP_GATED,),
+    prepare_create=(LATE_DEFAULTS,),
+    prepare_update=(LATE_DEFAULTS,),
     returns_deleted=True,
     columns=(
         NAME,

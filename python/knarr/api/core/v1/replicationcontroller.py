@@ -1,6 +1,6 @@
 """ReplicationController: the predecessor of ReplicaSet. Its selector is a label map."""
 
-from knarr.api._shared.pod_spec import DROP_GATED, POD_TEMPLATE
+from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_TEMPLATE
 from knarr.api._shared.shorthands import non_negative
 from knarr.api._shared.workload import WORKLOAD_WARNINGS, long_running_template, replica_columns, scale, status_counts
 from knarr.declare import Column, Kind, Selectable, TypeRules, copy, set_to
@@ -44,7 +44,7 @@ KIND = Kind(
     subresources=(status(meta_update(), _STATUS), scale(labels=True)),
     dependents="orphan",
     selectable=(Selectable("status.replicas", default="0"),),
-    prepare_create=(DROP_GATED,),
-    prepare_update=(DROP_GATED,),
+    prepare_create=(LATE_DEFAULTS,),
+    prepare_update=(LATE_DEFAULTS,),
     columns=replica_columns(Column("Selector", of="spec.selector", cell="selector.labels", priority=1)),
 )
