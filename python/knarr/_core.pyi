@@ -5,6 +5,7 @@ from typing import Any, Literal, Protocol, TypedDict, final, type_check_only
 __version__: str
 PAUSE: bytes
 """The static program of a pod's sandbox (rust/knarr-py/pause.rs)."""
+FEATURE_LEVEL: int
 STORE_QUOTA_BYTES: int
 """A key space of the embedded store accepts only deletions once its live records and history have this size."""
 
@@ -82,6 +83,8 @@ class Store:
         """The members of the external etcd: address, healthy, leads, version, bytes (of its database), problem. None
         for an embedded store."""
 
+    def raise_level(self) -> None:
+        """Make a single embedded member raise its feature level now, not after its next write. Raises OSError."""
     def standing(self) -> dict[str, Any]:
         """The state of this member: member, term, leader (an id or None), leads, serves, alone, removed, level (the
         feature level that all members have agreed on). An embedded store adds applied (its last entry) and lostEntry
@@ -222,6 +225,13 @@ class Machinery:
 
     def remove_kind(self, group: str, version: str, plural: str) -> None:
         """Stop serving a kind. Its stored objects remain. Raises KeyError if it is not served."""
+
+    def set_admission_manifests(self, by_plural: dict[str, list[dict[str, Any]]]) -> None:
+        """Replace the webhooks and policies from manifests. The objects must be valid, with defaults and no uid."""
+
+    @staticmethod
+    def mutation_metrics() -> str:
+        """The metrics of mutating admission policies in this process, in Prometheus' text format."""
 
     def revisions(self, group: str, version: str, plural: str) -> list[tuple[str, int]]:
         """The names of a cluster-scoped kind's objects, each with its revision. Raises KeyError if it is not served."""

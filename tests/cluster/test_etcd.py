@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from knarr import _core
 
 from tests.support.clusters import KNARR, Cluster, Done, cluster, eventually, free_port, run
 from tests.support.etcds import Etcd, certificates, etcd
@@ -53,6 +54,26 @@ def test_a_cluster_works_on_an_external_etcd(server: Etcd, tmp_path: Path) -> No
         }
         made.ok("scale", "deployment/web", "--replicas=4")
         made.ok("rollout", "status", "deployment/web", "--timeout=120s")
+
+
+def test_the_feature_level_rises_when_the_last_old_master_stops(server: Etcd, tmp_path: Path) -> None:
+    def connect(name: str, level: int) -> _core.Store:
+        where = {"members": [server.url.removeprefix("etcd://")], "prefix": "/levels", "tls": None}
+        return _core.Store.connect(
+            where | {"cluster": "c", "known": False, "name": name, "address": "127.0.0.1:1", "level": level}
+        )
+
+    before = _core.FEATURE_LEVEL - 1
+    with contextlib.closing(connect("old", before)) as old, contextlib.closing(connect("new", before + 1)) as new:
+        assert new.standing()["level"] == before
+        old.close()
+        eventually(lambda: new.standing()["level"] == before + 1)
+        new.save(tmp_path / "saved")
+    with pytest.raises(OSError, match="needs a newer version"):
+        connect("old", before)
+    _core.Store.restore(tmp_path / "store", tmp_path / "saved", "m", "127.0.0.1:1")
+    with pytest.raises(OSError, match="start the newer version again"):
+        _core.Store.open(tmp_path / "store", level=before)
 
 
 def create_and_await_pods(made: Cluster, name: str) -> None:

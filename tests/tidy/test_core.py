@@ -35,6 +35,7 @@ IMPORTERS = {
     "apiserver/quota.py": "the quota of the store",
     "apiserver/running_pods.py": "a view that picks the fields of pods for their metrics",
     "apiserver/server.py": "the composition of the server",
+    "cluster/hosts/join_request.py": "the feature level of this build",
     "files/encryption_file.py": "the ids of keys",
     "apiserver/audit/__init__.py": "the start of the audit log",
     "apiserver/audit/backend.py": "the queues of audit events",

@@ -55,4 +55,4 @@ def test_the_manual_tests_are_documented_and_run_weekly() -> None:
     assert names <= set(re.findall(r"^\| `(\w+)", (ROOT / "docs" / "testing.md").read_text(), re.M))
     workflow = yaml.safe_load((ROOT / ".github" / "workflows" / "weekly.yml").read_text())
     weekly = {command.split()[0] for command in workflow["jobs"]["manual"]["strategy"]["matrix"]["test"]}
-    assert weekly == names - {"packages", "runtimes"}
+    assert weekly == names - {"packages", "record", "runtimes"}

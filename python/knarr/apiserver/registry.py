@@ -29,6 +29,9 @@ class Registry:
         admission: Sequence[Any],
         ranges: Object,
     ) -> None:
+        store.raise_level()
+        self._store = store
+        self._held: list[Object] = []  # The kinds that wait for a feature level. The core answers 404 for them.
         self._admission = admission
         self._ranges = ranges
         self.generation = 0  # Grows with each change of the kinds.
@@ -46,6 +49,18 @@ class Registry:
         served = [
             each for each in map(_parse_kind_without_schema, documents) if each.get("custom", {}).get("served", True)
         ]
+        self._publish(served)
+
+    def follow_feature_level(self) -> None:
+        """Add the kinds to discovery whose feature level the masters have reached."""
+        if self._held and min(each["featureLevel"] for each in self._held) <= self._store.standing()["level"]:
+            held, self._held = self._held, []
+            self._publish(held)
+
+    def _publish(self, kinds: Sequence[Object]) -> None:
+        level = self._store.standing()["level"]
+        self._held += [each for each in kinds if each.get("featureLevel", 0) > level]
+        served = [each for each in kinds if each.get("featureLevel", 0) <= level]
         added = set(map(_resource_of, served))
         self.kinds = [*(each for each in self.kinds if _resource_of(each) not in added), *served]
         self.plurals.update({(each["group"], each["kind"]): each["plural"] for each in served})
@@ -61,6 +76,7 @@ class Registry:
     def remove_kind(self, group: str, version: str, plural: str) -> None:
         self.machinery.remove_kind(group, version, plural)
         self.kinds = [each for each in self.kinds if _resource_of(each) != (group, version, plural)]
+        self._held = [each for each in self._held if _resource_of(each) != (group, version, plural)]
         self.plurals.clear()
         self.plurals.update({(each["group"], each["kind"]): each["plural"] for each in self.kinds})
         self.generation += 1

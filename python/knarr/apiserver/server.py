@@ -116,7 +116,7 @@ class ApiServer:
         self.plurals = registry.plurals
         self.quota = SharedQuota(store, self.machinery, self.local)
         self.aggregator = Aggregator(registry)
-        self.definitions = DefinitionController(registry, self.aggregator.look)
+        self.definitions = DefinitionController(registry, self._follow_store)
         self.leading = LeaderTasks(store, registry, self.quota)
         version = process_metrics.version(KUBERNETES)
         self._context = RouteContext(store, registry, self.aggregator, self.quota, encryption, options, version)
@@ -134,6 +134,10 @@ class ApiServer:
             self.aggregator.load_certificate(Path(self.pki_dir))
         if options.login is not None:
             self.gateway.set_authentication(*options.login)
+
+    def _follow_store(self, term: int) -> None:
+        self._registry.follow_feature_level()
+        self.aggregator.look(term)
 
     @property
     def kinds(self) -> list[Object]:
@@ -193,6 +197,7 @@ class ApiServer:
         A single master leads from the start, and listens once everything exists. One of several listens before anybody
         leads, because they need each other to start. Until then, /readyz reports that it cannot serve.
         """
+        self._context.admission_manifests.start()
         self._health.start()
         self._health.done("kinds")
         if options.audit is not None:
@@ -248,6 +253,7 @@ class ApiServer:
             self._streams.stop()
         self.gateway.stop()
         self._health.stop()
+        self._context.admission_manifests.stop()
         self.definitions.stop()
         self.aggregator.stop()
         self.leading.stop()

@@ -56,6 +56,13 @@ impl Machinery {
         if compiled.virtual_kind {
             return Err(Status::method_not_supported(request.kind.name(), request.verb.as_str()));
         }
+        if compiled.feature_level > 0 && self.store.standing().level < compiled.feature_level {
+            // Catch up first: a member that lags behind must not report existing objects as missing.
+            self.barrier().await?;
+            if self.store.standing().level.max(self.store.machine().level()) < compiled.feature_level {
+                return Err(Status::no_such_path());
+            }
+        }
         if let (Some(creates), Verb::Create) = (&compiled.creates, request.verb) {
             let registry = self.registry();
             let entry =

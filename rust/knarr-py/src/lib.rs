@@ -83,6 +83,7 @@ mod module {
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         knarr_io::logging::init();
         module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+        module.add("FEATURE_LEVEL", knarr_store::LEVEL_LATEST)?;
         module.add("STORE_QUOTA_BYTES", knarr_base::limits::SPACE_BYTES_MAX)?;
         // The static pause program, from which Python builds the sandbox image.
         module.add("PAUSE", PyBytes::new(module.py(), include_bytes!(concat!(env!("OUT_DIR"), "/pause"))))

@@ -24,5 +24,5 @@ pub use replica::{FatalError, MemberStatus, OpenError, Options, Replica, Replica
 /// | 4     | [`knarr_store::LEVEL_PACKED`]: snapshots contain old versions as they are packed in memory       |
 /// | 5     | masters have certificates of the Raft CA, and stop trusting the cluster's CA on the Raft port;    |
 /// |       | [`knarr_store::LEVEL_ENCRYPTION`]: Secrets may be encrypted                                      |
-/// | 6     | the kinds and fields that `python/knarr/api/_feature_levels.py` lists                            |
+/// | 6     | the kinds with this `feature_level`, and the fields in knarr-kinds' `feature_levels.rs`          |
 pub const LEVEL: u32 = knarr_store::LEVEL_LATEST;

@@ -85,7 +85,7 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
         second.manager.enable()
     first.stop()
     first.start()
-    eventually(lambda: second.store.standing()["level"] == manager.ENCRYPTION_FEATURE_LEVEL)
+    eventually(lambda: second.store.standing()["level"] >= manager.ENCRYPTION_FEATURE_LEVEL)
     assert second.manager.enable()
     old = second.finished()["key"]
     assert [holders(each.directory, PLAIN) for each in group] == [[], [], []]

@@ -27,7 +27,7 @@ record_authorization() { python -m tests.api.authorization --record "$@"; }
 record_audit() { python -m tests.api.audited; }
 record_cel() { go=$(sh tests/programs/go.sh) && "$go" -C rust/knarr-cel/testdata/record run "$@" .; }
 record_histories() { python -m tests.peers.oracle.histories --record "$@"; }
-record_scheduler() { python -m tests.peers.oracle.scheduler --out rust/knarr-scheduler/testdata/decisions.json "$@"; }
+record_scheduler() { python -m tests.peers.oracle.scheduler --cases 300 --out rust/knarr-scheduler/testdata/decisions.json "$@"; }
 record_manifests() { python -m tests.peers.differential.manifests --record; }
 record_flags() { REWRITE=1 python -m pytest tests/unit/kubectl/test_flags.py; }
 record_transcripts() { REWRITE=1 python -m pytest tests/clients/test_kubectl_api.py "$@"; }

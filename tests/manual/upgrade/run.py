@@ -22,6 +22,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from knarr.kits.crypto.certificates import PEM, make_key, pem_of_key
 
+from tests.manual.upgrade import features
 from tests.manual.upgrade.machines import WAIT_SECONDS, Machine
 from tests.manual.upgrade.writers import Writers
 from tests.support import raft_port
@@ -188,6 +189,20 @@ def upgrade_two_masters(masters: list[Machine], guest: Machine, old: Path, write
     writers.wait_for_writes(first, third)
     second.start(KNARR)
 
+    step("m3 is old, so new kinds and fields are held back")
+    features.check_held_back([first, second], third)
+
+
+def upgrade_node(masters: list[Machine], node: Machine) -> None:
+    step("all masters serve the new kinds; a pod with a new field waits for n1")
+    features.check_served(masters)
+    features.create_waiting_pod(masters[0], node)
+
+    step("upgrading n1")
+    node.stop()
+    node.start(KNARR)
+    features.check_pod_starts(masters[0])
+
 
 def roll(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
     """The upgrade to the Raft CA."""
@@ -213,10 +228,7 @@ def roll(masters: list[Machine], node: Machine, guest: Machine, old: Path, write
     writers.wait_for_writes(first, third)
     second.start()
     eventually(lambda: is_migrated(second), WAIT_SECONDS)
-
-    step("upgrading n1")
-    node.stop()
-    node.start(KNARR)
+    upgrade_node(masters, node)
 
 
 def reject_old_release(masters: list[Machine], guest: Machine, old: Path, writers: Writers) -> None:
@@ -304,13 +316,12 @@ def upgrade_from_0_3(machines: list[Machine], old: Path, images: Path, directory
     writers = Writers(masters)
     with writers.running():
         upgrade_two_masters(masters, guest, old, writers)
-        step("upgrading m3, then n1")
+        step("upgrading m3")
         third.stop()
         writers.wait_for_writes(first, second)
         third.start(KNARR)
-        node.stop()
-        node.start(KNARR)
-        writers.wait_for_writes(*masters)
+        upgrade_node(masters, node)
+        reject_old_release(masters, guest, old, writers)
 
     step("checking writes, pods, volumes and records")
     writers.check()

@@ -74,7 +74,7 @@ class LocalApiServiceWriter:
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
         self._state: tuple[int, list[Object], Mapping[str, Object]] = (0, [], {})
-        self._started_term = 0
+        self._started = (0, 0)  # The term and the number of built-in kinds, which grows with the feature level.
         self._woken = threading.Event()
         self._ended = False
         self._thread = threading.Thread(target=self._run, name="knarr-apiservices")
@@ -110,14 +110,15 @@ class LocalApiServiceWriter:
         if not term:
             return True
         local = fenced_client(self._registry.local, term)
+        current = term, sum("custom" not in each for each in kinds)
         try:
-            for write in plan_writes(local_api_services(kinds), existing, starting=term != self._started_term):
+            for write in plan_writes(local_api_services(kinds), existing, starting=current != self._started):
                 with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # The next `notify` causes a retry.
                     _send_write(local, write)
         except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
             log.warning("could not write a local APIService", extra={"error": str(error)})
             return False
-        self._started_term = term
+        self._started = current
         return True
 
 

@@ -62,10 +62,10 @@ def join(context: RouteContext, request: Request) -> Response:
     member = body.get("member")
     if member is not None and MASTER_TOKEN_GROUP not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
-    if member is not None and requires_raft_ca(context.store.standing()) and not body.get("raftCA"):
+    if member is not None and _feature_level(body) < context.store.standing()["level"]:
         raise invalid_error("this host runs an older version of knarr than the masters; upgrade it first")
-    if member is not None and body.get("security", {}) != context.security_fingerprints:
-        keys = ", ".join(context.security_fingerprints) or "none"
+    if member is not None and body.get("security", {}) != context.fingerprints():
+        keys = ", ".join(context.fingerprints()) or "none"
         raise invalid_error(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
     require_reachable(address)
     response: Object = {
@@ -100,6 +100,14 @@ def join(context: RouteContext, request: Request) -> Response:
     response["raftCARequired"] = requires_raft_ca(context.store.standing())
     # Read the encryption keys last: from now on, a key rotation waits for this master.
     return answer(request, response | keys_for_new_master(context))
+
+
+def _feature_level(body: Object) -> int:
+    """The highest feature level of a joining master. Releases up to 0.3 do not send it."""
+    level = body.get("featureLevel")
+    if isinstance(level, int):
+        return level
+    return RAFT_CA_LEVEL if body.get("raftCA") else RAFT_CA_LEVEL - 1
 
 
 def admit_master(context: RouteContext, name: str, body: Object) -> dict[str, str]:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from knarr import _core
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
@@ -129,9 +130,10 @@ def join_as_master(
         "address": config.node_ip,
         "member": config.member_address,
         "raftCA": True,
+        "featureLevel": _core.FEATURE_LEVEL,
         "replaces": replaces,
     }
-    request["security"] = security.fingerprints(security.shared_settings(config))
+    request["security"] = security.host_fingerprints(config)
     response = request_join(url, authority, token, request, say)
     contents = {f"pki/{name}": content.encode() for name, content in response["keys"].items()}
     settings = inherit_settings(SHARED_DEFAULTS | response["settings"], given)

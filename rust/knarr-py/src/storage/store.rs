@@ -95,6 +95,7 @@ fn parse_etcd_options(etcd: &Bound<'_, PyDict>) -> PyResult<knarr_etcd::Options>
     let known = item("known")?.extract()?;
     Ok(knarr_etcd::Options {
         must_exist: known,
+        level: etcd.get_item("level")?.map(|level| level.extract::<u32>()).transpose()?.unwrap_or(options.level),
         tls: tls.map(|(ca, client)| knarr_etcd::TlsFiles { ca, client }),
         ..options
     })
@@ -158,6 +159,7 @@ impl Store {
     /// - tls: None, or (ca_file, client), where client is None or (certificate_file, key_file).
     /// - cluster, known: the cluster's id, and whether its data must already exist.
     /// - name, address: those of this master.
+    /// - level (optional): the feature level, for tests of upgrades.
     #[staticmethod]
     fn connect(py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<Self> {
         let options = parse_etcd_options(etcd)?;
@@ -218,6 +220,21 @@ impl Store {
             Backend::Embedded(store) => store.close(),
             Backend::Etcd(store) => store.close(),
         });
+    }
+
+    /// Makes a single embedded member raise its feature level now, instead of after its next write. Raises OSError.
+    fn raise_level(&self, py: Python<'_>) -> PyResult<()> {
+        let Backend::Embedded(store) = &self.inner else { return Ok(()) };
+        // The level rises with the first write, and is published before the second is answered.
+        for _ in 0..2 {
+            let standing = py.detach(|| store.standing());
+            if standing.alone && standing.level < knarr_store::LEVEL_LATEST {
+                let (compare, then, otherwise) = Default::default();
+                let empty = knarr_store::Txn { space: KeySpace::Cluster, compare, then, otherwise };
+                block_on(py, async { store.txn(empty).await })?.map_err(os_error)?;
+            }
+        }
+        Ok(())
     }
 
     /// The state of this member: member, term, leader (or None), leads, serves, alone, removed, level.
@@ -293,6 +310,11 @@ impl Store {
                 runtime()?.block_on(store.barrier()).map_err(std::io::Error::other)?;
                 if store.get(KeySpace::Cluster, KEYRING, None).is_ok_and(|keyring| keyring.is_some()) {
                     store.machine().require_level(knarr_store::LEVEL_ENCRYPTION);
+                }
+                // The objects of later levels have fields that an earlier release would drop.
+                let level = store.standing().level;
+                if level > knarr_store::LEVEL_ENCRYPTION {
+                    store.machine().require_level(level);
                 }
                 knarr_io::save_state(store.machine(), &to)
             }
