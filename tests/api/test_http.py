@@ -10,6 +10,7 @@ import json
 import subprocess
 
 import pytest
+from knarr.kits.api_level import API_LEVEL, MINOR
 
 from tests.support.clusters import eventually
 from tests.support.targets import Answer, Target
@@ -28,7 +29,7 @@ def test_a_stranger_is_told_nothing(target: Target, path: str) -> None:
 def test_a_stranger_may_ask_for_health_version_and_the_ca(target: Target) -> None:
     for path in ("/livez", "/readyz", "/healthz"):
         assert target.http("GET", path, certified=False).body == b"ok"
-    assert target.http("GET", "/version", certified=False).json()["minor"] == "34"
+    assert target.http("GET", "/version", certified=False).json()["minor"] == str(MINOR)
     if not target.foreign:
         certificate = target.http("GET", "/ca.crt", certified=False, headers={"Accept": "*/*"}).body
         assert certificate.strip() == target.ca.read_bytes().strip()
@@ -166,3 +167,70 @@ def test_delete_options_of_a_wrong_type_delete_nothing(target: Target, options) 
     for path in (f"{collection}/{name}", f"{collection}?fieldSelector=metadata.name={name}"):
         assert target.http("DELETE", path, options).code == 400
     assert target.http("DELETE", f"{collection}/{name}").code == 200
+
+
+@pytest.mark.parametrize("spec", [3, [3], {"replicas": "3"}, {"replicas": 1 << 40}])
+def test_a_scale_of_a_wrong_type_scales_nothing(target: Target, spec) -> None:
+    collection, labels = "/apis/apps/v1/namespaces/default/deployments", {"app": "paused"}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
+    paused = {"replicas": 2, "paused": True, "selector": {"matchLabels": labels}, "template": template}
+    name = target.post(collection, {"metadata": {"generateName": "kept-"}, "spec": paused})["metadata"]["name"]
+    path = f"{collection}/{name}/scale?fieldManager=test"
+    scale = {"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": name}, "spec": spec}
+    assert target.http("PUT", path, scale).code == 400
+    for patch_type, query, patch in (
+        ("merge-patch+json", "", scale),
+        ("strategic-merge-patch+json", "", scale),
+        ("apply-patch+yaml", "&force=true", scale),
+        ("json-patch+json", "", [{"op": "replace", "path": "/spec", "value": spec}]),
+    ):
+        assert (
+            target.http("PATCH", path + query, patch, headers={"Content-Type": f"application/{patch_type}"}).code >= 400
+        )
+    assert target.get(path)["spec"] == {"replicas": 2}
+    assert target.http("DELETE", f"{collection}/{name}").code == 200
+
+
+def test_a_binding_or_eviction_of_a_wrong_type_changes_nothing(target: Target) -> None:
+    namespace = target.namespace("api-wrong-types")
+    pods = f"/api/v1/namespaces/{namespace}/pods"
+    spec = {"schedulerName": "none", "containers": [{"name": "c", "image": "i"}]}
+    pod = target.post(pods, {"metadata": {"name": "p"}, "spec": spec})
+    binding = {"metadata": {"name": "p", "uid": 1}, "target": {"name": "n"}}
+    eviction = {"metadata": {"name": "p"}, "deleteOptions": {"dryRun": "All"}}
+    assert target.http("POST", f"{pods}/p/binding", binding).code == 400
+    assert target.http("POST", f"{pods}/p/eviction", eviction).code == 400
+    assert target.get(f"{pods}/p") == pod
+    target.drop(namespace)
+
+
+@pytest.mark.parametrize("kind", ["Statusz", "Flagz"])
+def test_a_debug_page_is_text_unless_its_kind_is_requested(target: Target, kind: str) -> None:
+    path = f"/{kind.lower()}"
+    assert target.http("GET", path, headers={"Accept": "text/plain"}).body.startswith(
+        f"\nkube-apiserver {path[1:]}\n".encode()
+    )
+    assert target.http("GET", path).code == 406
+    assert target.http("GET", path, certified=False).code in (401, 403)
+    page = target.http("GET", path, headers={"Accept": f"application/json;g=config.k8s.io;v=v1beta1;as={kind}"}).json()
+    assert (page["kind"], page["metadata"]) == (kind, {"name": "kube-apiserver"})
+    assert page["emulationVersion"] == API_LEVEL if kind == "Statusz" else "audit-log-path" in page["flags"]
+
+
+def test_a_token_names_its_node_and_ends_with_it(target: Target) -> None:
+    namespace, node = target.namespace("api-node-token"), "token-holder"
+    path = f"/api/v1/namespaces/{namespace}/serviceaccounts/default/token"
+    target.post("/api/v1/nodes", {"metadata": {"name": node}})
+    spec = {"nodeName": node, "containers": [{"name": "c", "image": "i"}]}
+    target.post(f"/api/v1/namespaces/{namespace}/pods", {"metadata": {"name": "p"}, "spec": spec})
+    assert target.http("POST", path, {"metadata": {"uid": "of-another-account"}, "spec": {}}).code == 409
+    for kind, name in (("Pod", "p"), ("Node", node)):
+        token = target.post(path, {"spec": {"boundObjectRef": {"apiVersion": "v1", "kind": kind, "name": name}}})[
+            "status"
+        ]["token"]
+        review = target.post("/apis/authentication.k8s.io/v1/tokenreviews", {"spec": {"token": token}})
+        assert review["status"]["user"]["extra"]["authentication.kubernetes.io/node-name"] == [node]
+    assert target.http("DELETE", f"/api/v1/namespaces/{namespace}/pods/p?gracePeriodSeconds=0").code == 200
+    assert target.http("DELETE", f"/api/v1/nodes/{node}").code == 200
+    eventually(lambda: target.http("GET", "/api", token=token).code == 401)
+    target.drop(namespace)

@@ -70,6 +70,9 @@ pub enum FieldValidation {
     Strict,
 }
 
+/// The option that deletes an object which cannot be read.
+pub(crate) const IGNORE_READ_ERROR: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
+
 /// `preconditions` of a delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preconditions {
@@ -91,6 +94,7 @@ pub struct Options {
     pub grace_period_seconds: Option<i64>,
     pub preconditions: Option<Preconditions>,
     pub orphan_dependents: Option<bool>,
+    pub ignore_read_error: bool,
     pub resource_version: Str,
     pub resource_version_match: Str,
     pub limit: i64,
@@ -130,6 +134,7 @@ impl Options {
             "propagationPolicy" => self.propagation_policy = Some(value.into()),
             "gracePeriodSeconds" => self.grace_period_seconds = Some(parse_query_int(value)?),
             "orphanDependents" => self.orphan_dependents = Some(parse_query_bool(value)),
+            IGNORE_READ_ERROR => self.ignore_read_error = parse_query_bool(value),
             "resourceVersion" => self.resource_version = value.into(),
             "resourceVersionMatch" => self.resource_version_match = value.into(),
             "limit" => self.limit = parse_query_int(value)?,

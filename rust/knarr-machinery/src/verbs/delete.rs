@@ -21,9 +21,10 @@ use crate::encode::answer;
 use crate::encode::object;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
-use crate::request::{Options, Preconditions, Request, Response, Verb};
+use crate::request::{IGNORE_READ_ERROR, Options, Preconditions, Request, Response, Verb};
 use crate::status::{Resource, Status};
 use crate::verbs::list::{self, Selection};
+use crate::verbs::unsafe_delete;
 use crate::write::allocate;
 use crate::write::body;
 use crate::write::commit::{CommitOutcome, ExtraOps, ReadSet, WRITE_ATTEMPTS_MAX, join_all};
@@ -43,6 +44,7 @@ struct DeleteOptions {
     preconditions: Preconditions,
     orphan_dependents: Option<bool>,
     propagation_policy: Option<String>,
+    ignore_read_error: bool,
 }
 
 impl DeleteOptions {
@@ -66,6 +68,11 @@ pub(crate) async fn delete(machinery: &Machinery, request: &Request) -> Result<R
     let options = parse_delete_options(machinery, request)?;
     let mut warnings = Vec::new();
     let entry = &request.kind;
+    if options.ignore_read_error {
+        unsafe_delete::delete(machinery, request, options.dry_run).await?;
+        let status = Status::deleted(entry.name(), &request.name, "");
+        return Ok(answer::status_response(&status, request.accept, request.options.pretty, warnings));
+    }
     let written = delete_object(machinery, request, &request.namespace, &request.name, &options, &mut warnings).await?;
     let stored = machinery.to_request_version(request, written.stored).await?;
     warnings.extend(deletion_warnings(request, &options));
@@ -97,15 +104,11 @@ fn parse_delete_options(machinery: &Machinery, request: &Request) -> Result<Dele
         preconditions: query.preconditions.clone().unwrap_or_default(),
         orphan_dependents: query.orphan_dependents,
         propagation_policy: query.propagation_policy.as_ref().map(ToString::to_string),
+        ignore_read_error: query.ignore_read_error,
     };
     if !request.body.is_empty() {
         const TYPE: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
         let body = body::decode_typed(machinery, TYPE, "DeleteOptions", &request.body, &request.content_type)?;
-        // Reject values of a wrong type, because ignoring a dry run or a precondition would delete the object.
-        if let Some(type_id) = machinery.types.id(TYPE).filter(|_| !body.is_null()) {
-            knarr_schema::decode::decode(&machinery.types, type_id, "DeleteOptions", body.clone())
-                .map_err(|error| Status::bad_request(error.to_string()))?;
-        }
         let api_version = "meta.k8s.io/__internal"; // as in the events of kube-apiserver
         machinery.audit_body(crate::RequestBody::Object { api_version, kind: "DeleteOptions", object: &body });
         let text = |path: &[&str]| body.path(path).and_then(Value::as_str).map(Into::into);
@@ -114,6 +117,7 @@ fn parse_delete_options(machinery: &Machinery, request: &Request) -> Result<Dele
         options.grace_period_seconds = given("gracePeriodSeconds").and_then(Value::as_i64);
         options.orphan_dependents = given("orphanDependents").and_then(Value::as_bool);
         options.propagation_policy = given("propagationPolicy").and_then(Value::as_str).map(str::to_owned);
+        options.ignore_read_error = given(IGNORE_READ_ERROR).and_then(Value::as_bool) == Some(true);
         options.preconditions = Preconditions {
             uid: text(&["preconditions", "uid"]),
             resource_version: text(&["preconditions", "resourceVersion"]),
@@ -133,12 +137,31 @@ fn parse_delete_options(machinery: &Machinery, request: &Request) -> Result<Dele
             errors.push(FieldError::not_supported("propagationPolicy", policy.as_str(), &supported));
         }
     }
+    if options.ignore_read_error {
+        errors.extend(unsafe_deletion_errors(request.verb, &options));
+    }
     if !errors.is_empty() {
         return Err(Status::invalid("meta.k8s.io", "DeleteOptions", "", body::to_causes(&errors)));
     }
     let checked = body::validate_write_options(Verb::Delete, &Options { dry_run, ..Options::default() }, false)?;
     options.dry_run = checked.dry_run;
     Ok(options)
+}
+
+/// An unsafe deletion takes one object, and no option that depends on its content.
+fn unsafe_deletion_errors(verb: Verb, options: &DeleteOptions) -> Vec<FieldError> {
+    let others = [
+        ("propagationPolicy", options.propagation_policy.is_some()),
+        ("orphanDependents", options.orphan_dependents.is_some()),
+        ("gracePeriodSeconds", options.grace_period_seconds.is_some()),
+        ("preconditions", options.preconditions != Preconditions::default()),
+    ];
+    let given = others.into_iter().filter(|(_, is_set)| *is_set);
+    let mut details: Vec<String> = given.map(|(name, _)| format!("cannot be set together with .{name}")).collect();
+    if details.is_empty() && verb == Verb::DeleteCollection {
+        details.push("is not allowed with DELETECOLLECTION, try again after removing the option".to_owned());
+    }
+    details.into_iter().map(|detail| FieldError::invalid(IGNORE_READ_ERROR, true, detail)).collect()
 }
 
 async fn delete_object(

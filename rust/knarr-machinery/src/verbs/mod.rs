@@ -8,5 +8,6 @@ pub(crate) mod patch;
 pub(crate) mod renew;
 pub(crate) mod scale;
 pub(crate) mod subresource;
+mod unsafe_delete;
 pub(crate) mod update;
 pub(crate) mod watch;

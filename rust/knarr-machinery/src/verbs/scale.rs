@@ -74,11 +74,12 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &Scal
         let ScaleUpdate { types, id, paths, manager, api_version, clock } = &update;
         if !patch.is_apply() {
             let strategic = |doc, patch| knarr_schema::patch::strategic(types, *id, doc, patch);
-            return update.apply_change(old, |live| Ok(patch.patch_document(live, strategic)?.0));
+            return update.apply_change(old, |live| update.check_types(patch.patch_document(live, strategic)?.0));
         }
         let mut live = scale_of(paths, old);
         copy_owners_to_scale(paths, old, &mut live);
-        let applied = patch.apply(Schema::new(types, *id), &live, manager, force, clock.wall())?;
+        let applied =
+            update.check_types(patch.apply(Schema::new(types, *id), &live, manager, force, clock.wall())?)?;
         let mut new = with_replicas_from(paths, old, &applied)?;
         copy_owners_to_parent(paths, api_version, &applied, &mut new);
         Ok(new)
@@ -109,6 +110,14 @@ impl ScaleUpdate {
         })
     }
 
+    /// Rejects a patched Scale that has a value of a wrong type, which would count as zero replicas.
+    fn check_types(&self, patched: Value) -> Result<Value, Status> {
+        match knarr_schema::decode::decode(&self.types, self.id, "Scale", patched.clone()) {
+            Ok(_) => Ok(patched),
+            Err(error) => Err(patch::decode_error(&patched.to_string(), &error.to_string())),
+        }
+    }
+
     /// Applies `change` to the object's Scale, and returns the object with the new replicas and owners.
     fn apply_change(&self, old: &Value, change: impl Fn(&Value) -> Result<Value, Status>) -> Result<Value, Status> {
         let mut live = scale_of(&self.paths, old);
@@ -129,17 +138,7 @@ impl ScaleUpdate {
 /// Returns the object with the Scale's replicas, and its uid and resourceVersion as preconditions.
 fn with_replicas_from(paths: &ScaleDoc, old: &Value, scale: &Value) -> Result<Value, Status> {
     let name = meta::name(old);
-    let replicas = match scale.path(&["spec", "replicas"]) {
-        None | Some(Value::Null) => 0,
-        Some(Value::Int(replicas)) => *replicas,
-        Some(other) => {
-            return Err(Status::bad_request(format!(
-                "Scale in version \"v1\" cannot be handled as a Scale: json: cannot unmarshal {} into Go struct field \
-                 ScaleSpec.spec.replicas of type int32",
-                other.type_name()
-            )));
-        }
-    };
+    let replicas = scale.path(&["spec", "replicas"]).and_then(Value::as_i64).unwrap_or(0);
     if replicas < 0 {
         let cause = Cause::invalid_value(
             "spec.replicas",

@@ -79,6 +79,10 @@ pub(crate) async fn create(
     if options.dry_run {
         machinery.barrier().await?;
     }
+    // Kubernetes skips this step for a collection path too.
+    if !request.subresource.is_empty() {
+        machinery.mutate_by_behavior(entry, &mut body, None, subresource);
+    }
     let warnings =
         machinery.admit_subresource_create(entry, subresource, &request.user, &request.options, &mut body).await?;
     let changed = machinery.apply_subresource(entry, subresource, &body, request.options.term, options.dry_run).await;
@@ -107,6 +111,7 @@ impl Machinery {
             .map(|mut body| {
                 let (machinery, entry, user) = (Arc::clone(self), Arc::clone(&entry), Arc::clone(user));
                 Box::pin(async move {
+                    machinery.mutate_by_behavior(&entry, &mut body, None, subresource);
                     machinery
                         .admit_subresource_create(&entry, subresource, &user, &Options::default(), &mut body)
                         .await?;
@@ -168,6 +173,7 @@ impl Machinery {
             let mut object = object::decode_record(entry, &record)?;
             behavior
                 .create_subresource(subresource, body, &mut object, &self.types, self.clock.wall())
+                .and_then(|()| behavior.validate_parent(self, &object))
                 .map_err(refuse)?;
             if dry_run {
                 return Ok(());

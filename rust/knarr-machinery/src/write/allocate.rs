@@ -11,7 +11,7 @@ use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_schema::behavior::{AllocationChanges, Cluster};
 use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op};
-use knarr_value::Value;
+use knarr_value::{Str, Value, stored};
 
 use crate::machinery::Machinery;
 use crate::registry::prefix_end;
@@ -50,6 +50,13 @@ impl Cluster for Machinery {
         let key = entry.key("", name);
         let record = self.get_record(&key).ok()??;
         self.parsed.get(entry, &key, &record).ok()
+    }
+
+    fn labels(&self, plural: &str, name: &str, keys: &[&str]) -> Vec<(Str, Str)> {
+        let key = self.registry().find_storage_version("", plural).map(|entry| entry.key("", name));
+        let Some(record) = key.and_then(|key| self.get_record(&key).ok()?) else { return Vec::new() };
+        let labels = stored::decode(&record.value).into_iter().flat_map(|header| header.labels());
+        labels.filter(|(key, _)| keys.contains(key)).map(|(key, value)| (key.into(), value.into())).collect()
     }
 
     fn random(&self) -> u64 {

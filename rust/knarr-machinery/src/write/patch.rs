@@ -20,7 +20,7 @@ pub(crate) enum Patch {
     Merge(Value, DuplicateErrors),
     Strategic(Value, DuplicateErrors),
     Apply(Value, DuplicateErrors),
-    /// The bytes are not a valid patch. Kubernetes parses them only after it has found the object, so the error is
+    /// The document is not a valid patch. Kubernetes notices that only after it has found the object, so the error is
     /// returned then.
     Invalid(Status),
 }
@@ -57,22 +57,19 @@ pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, 
     }
     let options = body::validate_write_options(Verb::Patch, &request.options, apply)?;
     let parsed = if apply {
-        knarr_value::yaml::parse_all(&request.body)
-            .map(|documents| documents.into_iter().next().unwrap_or_default())
-            .map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")))
+        match knarr_value::yaml::parse_all(&request.body) {
+            Ok(documents) => documents.into_iter().next().unwrap_or_default(),
+            // Kubernetes takes text with a leading brace for JSON, and parses it later.
+            Err(error) if request.body.trim_ascii_start().starts_with(b"{") => {
+                return Ok((Patch::Invalid(Status::bad_request(format!("error decoding patch: {error}"))), options));
+            }
+            Err(error) => {
+                let why = error.to_string().replace("error converting YAML to JSON: ", "");
+                return Err(Status::bad_request(format!("error encoding patch: {why}")));
+            }
+        }
     } else {
-        let decoding = match (media_type, options.validation) {
-            (
-                "application/json-patch+json" | "application/merge-patch+json",
-                FieldValidation::Strict | FieldValidation::Warn,
-            ) => "error decoding patch: ",
-            _ => "",
-        };
-        knarr_value::json::parse(&request.body).map_err(|error| Status::bad_request(format!("{decoding}{error}")))
-    };
-    let parsed = match parsed {
-        Ok(parsed) => parsed,
-        Err(status) => return Ok((Patch::Invalid(status), options)),
+        knarr_value::json::parse(&request.body).map_err(|_| Status::bad_request("invalid JSON patch"))?
     };
     let strict: Vec<String> = parsed.strict_errors().collect();
     let value = parsed.value;
@@ -231,7 +228,7 @@ impl Patch {
             let text = format!("error converting YAML to JSON: {}", strict.join(", "));
             match options.validation {
                 FieldValidation::Strict => {
-                    return Err(Status::bad_request(format!("error strict decoding YAML: {text}")));
+                    return Err(Status::bad_request(format!("error strict decoding patch: {text}")));
                 }
                 FieldValidation::Warn => warnings.push(text),
                 FieldValidation::Ignore => {}
@@ -263,7 +260,7 @@ fn validate_patch_fields(
 }
 
 /// Returns the error for a patch whose result is not an object of the kind.
-fn decode_error(shown: &str, why: &str) -> Status {
+pub(crate) fn decode_error(shown: &str, why: &str) -> Status {
     let cause = Cause::invalid_value("patch", format!("Invalid value: {}: {why}", quote(shown)));
     Status::invalid("", "", "", vec![cause])
 }
