@@ -38,6 +38,9 @@ def test_top(web: Target) -> None:
     assert [row.split()[1:] for row in rows] == [["200m", "64Mi"]] * 2
     assert "CPU(cores)" in web.ok("top", "node")
     assert ok(web, "get", "pods.metrics.k8s.io").splitlines()[0].split() == ["NAME", "CPU", "MEMORY", "WINDOW"]
+    for version in ("metrics.k8s.io/v1", "metrics.k8s.io/v1beta1"):
+        listed = web.get(f"/apis/{version}/namespaces/{NAMESPACE}/pods")
+        assert (listed["apiVersion"], len(listed["items"])) == (version, 2)
 
 
 def test_an_autoscaler_scales_and_says_why(web: Target) -> None:

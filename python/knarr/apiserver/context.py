@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from knarr import _core
+from knarr.apiserver.admission_manifests import AdmissionManifests
 from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.audit.backend import Backend
 from knarr.apiserver.encryption.manager import EncryptionManager
@@ -48,7 +50,10 @@ class RouteContext:
         self.logs = options.logs
         self.security = options.security
         self.security_fingerprints = options.security_fingerprints
+        self.admission_manifests = AdmissionManifests(registry.machinery, options.admission)
         self.controllers_in_process = options.controllers_in_process
+        self.flags = options.flags
+        self.started_at = time.time()
         self.host = options.host
         self.host_metrics = options.host.metrics
 
@@ -61,9 +66,14 @@ class RouteContext:
     def group(self) -> Object | None:
         return self.host.group() if self.host.group else None
 
+    def fingerprints(self) -> dict[str, str]:
+        """What must be equal on all masters: the security settings, and the admission manifests in effect."""
+        return {**self.security_fingerprints, **self.admission_manifests.fingerprints()}
+
     def refresh_metrics(self) -> None:
         """Update the metrics that the gateway does not count itself."""
         text = server_metrics(self.store, self.quota, self.aggregator, self.scheduler, self.version)
+        text += _core.Machinery.mutation_metrics() + self.admission_manifests.metrics()
         self.gateway.set_metrics("store", text + self.host_metrics())
 
 

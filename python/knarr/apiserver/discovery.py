@@ -55,6 +55,7 @@ _GROUP_PRIORITIES: Final = {
     "discovery.k8s.io": 16200,
     "resource.k8s.io": 16200,
     "flowcontrol.apiserver.k8s.io": 16100,
+    "storagemigration.k8s.io": 15800,
 }
 # The priorities of the built-in versions that differ from the default of 15.
 _VERSION_PRIORITIES: Final = {
@@ -82,6 +83,7 @@ FIXED_PATHS = (
     "/api/v1",
     "/apis",
     "/ca.crt",
+    "/flagz",
     "/healthz",
     "/livez",
     "/metrics",
@@ -89,6 +91,7 @@ FIXED_PATHS = (
     "/openapi/v3",
     "/openid/v1/jwks",
     "/readyz",
+    "/statusz",
     "/version",
 )
 

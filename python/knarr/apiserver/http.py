@@ -63,7 +63,7 @@ class Request:
             short = str(version).rpartition("/")[2]
             raise StatusError.bad_request(
                 f'{found} in version "{short}" cannot be handled as a {kind}: no kind "{found}" is registered for '
-                f'version "{version}" in scheme "pkg/runtime/scheme.go:110"'
+                f'version "{version}" in scheme "pkg/runtime/scheme.go:111"'
             )
         return value | {"apiVersion": version, "kind": kind}
 

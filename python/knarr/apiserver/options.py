@@ -62,3 +62,4 @@ class Options:
     _: KW_ONLY
     host: HostHooks = field(default_factory=HostHooks)
     controllers_in_process: bool = False
+    flags: Mapping[str, str] = field(default_factory=dict)  # What /flagz shows.

@@ -94,7 +94,7 @@ def test_a_schema_as_kubernetes_has_it(documents: openapi.Documents) -> None:
     containers = schemas["io.k8s.api.core.v1.PodSpec"]["properties"]["containers"]
     assert {k: v for k, v in containers.items() if k != "description"} == {
         "type": "array",
-        "items": {"default": {}, "allOf": [{"$ref": "#/components/schemas/io.k8s.api.core.v1.Container"}]},
+        "items": {"$ref": "#/components/schemas/io.k8s.api.core.v1.Container"},
         "x-kubernetes-list-map-keys": ["name"],
         "x-kubernetes-list-type": "map",
         "x-kubernetes-patch-merge-key": "name",

@@ -211,25 +211,15 @@ class SchemaBuilder:
 
     def shape(self, shape: str, described: bool = False) -> Object:
         if shape.startswith("[]"):
-            return {"type": "array", "items": self.element_schema(shape[2:])}
+            return {"type": "array", "items": self.shape(shape[2:])}
         if shape.startswith("{}"):
-            return {"type": "object", "additionalProperties": self.element_schema(shape[2:])}
+            return {"type": "object", "additionalProperties": self.shape(shape[2:])}
         if shape in PRIMITIVES:
             return dict(PRIMITIVES[shape])
         name = SCALARS[shape][0] if shape in SCALARS else self.types[int(shape.split("#")[1])]["n"]
         ref = {"$ref": self.prefix + name}
         # In v3, a $ref must be the only key.
         return {"allOf": [ref]} if self.version == 3 and described else ref
-
-    def element_schema(self, shape: str) -> Object:
-        out = self.shape(shape)
-        if self.version == 2:
-            return out
-        if shape in ZERO_VALUES:
-            return out | {"default": ZERO_VALUES[shape]}
-        if shape.startswith("#"):
-            return {"default": {}, "allOf": [out]}
-        return out
 
 
 #: The types that the operations of custom kinds use.

@@ -18,6 +18,7 @@ PATCHES = (
     "application/strategic-merge-patch+json",
 )
 
+_IGNORE_READ_ERROR = "ignoreStoreReadErrorWithClusterBreakingPotential"
 # Query parameters: type and description.
 QUERY: dict[str, tuple[str, str]] = {
     "allowWatchBookmarks": (
@@ -47,6 +48,7 @@ QUERY: dict[str, tuple[str, str]] = {
     "fieldValidation": ("string", "What to do with unknown or duplicate fields: Ignore, Warn or Strict."),
     "force": ("boolean", "Take over fields that other managers own. Only for apply."),
     "gracePeriodSeconds": ("integer", "Seconds until the object is deleted."),
+    _IGNORE_READ_ERROR: ("boolean", "Delete an object that cannot be read, without finalizers and admission."),
     "orphanDependents": ("boolean", "Deprecated: use propagationPolicy."),
     "propagationPolicy": ("string", "What happens to dependents: Orphan, Background or Foreground."),
     "pretty": ("string", "If 'true', then the output is pretty printed."),
@@ -64,7 +66,7 @@ LIST = (
     "watch",
 )
 WRITE = ("dryRun", "fieldManager", "fieldValidation")
-DELETE = ("dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy")
+DELETE = ("dryRun", "gracePeriodSeconds", _IGNORE_READ_ERROR, "orphanDependents", "propagationPolicy")
 DELETE_MANY = tuple(sorted({*DELETE, *LIST} - {"allowWatchBookmarks", "watch"}))
 
 _STATUS_TEXTS = {"200": "OK", "201": "Created", "202": "Accepted"}

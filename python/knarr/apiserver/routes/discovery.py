@@ -11,6 +11,7 @@ from collections.abc import Callable
 from knarr.apiserver import discovery
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response
+from knarr.apiserver.routes.metrics import GROUP as METRICS_GROUP
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
@@ -25,7 +26,11 @@ def _cached_response(context: RouteContext, request: Request, form: str, build: 
     key = (id(context), (context.registry.generation, snapshot.generation), request.path, form)
     known = _cache.get(key)
     if known is None:
-        document = build(context.registry.kinds, snapshot.registered)
+        kinds = context.registry.kinds
+        # A metrics server replaces all built-in versions. Otherwise clients would prefer one that it does not serve.
+        if any(group == METRICS_GROUP for group, _ in snapshot.remote):
+            kinds = [each for each in kinds if each["group"] != METRICS_GROUP]
+        document = build(kinds, snapshot.registered)
         if document is None:
             raise StatusError("404 page not found", code=404, reason="NotFound")
         body = discovery.encode(document)

@@ -20,8 +20,7 @@ from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
 
 GROUP: Final = "metrics.k8s.io"
-VERSION: Final = f"{GROUP}/v1beta1"
-_BASE: Final = f"/apis/{VERSION}"
+_VERSIONS: Final = ("v1", "v1beta1")
 _SELECTOR_PARAMETERS: Final = ("labelSelector", "fieldSelector")
 _RESOURCES: Final = ("cpu", "memory")
 _NODES_READ_SINGLY_MAX: Final = 1000
@@ -49,6 +48,10 @@ def get_pod(context: RouteContext, request: Request) -> Response:
     namespace, name = request.params["namespace"], request.params["name"]
     found = next(_pod_metrics(context, get_running(context.local, namespace, name)), None)
     return _object_response(request, "PodMetrics", "pods", f"{namespace}/{name}", found)
+
+
+def _api_version(request: Request) -> str:
+    return "/".join(request.path.strip("/").split("/")[1:3])
 
 
 def _selector_params(request: Request) -> dict[str, str]:
@@ -131,13 +134,13 @@ def _object_response(request: Request, kind: str, plural: str, name: str, found:
         raise StatusError.not_found(GROUP, plural, name)
     if wants_table(request):
         return _table_response(request, [found])
-    return answer(request, {"kind": kind, "apiVersion": VERSION} | found, protobuf=False)
+    return answer(request, {"kind": kind, "apiVersion": _api_version(request)} | found, protobuf=False)
 
 
 def _list_response(request: Request, kind: str, items: Iterable[Object]) -> Response:
     if wants_table(request):
         return _table_response(request, items)
-    return answer_list(request, {"kind": kind, "apiVersion": VERSION, "metadata": {}}, "items", items)
+    return answer_list(request, {"kind": kind, "apiVersion": _api_version(request), "metadata": {}}, "items", items)
 
 
 def _table_response(request: Request, items: Iterable[Object]) -> Response:
@@ -159,10 +162,15 @@ def _table_row(item: Object) -> Object:
     return {"cells": [item["metadata"]["name"], *totals, item["window"]], "object": head}
 
 
+_HANDLERS: Final = {
+    "nodes": list_nodes,
+    "nodes/{name}": get_node,
+    "pods": list_pods,
+    "namespaces/{namespace}/pods": list_pods,
+    "namespaces/{namespace}/pods/{name}": get_pod,
+}
 ROUTES = [
-    BuiltInRoute("GET", f"{_BASE}/nodes", list_nodes),
-    BuiltInRoute("GET", f"{_BASE}/nodes/{{name}}", get_node),
-    BuiltInRoute("GET", f"{_BASE}/pods", list_pods),
-    BuiltInRoute("GET", f"{_BASE}/namespaces/{{namespace}}/pods", list_pods),
-    BuiltInRoute("GET", f"{_BASE}/namespaces/{{namespace}}/pods/{{name}}", get_pod),
+    BuiltInRoute("GET", f"/apis/{GROUP}/{version}/{path}", handler)
+    for version in _VERSIONS
+    for path, handler in _HANDLERS.items()
 ]

@@ -24,6 +24,7 @@ from knarr.cluster.roles import key_followers, master_node, service_range
 from knarr.cluster.roles.group_watch import GroupWatch
 from knarr.cluster.roles.metrics import master_metrics
 from knarr.cluster.settings import admission, audit, authentication, log_config, security, store_quota, store_settings
+from knarr.cluster.settings.setting import visible_flags
 from knarr.cluster.supervision import log_level, notify
 from knarr.cluster.supervision.processes import role_process
 from knarr.errors import OpenError
@@ -133,6 +134,7 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         checkpoint=store_guard.required_checkpoint(config),
         quota=MasterQuota(store_quota.quota_bytes(config), config.node_name, bool(config.store_quota)),
         host=hooks,
+        flags=visible_flags(config),
     )
 
 

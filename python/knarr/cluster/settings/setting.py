@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
@@ -44,6 +45,21 @@ def setting(type: ValueType, metavar: str | None, help: str, default: Any = data
 def settings_of(cls: Any) -> tuple[Setting, ...]:
     fields = (each for each in dataclasses.fields(cls) if each.metadata)
     return tuple(each.metadata[Setting]._replace(key=each.name.replace("_", "-")) for each in fields)
+
+
+def visible_flags(config: Any) -> dict[str, str]:
+    """The settings as text, for /flagz. Receivers of logs and the logins in URLs are hidden, as they may be secret."""
+    flags = {}
+    for each in settings_of(config):
+        value = getattr(config, each.field)
+        if value and each.type in ("endpoint", "endpoints"):
+            value = "CLASSIFIED"
+        elif isinstance(value, list | tuple):
+            value = f"[{','.join(value)}]"
+        elif isinstance(value, bool):
+            value = str(value).lower()
+        flags[each.key] = "" if value is None else re.sub(r"//[^/]*@", "//", str(value))
+    return flags
 
 
 def flag_of(field: str) -> str:

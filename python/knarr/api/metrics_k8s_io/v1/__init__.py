@@ -1,0 +1,1 @@
+"""Built-in kinds of metrics.k8s.io/v1."""
