@@ -26,6 +26,8 @@ KINDS = {
     "services": "Service",
     "leases": "Lease",
     "serviceaccounts": "ServiceAccount",
+    "clustertrustbundles": "ClusterTrustBundle",
+    "podcertificaterequests": "PodCertificateRequest",
 }
 _MERGE_KEYS = {"conditions": "type", "podIPs": "ip", "hostIPs": "ip", "addresses": "type"}
 

@@ -149,3 +149,27 @@ def test_a_broken_subpath_mount_is_replaced(tmp_path: Path) -> None:
         assert os.listdir(subpath.bind(tmp_path / "volume", "part", target)) == ["file"]
     finally:
         mounts.unmount_below(tmp_path)
+
+
+async def test_a_container_starts_with_its_certificate_and_sees_new_trust_bundles(tmp_path: Path) -> None:
+    own, old, new = (f"-----BEGIN CERTIFICATE-----\n{letter * 4}\n-----END CERTIFICATE-----\n" for letter in "ABC")
+    sources = [
+        {"podCertificate": {"signerName": "example.com/a", "keyType": "ED25519", "credentialBundlePath": "own"}},
+        {"clusterTrustBundle": {"name": "ca", "path": "ca"}},
+    ]
+    command = ["sh", "-c", "trap exit TERM; while cat /v/own /v/ca; do sleep 0.2; done"]
+    async with TestNode(tmp_path) as node:
+        node.api.put("serviceaccounts", {"metadata": {"name": "default"}})
+        container = {"command": command, "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
+        node.run("p", container, volumes=[{"name": "v", "projected": {"sources": sources}}])
+        [request] = await node.api.until(
+            lambda: [each for key, each in node.api.objects.items() if key[0] == "podcertificaterequests"]
+        )
+        times = dict.fromkeys(("beginRefreshAt", "notAfter"), "2200-01-01T00:00:00Z")
+        request["status"] = {"conditions": [{"type": "Issued"}], "certificateChain": own, **times}
+        node.api.put("podcertificaterequests", request)
+        await node.api.until(lambda: "containers with unready status: [c0]" in str(node.status("p")))
+        for bundle in (old, new):
+            node.api.put("clustertrustbundles", {"metadata": {"name": "ca"}, "spec": {"trustBundle": bundle}}, "")
+            await node.until_ready("p")
+            await node.until_logged("p", f"-----END PRIVATE KEY-----\n{own}{bundle}")

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from unittest.mock import AsyncMock
+
 import pytest
 from knarr.agent.volumes.csi import manager, registry
+from knarr.agent.volumes.empty_dir import EmptyDir
+from knarr.agent.volumes.errors import AttachLimitExceeded
 from knarr.client.resources import CSI_DRIVERS, CSI_NODES, VOLUME_ATTACHMENTS
 from knarr.kits.tasks import Latch
 from knarr.kits.text.csi_names import attachment_name
 
+from tests.cluster.agent.node import TestNode
 from tests.support.polling import until
 from tests.unit.agent import test_csi
 from tests.unit.agent.test_csi import Node
@@ -49,3 +55,16 @@ async def test_a_pod_fails_if_its_driver_has_no_room(
     assert "v" in await node.pod().setup()
     expected = (["VolumeAttachmentLimitExceeded"], 3) if is_rejected else ([], None)
     assert (node.events, await volume_limit(node)) == expected
+
+
+async def test_the_attach_limit_is_the_reason_in_the_pods_status(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(EmptyDir, "fetch", AsyncMock(side_effect=AttachLimitExceeded("no room")))
+    async with TestNode(tmp_path, "hollow") as hollow:
+        hollow.run("p", {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}, volumes=[{"name": "v", "emptyDir": {}}])
+        await hollow.until_ended("p")
+        assert (hollow.status("p")["phase"], hollow.status("p")["reason"]) == (
+            "Failed",
+            "VolumeAttachmentLimitExceeded",
+        )

@@ -1,4 +1,4 @@
-"""Goal: layers are merged as in overlayfs, and cannot touch files outside of their directory. Method: tars in memory."""
+"""Goal: layers are merged as in overlayfs, and cannot touch files outside their directory. Method: tars in memory."""
 
 from __future__ import annotations
 

@@ -8,8 +8,10 @@ import json
 from typing import Any, cast
 
 import pytest
+from knarr.agent.images.garbage_collection import shortage_message
 from knarr.agent.images.pull import ImageError, ImagePuller
 from knarr.agent.images.pull_secrets import credentials
+from knarr.agent.node.pressure import Observation
 from knarr.agent.runtime import Image, Runtime, RuntimeCallError
 from knarr.kits.shares import TENANT
 
@@ -153,3 +155,8 @@ async def test_pull_secrets_beyond_a_limit_fail_the_pull(secrets, message):
 
 def test_a_secret_that_is_named_many_times_counts_once():
     assert credentials(IMAGE, [secret("u")] * 10_000) == [({"username": "u", "password": "p"}, "")]
+
+
+def test_a_full_disk_is_described_as_by_kubelet():
+    message = shortage_message(Observation(1 << 30, 10 << 30), 5)
+    assert "(90% of 10.0 GiB used)" in message and "(freed 5 bytes)" in message
