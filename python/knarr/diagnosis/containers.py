@@ -119,15 +119,25 @@ async def check_container(container: Container) -> list[Cause]:
     return [await container.cause("error", "CannotStart", f"{container} cannot start", evidence, hint=hint)]
 
 
+def _failing_image(container: Container, message: str) -> tuple[str, str | None]:
+    """The image that a message names, and its pull policy: the container's own, or that of one of its volumes."""
+    volumes = filter(None, (volume.get("image") for volume in container.pod["spec"].get("volumes") or ()))
+    images = [(container.spec["image"], container.spec.get("imagePullPolicy"))]
+    images += [(source.get("reference", ""), source.get("pullPolicy")) for source in volumes]
+    # Take the longest name, because one can be a part of another.
+    return max(images, key=lambda image: len(image[0]) if image[0] in message else 0)
+
+
 async def _image_cause(container: Container, reason: str, message: str) -> Cause:
-    image, pod, reader = container.spec["image"], container.pod, container.inquiry.reader
+    image, policy = _failing_image(container, message)
+    pod, reader = container.pod, container.inquiry.reader
     if reason == "InvalidImageName":
         text, hint = f"{image} is not a valid name of an image", "correct it; a repository's name is in lower case"
         return await container.cause("error", reason, text, message, hint=hint, identity=image)
     if reason == "ErrImageNeverPull":
         text = f"image {image} is not on the node, and imagePullPolicy is Never"
         evidence = f"pod {name_of(pod)} is on node {pod['spec']['nodeName']}"
-        hint = "load the image on the node, or allow the pull"
+        hint = "load the image on the node, or allow the pull; a private image also needs imagePullSecrets"
         return await container.cause("error", "MissingImage", text, evidence, hint=hint, identity=image)
     secrets = tuple(each["name"] for each in pod["spec"].get("imagePullSecrets") or () if each.get("name"))
     cause = await container.cause("error", "ImagePull", f"image {image} cannot be pulled", identity=(image, secrets))
@@ -142,7 +152,7 @@ async def _image_cause(container: Container, reason: str, message: str) -> Cause
         for name in secrets:
             if await reader.get(SECRETS, name, namespace_of(pod), metadata=True) is MISSING:
                 cause.evidence.append(f"its imagePullSecret {name} does not exist")
-        if container.spec.get("imagePullPolicy") == "Always":
+        if policy == "Always":
             cause.hint += "; an image that is already on the node needs imagePullPolicy: IfNotPresent"
     return cause
 

@@ -29,7 +29,8 @@ EXPECTED = {
     "probe-liveness": "ProbeFailed",
     "probe-startup-fails": "ProbeFailed",
     "rejected-cpu": "NodeRejected",
-    "resize-infeasible": "ResizePending",
+    "resize-deferred": "ResizePending",
+    "rule-all": "ContainerStopped",
     "status-deadline": "DeadlineExceeded",
     "status-readiness-gate": "ReadinessGate",
     "status-start-error": "CannotStart",
@@ -140,3 +141,11 @@ def test_a_node_names_the_namespace_that_is_beyond_its_disk_share():
     client = SimpleNamespace(request=AsyncMock(return_value=json.dumps(node)))
     (finding,) = finish(diagnose(client, NODES, "n", "")).findings
     assert finding.reason == "NamespaceBeyondShare" and finding.evidence[0].endswith("share: db")
+
+
+def test_an_image_error_names_the_volumes_image():
+    step = json.loads(json.dumps(recorded()["image-invalid-name"]["steps"][-1]))
+    spec = step["pod"]["spec"]
+    invalid, spec["containers"][0]["image"] = spec["containers"][0]["image"], "valid:1"
+    spec["volumes"] = [{"name": "v", "image": {"reference": invalid}}]
+    assert f"{invalid} is not a valid name" in str(finish(diagnose(Recorded(step), PODS, "recorded", "cases")))
