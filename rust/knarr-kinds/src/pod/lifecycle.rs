@@ -5,7 +5,7 @@ use knarr_pod::NodeFeatures;
 use knarr_schema::behavior::{Behavior, Cluster, Refusal};
 use knarr_schema::error::quote;
 use knarr_schema::metadata;
-use knarr_value::{Map, TypeTable, Value, value};
+use knarr_value::{Map, Str, TypeTable, Value, value};
 
 use crate::node_features::old_agent_objection;
 
@@ -25,9 +25,8 @@ impl Behavior for PodBehavior {
             _ => "",
         };
         if !node.is_empty() {
-            for (key, value) in cluster.labels("nodes", node, &TOPOLOGY_LABELS) {
-                new.set_path(&["metadata", "labels", key.as_str()], value);
-            }
+            let labels = cluster.labels("nodes", node, &TOPOLOGY_LABELS);
+            merge_metadata(new, "labels", labels.into_iter().map(|(key, value)| (key, value.into())));
         }
     }
 
@@ -103,13 +102,24 @@ impl Behavior for PodBehavior {
         metadata::insert_in_order(types, SPEC, pod.make_map().entry("spec").make_map(), "nodeName", node);
         for field in ["labels", "annotations"] {
             let entries = binding.path(&["metadata", field]).and_then(Value::as_map);
-            for (key, value) in entries.into_iter().flat_map(Map::iter) {
-                pod.set_path(&["metadata", field, key], value.clone());
-            }
+            let entries = entries.into_iter().flat_map(Map::iter);
+            merge_metadata(pod, field, entries.map(|(key, value)| (key.clone(), value.clone())));
         }
         pod.remove_path(&["status", "nominatedNodeName"]);
         mark_scheduled(types, pod.make_map().entry("status").make_map(), now);
         Ok(())
+    }
+}
+
+/// Sets labels or annotations. They stay sorted, so that an update without a change is recognized as such.
+fn merge_metadata(object: &mut Value, field: &str, entries: impl Iterator<Item = (Str, Value)>) {
+    let mut entries = entries.peekable();
+    if entries.peek().is_some() {
+        let map = metadata::metadata(object).entry(field).make_map();
+        for (key, value) in entries {
+            map.insert(key, value);
+        }
+        map.sort_keys();
     }
 }
 
