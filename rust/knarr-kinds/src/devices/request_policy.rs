@@ -1,4 +1,5 @@
-//! The `requestPolicy` of a device's capacity: which amounts of it a claim may get.
+//! The `requestPolicy` of a device's capacity: which amounts of it a claim may get. As in Kubernetes, duplicates and
+//! multiples of a step are decided on amounts that are rounded up to integers.
 
 use knarr_schema::FieldError;
 use knarr_schema::path::Path;
@@ -8,7 +9,6 @@ use knarr_value::{Quantity, Value};
 use crate::{list, parse_quantity};
 
 const VALID_VALUES_MAX: usize = 10;
-const NANOS_PER_UNIT: i128 = 1_000_000_000;
 
 /// Checks the request policy of one capacity.
 pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
@@ -54,21 +54,14 @@ fn validate_values(
             let detail = format!("option is larger than capacity value: {}", capacity.canonical());
             errors.push(FieldError::invalid(place(), value.canonical(), detail));
         }
-        if values[..index].contains(value) {
-            errors.push(FieldError::duplicate(place(), format_decimal(value)));
+        if values[..index].iter().any(|earlier| earlier.as_i64_ceil() == value.as_i64_ceil()) {
+            errors.push(FieldError::duplicate(place(), value.as_i64_ceil().to_string()));
         }
     }
     if is_too_long || !values.contains(&default) {
         let detail = "default value is not valid according to the requestPolicy";
         errors.push(FieldError::invalid(path.text(), default.canonical(), detail));
     }
-}
-
-/// Formats a quantity without a suffix: `1024`, `0.500`.
-fn format_decimal(quantity: &Quantity) -> String {
-    let (sign, nanos) = (if quantity.is_negative() { "-" } else { "" }, quantity.as_nanos().saturating_abs());
-    let text = format!("{sign}{}.{:09}", nanos / NANOS_PER_UNIT, nanos % NANOS_PER_UNIT);
-    text.trim_end_matches("000").trim_end_matches('.').to_owned()
 }
 
 fn validate_range(range: &Value, default: Quantity, capacity: Quantity, path: &Path<'_>, errors: &mut Vec<FieldError>) {
@@ -92,17 +85,6 @@ fn validate_range(range: &Value, default: Quantity, capacity: Quantity, path: &P
             report(field, value, &format!("{detail}: {}", limit.canonical()));
         }
     }
-    let fields = [("default", Some(default)), ("min", Some(min)), ("max", max), ("step", step)];
-    let find = |test: fn(&Quantity) -> bool| -> Vec<(&str, Quantity)> {
-        fields.iter().filter_map(|(field, value)| Some((*field, value.filter(test)?))).collect()
-    };
-    let is_fractional = !find(|value| value.as_nanos() % NANOS_PER_UNIT != 0).is_empty();
-    let inexact = find(|value| Quantity::milli(value.as_milli()) != *value);
-    if is_fractional && !inexact.is_empty() {
-        return inexact
-            .into_iter()
-            .for_each(|(field, value)| report(field, value, "value cannot be represented as a milli value"));
-    }
     let Some(step) = step else { return };
     if step.as_nanos() <= 0 {
         return report("step", step, "must be greater than zero");
@@ -111,15 +93,22 @@ fn validate_range(range: &Value, default: Quantity, capacity: Quantity, path: &P
         let (second, capacity) = (min.add(&step).canonical(), capacity.canonical());
         report("step", step, &format!("one step {second} is larger than capacity value: {capacity}"));
     }
-    let outside = find(|value| value.is_negative() || *value > Quantity::new(i64::MAX));
-    if !is_fractional && !outside.is_empty() {
+    let fields = [("default", Some(default)), ("min", Some(min)), ("max", max), ("step", Some(step))];
+    let is_outside = |value: &Quantity| value.is_negative() || *value > Quantity::new(i64::MAX);
+    let outside: Vec<_> =
+        fields.into_iter().filter_map(|(field, value)| Some((field, value.filter(is_outside)?))).collect();
+    if !outside.is_empty() {
         let too_large = format!("must not be larger than {}", i64::MAX);
         for (field, value) in outside {
             report(field, value, if value.is_negative() { "must be greater than or equal to 0" } else { &too_large });
         }
         return;
     }
-    for value in [default].into_iter().chain(max).filter(|value| value.sub(&min).as_nanos() % step.as_nanos() != 0) {
+    for value in [default]
+        .into_iter()
+        .chain(max)
+        .filter(|value| (value.as_i64_ceil() - min.as_i64_ceil()) % step.as_i64_ceil() != 0)
+    {
         let (step, min) = (step.canonical(), min.canonical());
         report("step", value, &format!("value is not a multiple of a given step ({step}) from ({min})"));
     }

@@ -28,7 +28,7 @@ from knarr.declare.rules import (
 )
 
 _NODES = (at("nodeName", text("dns1123Subdomain")), if_present("nodeSelector", apply("NodeSelector")))
-_COUNTERS = within_limit("counters", 32, required(), at("{key}", text("shortName", empty=True)))
+_COUNTERS = within_limit("counters", 32, required(), native("deviceCounterKeys"))
 _NOT_PER_DEVICE = (
     "`nodeName`, `nodeSelector` and `allNodes` can only be set if `perDeviceNodeSelection` is set to true in the "
     "ResourceSlice spec"
@@ -37,9 +37,9 @@ _NOT_PER_DEVICE = (
 _DEVICE = (
     LABEL_NAME,
     native("deviceAttributeCount"),
-    at("attributes{key}", native("deviceAttributeName")),
+    at("attributes", native("deviceAttributeKeys")),
     at("attributes", native("deviceAttributes")),
-    at("capacity{key}", native("deviceAttributeName")),
+    at("capacity", native("deviceAttributeKeys")),
     when(
         is_value("allowMultipleAllocations", True),
         at("capacity{*}", native("deviceRequestPolicy")),
