@@ -105,6 +105,7 @@ pub struct Environment {
     declared: Vec<(Str, Type)>,
     /// The type of `variables`; None if there is no such variable.
     variables_type: Option<Arc<Struct>>,
+    has_patch_types: bool,
 }
 
 impl Environment {
@@ -127,13 +128,18 @@ impl Environment {
             Some(Type::Library("kubernetes.authorization.Authorizer")),
         ];
         let declared = VARIABLES.iter().zip(types).filter_map(|(name, t)| Some((Str::from(*name), t?))).collect();
-        Self { declared, variables_type: None }
+        Self { declared, variables_type: None, has_patch_types: false }
     }
 
     pub fn without_authorizer(&self) -> Self {
         let mut new = self.clone();
         new.declared.retain(|(name, _)| !name.starts_with("authorizer"));
         new
+    }
+
+    /// Adds what mutations use: `Object{...}`, `JSONPatch{...}` and `jsonpatch.escapeKey()`.
+    pub fn with_patch_types(&self) -> Self {
+        Self { has_patch_types: true, ..self.clone() }
     }
 
     /// Declares `variables`, which has no fields yet.
@@ -158,7 +164,7 @@ impl Environment {
         let mut declared = self.declared.clone();
         declared.extend(self.variables_type.clone().map(|composed| (VARIABLES[7].into(), Type::Struct(composed))));
         let slot_names = VARIABLES.iter().map(|name| Str::from(*name)).collect();
-        let expression = Expression::build(source, &declared, slot_names, &Decl::unknown())?;
+        let expression = Expression::build(source, &declared, slot_names, &Decl::unknown(), self.has_patch_types)?;
         let result = expression.result_type();
         if wanted.is_empty() || wanted.iter().any(|t| t.equals(result, false)) {
             return Ok(expression);

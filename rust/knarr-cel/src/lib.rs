@@ -1,4 +1,4 @@
-//! CEL, the Common Expression Language, as Kubernetes 1.34 uses it in the rules of custom resources and in admission.
+//! CEL, the Common Expression Language, as Kubernetes uses it in the rules of custom resources and in admission.
 //!
 //! Knows: the language with its types, Kubernetes' libraries, costs and error messages. Does not know: the schemas of
 //! custom resources, when a rule or policy is evaluated, clocks. An expression is compiled once, to a tree that is
@@ -15,6 +15,7 @@ mod compiler;
 pub mod escape;
 pub mod interrupt;
 mod library;
+pub mod patch;
 mod runtime;
 pub mod schema;
 mod syntax;
@@ -74,6 +75,12 @@ pub struct EvalOutcome<'a> {
     pub cost: u64,
 }
 
+/// Whether an expression uses the list extensions or a field name in backticks. Older masters cannot compile those.
+pub fn uses_extensions(source: &str) -> bool {
+    const FUNCTIONS: [&str; 7] = ["range", "slice", "reverse", "distinct", "flatten", "sort", "@sortByAssociatedKeys"];
+    parser::parse(source, &mut Vec::new()).is_some_and(|(ast, _)| ast.has_quoted_field || ast.calls_any(&FUNCTIONS))
+}
+
 impl Expression {
     /// Compiles an expression. The cost estimate takes its size limits from the first variable's type.
     pub fn compile(source: &str, variables: &[Variable]) -> std::result::Result<Self, Error> {
@@ -87,15 +94,21 @@ impl Expression {
         let names = typed.iter().map(|(name, _)| name.clone()).collect();
         let unknown = Decl::unknown();
         let decl = variables.first().map_or(&unknown, |variable| &variable.decl);
-        Self::build(source, &typed, names, decl)
+        Self::build(source, &typed, names, decl, false)
     }
 
     /// Parses, checks and plans. `slots` has the variable names in slot order, `decl` the estimate's size limits.
-    fn build(source: &str, declared: &[(Str, Type)], slots: Vec<Str>, decl: &Decl) -> std::result::Result<Self, Error> {
+    fn build(
+        source: &str,
+        declared: &[(Str, Type)],
+        slots: Vec<Str>,
+        decl: &Decl,
+        has_patch_types: bool,
+    ) -> std::result::Result<Self, Error> {
         let mut issues = Vec::new();
         let failed = |issues: &[issues::Issue]| Error::Source(issues::render(source, issues));
         let Some((mut ast, root)) = parser::parse(source, &mut issues) else { return Err(failed(&issues)) };
-        let checked = check::check(&mut ast, root, declared, &mut issues);
+        let checked = check::check(&mut ast, root, declared, has_patch_types, &mut issues);
         if issues.is_empty() {
             lint::lint(&ast, root, &checked, &mut issues);
         }

@@ -28,6 +28,7 @@ fn answers_are_those_of_kubernetes() {
     for variable in list(&data, "variables") {
         variables.add(variable.str_at(&["name"]), variable.str_at(&["expression"]), &mut environment);
     }
+    let environment = environment.with_patch_types();
     let of = |name: &str| data.get(name).expect("the data has a value");
     let resource = AccessAttributes {
         group: "example.com".to_owned(),
@@ -45,7 +46,13 @@ fn answers_are_those_of_kubernetes() {
         resource: Some(resource),
     };
     let recorded = read(include_str!("../testdata/admission-recorded.json"));
-    compare(recorded.as_list().expect("a list"), |source| {
+    let mut recorded = recorded.items().to_vec();
+    // The one intended difference: `orValue` returns a value that is not optional, because stored policies rely on it.
+    for case in recorded.iter_mut().filter(|case| case.str_at(&["expression"]) == "object.spec.name.orValue('a')") {
+        assert_eq!(case.remove_path(&["fault"]), Some("no such overload".into()));
+        case.set_path(&["value"], "\"web\"");
+    }
+    compare(&recorded, |source| {
         let mut answer = value!({"expression": source});
         let expression = match environment.compile(source, &[]) {
             Ok(expression) => expression,

@@ -1,7 +1,11 @@
 //! Goal: a short expression cannot exhaust the stack or the memory. Method: expressions that multiply their tree, their types
 //! or their values are compiled and evaluated on a test's thread, whose stack is that of the server's threads.
 
-use knarr_cel::{EvalError, Expression};
+use std::sync::Arc;
+
+use knarr_cel::schema::Decl;
+use knarr_cel::{EvalError, Expression, Val, Variable};
+use knarr_value::Value;
 
 /// The value, or the error of compiling or evaluating.
 fn evaluate(source: &str) -> Result<String, String> {
@@ -22,6 +26,15 @@ fn chains_inside_of_parentheses_count_as_depth() {
 }
 
 #[test]
+fn flattening_cannot_multiply_borrowed_lists_without_limit() {
+    let variable = Variable { name: "self", decl: Arc::new(Decl::unknown()), optional: false };
+    let expression = Expression::compile("lists.range(900).map(n, self).flatten(2)", &[variable]).expect("valid");
+    let lists = Value::List(vec![Value::List(Vec::new()); 100_000]);
+    let outcome = expression.evaluate(vec![Val::from_untyped_json(&lists)], 1_000_000);
+    assert_eq!(outcome.value.err(), Some(EvalError::Limit));
+}
+
+#[test]
 fn types_cannot_grow_without_limit() {
     let too_large = Err("compilation failed: ERROR: <input>:-1:0: the types of the expression are too large".into());
     assert_eq!(evaluate(&format!("[1]{}", ".map(x, {x: x})".repeat(60))), too_large);
@@ -39,6 +52,7 @@ fn values_cannot_grow_without_limit() {
         format!("[dyn('a')]{}", ".map(x, dyn(x + x))".repeat(60)),
         format!("[dyn(1)]{}", ".map(x, dyn([x, x]))".repeat(60)),
         format!("[dyn(1)]{}", wrap.repeat(40)),
+        "lists.range(500000).distinct().size() == 500000".to_owned(),
         format!("{text}.replace('', {text})"),
         format!("{text}.split('').join({text})"),
         format!("'%s'.format([{text}.substring(19000).split('').map(x, {text})])"),

@@ -47,8 +47,10 @@ fn decl(schema: &Value, root: bool) -> Decl {
             if root {
                 let text = value!({"type": "string"});
                 properties.insert("kind", text.clone());
-                properties.insert("apiVersion", text.clone());
-                let metadata = value!({"type": "object", "properties": {"name": (text.clone()), "generateName": text}});
+                properties.insert("apiVersion", text);
+                let name = |max: i64| value!({"type": "string", "maxLength": max});
+                let metadata =
+                    value!({"type": "object", "properties": {"name": (name(253)), "generateName": (name(252))}});
                 properties.insert("metadata", metadata);
             }
             let required = list(schema, "required");
@@ -96,4 +98,18 @@ fn answers_are_those_of_kubernetes() {
     let recorded = read(include_str!("../testdata/recorded.json"));
     let recorded = recorded.as_list().expect("recorded.json is a list");
     compare(recorded, |source| answer(source, &root, part("object"), part("old")));
+}
+
+/// Kubernetes has become stricter in these cases. Stored rules and policies may rely on the former results.
+#[test]
+fn formerly_valid_expressions_keep_their_results() {
+    for source in [
+        "dyn('a').orValue('b') == 'a'",
+        "[1].all(n, n > 0 || duration(n) > duration('1s'))",
+        "'a'.indexOf('', -1) == -1",
+        "timestamp(0).getHours('+00:60') == 1",
+    ] {
+        let expression = Expression::compile(source, &[]).expect(source);
+        assert!(matches!(expression.evaluate(Vec::new(), LIMIT).value, Ok(Val::Bool(true))), "{source}");
+    }
 }

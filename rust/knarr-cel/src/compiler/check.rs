@@ -2,7 +2,7 @@
 
 use crate::compiler::types::{Param, Substitution, Type, most_general};
 use crate::library::signatures::{self, Overload};
-use crate::syntax::ast::{Ast, Fold, Literal, Node, NodeId};
+use crate::syntax::ast::{Ast, Fold, Literal, MapEntry, Node, NodeId};
 use crate::syntax::issues::Issue;
 use knarr_value::Str;
 
@@ -30,13 +30,22 @@ struct Checker<'a> {
     params: u32,
     /// The variables in scope, innermost last.
     variables: Vec<(Str, Type)>,
+    /// How many of `variables` the environment declares. Macros declare the others.
+    global_count: usize,
+    has_patch_types: bool,
     types: Vec<Option<Type>>,
     overloads: Vec<Vec<&'static Overload>>,
 }
 
 /// Type-checks the tree below `root`. Rewrites nodes that turn out to be type names or qualified calls, such as
 /// `sets.contains()`. The result is complete if there are no new issues.
-pub fn check(ast: &mut Ast, root: NodeId, variables: &[(Str, Type)], issues: &mut Vec<Issue>) -> TypeInfo {
+pub fn check(
+    ast: &mut Ast,
+    root: NodeId,
+    variables: &[(Str, Type)],
+    has_patch_types: bool,
+    issues: &mut Vec<Issue>,
+) -> TypeInfo {
     let n = ast.len();
     let mut checker = Checker {
         ast,
@@ -44,6 +53,8 @@ pub fn check(ast: &mut Ast, root: NodeId, variables: &[(Str, Type)], issues: &mu
         substitution: Substitution::default(),
         params: 0,
         variables: variables.to_vec(),
+        global_count: variables.len(),
+        has_patch_types,
         types: vec![None; n],
         overloads: vec![Vec::new(); n],
     };
@@ -115,7 +126,7 @@ impl Checker<'_> {
                 let key = keys.unwrap_or_else(|| self.fresh_type_param());
                 Type::map(key, values.unwrap_or_else(|| self.fresh_type_param()))
             }
-            Node::Message(name) => self.report_undeclared(id, &name),
+            Node::Message(name, fields) => self.check_message(id, &name, &fields),
             Node::Fold(fold) => self.check_fold(&fold),
         };
         // Substitution also checks the type's size, so later stages never see an oversized type.
@@ -135,14 +146,55 @@ impl Checker<'_> {
         Type::Error
     }
 
-    /// Returns the type of a variable or type name. A leading dot is ignored, because there are no namespaces.
+    fn type_by_name(&self, name: &str) -> Option<Type> {
+        let is_message = self.has_patch_types && (name == "JSONPatch" || name.split('.').next() == Some("Object"));
+        if is_message { Some(Type::Message(name.into())) } else { signatures::type_by_name(name) }
+    }
+
+    fn check_message(&mut self, id: NodeId, name: &str, fields: &[MapEntry]) -> Type {
+        let Some(message @ Type::Message(_)) = self.type_by_name(name.trim_start_matches('.')) else {
+            return self.report_undeclared(id, name);
+        };
+        for entry in fields {
+            let Node::Literal(Literal::Str(field)) = self.ast.node(entry.key).clone() else { continue };
+            let found = self.check(entry.value);
+            let found = self.unwrap_optional(entry.value, found, entry.optional);
+            let expected = self.message_field_type(entry.key, message.name(), &field);
+            if !self.substitution.unify(&[(&expected, &found)]) {
+                let why = format!("expected type of field '{field}' is '{expected}' but provided type is '{found}'");
+                self.report(entry.key, why);
+            }
+        }
+        message
+    }
+
+    fn message_field_type(&mut self, id: NodeId, message: &str, field: &str) -> Type {
+        match field {
+            _ if message != "JSONPatch" => Type::Dyn,
+            "value" => Type::Dyn,
+            "op" | "path" | "from" => Type::Str,
+            _ => self.report_undefined_field(id, field),
+        }
+    }
+
+    fn is_local(&self, name: &str) -> bool {
+        self.variables[self.global_count..].iter().any(|(local, _)| local == name)
+    }
+
+    /// Returns the type of a variable or type name. A leading dot reaches a variable that a macro's variable hides.
     fn check_ident(&mut self, id: NodeId, name: &str) -> Option<Type> {
         let bare_name = name.strip_prefix('.').unwrap_or(name);
+        if name != bare_name
+            && self.is_local(bare_name)
+            && let Some((_, t)) = self.variables[..self.global_count].iter().find(|(n, _)| n == bare_name)
+        {
+            return Some(t.clone());
+        }
         if let Some((name, t)) = self.variables.iter().rev().find(|(n, _)| n == bare_name).cloned() {
             self.ast.replace(id, Node::Ident(name));
             return Some(t);
         }
-        let named = signatures::type_by_name(bare_name)?;
+        let named = self.type_by_name(bare_name)?;
         self.ast.replace(id, Node::TypeName(bare_name.into()));
         Some(Type::Type(Some(named.into())))
     }
@@ -150,7 +202,8 @@ impl Checker<'_> {
     fn check_select(&mut self, id: NodeId, operand: NodeId, field: &str, test: bool) -> Type {
         if !test
             && let Some(name) = self.ast.qualified_name(id)
-            && (signatures::type_by_name(&name).is_some() || self.variables.iter().any(|(n, _)| *n == name))
+            && !name.split('.').next().is_some_and(|first| self.is_local(first))
+            && (self.type_by_name(&name).is_some() || self.variables.iter().any(|(n, _)| *n == name))
             && let Some(t) = self.check_ident(id, &name)
         {
             return t;
@@ -177,6 +230,7 @@ impl Checker<'_> {
                 Some((_, t)) => t.clone(),
                 None => self.report_undefined_field(id, field),
             },
+            Type::Message(name) => self.message_field_type(id, name, field),
             Type::Library(name) if name.starts_with("kubernetes.") => {
                 self.report(id, format!("unexpected failed resolution of '{name}'"));
                 Type::Error
@@ -216,7 +270,8 @@ impl Checker<'_> {
         // `sets.contains(a, b)` is a function with a dot in its name, not a method of `sets`.
         if let Some(prefix) = self.ast.qualified_name(target) {
             let name = format!("{}.{function}", prefix.strip_prefix('.').unwrap_or(&prefix));
-            if let Some(overloads) = signatures::find_overloads(&name) {
+            let is_declared = self.has_patch_types || name != "jsonpatch.escapeKey";
+            if is_declared && let Some(overloads) = signatures::find_overloads(&name) {
                 let call = Node::Call { function: name.as_str().into(), target: None, args: args.to_vec() };
                 self.ast.replace(id, call);
                 return self.resolve_overload(id, &name, overloads, None, args);

@@ -3,7 +3,7 @@
 
 use crate::compiler::check::TypeInfo;
 use crate::compiler::types::Type;
-use crate::library::signatures::{CostRule, READ_COST, REGEX_COST};
+use crate::library::signatures::{CostRule, LIST_CALL_COST, READ_COST, REGEX_COST};
 use crate::schema::{Decl, DeclKind};
 use crate::syntax::ast::{Ast, Fold, Literal, MacroForm, Node, NodeId};
 use knarr_value::Str;
@@ -102,7 +102,7 @@ impl Estimator<'_> {
             return cost;
         }
         let cost = match self.ast.node(id).clone() {
-            Node::Invalid | Node::Message(_) | Node::Literal(_) => Bounds::exactly(0),
+            Node::Invalid | Node::Message(..) | Node::Literal(_) => Bounds::exactly(0),
             Node::TypeName(_) => {
                 self.paths[id.index()] = vec![PathStep::Root];
                 Bounds::exactly(1)
@@ -147,7 +147,9 @@ impl Estimator<'_> {
                 cost
             }
             Node::Call { function, target, args } => self.estimate_call(id, &function, target, &args),
-            Node::Fold(fold) if matches!(fold.form, MacroForm::Bind { .. }) => self.estimate_bind(id, &fold),
+            Node::Fold(fold) if matches!(fold.form, MacroForm::Bind { .. } | MacroForm::Let) => {
+                self.estimate_bind(id, &fold)
+            }
             Node::Fold(fold) => self.estimate_fold(id, &fold),
         };
         self.costs[id.index()] = Some(cost);
@@ -298,7 +300,24 @@ impl Estimator<'_> {
         let (first, second) = (size(0), size(1));
         let of_target = target.map_or(UNKNOWN, |target| self.estimate_size(target));
         let one = Bounds::exactly(1);
+        let constant = |at: usize| match self.ast.node(*args.get(at)?) {
+            Node::Literal(Literal::Int(n)) => Some(u64::try_from(*n).unwrap_or(0)),
+            _ => None,
+        };
+        let new_list = |size: Bounds, factor| (size.scaled(factor).plus(Bounds::exactly(LIST_CALL_COST)), Some(size));
         match rule {
+            CostRule::Range => new_list(Bounds::exactly(constant(0).unwrap_or(u64::MAX)), 1.0),
+            CostRule::Slice => {
+                let size = constant(1).unwrap_or(of_target.max).wrapping_sub(constant(0).unwrap_or(0));
+                new_list(Bounds::exactly(size), 1.0)
+            }
+            CostRule::Reverse => new_list(of_target, 1.0),
+            CostRule::Flatten if args.is_empty() => new_list(of_target, 1.0),
+            CostRule::Flatten => new_list(of_target, constant(0).unwrap_or(u64::MAX) as f64),
+            CostRule::Pairs { of_text } => {
+                let keys = if args.is_empty() { of_target } else { first };
+                new_list(keys.times(keys), if of_text { 2.0 + READ_COST } else { 2.0 })
+            }
             CostRule::Equals if function == "_==_" && is_fixed_size(self.checked.type_of(args[0])) => (one, None),
             CostRule::Equals | CostRule::Order => {
                 let max = first.max.min(second.max);
@@ -317,7 +336,10 @@ impl Estimator<'_> {
             CostRule::ParseTarget => (of_target.scaled(READ_COST), Some(of_target)),
             CostRule::Canonical => (first.scaled(2.0 * READ_COST), None),
             CostRule::Contains => (of_target.scaled(READ_COST).times(first.scaled(READ_COST)), None),
-            CostRule::Matches => (of_target.plus(one).scaled(READ_COST).times(first.scaled(REGEX_COST)), None),
+            CostRule::Matches => {
+                let (text, pattern) = if target.is_some() { (of_target, first) } else { (first, second) };
+                (text.plus(one).scaled(READ_COST).times(pattern.scaled(REGEX_COST)), None)
+            }
             CostRule::Find => {
                 let cost = of_target.plus(one).scaled(READ_COST).times(first.scaled(REGEX_COST));
                 (cost, Some(Bounds { min: 0, max: of_target.max }))

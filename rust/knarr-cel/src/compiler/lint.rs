@@ -108,9 +108,15 @@ impl Linter<'_> {
         let t = self.checked.type_of(id);
         let fits = match (clause, t) {
             (_, Type::Dyn) => true,
-            (FormatClause::Text, t) => {
-                !matches!(t, Type::Library(_) | Type::Optional(_) | Type::Object(..) | Type::Struct(_) | Type::Error)
-            }
+            (FormatClause::Text, t) => !matches!(
+                t,
+                Type::Library(_)
+                    | Type::Optional(_)
+                    | Type::Object(..)
+                    | Type::Struct(_)
+                    | Type::Message(_)
+                    | Type::Error
+            ),
             (FormatClause::Fixed(_) | FormatClause::Scientific(_), t) => matches!(t, Type::Double | Type::Str),
             (FormatClause::Binary, Type::Bool) | (FormatClause::Hex { .. }, Type::Str | Type::Bytes) => true,
             (_, t) => matches!(t, Type::Int | Type::Uint),

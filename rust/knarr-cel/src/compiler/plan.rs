@@ -7,7 +7,7 @@ use crate::library::numbers;
 use crate::library::signatures::{CostRule, Overload};
 use crate::runtime::cost;
 use crate::runtime::val::{OwnedMap, Text, Val};
-use crate::syntax::ast::{Ast, Fold, Literal, MacroForm, Node, NodeId};
+use crate::syntax::ast::{Ast, Fold, Literal, MacroForm, MapEntry, Node, NodeId};
 use knarr_value::Str;
 use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 use regex::Regex;
@@ -80,6 +80,10 @@ pub enum Op {
     },
     List(Vec<(Op, bool)>),
     Map(Vec<(Op, Op, bool)>),
+    /// A message literal: the name of its type, and its fields.
+    Message(Str, Vec<(Op, Op, bool)>),
+    /// Evaluates the second operand with the first as a variable.
+    Let(OperandPair),
     Loop(Box<Loop>),
     /// `target.optMap(variable, body)`, or `optFlatMap` if `flat` is set.
     Bind {
@@ -138,11 +142,14 @@ impl Planner<'_> {
     fn plan(&mut self, id: NodeId) -> PlanResult {
         Ok(match self.ast.node(id) {
             // Not expected here: the caller only plans trees without errors.
-            Node::Invalid | Node::Message(_) => return Err("the expression has errors".to_owned()),
+            Node::Invalid => return Err("the expression has errors".to_owned()),
             Node::Literal(literal) => Op::Constant(literal_value(literal)),
             Node::TypeName(name) => Op::Constant(dispatch::type_value(name)),
             Node::Ident(name) => {
-                let slot = self.variables.iter().rposition(|v| v == name);
+                let slot = match name.strip_prefix('.') {
+                    Some(global) => self.variables.iter().position(|v| v == global),
+                    None => self.variables.iter().rposition(|v| v == name),
+                };
                 Op::Variable(slot.ok_or_else(|| format!("no such attribute(s): {name}"))?)
             }
             Node::Select { operand, field, test } => {
@@ -162,12 +169,9 @@ impl Planner<'_> {
                     None => Op::List(planned),
                 }
             }
+            Node::Message(name, fields) => Op::Message(name.trim_start_matches('.').into(), self.plan_entries(fields)?),
             Node::Map(entries) => {
-                let planned: Result<Vec<_>, _> = entries
-                    .iter()
-                    .map(|e| Ok::<_, String>((self.plan(e.key)?, self.plan(e.value)?, e.optional)))
-                    .collect();
-                let planned = planned?;
+                let planned = self.plan_entries(entries)?;
                 let mut map = OwnedMap::default();
                 for (key, value, optional) in &planned {
                     let (Op::Constant(key), Op::Constant(value), false) = (key, value, optional) else {
@@ -183,6 +187,10 @@ impl Planner<'_> {
             }
             Node::Fold(fold) => self.plan_fold(fold)?,
         })
+    }
+
+    fn plan_entries(&mut self, entries: &[MapEntry]) -> Result<Vec<(Op, Op, bool)>, String> {
+        entries.iter().map(|e| Ok((self.plan(e.key)?, self.plan(e.value)?, e.optional))).collect()
     }
 
     fn plan_pair(&mut self, args: &[NodeId]) -> Result<OperandPair, String> {
@@ -303,11 +311,16 @@ impl Planner<'_> {
             Node::Call { target: Some(target), .. } => *target,
             _ => return Err("the macro has no target".to_owned()),
         };
+        Ok(Op::Bind { sides: self.plan_binding(target, fold)?, flat, used })
+    }
+
+    /// Plans the value of a binding, and the body that uses it.
+    fn plan_binding(&mut self, target: NodeId, fold: &Fold) -> Result<OperandPair, String> {
         let target = self.plan(target)?;
         self.variables.push(fold.accumulator.clone());
         let body = self.plan(fold.result);
         self.variables.pop();
-        Ok(Op::Bind { sides: Box::new((target, body?)), flat, used })
+        Ok(Box::new((target, body?)))
     }
 
     fn plan_fold(&mut self, fold: &Fold) -> PlanResult {
@@ -318,6 +331,7 @@ impl Planner<'_> {
             MacroForm::List { filter, value } => (LoopKind::List, filter, value),
             MacroForm::Map { filter, value } => (LoopKind::Map, filter, value),
             MacroForm::Entries { filter, value } => (LoopKind::Entries, filter, value),
+            MacroForm::Let => return self.plan_binding(fold.init, fold).map(Op::Let),
             MacroForm::Bind { .. } => return Err("a binding stands alone".to_owned()),
         };
         let range = self.plan(fold.range)?;

@@ -27,6 +27,8 @@ pub enum Type {
     Object(Str, Arc<Decl>),
     /// An object whose fields are declared without a schema. Its values are dynamic.
     Struct(Arc<Struct>),
+    /// The type of a literal in a mutation: `JSONPatch`, `Object`, or a part such as `Object.spec`.
+    Message(Str),
     /// Types of libraries: `net.IP`, `kubernetes.Quantity`.
     Library(&'static str),
     Optional(Arc<Type>),
@@ -86,7 +88,7 @@ impl Type {
             Type::Timestamp => "google.protobuf.Timestamp",
             Type::List(_) => "list",
             Type::Map(_) => "map",
-            Type::Object(name, _) => name,
+            Type::Object(name, _) | Type::Message(name) => name,
             Type::Struct(fields) => fields.name,
             Type::Library(name) => name,
             Type::Optional(_) => "optional_type",
@@ -251,6 +253,7 @@ impl Substitution {
                     | Type::Library(_)
                     | Type::Object(..)
                     | Type::Struct(_)
+                    | Type::Message(_)
                     | Type::Duration
                     | Type::Timestamp
             ),

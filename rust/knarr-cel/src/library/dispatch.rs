@@ -1,7 +1,7 @@
 //! Maps function names to their implementations.
 
 use crate::library::semver::Semver;
-use crate::library::{authz, formats, lists, named_formats, net, numbers, printf, strings, url};
+use crate::library::{authz, formats, list_extensions, lists, named_formats, net, numbers, printf, strings, url};
 use crate::runtime::val::{
     EvalError, LibraryValue, List, Map, OwnedMap, Result, Text, Val, eval_error, no_overload_error,
 };
@@ -21,6 +21,9 @@ pub fn find_function(name: &str) -> Function {
             lists::call
         }
         "sets.contains" | "sets.equivalent" | "sets.intersects" => lists::call,
+        "lists.range" | "slice" | "reverse" | "distinct" | "flatten" | "sort" | "@sortByAssociatedKeys" => {
+            list_extensions::call
+        }
         "indexOf" | "lastIndexOf" => |name, args| match args {
             [Val::List(_), ..] => lists::call(name, args),
             _ => strings::call(name, args),

@@ -4,6 +4,7 @@ pub mod authz;
 pub mod authz_values;
 pub mod dispatch;
 pub mod formats;
+pub mod list_extensions;
 pub mod lists;
 pub mod named_formats;
 pub mod net;

@@ -1,6 +1,6 @@
-//! The signatures of all functions and operators that Kubernetes 1.34 offers to rules and policies.
+//! The signatures of all functions and operators that Kubernetes offers to rules and policies.
 //!
-//! These are CEL's standard library, optional values, and the libraries strings (version 2), sets, comprehensions with two
+//! These are CEL's standard library, optional values, and the libraries strings (version 2), lists, sets, comprehensions with two
 //! variables, and Kubernetes' own: lists, regular expressions, URLs, quantities, IP addresses, CIDRs, semantic versions and
 //! named formats, and authorization (only policies have a variable for it).
 
@@ -12,6 +12,9 @@ use std::sync::{Arc, LazyLock};
 pub const READ_COST: f64 = 0.1;
 /// The cost per character of a regular expression.
 pub const REGEX_COST: f64 = 0.25;
+
+/// The base cost of a call that creates a list.
+pub const LIST_CALL_COST: u64 = 11;
 
 /// How the cost of a call is computed, excluding its arguments. `runtime/cost.rs` applies it to values, and
 /// `compiler/estimate.rs` to types.
@@ -57,6 +60,14 @@ pub enum CostRule {
     Validate,
     /// Compares all pairs of elements from two lists, in the given number of passes.
     Sets(u64),
+    Range,
+    Slice,
+    Reverse,
+    Flatten,
+    /// Compares all pairs of elements of one list. `of_text` is set if they are declared as strings or bytes.
+    Pairs {
+        of_text: bool,
+    },
     /// An authorization check. The cost limit allows two per expression.
     Authorize,
     /// The cost of parsing a label or field selector.
@@ -167,6 +178,7 @@ const GLOBAL_FUNCTIONS: &[SignatureRow] = &[
     ("double", "(string) double", CostRule::Unit),
     ("double", "(uint) double", CostRule::Unit),
     ("duration", "(duration) duration", CostRule::Unit),
+    // Kubernetes has removed this overload, which always fails. Stored expressions that never reach it must still compile.
     ("duration", "(int) duration", CostRule::Unit),
     ("duration", "(string) duration", CostRule::Unit),
     ("dyn", "(A) dyn", CostRule::Unit),
@@ -193,7 +205,9 @@ const GLOBAL_FUNCTIONS: &[SignatureRow] = &[
     ("uint", "(double) uint", CostRule::Unit),
     ("uint", "(int) uint", CostRule::Unit),
     ("uint", "(string) uint", CostRule::Unit),
-    ("matches", "(string, string) bool", CostRule::Unit),
+    ("matches", "(string, string) bool", CostRule::Matches),
+    ("lists.range", "(int) list(int)", CostRule::Range),
+    ("jsonpatch.escapeKey", "(string) string", CostRule::Parse),
     ("optional.of optional.ofNonZeroValue", "(V) optional(V)", CostRule::Unit),
     ("optional.none", "() optional(V)", CostRule::Unit),
     ("optional.unwrap", "(list(optional(V))) list(V)", CostRule::Unit),
@@ -242,6 +256,11 @@ const MEMBER_FUNCTIONS: &[SignatureRow] = &[
     ("indexOf lastIndexOf", "list(A).(A) int", CostRule::Traverse),
     ("indexOf lastIndexOf", "string.(string) int", CostRule::Traverse),
     ("indexOf lastIndexOf", "string.(string, int) int", CostRule::Traverse),
+    ("slice", "list(T).(int, int) list(T)", CostRule::Slice),
+    ("reverse", "list(T).() list(T)", CostRule::Reverse),
+    ("distinct", "list(T).() list(T)", CostRule::Pairs { of_text: false }),
+    ("flatten", "list(list(T)).() list(T)", CostRule::Flatten),
+    ("flatten", "list(dyn).(int) list(dyn)", CostRule::Flatten),
     ("charAt", "string.(int) string", CostRule::Unit),
     ("lowerAscii upperAscii trim", "string.() string", CostRule::ParseTarget),
     ("substring", "string.(int) string", CostRule::ParseTarget),
@@ -292,7 +311,12 @@ const MEMBER_FUNCTIONS: &[SignatureRow] = &[
 ];
 
 /// List functions with one overload per element type.
-const LIST_FUNCTIONS: [(&str, &str, &str, CostRule); 3] = [
+#[rustfmt::skip]
+const LIST_FUNCTIONS: [(&str, &str, &str, CostRule); 7] = [
+    ("int uint double bool duration timestamp", "list(T).() list(T)", "sort", CostRule::Pairs { of_text: false }),
+    ("string bytes", "list(T).() list(T)", "sort", CostRule::Pairs { of_text: true }),
+    ("int uint double bool duration timestamp", "list(A).(list(T)) list(A)", "@sortByAssociatedKeys", CostRule::Pairs { of_text: false }),
+    ("string bytes", "list(A).(list(T)) list(A)", "@sortByAssociatedKeys", CostRule::Pairs { of_text: true }),
     ("int uint double bool duration timestamp string bytes", "list(T).() bool", "isSorted", CostRule::Traverse),
     ("int uint double duration", "list(T).() T", "sum", CostRule::Traverse),
     ("int uint double bool duration timestamp string bytes", "list(T).() T", "max min", CostRule::Traverse),

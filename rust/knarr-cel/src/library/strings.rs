@@ -46,6 +46,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         ("replace", [Val::Str(old), Val::Str(new), Val::Int(n)]) => replace(s, old, new, *n)?,
         ("split", [Val::Str(separator)]) => split(s, separator, -1),
         ("split", [Val::Str(separator), Val::Int(n)]) => split(s, separator, *n),
+        ("jsonpatch.escapeKey", []) => Val::text(s.replace('~', "~0").replace('/', "~1")),
         ("strings.quote", []) => Val::text(quote(s)),
         _ => return no_overload_error(),
     })
@@ -59,7 +60,7 @@ fn byte_offset(s: &str, at: i64) -> Result<usize> {
 
 fn index_of(s: &str, part: &str, from: i64) -> Result<i64> {
     if part.is_empty() {
-        return Ok(from);
+        return Ok(from.min(s.chars().count() as i64));
     }
     if from < 0 {
         return eval_error(format!("index out of range: {from}"));
@@ -70,7 +71,7 @@ fn index_of(s: &str, part: &str, from: i64) -> Result<i64> {
 
 fn last_index_of(s: &str, part: &str, from: i64) -> Result<i64> {
     if part.is_empty() {
-        return Ok(from);
+        return Ok(from.min(s.chars().count() as i64));
     }
     if from < 0 {
         return eval_error(format!("index out of range: {from}"));

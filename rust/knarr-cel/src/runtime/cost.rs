@@ -1,7 +1,7 @@
 //! Computes the cost of a call from its arguments, by Kubernetes' rules. One unit takes about 50 ns in Kubernetes.
 
 use crate::library::named_formats::FORMATS;
-use crate::library::signatures::{CostRule, Overload, READ_COST, REGEX_COST};
+use crate::library::signatures::{CostRule, LIST_CALL_COST, Overload, READ_COST, REGEX_COST};
 use crate::runtime::val::{LibraryValue, Val};
 
 const AUTHORIZE_COST: u64 = 350_000;
@@ -16,7 +16,10 @@ pub fn select_cost_rule(overloads: &[&Overload]) -> CostRule {
     match overloads {
         [one] => one.rule,
         [first, ..]
-            if !matches!(first.rule, CostRule::Order | CostRule::Concat | CostRule::InList | CostRule::Matches) =>
+            if !matches!(
+                first.rule,
+                CostRule::Order | CostRule::Concat | CostRule::InList | CostRule::Matches | CostRule::Pairs { .. }
+            ) =>
         {
             first.rule
         }
@@ -41,6 +44,7 @@ fn size_for_cost(value: Option<&Val<'_>>) -> u64 {
             LibraryValue::Cidr(_, bits) => u64::from(*bits).div_ceil(8),
             _ => 1,
         },
+        Some(message) if message.message_name().is_some() => 1,
         Some(value) => value.size().unwrap_or(1),
         None => 0,
     }
@@ -57,6 +61,13 @@ fn traversal_cost(value: &Val<'_>) -> u64 {
     }
 }
 
+/// The cost of comparing each element of a list with all others.
+fn pairs_cost(list: Option<&Val<'_>>) -> u64 {
+    let Some(Val::List(list)) = list else { return 1 };
+    let factor = if let Some(Ok(Val::Str(_) | Val::Bytes(_))) = list.get(0) { 2.0 + READ_COST } else { 2.0 };
+    LIST_CALL_COST.saturating_add(((list.len() as f64).powi(2) * factor) as u64)
+}
+
 pub fn call_cost(rule: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
     let (a, b) = (size_for_cost(args.first()), size_for_cost(args.get(1)));
     match rule {
@@ -64,8 +75,14 @@ pub fn call_cost(rule: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
         CostRule::Equals | CostRule::Order => read_cost(a.min(b), 1.0),
         CostRule::Concat => read_cost(a + b, 1.0),
         CostRule::InList => b,
-        CostRule::Affix
-        | CostRule::BytesOfString
+        CostRule::Range | CostRule::Slice | CostRule::Reverse => LIST_CALL_COST + size_for_cost(Some(result)),
+        CostRule::Flatten => {
+            let depth = if let Some(Val::Int(depth)) = args.get(1) { u64::try_from(*depth).unwrap_or(1) } else { 1 };
+            a.saturating_mul(depth).saturating_add(LIST_CALL_COST)
+        }
+        CostRule::Pairs { .. } => pairs_cost(args.last()),
+        CostRule::Affix => read_cost(b, 1.0),
+        CostRule::BytesOfString
         | CostRule::StringOfBytes
         | CostRule::Quote
         | CostRule::Format

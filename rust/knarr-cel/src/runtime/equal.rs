@@ -18,7 +18,7 @@ pub fn equal(a: &Val<'_>, b: &Val<'_>) -> Result<bool> {
         (Val::Duration(a), Val::Duration(b)) => a == b,
         (Val::Time(a), Val::Time(b)) => a.utc == b.utc,
         (Val::List(a), Val::List(b)) => equal_lists(a, b)?,
-        (Val::Map(a), Val::Map(b)) => equal_maps(a, b)?,
+        (Val::Map(first), Val::Map(second)) => a.message_name() == b.message_name() && equal_maps(first, second)?,
         (a, _) if a.is_schema_typed() => return no_overload_error(),
         (Val::Optional(a), Val::Optional(b)) => match (a, b) {
             (Some(a), Some(b)) => equal(a, b)?,
@@ -45,21 +45,20 @@ fn equal_lists(a: &List<'_>, b: &List<'_>) -> Result<bool> {
         return Ok(false);
     }
     match a.list_type() {
-        Some((ListType::Set, _)) => {
-            let set = ItemIndex::from_list(a, &ListType::Set)?;
-            for item in b.iter() {
-                if set.find(&item?)?.is_none() {
-                    return Ok(false);
-                }
-            }
-        }
-        Some((keys @ ListType::Keys(_), _)) => {
-            let set = ItemIndex::from_list(a, keys)?;
+        Some((merge @ (ListType::Set | ListType::Keys(_)), _)) => {
+            let set = ItemIndex::from_list(a, merge)?;
+            let mut matched = vec![false; a.len()];
             for item in b.iter() {
                 let item = item?;
                 match set.find(&item)? {
-                    Some(at) if equal(&set.items[at], &item)? => {}
+                    Some(at) if equal(&set.items[at], &item)? => matched[at] = true,
                     _ => return Ok(false),
+                }
+            }
+            // The lengths also agree if `b` repeats one item and lacks another.
+            for (item, _) in set.items.iter().zip(&matched).filter(|(_, matched)| !**matched) {
+                if !set.find(item)?.is_some_and(|at| matched[at]) {
+                    return Ok(false);
                 }
             }
         }

@@ -18,9 +18,10 @@ use hashbrown::HashMap;
 use knarr_value::pattern::compile;
 use regex::Regex;
 
-/// The base costs of creating a list and a map.
+/// The base costs of creating a list, a map and a message.
 const LIST_COST: u64 = 10;
 const MAP_COST: u64 = 30;
+const MESSAGE_COST: u64 = 40;
 /// The cost of compiling a non-constant pattern, charged once per pattern after the first few. Kubernetes charges
 /// nothing, but data could hold thousands of expensive patterns.
 const PATTERN_COST: u64 = 1000;
@@ -188,6 +189,12 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             }
             Op::Call { name, function, args, rule, guard } => {
                 let values = self.eval_args(args, name != "format")?;
+                if let CostRule::Pairs { .. } = rule {
+                    // The work may be quadratic, so it is charged before it is done.
+                    self.charge(call_cost(*rule, &values, &Val::Null))?;
+                    check_overloads(name, guard, &values)?;
+                    return self.charge_memory(function(name, &values));
+                }
                 let result = check_overloads(name, guard, &values).and_then(|()| function(name, &values));
                 self.charge_call(*rule, &values, result)
             }
@@ -218,10 +225,13 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             Op::Otherwise { sides, value } => match self.eval(&sides.0)? {
                 Val::Optional(Some(inner)) if *value => Ok(Val::clone(&inner)),
                 Val::Optional(None) => self.eval(&sides.1),
+                // Kubernetes fails for a value that is not optional. It used to return it, and stored policies rely on that.
                 other => Ok(other),
             },
             Op::List(elements) => self.build_collection(LIST_COST, |run| run.eval_list(elements)),
-            Op::Map(entries) => self.build_collection(MAP_COST, |run| run.eval_map(entries)),
+            Op::Map(entries) => self.build_collection(MAP_COST, |run| run.eval_map(entries).map(Val::from)),
+            Op::Message(name, fields) => self.build_collection(MESSAGE_COST, |run| run.eval_message(name, fields)),
+            Op::Let(sides) => self.eval(&sides.0).and_then(|value| self.eval_with_variable(value, &sides.1)),
             Op::Loop(part) => self.run_loop(part),
             Op::Bind { sides, flat, used } => self.eval_bind(sides, *flat, *used),
         }
@@ -269,7 +279,20 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         Ok(Val::list(values))
     }
 
-    fn eval_map(&mut self, entries: &'a [(Op, Op, bool)]) -> Result<Val<'a>> {
+    fn eval_message(&mut self, name: &'a str, fields: &'a [(Op, Op, bool)]) -> Result<Val<'a>> {
+        let mut message = self.eval_map(fields)?;
+        message.message_name = Some(name);
+        Ok(message.into())
+    }
+
+    fn eval_with_variable(&mut self, value: Val<'a>, body: &'a Op) -> Result<Val<'a>> {
+        self.variables.push(value);
+        let result = self.eval(body);
+        self.variables.pop();
+        result
+    }
+
+    fn eval_map(&mut self, entries: &'a [(Op, Op, bool)]) -> Result<OwnedMap<'a>> {
         let mut map = OwnedMap::default();
         for (key, value, optional) in entries {
             let key = self.eval_element(key)?;
@@ -285,7 +308,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             };
             map.set(key, value);
         }
-        Ok(map.into())
+        Ok(map)
     }
 
     /// Charges one unit if an optional lookup found a value, and returns the result unchanged.
@@ -401,9 +424,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             _ => return no_overload_error(),
         };
         self.charge(if used { target_cost + 1 } else { 0 })?;
-        self.variables.push(Val::clone(&value));
-        let result = self.eval(&sides.1);
-        self.variables.pop();
+        let result = self.eval_with_variable(Val::clone(&value), &sides.1);
         if flat {
             return result;
         }
@@ -414,8 +435,10 @@ impl<'a, 'h> Evaluator<'a, 'h> {
 
 /// Checks that dynamically typed arguments match one of the overloads.
 fn check_overloads(name: &str, guard: &[&Overload], args: &[Val<'_>]) -> Result<()> {
-    // These three functions skip the overload check and report wrong types themselves.
-    if guard.is_empty() || matches!(name, "startsWith" | "endsWith" | "contains") {
+    // These functions skip the overload check and report wrong types themselves.
+    if guard.is_empty()
+        || matches!(name, "startsWith" | "endsWith" | "contains" | "flatten" | "sort" | "@sortByAssociatedKeys")
+    {
         return Ok(());
     }
     let fits = |overload: &&Overload| overload.args.iter().zip(args).all(|(t, value)| value.has_type(t));

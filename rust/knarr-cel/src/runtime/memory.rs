@@ -15,6 +15,11 @@ pub fn check_string_size(bytes: usize) -> Result<()> {
     if bytes > TEXT_BYTES_MAX { Err(EvalError::Limit) } else { Ok(()) }
 }
 
+/// Fails if a list of this length exceeds the limit.
+pub fn check_list_size(items: usize) -> Result<()> {
+    if items > BYTES_MAX / size_of::<Val<'_>>() { Err(EvalError::Limit) } else { Ok(()) }
+}
+
 /// The bytes that an evaluation has allocated so far.
 #[derive(Default)]
 pub struct MemoryUsage(usize);

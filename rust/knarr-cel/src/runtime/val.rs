@@ -153,6 +153,11 @@ impl<'a> Val<'a> {
         }
     }
 
+    /// The type name of a message literal, such as `Object.spec`. None for all other values.
+    pub fn message_name(&self) -> Option<&'a str> {
+        if let Val::Map(Map::Owned(map)) = self { map.message_name } else { None }
+    }
+
     pub fn type_name(&self) -> &str {
         match self {
             Val::Null => "null_type",
@@ -165,7 +170,7 @@ impl<'a> Val<'a> {
             Val::Duration(_) => "google.protobuf.Duration",
             Val::Time(_) => "google.protobuf.Timestamp",
             Val::List(_) => "list",
-            Val::Map(_) => "map",
+            Val::Map(_) => self.message_name().unwrap_or("map"),
             Val::Optional(_) => "optional_type",
             Val::Type(_) => "type",
             Val::Json(_) => "unknown",
@@ -394,6 +399,8 @@ impl<'a> Map<'a> {
 pub struct OwnedMap<'a> {
     entries: Vec<(Val<'a>, Val<'a>)>,
     index: HashTable<usize>,
+    /// The type name, if the entries are the fields of a message literal.
+    pub message_name: Option<&'a str>,
 }
 
 impl<'a> OwnedMap<'a> {

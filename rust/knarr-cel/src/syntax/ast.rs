@@ -49,8 +49,8 @@ pub enum Node {
     /// A list literal. Elements marked with `?` are left out if they have no value.
     List(Vec<ListElement>),
     Map(Vec<MapEntry>),
-    /// A message literal, `name{...}`. Kubernetes allows none, so only the name is kept, for the error.
-    Message(Str),
+    /// A message literal, `name{field: value}`. Its keys are string literals.
+    Message(Str, Vec<MapEntry>),
     Fold(Box<Fold>),
 }
 
@@ -114,6 +114,8 @@ pub enum MacroForm {
     Bind {
         used: bool,
     },
+    /// Like `Bind`, for the target of `sortBy`.
+    Let,
 }
 
 /// The maximum height of a tree. Later stages recurse this deep, with up to 3 kB of stack per level. The parser's own
@@ -126,6 +128,8 @@ pub const ACCUMULATOR: &str = "@result";
 #[derive(Clone, Debug, Default)]
 pub struct Ast {
     nodes: Vec<(Node, u32)>,
+    /// Whether the source has a field name in backticks.
+    pub has_quoted_field: bool,
 }
 
 impl Ast {
@@ -169,6 +173,12 @@ impl Ast {
         self.nodes.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
     }
 
+    pub fn calls_any(&self, names: &[&str]) -> bool {
+        self.nodes
+            .iter()
+            .any(|(node, _)| matches!(node, Node::Call { function, .. } if names.contains(&function.as_str())))
+    }
+
     /// Returns each `field` for which the expression contains `variable.field`.
     pub fn selected_fields_of(&self, variable: &str) -> Vec<Str> {
         let is_it = |id: NodeId| matches!(self.node(id), Node::Ident(ident) if ident == variable);
@@ -200,11 +210,11 @@ impl Ast {
     /// The nodes directly below a node.
     pub fn children(&self, id: NodeId) -> Vec<NodeId> {
         match self.node(id) {
-            Node::Invalid | Node::Literal(_) | Node::Ident(_) | Node::TypeName(_) | Node::Message(_) => Vec::new(),
+            Node::Invalid | Node::Literal(_) | Node::Ident(_) | Node::TypeName(_) => Vec::new(),
             Node::Select { operand, .. } => vec![*operand],
             Node::Call { target, args, .. } => target.iter().chain(args).copied().collect(),
             Node::List(elements) => elements.iter().map(|e| e.value).collect(),
-            Node::Map(entries) => entries.iter().flat_map(|e| [e.key, e.value]).collect(),
+            Node::Map(entries) | Node::Message(_, entries) => entries.iter().flat_map(|e| [e.key, e.value]).collect(),
             Node::Fold(f) => vec![f.range, f.init, f.condition, f.step, f.result],
         }
     }

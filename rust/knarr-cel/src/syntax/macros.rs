@@ -18,6 +18,7 @@ pub fn expand(
     };
     let expanded = match (function, args.len()) {
         ("optMap" | "optFlatMap", 2) => expand_optional(ast, at, function, target, args[0], args[1]),
+        ("sortBy", 2) => expand_sort_by(ast, at, target, args),
         ("all" | "exists" | "exists_one" | "map" | "filter", 2) | ("map", 3) => {
             expand_one_variable_macro(ast, at, function, target, args[0], args)
         }
@@ -145,7 +146,7 @@ fn build_fold(ast: &mut Ast, at: u32, range: NodeId, first: Str, second: Option<
             let step = ast.add_call(at, "cel.@mapInsert", &args);
             (init, condition, apply_filter(ast, at, filter, step))
         }
-        MacroForm::Bind { .. } => unreachable!("a binding is no loop"),
+        MacroForm::Bind { .. } | MacroForm::Let => unreachable!("a binding is no loop"),
     };
     let mut result = accumulator(ast);
     if let MacroForm::ExistsOne(_) = form {
@@ -160,6 +161,29 @@ fn apply_filter(ast: &mut Ast, at: u32, filter: Option<NodeId>, step: NodeId) ->
     let Some(filter) = filter else { return step };
     let so_far = ast.add(at, Node::Ident(ACCUMULATOR.into()));
     ast.add_call(at, "_?_:_", &[filter, step, so_far])
+}
+
+/// Builds a comprehension that does not loop, but only gives `init` a name in `result`.
+fn build_binding(ast: &mut Ast, at: u32, accumulator: Str, init: NodeId, result: NodeId, form: MacroForm) -> NodeId {
+    let range = ast.add(at, Node::List(Vec::new()));
+    let condition = ast.add(at, Node::Literal(Literal::Bool(false)));
+    let step = ast.add(at, Node::Ident(accumulator.clone()));
+    let fold = Fold { range, first: "#unused".into(), second: None, accumulator, init, condition, step, result, form };
+    ast.add(at, Node::Fold(Box::new(fold)))
+}
+
+/// Expands `t.sortBy(x, key)` to `input.@sortByAssociatedKeys(input.map(x, key))`, with `input` bound to `t`.
+fn expand_sort_by(ast: &mut Ast, at: u32, target: NodeId, args: &[NodeId]) -> Result<NodeId, Issue> {
+    const INPUT: &str = "@input";
+    if matches!(ast.node(target), Node::Literal(_) | Node::Map(_) | Node::Message(..)) {
+        let message = "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
+        return Err(Issue::new(ast.offset(target), message));
+    }
+    let range = ast.add(at, Node::Ident(INPUT.into()));
+    let keys = expand_one_variable_macro(ast, at, "map", range, args[0], args)?;
+    let input = Some(ast.add(at, Node::Ident(INPUT.into())));
+    let call = ast.add(at, Node::Call { function: "@sortByAssociatedKeys".into(), target: input, args: vec![keys] });
+    Ok(build_binding(ast, at, INPUT.into(), target, call, MacroForm::Let))
 }
 
 /// Expands `t.optMap(x, body)` to `t.hasValue() ? optional.of(body) : optional.none()`, with `x` bound to `t.value()`.
@@ -180,21 +204,7 @@ fn expand_optional(
     let mut member =
         |function: &str| ast.add(at, Node::Call { function: function.into(), target: Some(target), args: Vec::new() });
     let (has_value, init) = (member("hasValue"), member("value"));
-    let range = ast.add(at, Node::List(Vec::new()));
-    let condition = ast.add(at, Node::Literal(Literal::Bool(false)));
-    let step = ast.add(at, Node::Ident(variable.clone()));
-    let fold = Fold {
-        range,
-        first: "#unused".into(),
-        second: None,
-        accumulator: variable,
-        init,
-        condition,
-        step,
-        result: body,
-        form: MacroForm::Bind { used },
-    };
-    let mut value = ast.add(at, Node::Fold(Box::new(fold)));
+    let mut value = build_binding(ast, at, variable, init, body, MacroForm::Bind { used });
     if function == "optMap" {
         value = ast.add_call(at, "optional.of", &[value]);
     }

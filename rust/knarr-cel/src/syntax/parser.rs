@@ -282,20 +282,25 @@ impl Parser<'_> {
             self.syntax_error(&format!("no viable alternative at input '.{shown}'"));
             return Ok(self.skip_invalid_expression());
         }
-        self.advance();
-        let name = self.text(token);
-        if token.kind == TokenKind::Escaped {
-            return Ok(self.error_node(token.start as u32, "unsupported syntax: '`'"));
-        }
+        let name = self.parse_field_name();
         if optional {
             let field = self.ast.add(token.start as u32, Node::Literal(Literal::Str(name.into())));
             return Ok(self.ast.add_call(at, "_?._", &[operand, field]));
         }
-        if let Some(open) = self.consume_symbol("(") {
+        if token.kind == TokenKind::Ident
+            && let Some(open) = self.consume_symbol("(")
+        {
             let args = self.parse_args()?;
             return Ok(self.build_call_or_expand_macro(open, &name, Some(operand), args));
         }
         Ok(self.ast.add(at, Node::Select { operand, field: name.into(), test: false }))
+    }
+
+    /// Consumes an identifier, or a name in backticks.
+    fn parse_field_name(&mut self) -> String {
+        let token = self.advance();
+        self.ast.has_quoted_field |= token.kind == TokenKind::Escaped;
+        self.text(token).trim_matches('`').to_owned()
     }
 
     /// Parses the arguments after an opening parenthesis.
@@ -426,8 +431,9 @@ impl Parser<'_> {
             name.push_str(&self.text(token));
         }
         let at = self.advance().start as u32;
+        let mut fields = Vec::new();
         self.parse_items("}", |p| {
-            p.consume_symbol("?");
+            let optional = p.consume_symbol("?").is_some();
             if !matches!(p.peek(), TokenKind::Ident | TokenKind::Escaped) {
                 p.syntax_error(&format!(
                     "mismatched input '{}' expecting {{'}}', ',', '?', IDENTIFIER, ESC_IDENTIFIER}}",
@@ -435,11 +441,13 @@ impl Parser<'_> {
                 ));
                 return Err(Abort);
             }
-            p.advance();
-            p.expect(":")?;
-            p.parse_expr().map(|_| ())
+            let field = p.parse_field_name();
+            let colon = p.expect(":")?;
+            let key = p.ast.add(colon, Node::Literal(Literal::Str(field.into())));
+            fields.push(MapEntry { key, value: p.parse_expr()?, optional });
+            Ok(())
         })?;
-        Ok(self.ast.add(at, Node::Message(name.into())))
+        Ok(self.ast.add(at, Node::Message(name.into(), fields)))
     }
 
     fn parse_literal(&mut self, at: u32) -> ParseResult {

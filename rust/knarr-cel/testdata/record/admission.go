@@ -43,15 +43,16 @@ func admission() {
 	data := map[string]any{}
 	must(utiljson.Unmarshal(read, &data))
 
-	compiler, err := plugincel.NewCompositedCompiler(environment.MustBaseEnvSet(environment.DefaultCompatibilityVersion(), true))
+	compiler, err := plugincel.NewCompositedCompiler(environment.MustBaseEnvSet(environment.DefaultCompatibilityVersion()))
 	must(err)
-	options := plugincel.OptionalVariableDeclarations{HasParams: true, HasAuthorizer: true, StrictCost: true}
+	options := plugincel.OptionalVariableDeclarations{HasParams: true, HasAuthorizer: true}
 	for _, variable := range data["variables"].([]any) {
 		fields := variable.(map[string]any)
 		given := expression{fields["name"].(string), fields["expression"].(string)}
 		compiler.CompileAndStoreVariable(given, options, environment.StoredExpressions)
 	}
 
+	options.HasPatchTypes = true
 	anna := &user.DefaultInfo{Name: "anna"}
 	data["authorizer"] = library.NewAuthorizerVal(anna, authorizer.AuthorizerFunc(getters))
 	data["authorizer.requestResource"] = library.NewResourceAuthorizerVal(anna, authorizer.AuthorizerFunc(getters), resource{})
@@ -65,7 +66,7 @@ func admission() {
 			continue
 		}
 		answer.Type = cel.FormatCELType(result.OutputType)
-		ctx := compiler.CompositionEnv.CreateContext(context.Background())
+		ctx := compiler.CreateContext(context.Background())
 		activation, err := interpreter.NewActivation(data)
 		must(err)
 		data["variables"] = ctx.Variables(activation)

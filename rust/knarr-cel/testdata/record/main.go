@@ -117,7 +117,7 @@ func main() {
 	structural, err := schema.NewStructural(&internal)
 	must(err)
 	decl := model.SchemaDeclType(structural, true).MaybeAssignTypeName("selfType")
-	env, err := environment.MustBaseEnvSet(environment.DefaultCompatibilityVersion(), true).Extend(
+	env, err := environment.MustBaseEnvSet(environment.DefaultCompatibilityVersion()).Extend(
 		environment.VersionedOptions{
 			IntroducedVersion: version.MajorMinor(1, 0),
 			EnvOptions: []cel.EnvOption{
