@@ -181,7 +181,7 @@ def with_condition(
         if each["type"] == kind:
             if each["status"] == new["status"]:
                 new["lastTransitionTime"] = each["lastTransitionTime"]
-            out[at] = new
+            out[at] = each | new  # Keeps an observedGeneration that a client has set.
             return out
     return [*out, new]
 

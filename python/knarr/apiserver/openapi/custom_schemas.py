@@ -15,7 +15,7 @@ from knarr.kits.objects import Object
 
 META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1."
 _COMBINATORS: Final = ("allOf", "anyOf", "oneOf", "not")
-_OMITTED_KEYS: Final = ("id", "$schema", "example", "externalDocs")
+_OMITTED_KEYS: Final = ("id", "$schema")
 _PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"
 _EMBEDDED: Final = "x-kubernetes-embedded-resource"
 _INT_OR_STRING: Final = [{"type": "integer"}, {"type": "string"}]

@@ -109,6 +109,7 @@ MESSAGES: Mapping[str, Mapping[str, tuple[int, str]]] = {
     },
     "Response": {"description": (1, "string"), "schema": (2, "SchemaItem")},
     "ApiKey": {"type": (1, "string"), "name": (2, "string"), "in": (3, "string"), "description": (4, "string")},
+    "ExternalDocs": {"description": (1, "string"), "url": (2, "string")},
     "Schema": {
         "$ref": (1, "string"),
         "format": (2, "string"),
@@ -136,6 +137,7 @@ MESSAGES: Mapping[str, Mapping[str, tuple[int, str]]] = {
         "allOf": (24, "Schema"),
         "properties": (25, "map:Schema"),
         "readOnly": (27, "bool"),
+        "externalDocs": (29, "ExternalDocs"),
         "example": (30, "any"),
         "x": (31, ""),
     },

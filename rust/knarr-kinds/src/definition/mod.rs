@@ -8,19 +8,30 @@ mod openapi;
 mod rules;
 mod spec;
 mod structural;
+mod warnings;
 
 use knarr_schema::behavior::{Behavior, DeleteAction, Deletion};
 use knarr_schema::library::Rule;
 use knarr_schema::metadata;
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
+use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Value, value};
 
 use crate::{list, text};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("definition", Rule::Plain(validate_definition)), ("definitionNames", Rule::Plain(spec::validate_names))],
+    rules: &[
+        ("definition", Rule::Plain(validate_definition)),
+        ("definitionNames", Rule::Plain(spec::validate_names)),
+        ("definitionWarnings", Rule::Plain(warnings::warn_about_schemas)),
+    ],
+    cells: &[
+        ("definition.established", |row| is_established(row.object).into()),
+        ("definition.shortNames", short_names_cell),
+        ("definition.versions", versions_cell),
+    ],
     defaults: &[("definition", set_defaults)],
     steps: &[("storedVersions", record_storage_version)],
     behaviors: &[("definition", |_| Ok(Box::new(DefinitionBehavior)))],
@@ -47,6 +58,19 @@ fn is_established(definition: &Value) -> bool {
 
 fn storage_version(definition: &Value) -> Option<&str> {
     versions(definition).iter().find(|version| is_true(version, "storage")).map(|version| text(version, "name"))
+}
+
+fn short_names_cell(row: &Row<'_>) -> Value {
+    let names = row.object.list_at(&["spec", "names", "shortNames"]).iter().filter_map(Value::as_str);
+    names.collect::<Vec<_>>().join(",").into()
+}
+
+fn versions_cell(row: &Row<'_>) -> Value {
+    let label =
+        |one: &Value| format!("{}{}", text(one, "name"), if is_true(one, "storage") { "(storage)" } else { "" });
+    let mut served: Vec<String> = versions(row.object).iter().filter(|one| is_true(one, "served")).map(label).collect();
+    served.sort();
+    served.join(",").into()
 }
 
 fn set_defaults(definition: &mut Value) {
@@ -91,7 +115,7 @@ fn validate_definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::invalid("metadata.name", name, "must be spec.names.plural+\".\"+spec.group"));
     }
     let path = Path::ROOT.field("spec");
-    spec::validate_spec(spec, &path, errors);
+    spec::validate_spec(spec, scope.old.map(versions).unwrap_or_default(), &path, errors);
     conversion::validate_conversion(spec, scope.old, &path.field("conversion"), errors);
     if let Some(old) = scope.old {
         spec::validate_immutable_fields(spec, old, &path, errors);

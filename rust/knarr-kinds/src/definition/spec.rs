@@ -3,7 +3,7 @@
 //! Kubernetes moves what is the same in all versions to the top of the spec before it validates, so its errors name
 //! `spec.validation` or `spec.subresources`, which users do not see. knarr names the same fields.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_schema::custom::Node;
 use knarr_schema::path::Path;
@@ -22,7 +22,7 @@ fn is_same_in_all_versions(versions: &[Value], field: &str) -> bool {
     versions.windows(2).all(|two| of(&two[0]) == of(&two[1]))
 }
 
-pub fn validate_spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_spec(spec: &Value, old_versions: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let group = text(spec, "group");
     let invalid = formats::validate_dns1123_subdomain(group);
     if group.is_empty() {
@@ -33,7 +33,7 @@ pub fn validate_spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
         errors.push(FieldError::invalid(path.child("group"), group, "should be a domain with at least one dot"));
     }
     check_enum(text(spec, "scope"), &["Cluster", "Namespaced"], &path.field("scope"), errors);
-    validate_versions(spec, path, errors);
+    validate_versions(spec, old_versions, path, errors);
     let given = spec.get("names").unwrap_or(NULL);
     let here = path.field("names");
     for field in ["plural", "singular", "kind", "listKind"] {
@@ -44,7 +44,7 @@ pub fn validate_spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
     check_names(given, &here, errors);
 }
 
-fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_versions(spec: &Value, old_versions: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let all = list(spec, "versions");
     let at = path.field("versions");
     let [schemas, columns, subresources, fields] =
@@ -52,6 +52,12 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
             .map(|field| is_same_in_all_versions(all, field));
     let with_status =
         |version: &Value| version.path(&["subresources", "status"]).is_some_and(|status| !status.is_null());
+    // A stored schema stays valid under stricter rules or higher costs. Otherwise its CRD could not even be deleted.
+    let stored: BTreeMap<&str, &Value> = old_versions.iter().map(|old| (text(old, "name"), old)).collect();
+    let is_stored = |version: &Value| {
+        let old = stored.get(text(version, "name"));
+        old.is_some_and(|old| old.get("schema") == version.get("schema") && with_status(old) == with_status(version))
+    };
     for (index, version) in all.iter().enumerate() {
         if version.path(&["schema", "openAPIV3Schema"]).is_none_or(Value::is_null) {
             errors.push(FieldError::required(at.index(index).child("schema.openAPIV3Schema"), ""));
@@ -63,7 +69,7 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
             errors.push(FieldError::invalid(here.child("name"), text(version, "name"), why));
         }
         validate_deprecation(version, &here, errors);
-        if !schemas {
+        if !schemas && !is_stored(version) {
             let schema = version.get("schema").unwrap_or(NULL);
             openapi::validate_version_schema(schema, with_status(version), &here.field("schema"), errors);
         }
@@ -93,7 +99,7 @@ fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>
     if let Some(why) = dns_label_error(text(first, "name")) {
         errors.push(FieldError::invalid(path.child("version"), text(first, "name"), why));
     }
-    if schemas {
+    if schemas && !all.iter().all(is_stored) {
         let schema = first.get("schema").unwrap_or(NULL);
         openapi::validate_version_schema(schema, all.iter().any(with_status), &path.field("validation"), errors);
     }

@@ -75,7 +75,13 @@ fn add_resource_fields(properties: &mut Map) {
         return;
     }
     let text = value!({"type": "string"});
-    let names = value!({"name": text.clone(), "generateName": text.clone()});
+    let bounded = |field: &str, max: i64| {
+        let own =
+            properties.get("metadata").and_then(|schema| schema.path(&["properties", field, "maxLength"])?.as_i64());
+        value!({"type": "string", "maxLength": (own.unwrap_or(max).min(max))})
+    };
+    // A name has at most 253 characters, of which a generated suffix takes at least one.
+    let names = value!({"name": (bounded("name", 253)), "generateName": (bounded("generateName", 252))});
     properties.insert("metadata", value!({"type": "object", "properties": names}));
     properties.insert("kind", text.clone());
     properties.insert("apiVersion", text);

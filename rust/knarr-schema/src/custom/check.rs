@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 
 use knarr_value::{Str, Value};
 
+use super::formats::exceeded_type;
 use super::node::{AdditionalProperties, ChildSchema, Constraints, List, Node, SchemaType};
 use super::old_items::OldItems;
 use crate::error::{FieldError, Reason, quote};
@@ -109,7 +110,10 @@ impl Validator<'_> {
 
     /// Builds an error for allOf, anyOf, oneOf or not. Kubernetes reports these without a field path.
     fn combinator_error(&self, path: &str, message: &str) -> SchemaError {
-        let text = format!("{} {message}", quote(path));
+        self.error_without_path(format!("{} {message}", quote(path)))
+    }
+
+    fn error_without_path(&self, text: String) -> SchemaError {
         let place = if self.prefix.is_empty() { "<nil>" } else { self.prefix };
         SchemaError { error: FieldError::invalid(place, "", text.as_str()), text }
     }
@@ -166,7 +170,12 @@ impl Validator<'_> {
         out.matches += 3; // One each for the combinators, the enum and the value itself.
         match value {
             Value::Str(text) => self.check_string(checks, text, path, &mut out),
-            Value::Int(_) | Value::Float(_) => self.check_number(checks, value, path, &mut out),
+            Value::Int(_) | Value::Float(_) => {
+                if let Some(wanted) = exceeded_type(node.kind == SchemaType::Integer, checks.format.as_ref(), value) {
+                    out.add(self.error_without_path(format!("Checked value must be of type {wanted} in {path}")));
+                }
+                self.check_number(checks, value, path, &mut out);
+            }
             Value::List(items) => {
                 let old_items = old.and_then(CorrelatedValue::index_old_items);
                 for (index, item) in items.iter().enumerate() {

@@ -1,15 +1,15 @@
-//! The string formats that schemas can name. Kubernetes ignores all others.
+//! The formats that schemas can name. Kubernetes ignores all others.
 //!
 //! Source: kube-openapi `pkg/validation/strfmt`, which documents each.
 
 use std::sync::LazyLock;
 
-use knarr_value::Pattern;
 use knarr_value::time::Timestamp;
+use knarr_value::{Pattern, Value};
 
-use crate::formats::{parse_ip_sloppy, validate_cidr};
+use crate::formats::{parse_ip_sloppy, validate_cidr, validate_dns1123_label, validate_dns1123_subdomain};
 
-/// A supported string format, with its name as written in the schema and its validation function.
+/// A supported format, with its name as written in the schema and its check of strings.
 #[derive(Clone, Debug)]
 pub struct Format {
     pub name: String,
@@ -43,11 +43,20 @@ const CHECKS: &[NamedFormatCheck] = &[
     ("date", is_date),
     ("duration", is_duration),
     ("datetime", is_date_time),
+    ("k8sshortname", |text| validate_dns1123_label(text).is_empty()),
+    ("k8slongname", |text| validate_dns1123_subdomain(text).is_empty()),
 ];
 
 impl Format {
-    /// Looks up a format. Returns None if the name is empty or unknown to Kubernetes.
-    pub fn find(name: &str) -> Option<Self> {
+    /// Looks up a format. Returns None if the name is empty or unknown for this type.
+    pub fn find(schema_type: &str, name: &str) -> Option<Self> {
+        match (schema_type, name) {
+            ("" | "string", _) => {}
+            ("integer", "int32" | "int64") | ("number", "float" | "double") => {
+                return Some(Self { name: name.to_owned(), check: |_| true });
+            }
+            _ => return None,
+        }
         let plain = name.replace('-', "");
         let (_, check) = CHECKS.iter().find(|(known, _)| *known == plain)?;
         Some(Self { name: name.to_owned(), check: *check })
@@ -55,6 +64,19 @@ impl Format {
 
     pub fn matches(&self, text: &str) -> bool {
         (self.check)(text)
+    }
+}
+
+/// Names the type and format of a schema if they cannot hold this number.
+pub fn exceeded_type(is_integer: bool, format: Option<&Format>, number: &Value) -> Option<&'static str> {
+    let float = number.as_f64()?;
+    let is_int64 = matches!(number, Value::Int(_)) || (float.fract() == 0.0 && float.abs() < i64::MAX as f64);
+    match format.map(|format| format.name.as_str()) {
+        Some("int32") if f64::from(float as i32) != float => Some("integer with format int32"),
+        Some("int64") if !is_int64 => Some("integer with format int64"),
+        Some("float") if (float as f32).is_infinite() => Some("number with format float"),
+        None if is_integer && !is_int64 => Some("integer (default format)"),
+        _ => None,
     }
 }
 
@@ -224,10 +246,10 @@ mod tests {
             ("duration", &["22 ns", "1h30m", "3 days", "0"], &["", "abc", "12"]),
         ];
         for (name, good, bad) in cases {
-            let format = Format::find(name).expect("known");
+            let format = Format::find("string", name).expect("known");
             good.iter().for_each(|text| assert!(format.matches(text), "{name}: {text}"));
             bad.iter().for_each(|text| assert!(!format.matches(text), "{name}: {text}"));
         }
-        assert!(Format::find("int32").is_none() && Format::find("").is_none());
+        assert!(Format::find("string", "int32").is_none() && Format::find("string", "").is_none());
     }
 }

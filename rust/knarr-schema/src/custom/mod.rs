@@ -13,7 +13,7 @@
 pub mod cel_types;
 pub mod check;
 pub mod conversion;
-mod formats;
+pub mod formats;
 pub mod jsonpath;
 pub mod lists;
 pub mod node;

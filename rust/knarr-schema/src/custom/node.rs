@@ -284,7 +284,7 @@ impl NodeBuilder {
             Arc::clone(shared)
         });
         Some(Box::new(Constraints {
-            format: Format::find(text("format")),
+            format: Format::find(text("type"), text("format")),
             maximum: float("maximum"),
             exclusive_maximum: flag("exclusiveMaximum"),
             minimum: float("minimum"),

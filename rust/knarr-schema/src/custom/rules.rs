@@ -97,7 +97,7 @@ impl Rule {
 #[derive(Debug)]
 pub struct Rules {
     decl: Arc<Decl>,
-    /// The schema's `type`, which errors show instead of the value.
+    /// The schema's `type`, which evaluation errors show instead of the value.
     kind: Str,
     own: Vec<Rule>,
     properties: BTreeMap<Str, Rules>,
@@ -355,7 +355,7 @@ impl RuleEvaluation {
             self.budget -= outcome.cost;
             match outcome.value {
                 Ok(Val::Bool(true)) => {}
-                Ok(_) => self.report_violation(rule, given, &rules.kind, correlation, path)?,
+                Ok(_) => self.report_violation(rule, given, (&rules.kind, value), correlation, path)?,
                 Err(fault @ EvalError::Limit) => {
                     let name = rule.display_name();
                     self.errors.push(invalid(format!(
@@ -383,7 +383,7 @@ impl RuleEvaluation {
         &mut self,
         rule: &'a Rule,
         given: Vec<Val<'a>>,
-        kind: &Str,
+        (kind, value): (&Str, &Value),
         correlation: Correlation<'_>,
         path: &Path<'_>,
     ) -> Result<(), BudgetExhausted> {
@@ -392,22 +392,24 @@ impl RuleEvaluation {
             _ if rule.texts.message.is_empty() => format!("failed rule: {}", rule.display_name()),
             message => message.to_owned(),
         };
+        let shown = (!matches!(kind.as_str(), "object" | "array")).then(|| value.clone());
+        let shown_bytes = value.as_str().map_or(0, str::len);
         let mut outcome = Ok(());
         let error = match &rule.message {
             Some(Ok(expression)) => match self.eval_message(expression, given, &rule.texts.message_expression) {
-                Ok(message) => error_for_reason(&rule.texts.reason, &here, kind, message.unwrap_or_else(default)),
+                Ok(message) => error_for_reason(&rule.texts.reason, &here, shown, message.unwrap_or_else(default)),
                 Err(why) => {
                     outcome = Err(BudgetExhausted);
                     FieldError::invalid(here.as_str(), kind.as_str(), why)
                 }
             },
-            _ => error_for_reason(&rule.texts.reason, &here, kind, default()),
+            _ => error_for_reason(&rule.texts.reason, &here, shown, default()),
         };
         if !rule.is_transition_rule() && correlation.is_unchanged(&mut self.unchanged) {
-            self.warning_bytes += error.detail.len();
+            self.warning_bytes += error.detail.len() + shown_bytes;
             self.warnings.extend((self.warning_bytes <= ERROR_BYTES_MAX).then_some(error));
         } else {
-            self.error_bytes += error.detail.len();
+            self.error_bytes += error.detail.len() + shown_bytes;
             self.errors.push(error);
         }
         if self.error_bytes > ERROR_BYTES_MAX {
@@ -443,12 +445,12 @@ impl RuleEvaluation {
     }
 }
 
-fn error_for_reason(reason: &str, path: &str, kind: &str, message: String) -> FieldError {
+fn error_for_reason(reason: &str, path: &str, value: Option<Value>, message: String) -> FieldError {
     match reason {
         "FieldValueForbidden" => FieldError::forbidden(path, message),
         "FieldValueRequired" => FieldError::required(path, message),
-        "FieldValueDuplicate" => FieldError::duplicate(path, kind),
-        _ => FieldError::invalid(path, kind, message),
+        "FieldValueDuplicate" => FieldError { value, ..FieldError::duplicate(path, Value::Null) },
+        _ => FieldError { value, ..FieldError::invalid(path, Value::Null, message) },
     }
 }
 

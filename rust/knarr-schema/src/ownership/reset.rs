@@ -61,6 +61,7 @@ macro_rules! sets {
 sets! {
     STATUS: &[&["status"]];
     SPEC: &[&["spec"]];
+    CUSTOM_STATUS: &[&["metadata"], &["spec"]];
     POD_STATUS: &[&["spec"], &["metadata", "deletionTimestamp"], &["metadata", "ownerReferences"]];
     DEPLOYMENT_STATUS: &[&["spec"], &["metadata", "labels"]];
     EPHEMERAL: &[&["spec", "ephemeralContainers"]];
@@ -70,7 +71,7 @@ sets! {
 /// The fields of a custom kind that a write can change. `status` says whether it has a status subresource.
 pub(super) fn writable_custom_fields(status: bool, subresource: &str) -> WritableFields {
     match subresource {
-        "status" => WritableFields::AllBut(&SPEC),
+        "status" => WritableFields::AllBut(&CUSTOM_STATUS),
         "" if status => WritableFields::AllBut(&STATUS),
         _ => WritableFields::All,
     }
