@@ -1,4 +1,4 @@
-"""Goal: the example in docs/admission.md works. Method: kubectl applies it unchanged."""
+"""Goal: the policies in docs/admission.md work. Method: kubectl applies them unchanged."""
 
 from __future__ import annotations
 
@@ -51,3 +51,19 @@ def test_the_documented_example_limits_replicas(target: Target, namespace: str) 
     finally:
         for plural in ("validatingadmissionpolicybindings", "validatingadmissionpolicies"):
             target.http("DELETE", f"{GROUP}/{plural}/replicas.example.com")
+
+
+def test_the_documented_example_sets_defaults(target: Target, namespace: str) -> None:
+    example = re.findall(r"^```yaml\n(.*?)^```", DOCS.read_text(), re.M | re.S)[1]
+    path = f"/apis/apps/v1/namespaces/{namespace}/deployments?dryRun=All"
+    try:
+        target.ok("apply", "-f", "-", stdin=example)
+        eventually(lambda: "example.com/owner" in target.post(path, deployment(1))["metadata"].get("annotations", {}))
+        assert target.post(path, deployment(1))["spec"]["template"]["spec"]["securityContext"] == {"runAsNonRoot": True}
+    finally:
+        for plural in ("mutatingadmissionpolicybindings", "mutatingadmissionpolicies"):
+            target.http("DELETE", f"{GROUP}/{plural}/defaults.example.com")
+    labels = 'error_type="no_error",policy="defaults.example.com",policy_binding="defaults.example.com"'
+    assert (
+        f"apiserver_mutating_admission_policy_check_total{{{labels}}}" in target.http("GET", "/metrics").body.decode()
+    )

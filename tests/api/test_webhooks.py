@@ -303,3 +303,81 @@ def test_an_undecodable_patch_is_a_failure_of_the_webhook(target: Target, config
     configure("Mutating", ("/required", patching("?"), rules))
     answer = create(target, "b")
     assert answer.code == 500 and 'failed calling webhook "required.webhooks.example"' in answer.message
+
+
+@pytest.fixture
+def mutate(target: Target) -> Iterator[Callable[..., None]]:
+    """Binds a MutatingAdmissionPolicy that sets the value at a path to that of an expression."""
+    plurals = "mutatingadmissionpolicies", "mutatingadmissionpolicybindings"
+
+    def mutate(name: str, resource: str, path: str, value: str, reinvocation: str = "Never") -> None:
+        metadata = {"name": name, "labels": {"test": NAMESPACE}}
+        selector = {"matchLabels": {"kubernetes.io/metadata.name": NAMESPACE}}
+        rule = EVERYTHING | {"resources": [resource], "resourceNames": ["a"]}
+        patch = {"expression": f"[JSONPatch{{op: 'add', path: '{path}', value: {value}}}]"}
+        policy = {
+            "matchConstraints": {"namespaceSelector": selector, "resourceRules": [rule]},
+            "mutations": [{"patchType": "JSONPatch", "jsonPatch": patch}],
+            "reinvocationPolicy": reinvocation,
+        }
+        for plural, spec in zip(plurals, (policy, {"policyName": name}), strict=True):
+            target.post(f"{GROUP}/{plural}", {"metadata": metadata, "spec": spec})
+
+    yield mutate
+    for plural in plurals:
+        target.http("DELETE", f"{GROUP}/{plural}?labelSelector=test={NAMESPACE}")
+
+
+def test_policies_and_webhooks_see_each_others_changes(target: Target, configure: Configure, mutate: Configure) -> None:
+    def append(request: dict[str, Any]) -> dict[str, Any] | None:
+        trace = request["object"]["data"].get("trace", "")
+        return change({"op": "add", "path": "/data/trace", "value": f"{trace} webhook"})(request)
+
+    for name, reinvocation in (("again", "IfNeeded"), ("once", "Never")):
+        mutate(name, "configmaps", "/data/trace", f"object.data.trace + ' {name}'", reinvocation)
+    rules = [EVERYTHING | {"operations": ["CREATE"], "resources": ["configmaps"]}]
+    configure("Mutating", ("/append", append, {"reinvocationPolicy": "IfNeeded", "rules": rules}))
+    assert create(target, trace="start").json()["data"]["trace"] == "start again once webhook again webhook"
+
+
+@pytest.mark.usefixtures("configure")
+def test_policies_cannot_change_streams_or_make_huge_patches(target: Target, mutate: Configure) -> None:
+    if target.foreign:
+        pytest.skip("these limits are knarr's own")
+    mutate("huge", "configmaps", "/data/a", "lists.range(9000).map(n, object)")
+    assert "the patch is too large" in create(target, a="a" * 9000).message
+    mutate("stream", "pods/exec", "/command", "['true']")
+    answer = target.http("POST", f"/api/v1/namespaces/{NAMESPACE}/pods/a/exec?command=sh&stdout=true")
+    assert "changing the options of a stream is not supported" in answer.message
+
+
+def test_access_reviews_skip_webhooks(target: Target, configure: Configure) -> None:
+    rule = EVERYTHING | {"apiGroups": ["authorization.k8s.io"], "resources": ["selfsubjectaccessreviews"]}
+    configure("Validating", ("/deny", deny("no"), {"rules": [rule]}))
+    assert target.ok("auth", "can-i", "get", "pods") == "yes\n"
+    path = f"{GROUP}/validatingwebhookconfigurations/test-0"
+    (warning,) = target.http("PUT", path, target.get(path)).warnings
+    assert "webhooks[0].rules[0]: selfsubjectaccessreviews.authorization.k8s.io is excluded from admission" in warning
+
+
+def test_calls_are_spread_over_the_endpoints_of_a_service(target: Target, configure: Configure, tmp_path: Path) -> None:
+    if target.foreign:
+        pytest.skip("kube-apiserver needs a proxy to reach a Service")
+    service = {"metadata": {"name": "hook"}, "spec": {"ports": [{"port": 443}]}}
+    target.post(f"/api/v1/namespaces/{NAMESPACE}/services", service)
+    with serving(tmp_path) as first, serving(tmp_path) as second:
+        for backend in (first, second):
+            backend.on("/allow", allow)
+            endpoints = {
+                "metadata": {"generateName": "hook-", "labels": {"kubernetes.io/service-name": "hook"}},
+                "addressType": "FQDN",  # Addresses of the type IPv4 may not be on loopback.
+                "endpoints": [{"addresses": ["127.0.0.1"]}],
+                "ports": [{"port": int(backend.url.rpartition(":")[2])}],
+            }
+            target.post(f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices", endpoints)
+        client = {"service": {"namespace": NAMESPACE, "name": "hook", "path": "/allow"}, "caBundle": first.ca}
+        configure("Validating", ("/allow", allow, {"clientConfig": client}))
+        for number in range(40):
+            assert create(target, f"c{number}").code == 201
+        assert first.asked
+        assert second.asked

@@ -64,7 +64,12 @@ def serving(folder: Path, self_signed: tuple[bytes, bytes] | None = None) -> Ite
     """self_signed: a certificate and its key, which replace the CA and the certificate that it signs."""
     authority, ca_key = ensure_authority(folder)
     key = make_key()
-    leaf = sign(CertificateSpec("webhook", "webhook", names=("127.0.0.1",)), key.public_key(), authority, ca_key)
+    leaf = sign(
+        CertificateSpec("webhook", "webhook", names=("127.0.0.1", "hook.webhooks.svc")),
+        key.public_key(),
+        authority,
+        ca_key,
+    )
     chain = folder / "webhook.pem"
     chain.touch(mode=0o600)
     chain.write_bytes(b"".join(self_signed) if self_signed else leaf.public_bytes(PEM) + pem_of_key(key))

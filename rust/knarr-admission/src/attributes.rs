@@ -1,5 +1,6 @@
 //! The attributes of an admission request, and the interface through which admission reads the cluster.
 
+use std::fmt;
 use std::sync::Arc;
 
 use knarr_base::User;
@@ -53,6 +54,13 @@ impl Kind {
     /// Formats the apiVersion, such as `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_string() } else { format!("{}/{}", self.group, self.version) }
+    }
+}
+
+/// Formats the kind as Go does: `apps/v1, Kind=Deployment`.
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}, Kind={}", self.group, self.version, self.kind)
     }
 }
 

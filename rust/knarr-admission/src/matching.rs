@@ -97,9 +97,9 @@ impl Rule {
 /// The group of the objects that configure admission.
 pub const GROUP: &str = "admissionregistration.k8s.io";
 
-/// Whether the resource configures admission. Webhooks skip those, so that a broken webhook can be fixed.
-pub fn is_exempt(resource: &Resource) -> bool {
-    resource.group == GROUP
+/// Whether a configuration comes from a manifest on disk. Only stored objects have a uid.
+pub(crate) fn is_from_manifest(object: &Value) -> bool {
+    object.str_at(&["metadata", "uid"]).is_empty()
 }
 
 impl Matcher {

@@ -23,8 +23,9 @@ pub fn check_param_access(
         return None;
     }
     match kind {
-        "ValidatingAdmissionPolicy" => check_policy(new, old, user, cluster),
-        "ValidatingAdmissionPolicyBinding" => check_binding(new, user, cluster),
+        "ValidatingAdmissionPolicy" | "MutatingAdmissionPolicy" => check_policy(new, old, user, cluster),
+        "ValidatingAdmissionPolicyBinding" => check_binding("validatingadmissionpolicies", new, user, cluster),
+        "MutatingAdmissionPolicyBinding" => check_binding("mutatingadmissionpolicies", new, user, cluster),
         _ => None,
     }
 }
@@ -64,10 +65,10 @@ fn check_policy(new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Clu
     Some(FieldError::forbidden("spec.paramKind", why))
 }
 
-fn check_binding(new: &Value, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {
+fn check_binding(policies: &str, new: &Value, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {
     let wanted = spec_field(new, "paramRef")?;
     let name = new.str_at(&["spec", "policyName"]);
-    let policy = cluster.read(GROUP, "validatingadmissionpolicies", "", name);
+    let policy = cluster.read(GROUP, policies, "", name);
     let kind = policy.as_deref().and_then(|policy| spec_field(policy, "paramKind"));
     let (group, plural) =
         kind.map_or(("*".to_owned(), None), |kind| group_and_plural(&parse_param_kind(kind), cluster));
@@ -142,6 +143,7 @@ mod tests {
                    object referenced by paramRef";
         assert_eq!(binding(r#"{"selector":{}}"#).as_deref(), Some(why));
         let missing = r#"{"spec":{"policyName":"q","paramRef":{"selector":{}}}}"#;
+        assert!(said("MutatingAdmissionPolicyBinding", missing, &cluster).is_some());
         let why = said("ValidatingAdmissionPolicyBinding", missing, &cluster).expect("it is refused");
         assert!(why.contains("unable to get policy q to determine"), "{why}");
     }

@@ -1,41 +1,31 @@
-//! Evaluates all ValidatingAdmissionPolicies and their bindings for a request.
+//! Joins policies with their bindings and parameters, and evaluates all ValidatingAdmissionPolicies for a request.
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/validating/dispatcher.go`, `.../policy/generic`.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use knarr_schema::admission::{Denial, not_found};
+use knarr_schema::admission::{Denial, is_review, not_found};
 use knarr_value::selector::LabelSelector;
 use knarr_value::{Value, quote, value};
 
 use crate::attributes::{Attributes, Cluster, Kind};
-use crate::matching::{GROUP, MatchError, Matcher};
+use crate::matching::{GROUP, MatchError, MatchedVersion, Matcher, is_from_manifest};
 use crate::policy::{Failure, Findings, Policy};
-use crate::variables::{NULL, RequestVariables, namespace_object};
+use crate::variables::{NULL, RequestVariables, read_namespace_object};
 
 const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
 const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// Resources that policies never apply to: the policies themselves, so that a broken one can be fixed, and reviews,
-/// which the cluster depends on.
-const EXEMPT: [(&str, &str); 8] = [
-    (GROUP, "validatingadmissionpolicies"),
-    (GROUP, "validatingadmissionpolicybindings"),
-    ("authentication.k8s.io", "selfsubjectreviews"),
-    ("authentication.k8s.io", "tokenreviews"),
-    ("authorization.k8s.io", "localsubjectaccessreviews"),
-    ("authorization.k8s.io", "selfsubjectaccessreviews"),
-    ("authorization.k8s.io", "selfsubjectrulesreviews"),
-    ("authorization.k8s.io", "subjectaccessreviews"),
-];
+/// How many failures that annotation lists.
+const AUDITED_FAILURES_MAX: usize = 50;
 
 /// The policies that have bindings.
 #[derive(Debug, Default)]
 pub struct Policies(Vec<(Arc<Policy>, Vec<Binding>)>);
 
 #[derive(Debug)]
-struct Binding {
-    name: String,
+pub(crate) struct Binding {
+    pub name: String,
     /// The binding's `matchResources`. None matches every request that the policy matches.
     matching: Option<Matcher>,
     params: Option<ParamRef>,
@@ -59,6 +49,8 @@ pub struct PolicyOutcome {
     pub denied: Option<Denial>,
     /// Audit annotations, with unique keys.
     pub annotations: Vec<(String, String)>,
+    /// The failures of bindings with the action Audit, until they become one annotation.
+    audited: Vec<Value>,
 }
 
 impl Binding {
@@ -83,8 +75,35 @@ impl Binding {
         }
     }
 
+    /// Returns the parameter objects to run the policy with. There are none if the binding does not match.
+    pub fn params_for(
+        &self,
+        policy: &Policy,
+        request: &Attributes<'_>,
+        cluster: &dyn Cluster,
+    ) -> Result<Vec<Arc<Value>>, String> {
+        match self.matching.as_ref().map(|matching| matching.matches(request, cluster)) {
+            None | Some(Ok(Some(_))) => resolve_params(policy.params.as_ref(), self.params.as_ref(), request, cluster),
+            Some(Ok(None)) => Ok(Vec::new()),
+            Some(Err(why)) => Err(match_error_message(why)),
+        }
+    }
+
     fn has_action(&self, action: &str) -> bool {
         self.actions.iter().any(|one| one == action)
+    }
+}
+
+/// Returns the version in which a policy matches a request, if it does. Fails if the policy is misconfigured.
+pub(crate) fn match_policy(
+    policy: &Policy,
+    request: &Attributes<'_>,
+    cluster: &dyn Cluster,
+) -> Result<Option<MatchedVersion>, String> {
+    let found = policy.matching.matches(request, cluster).map_err(match_error_message)?;
+    match &policy.params {
+        Some(kind) if found.is_some() && cluster.resource_of(kind).is_none() => Err(unknown_kind_message(kind)),
+        _ => Ok(found),
     }
 }
 
@@ -127,8 +146,7 @@ fn resolve_params(
 }
 
 fn unknown_kind_message(kind: &Kind) -> String {
-    let Kind { group, version, kind } = kind;
-    format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'")
+    format!("failed to find resource referenced by paramKind: '{kind}'")
 }
 
 fn match_error_message(why: MatchError) -> String {
@@ -144,13 +162,17 @@ impl Policies {
         let compiled = policies.iter().filter_map(|policy| {
             let metadata = |field: &str| policy.str_at(&["metadata", field]);
             let name = metadata("name");
-            let own = |binding: &&Arc<Value>| binding.str_at(&["spec", "policyName"]) == name;
+            let own = |binding: &&Arc<Value>| {
+                binding.str_at(&["spec", "policyName"]) == name && is_from_manifest(binding) == is_from_manifest(policy)
+            };
             let bindings: Vec<Binding> = bindings.iter().filter(own).map(|binding| Binding::new(binding)).collect();
             if bindings.is_empty() {
                 return None;
             }
             let same = |known: &&Arc<Policy>| {
-                known.uid == metadata("uid") && known.resource_version == metadata("resourceVersion")
+                !known.is_from_manifest
+                    && known.uid == metadata("uid")
+                    && known.resource_version == metadata("resourceVersion")
             };
             let known = self.0.iter().map(|(policy, _)| policy).find(same).cloned();
             Some((known.unwrap_or_else(|| Arc::new(Policy::compile(policy))), bindings))
@@ -158,23 +180,24 @@ impl Policies {
         Self(compiled.collect())
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// The policies whose rules name a resource, with their bindings.
+    pub(crate) fn candidates(&self, group: &str, plural: &str) -> impl Iterator<Item = &(Arc<Policy>, Vec<Binding>)> {
+        self.0.iter().filter(move |(policy, _)| {
+            // Stored policies skip policies and bindings, so that a broken one can be fixed.
+            let is_protected = group == GROUP && !plural.ends_with("webhookconfigurations") && !policy.is_from_manifest;
+            !is_protected && !is_review(group, plural) && policy.matching.may_match(group, plural)
+        })
     }
 
     /// Whether any policy names the resource, ignoring all other criteria.
     pub fn may_match(&self, group: &str, plural: &str) -> bool {
-        self.0.iter().any(|(policy, _)| policy.matching.may_match(group, plural))
+        self.candidates(group, plural).next().is_some()
     }
 
     pub fn check(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> PolicyOutcome {
         let mut outcome = PolicyOutcome::default();
-        let (group, plural) = (request.resource.group.as_str(), request.resource.plural.as_str());
-        if self.0.is_empty() || EXEMPT.contains(&(group, plural)) {
-            return outcome;
-        }
         let namespace = OnceCell::new();
-        for (policy, bindings) in self.0.iter().filter(|(policy, _)| policy.matching.may_match(group, plural)) {
+        for (policy, bindings) in self.candidates(&request.resource.group, &request.resource.plural) {
             let mut run = Evaluation {
                 policy,
                 request,
@@ -187,6 +210,12 @@ impl Policies {
                 outcome.denied = Some(*denied);
                 return outcome;
             }
+        }
+        if !outcome.audited.is_empty() {
+            let failures = Value::List(std::mem::take(&mut outcome.audited)).to_string();
+            // Escape HTML characters, as Go's json package does.
+            let failures = failures.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026");
+            outcome.annotations.push((FAILURE_ANNOTATION.to_owned(), failures));
         }
         outcome
     }
@@ -207,28 +236,18 @@ struct Evaluation<'a> {
 impl<'a> Evaluation<'a> {
     /// Evaluates the policy for each binding. Fails if the request's namespace does not exist.
     fn evaluate_bindings(&mut self, bindings: &[Binding]) -> Result<(), Box<Denial>> {
-        let found = match self.policy.matching.matches(self.request, self.cluster) {
+        let found = match match_policy(self.policy, self.request, self.cluster) {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(()),
             Err(why) => {
-                self.report_misconfiguration(None, &match_error_message(why));
+                self.report_misconfiguration(None, &why);
                 return Ok(());
             }
         };
-        if let Some(kind) = self.policy.params.as_ref().filter(|kind| self.cluster.resource_of(kind).is_none()) {
-            self.report_misconfiguration(None, &unknown_kind_message(kind));
-            return Ok(());
-        }
         let variables = OnceCell::new();
         for binding in bindings {
-            let params = match binding.matching.as_ref().map(|matching| matching.matches(self.request, self.cluster)) {
-                None | Some(Ok(Some(_))) => {
-                    resolve_params(self.policy.params.as_ref(), binding.params.as_ref(), self.request, self.cluster)
-                }
-                Some(Ok(None)) => continue,
-                Some(Err(why)) => Err(match_error_message(why)),
-            };
-            let params = match params {
+            let params = match binding.params_for(self.policy, self.request, self.cluster) {
+                Ok(params) if params.is_empty() => continue,
                 Ok(params) => params,
                 Err(why) => {
                     self.report_misconfiguration(Some(binding), &why);
@@ -249,16 +268,9 @@ impl<'a> Evaluation<'a> {
         Ok(())
     }
 
-    /// Returns `namespaceObject`, which is null for cluster-scoped objects, including Namespaces.
     fn namespace(&self) -> Result<&'a Value, Box<Denial>> {
-        let Kind { group, version, kind } = &self.request.kind;
-        let of_namespace = (group.as_str(), version.as_str(), kind.as_str()) == ("", "v1", "Namespace");
-        let name = if of_namespace { "" } else { self.request.namespace };
-        let found = self.namespace_object.get_or_init(|| match name {
-            "" => Some(Value::Null),
-            name => self.cluster.read("", "namespaces", "", name).map(|stored| namespace_object(&stored)),
-        });
-        found.as_ref().ok_or_else(|| Box::new(not_found("namespaces", name)))
+        let found = self.namespace_object.get_or_init(|| read_namespace_object(self.request, self.cluster));
+        found.as_ref().ok_or_else(|| Box::new(not_found("namespaces", self.request.namespace)))
     }
 
     fn apply_findings(&mut self, binding: &Binding, findings: Findings) {
@@ -266,8 +278,9 @@ impl<'a> Evaluation<'a> {
             if binding.has_action("Deny") {
                 self.deny(Some(binding), &failure.message, failure.reason);
             }
-            if binding.has_action("Audit") {
-                self.annotate(FAILURE_ANNOTATION.to_owned(), self.describe_failure(binding, &failure));
+            if binding.has_action("Audit") && self.outcome.audited.len() < AUDITED_FAILURES_MAX {
+                let described = self.describe_failure(binding, &failure);
+                self.outcome.audited.push(described);
             }
             if binding.has_action("Warn") {
                 let (policy, binding, why) = (&self.policy.name, &binding.name, &failure.message);
@@ -292,16 +305,14 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    fn describe_failure(&self, binding: &Binding, failure: &Failure) -> String {
-        let described = value!([{
+    fn describe_failure(&self, binding: &Binding, failure: &Failure) -> Value {
+        value!({
             "message": (failure.message.as_str()),
             "policy": (self.policy.name.as_str()),
             "binding": (binding.name.as_str()),
             "expressionIndex": (failure.index as i64),
             "validationActions": (binding.actions.iter().collect::<Value>()),
-        }]);
-        // Escape HTML characters, as Go's json package does.
-        described.to_string().replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
+        })
     }
 
     /// Adds an audit annotation, unless the key is already set.
@@ -329,7 +340,7 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-fn build_denial(request: &Attributes<'_>, why: String, reason: &'static str) -> Denial {
+pub(crate) fn build_denial(request: &Attributes<'_>, why: String, reason: &'static str) -> Denial {
     let object = request.object.unwrap_or(&NULL);
     let names = [request.name, object.str_at(&["metadata", "name"]), object.str_at(&["metadata", "generateName"])];
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
@@ -401,6 +412,13 @@ mod tests {
     }
 
     #[test]
+    fn one_annotation_lists_the_first_audited_failures() {
+        let policy = format!(r#""validations":[{}]"#, [r#"{"expression":"false"}"#; 60].join(","));
+        let outcome = check(&policy, r#""validationActions":["Audit"]"#, &cluster());
+        assert_eq!(json(&outcome.annotations[0].1).items().len(), 50);
+    }
+
+    #[test]
     fn policies_do_not_apply_to_policies() {
         let everything = r#"{"operations":["*"],"apiGroups":["*"],"apiVersions":["*"],"resources":["*"]}"#;
         let policy = format!(
@@ -421,7 +439,7 @@ mod tests {
     fn a_policy_without_a_binding_does_nothing() {
         let policy = object("p", &format!("{PODS},{WRONG}"));
         let other = object("b", r#""policyName":"q","validationActions":["Deny"]"#);
-        assert!(Policies::default().rebuild(&[policy], &[other]).is_empty());
+        assert!(Policies::default().rebuild(&[policy], &[other]).0.is_empty());
     }
 
     #[test]

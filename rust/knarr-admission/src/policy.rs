@@ -1,19 +1,20 @@
-//! Compiles and evaluates one ValidatingAdmissionPolicy.
+//! Compiles one validating or mutating policy, and evaluates its validations.
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/validating/validator.go`.
 
 use knarr_cel::activation::{Activation, CompiledExpression, Variables};
 use knarr_cel::admission::Environment;
+use knarr_cel::patch::PatchType;
 use knarr_cel::{AccessAttributes, Type, Val};
 use knarr_value::Value;
 
 use crate::attributes::{Attributes, Cluster, Kind};
 use crate::conditions::Conditions;
-use crate::matching::Matcher;
+use crate::matching::{Matcher, is_from_manifest};
 use crate::variables::{RequestVariables, authorize};
 
-/// The CEL cost budget of all validations per request. Audit annotations get the same amount separately.
-const COST_BUDGET: u64 = 10_000_000;
+/// The CEL cost budget of all validations per request. Audit annotations, and each mutation, get the same.
+pub const COST_BUDGET: u64 = 10_000_000;
 /// The cost limit of one expression.
 const CALL_COST_MAX: u64 = 1_000_000;
 const MESSAGE_BYTES_MAX: usize = 5 * 1024;
@@ -24,15 +25,25 @@ pub struct Policy {
     /// The source object's uid. Together with `resource_version`, it tells when to recompile.
     pub uid: String,
     pub resource_version: String,
+    pub is_from_manifest: bool,
     pub matching: Matcher,
     /// The policy's `paramKind`.
     pub params: Option<Kind>,
     /// `failurePolicy: Ignore`: evaluation errors are ignored.
     pub ignores_errors: bool,
-    conditions: Conditions,
-    variables: Variables,
+    /// `reinvocationPolicy: IfNeeded`.
+    pub reinvoke_if_needed: bool,
+    pub conditions: Conditions,
+    pub variables: Variables,
+    pub mutations: Vec<Mutation>,
     validations: Vec<Validation>,
     annotations: Vec<(String, CompiledExpression)>,
+}
+
+#[derive(Debug)]
+pub struct Mutation {
+    pub patch_type: PatchType,
+    pub(crate) expression: CompiledExpression,
 }
 
 #[derive(Debug)]
@@ -105,6 +116,13 @@ impl Policy {
                 CompiledExpression::new(one.str_at(&["valueExpression"]), &environment, &[Type::Str, Type::Null]);
             (text(one, "key"), value)
         };
+        let mutation = |one: &Value| {
+            let patch_type = PatchType::parse(one.str_at(&["patchType"]))?;
+            let source = one.str_at(&[patch_type.field(), "expression"]);
+            let expression =
+                CompiledExpression::new(source, &environment.with_patch_types(), &[patch_type.result_type()]);
+            Some(Mutation { patch_type, expression })
+        };
         Self {
             name: metadata("name"),
             uid: metadata("uid"),
@@ -112,6 +130,9 @@ impl Policy {
             matching: Matcher::from_policy(spec.get("matchConstraints").unwrap_or(&Value::Null)),
             ignores_errors: spec.str_at(&["failurePolicy"]) == "Ignore",
             conditions: Conditions::compile_with(spec.get("matchConditions").unwrap_or(&Value::Null), &base),
+            is_from_manifest: is_from_manifest(policy),
+            reinvoke_if_needed: spec.str_at(&["reinvocationPolicy"]) == "IfNeeded",
+            mutations: list("mutations").filter_map(mutation).collect(),
             validations: list("validations").map(validation).collect(),
             annotations: list("auditAnnotations").map(annotation).collect(),
             params,

@@ -3,8 +3,8 @@
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/validating/typechecking.go`.
 
-use knarr_cel::Error;
 use knarr_cel::admission::Environment;
+use knarr_cel::{Error, Type};
 use knarr_schema::custom::cel_types::schema_to_decl;
 use knarr_value::Value;
 
@@ -17,6 +17,7 @@ pub fn check(policy: &Value, kinds: &[(String, Value)], params: Option<&Value>) 
         .iter()
         .map(|(name, schema)| {
             let params = params.map(|schema| typed(schema, "params"));
+            let params = params.or_else(|| policy.path(&["spec", "paramKind", "kind"]).map(|_| Type::Dyn));
             let mut environment = Environment::with_types(typed(schema, "object"), params).with_variables();
             for variable in list("variables") {
                 let compiled = environment.compile(variable.str_at(&["expression"]), &[]);

@@ -108,8 +108,16 @@ pub fn request_fields(uid: &str, request: &Attributes<'_>, kind: &Kind, resource
     fields
 }
 
+/// Reads `namespaceObject`, which is null for cluster-scoped objects, including Namespaces. None if it does not exist.
+pub fn read_namespace_object(request: &Attributes<'_>, cluster: &dyn Cluster) -> Option<Value> {
+    if request.namespace.is_empty() || (request.kind.group.is_empty() && request.kind.kind == "Namespace") {
+        return Some(Value::Null);
+    }
+    cluster.read("", "namespaces", "", request.namespace).map(|stored| namespace_object(&stored))
+}
+
 /// `namespaceObject`, from the stored Namespace.
-pub fn namespace_object(stored: &Value) -> Value {
+fn namespace_object(stored: &Value) -> Value {
     let mut object = stored.as_map().cloned().unwrap_or_default();
     object.retain(|name, _| matches!(name, "metadata" | "spec" | "status"));
     if let Some(Value::Map(metadata)) = object.get_mut("metadata") {

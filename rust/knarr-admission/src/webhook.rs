@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use knarr_schema::admission::{Denial, not_found};
+use knarr_schema::admission::{Denial, is_review, not_found};
 use knarr_value::{Value, json, quote, value};
 
 use crate::attributes::{Attributes, Cluster};
 use crate::conditions::Conditions;
-use crate::matching::{MatchError, MatchedVersion, Matcher};
+use crate::matching::{GROUP, MatchError, MatchedVersion, Matcher};
 use crate::variables::request_fields;
 
 /// The address of a webhook and the CAs that verify it.
@@ -51,6 +51,7 @@ pub struct Webhook {
     pub name: String,
     /// The name of the webhook configuration that defines this webhook.
     pub configuration: String,
+    pub is_from_manifest: bool,
     pub target: Arc<Target>,
     pub timeout: Duration,
     /// `failurePolicy: Ignore`: the request proceeds if the call fails.
@@ -101,6 +102,7 @@ impl Webhook {
         Self {
             name: of.str_at(&["name"]).to_owned(),
             configuration: String::new(),
+            is_from_manifest: false,
             target: Arc::new(Target::new(of.get("clientConfig").unwrap_or(&Value::Null))),
             timeout: Duration::from_secs(of.get("timeoutSeconds").and_then(Value::as_i64).unwrap_or(10).max(1) as u64),
             fails_open: of.str_at(&["failurePolicy"]) == "Ignore",
@@ -114,7 +116,9 @@ impl Webhook {
 
     /// Whether any rule names the resource, ignoring all other criteria.
     pub fn may_match(&self, group: &str, plural: &str) -> bool {
-        self.matching.may_match(group, plural)
+        // Stored webhooks skip the objects that configure admission, so that a broken one can be fixed.
+        let is_exempt = is_review(group, plural) || (group == GROUP && !self.is_from_manifest);
+        !is_exempt && self.matching.may_match(group, plural)
     }
 
     pub fn has_conditions(&self) -> bool {

@@ -1,4 +1,4 @@
-//! ValidatingAdmissionPolicy and its binding: expressions, parameters and actions.
+//! Validating and mutating admission policies and their bindings: expressions, parameters and actions.
 //!
 //! Source: `pkg/apis/admissionregistration/validation`.
 
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use knarr_cel::activation::Variables;
 use knarr_cel::admission::Environment;
+use knarr_cel::patch::PatchType;
 use knarr_cel::{Type, escape};
 use knarr_schema::custom::jsonpath::JsonPath;
 use knarr_schema::library::Rule;
@@ -22,10 +23,12 @@ use crate::{check_enum, format_as_go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
+        ("mutatingOperations", Rule::Plain(validate_mutating_operations)),
         ("paramKind", Rule::Plain(validate_param_kind)),
         ("paramRef", Rule::Plain(validate_param_ref)),
         ("policyExpressions", Rule::Plain(validate_expressions)),
         ("policyFieldRef", Rule::Plain(validate_field_ref)),
+        ("policyMutations", Rule::Plain(validate_mutations)),
         ("validationActions", Rule::Plain(validate_actions)),
     ],
     cells: &[("policy.params", param_kind_cell), ("policybinding.params", param_ref_cell)],
@@ -75,8 +78,12 @@ fn field_or_null<'v>(of: &'v Value, name: &str) -> &'v Value {
     of.get(name).unwrap_or(&NULL)
 }
 
-/// Compiles all CEL expressions of a policy. Each variable is visible to the expressions after it.
-fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+/// Compiles a policy's conditions and variables, and returns the environment of its other expressions.
+fn validate_conditions_and_variables(
+    scope: &Scope<'_>,
+    is_mutating: bool,
+    errors: &mut Vec<FieldError>,
+) -> Environment {
     let (spec, path) = (scope.get("spec"), scope.path.field("spec"));
     let old = scope.old.map(|old| field_or_null(old, "spec"));
     let unchanged =
@@ -88,7 +95,7 @@ fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     let mut variables = Variables::default();
     let declared = list(spec, "variables");
-    if !declared.is_empty() {
+    if is_mutating || !declared.is_empty() {
         environment = environment.with_variables();
     }
     let here = path.field("variables");
@@ -106,6 +113,56 @@ fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(to_field_error(source, error, here.child("expression")));
         }
     }
+    environment
+}
+
+/// Compiles all CEL expressions of a MutatingAdmissionPolicy.
+fn validate_mutations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let environment = validate_conditions_and_variables(scope, true, errors).with_patch_types();
+    let (mutations, path) = (list(scope.get("spec"), "mutations"), scope.path.field("spec.mutations"));
+    if mutations.is_empty() {
+        errors.push(FieldError::required(path.text(), "mutations must contain at least one item"));
+    }
+    for (index, mutation) in mutations.iter().enumerate() {
+        validate_mutation(mutation, &environment, &path.index(index), errors);
+    }
+}
+
+fn validate_mutation(mutation: &Value, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let name = text(mutation, "patchType");
+    check_enum(name, &PatchType::ALL.map(PatchType::name), &path.field("patchType"), errors);
+    let Some(patch_type) = PatchType::parse(name) else { return };
+    let (patch, here) = (field_or_null(mutation, patch_type.field()), path.field(patch_type.field()));
+    match text(patch, "expression").trim() {
+        _ if patch.is_null() => {
+            errors.push(FieldError::required(here.text(), format!("must be specified when patchType is {name}")))
+        }
+        "" => errors.push(FieldError::required(here.child("expression"), "")),
+        source => {
+            validate_expression(source, environment, &[patch_type.result_type()], here.child("expression"), errors)
+        }
+    }
+    for other in PatchType::ALL.map(PatchType::field) {
+        if other != patch_type.field() && !field_or_null(mutation, other).is_null() {
+            let detail = format!("must not be specified when patchType is {name}");
+            errors.push(FieldError::invalid(path.child(other), format!("{{{other}}}"), detail));
+        }
+    }
+}
+
+/// Rejects DELETE in the `resourceRules` of a mutating policy or binding, because a deletion has no object to change.
+fn validate_mutating_operations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    const OPERATIONS: [&str; 4] = ["*", "CONNECT", "CREATE", "UPDATE"];
+    let given = scope.value.items().iter().flat_map(|rule| list(rule, "operations")).filter_map(Value::as_str);
+    for operation in given.filter(|operation| !OPERATIONS.contains(operation)) {
+        errors.push(FieldError::not_supported(scope.path.child("operations"), operation, &OPERATIONS));
+    }
+}
+
+/// Compiles all CEL expressions of a ValidatingAdmissionPolicy.
+fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let environment = validate_conditions_and_variables(scope, false, errors);
+    let (spec, path) = (scope.get("spec"), scope.path.field("spec"));
     let (validations, annotations) = (list(spec, "validations"), list(spec, "auditAnnotations"));
     if validations.is_empty() && annotations.is_empty() {
         for name in ["validations", "auditAnnotations"] {
@@ -232,7 +289,7 @@ fn validate_actions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::invalid(scope.path.text(), scope.value.clone(), detail));
     }
     if seen.is_empty() {
-        errors.push(FieldError::required(scope.path.text(), "at least one validation action is required"));
+        errors.push(FieldError::required(scope.path.text(), ""));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use knarr_cel::url;
+use knarr_schema::admission::is_review;
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
@@ -16,6 +17,7 @@ pub const NATIVES: Natives = Natives {
         ("admissionRule", Rule::Plain(validate_admission_rule)),
         ("reviewVersions", Rule::Plain(validate_review_versions)),
         ("webhookClient", Rule::Plain(validate_client_config)),
+        ("webhookExclusions", Rule::Plain(warn_about_reviews)),
         ("webhookName", Rule::Plain(validate_webhook_name)),
     ],
     ..Natives::NONE
@@ -40,6 +42,24 @@ fn validate_webhook_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 fn string_list<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
     list(value, field).iter().map(|one| one.as_str().unwrap_or("")).collect()
+}
+
+/// Warns about a rule that names token or access reviews, which no webhook gets.
+fn warn_about_reviews(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
+    let (mut groups, resources) = (string_list(scope.value, "apiGroups"), string_list(scope.value, "resources"));
+    let mut seen = BTreeSet::new();
+    groups.retain(|group| {
+        matches!(*group, "authentication.k8s.io" | "authorization.k8s.io") && seen.insert((*group, ""))
+    });
+    for group in groups {
+        for resource in &resources {
+            if is_review(group, resource) && seen.insert((group, *resource)) {
+                let detail =
+                    format!("{resource}.{group} is excluded from admission webhooks; this rule will have no effect");
+                warnings.push(FieldError::forbidden(scope.path.text(), detail));
+            }
+        }
+    }
 }
 
 /// Validates an item of a webhook's `rules` or a policy's `resourceRules`.

@@ -196,9 +196,22 @@ impl Machinery {
         self.guard.get().map(|guard| guard.authorize(user, access)).unwrap_or_default()
     }
 
+    /// Replaces the webhooks and policies from manifests. `by_plural` has lists of valid objects with defaults and
+    /// without a uid.
+    pub fn set_admission_manifests(&self, by_plural: &Value) {
+        let objects = |list: &Value| list.items().iter().cloned().map(Arc::new).collect::<Vec<_>>();
+        let manifests = by_plural.entries().map(|(plural, list)| (plural.to_string(), objects(list)));
+        self.configurations.manifests.store(Arc::new(manifests.collect()));
+        self.configurations.invalidate();
+    }
+
     /// The webhooks and policies that apply now.
     pub(crate) fn admission_config(&self) -> Arc<AdmissionConfig> {
-        let all = |plural: &str| self.read_all("admissionregistration.k8s.io", plural, "").unwrap_or_default();
+        let all = |plural: &str| {
+            let mut objects = self.configurations.manifests.load().get(plural).cloned().unwrap_or_default();
+            objects.extend(self.read_all("admissionregistration.k8s.io", plural, "").unwrap_or_default());
+            objects
+        };
         self.configurations.get(|known| known.rebuild(all))
     }
 

@@ -1,4 +1,4 @@
-"""Valid and invalid ValidatingAdmissionPolicies and bindings, which extend the table in `cases`."""
+"""Valid and invalid admission policies and bindings, which extend the table in `cases`."""
 
 from __future__ import annotations
 
@@ -138,9 +138,54 @@ BINDINGS: dict[str, Object] = {
 }
 
 
+def _apply(expression: str) -> Object:
+    return {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": expression}}
+
+
+def _patch(expression: str) -> Object:
+    return {"patchType": "JSONPatch", "jsonPatch": {"expression": expression}}
+
+
+MUTATING_POLICY: Object = POLICY | {
+    "kind": "MutatingAdmissionPolicy",
+    "spec": {
+        "matchConstraints": {"resourceRules": [RULE]},
+        "mutations": [_apply("Object{spec: Object.spec{replicas: 5}}")],
+        "reinvocationPolicy": "Never",
+    },
+}
+MUTATING_BINDING: Object = BINDING | {"kind": "MutatingAdmissionPolicyBinding", "spec": {"policyName": "p.example"}}
+_DELETIONS = {"resourceRules": [RULE | {"operations": ["CONNECT", "DELETE"]}]}
+_MUTATIONS: dict[str, list[Object]] = {
+    "patch": [_patch("[JSONPatch{op: 'add', path: '/' + jsonpatch.escapeKey('a/b'), value: Object.spec{a: 1}}]")],
+    "patch types": [{}, {"patchType": "Merge"}, {"patchType": "JSONPatch"}, {"patchType": "ApplyConfiguration"}],
+    "both patches": [_apply("Object{}") | _patch("[JSONPatch{}]"), _patch("1") | _apply("Object{}")],
+    "blank mutations": [_apply(" "), _patch("")],
+    "wrong results": [_apply(" object "), _apply("Object.spec{}"), _patch("[]"), _patch("JSONPatch{}")],
+    "wrong literals": [_apply("Pod{}"), _patch("[JSONPatch{path: 1}]"), _apply("Object{a: [1, 'a']}")],
+    "undeclared names": [_apply("Object{a: params}"), _apply("Object{a: variables.a}")],
+}
+MUTATING_POLICIES: dict[str, Object] = {
+    **{
+        name: case for name, case in POLICIES.items() if not {"spec__validations", "spec__auditAnnotations"} & set(case)
+    },
+    **{name: {"spec__mutations": mutations} for name, mutations in _MUTATIONS.items()},
+    "deletions": {"spec__matchConstraints": _DELETIONS},
+    "reinvocation": {"spec__reinvocationPolicy": "IfNeeded"},
+    "bad reinvocation": {"spec__reinvocationPolicy": "Always"},
+    "literals outside of mutations": _variables(("a", "Object{}")) | _conditions(("a", "Object{} == null")),
+}
+MUTATING_BINDINGS: dict[str, Object] = {
+    **{name: case for name, case in BINDINGS.items() if "spec__validationActions" not in case},
+    "deletions": {"spec__matchResources": _DELETIONS},
+}
+
+
 def admission(change: Make) -> Iterator[tuple[str, Object]]:
     yield from webhooks(change)
-    for base, table in ((POLICY, POLICIES), (BINDING, BINDINGS)):
+    mutating = (MUTATING_POLICY, MUTATING_POLICIES), (MUTATING_BINDING, MUTATING_BINDINGS)
+    for base, table in ((POLICY, POLICIES), (BINDING, BINDINGS), *mutating):
+        yield "name of a manifest", change(base, metadata__name="a.static.k8s.io")
         for name, places in table.items():
             yield name, change(base, **places)
 
@@ -148,6 +193,9 @@ def admission(change: Make) -> Iterator[tuple[str, Object]]:
 def admission_updates(change: Make) -> Iterator[tuple[str, Object, Object]]:
     yield "policy", POLICY, {"spec__validations__0__expression": "object.spec.replicas <= 6"}
     yield "policy becomes wrong", POLICY, {"spec__validations__0__expression": "1"} | _conditions(("a", "1"))
+    yield "mutating policy", MUTATING_POLICY, {"spec__reinvocationPolicy": "IfNeeded"}
+    yield "mutating policy becomes wrong", MUTATING_POLICY, {"spec__mutations": [_apply("1")]}
+    yield "mutating binding", MUTATING_BINDING, {"spec__policyName": "q.example"}
     yield "binding", BINDING, {"spec__validationActions": ["Warn"]}
     yield "binding becomes wrong", BINDING, {"spec__policyName": "", "spec__validationActions": []}
 

@@ -1,11 +1,15 @@
 """The match rules of webhooks and policies, and the client configuration of webhooks."""
 
+from knarr.api._shared.shorthands import if_present
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.json import Node
 from knarr.declare.rules import (
     apply,
     at,
     between,
+    ends,
+    fail,
+    is_set,
     label_selector,
     meta_create,
     meta_update,
@@ -15,6 +19,7 @@ from knarr.declare.rules import (
     required,
     text,
     unique,
+    when,
 )
 
 _GROUP = "io.k8s.api.admissionregistration.v1"
@@ -53,7 +58,48 @@ MATCH_RESOURCES = TypeRules(
     uses=(_NAMED_RULE,),
 )
 
+_RESERVED = (
+    'names ending with ".static.k8s.io" are reserved for static manifest-based configurations and cannot be managed '
+    "via the API"
+)
+#: An error on create, and a warning for an object that already has such a name.
+RESERVED_NAME = when(ends("metadata.name", ".static.k8s.io"), at("metadata.name", fail("invalid", _RESERVED)))
+
+PARAM_KIND = Column(
+    "ParamKind", "ParamKind specifies the kind of resources used to parameterize this policy", cell="policy.params"
+)
+BINDING_COLUMNS = (
+    NAME,
+    Column(
+        "PolicyName",
+        "PolicyName indicates the policy definition which the policy binding binded to",
+        path="spec.policyName",
+    ),
+    Column(
+        "ParamRef",
+        "ParamRef indicates the param resource which sets the configuration param",
+        cell="policybinding.params",
+    ),
+    AGE,
+)
+
 SERVICE = TypeRules("ServiceReference", type=f"{_GROUP}.ServiceReference", defaults=(set_to("port", 443),))
+
+
+def policy_spec(name: str) -> TypeRules:
+    """The defaults and rules that the specs of validating and mutating policies share."""
+    constraints = apply("MatchResources"), at("resourceRules", required())
+    return TypeRules(
+        name,
+        type=f"{_GROUP}.{name}",
+        defaults=(set_to("failurePolicy", "Fail"),),
+        rules=(
+            at("failurePolicy", one_of("Fail", "Ignore")),
+            if_present("paramKind", native("paramKind")),
+            at("matchConstraints", when(is_set(pointer=True), *constraints, otherwise=[required(pointer=True)])),
+        ),
+        uses=(MATCH_RESOURCES,),
+    )
 
 
 def webhook_configuration_kind(*, mutating: bool) -> Kind:
@@ -65,8 +111,9 @@ def webhook_configuration_kind(*, mutating: bool) -> Kind:
         version="v1",
         kind=f"{name}Configuration",
         types=(_webhook_rules(name, mutating=mutating),),
-        create=(meta_create(namespaced=False), webhooks),
+        create=(meta_create(namespaced=False), webhooks, RESERVED_NAME),
         update=(meta_update(), webhooks),
+        warnings=(RESERVED_NAME, at("webhooks[*].rules[*]", native("webhookExclusions"))),
         generation=("webhooks",),
         unconditional_update=False,
         columns=(NAME, Column("Webhooks", path="webhooks", cell="count", type="integer"), AGE),

@@ -1,5 +1,6 @@
 //! The webhooks and policies of the cluster, compiled again after one of their objects has changed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,6 +8,7 @@ use arc_swap::ArcSwap;
 use knarr_admission::AdmissionConfig;
 use knarr_base::Revision;
 use knarr_store::{Change, KeySpace, Sink};
+use knarr_value::Value;
 
 const PREFIX: &[u8] = b"admissionregistration.k8s.io/";
 
@@ -21,11 +23,13 @@ pub(crate) struct AdmissionConfigCache {
     /// Counts configuration changes. Starts at 1, so that the first request compiles the stored objects.
     change: AtomicU64,
     compiled: ArcSwap<CompiledConfig>,
+    /// The objects from this master's manifests, by plural.
+    pub manifests: ArcSwap<BTreeMap<String, Vec<Arc<Value>>>>,
 }
 
 impl AdmissionConfigCache {
     pub fn new() -> Arc<Self> {
-        Arc::new(Self { change: AtomicU64::new(1), compiled: ArcSwap::default() })
+        Arc::new(Self { change: AtomicU64::new(1), compiled: ArcSwap::default(), manifests: ArcSwap::default() })
     }
 
     /// Returns the current configuration. If it is stale, `rebuild` derives it from the previous one.

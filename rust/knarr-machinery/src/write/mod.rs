@@ -6,6 +6,7 @@ pub(crate) mod body;
 pub(crate) mod commit;
 pub(crate) mod count;
 pub(crate) mod meta;
+pub(crate) mod mutating_policies;
 pub(crate) mod patch;
 pub(crate) mod result;
 mod strict_order;

@@ -1,11 +1,12 @@
-//! Runs user-configured admission. Mutating webhooks run first, in sequence. Policies and validating webhooks run once
-//! the object is complete and valid.
+//! Runs user-configured admission. Mutating policies and webhooks run first, in sequence. The validating ones run
+//! once the object is complete and valid.
 //!
 //! Webhooks see objects as clients do, with apiVersion and kind, and the subresource scale as a Scale.
 //!
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`, `pkg/admission/reinvocation.go`.
 
-use knarr_admission::matching::is_exempt;
+use std::collections::BTreeSet;
+
 use knarr_admission::{self as admission, Attributes, Cluster, MatchedVersion, Rejection, Webhook, WebhookResponse};
 use knarr_base::{BorrowedFuture, User};
 use knarr_schema::admission::Operation;
@@ -55,10 +56,6 @@ impl AdmissionSubject<'_> {
         }
     }
 
-    fn matches_any(&self, webhooks: &[Webhook]) -> bool {
-        webhooks.iter().any(|webhook| webhook.may_match(&self.resource.group, &self.resource.plural))
-    }
-
     fn rejection_status(&self, refused: Rejection, object: Option<&Value>) -> Status {
         match refused {
             Rejection::NoNamespace(why) => denial_status(*why),
@@ -81,6 +78,8 @@ struct Reinvocation {
     changed: bool,
     invoked: Vec<usize>,
     to_reinvoke: Vec<usize>,
+    /// The runs of policies with `IfNeeded`. As in Kubernetes, each patch of a policy causes a second round of all.
+    policies: BTreeSet<String>,
 }
 
 impl Reinvocation {
@@ -167,8 +166,8 @@ impl<'a> WebhookView<'a> {
 }
 
 impl Machinery {
-    /// Runs the mutating webhooks. If they change the object, the built-in plugins run again, so that an injected
-    /// container gets its LimitRange defaults, for example.
+    /// Runs the mutating policies and webhooks. If they change the object, the built-in plugins run again, so that an
+    /// injected container gets its LimitRange defaults, for example.
     pub(crate) async fn run_mutating_webhooks(
         &self,
         request: &Request,
@@ -178,8 +177,8 @@ impl Machinery {
         reads: &mut ReadSet,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let configured = self.admission_config();
-        if configured.mutating.is_empty() || request.options.reviewed {
+        let kind = &request.kind.compiled;
+        if !self.admission_config().may_mutate(&kind.group, &kind.plural) || request.options.reviewed {
             return Ok(());
         }
         let (operation, asked) = match old {
@@ -187,9 +186,6 @@ impl Machinery {
             None => (Operation::Create, admission::Operation::Create),
         };
         let view = WebhookView::new(request, asked);
-        if !view.subject.matches_any(&configured.mutating) {
-            return Ok(());
-        }
         let old_shown = old.map(|old| view.to_webhook_form(old));
         let normalize = |shown| view.normalize(shown);
         let mut rounds = Reinvocation::default();
@@ -216,7 +212,7 @@ impl Machinery {
         Ok(())
     }
 
-    /// Calls the mutating webhooks one after another, and collects their warnings.
+    /// Runs the mutating policies, then calls the mutating webhooks one after another, and collects their warnings.
     async fn run_mutation_round(
         &self,
         subject: &AdmissionSubject<'_>,
@@ -227,6 +223,21 @@ impl Machinery {
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let configured = self.admission_config();
+        if configured.mutating_policies.may_match(&subject.resource.group, &subject.resource.plural) {
+            let request = subject.attributes(object.as_ref(), old);
+            // Boxed, so that the futures of all other writes stay small.
+            let run: BorrowedFuture<'_, _> =
+                Box::pin(self.run_mutating_policies(&request, rounds.second, &mut rounds.policies));
+            let mutated = run.await?;
+            if let Some(new) = mutated {
+                let new = Some(normalize(new)?);
+                rounds.changed = true;
+                if new != *object {
+                    *object = new;
+                    rounds.record_mutation();
+                }
+            }
+        }
         for (index, webhook) in configured.mutating.iter().enumerate() {
             if rounds.second && !rounds.to_reinvoke.contains(&index) {
                 continue;
@@ -289,7 +300,8 @@ impl Machinery {
         old: Option<&Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        if self.admission_config().is_empty() || request.options.reviewed {
+        let kind = &request.kind.compiled;
+        if !self.has_webhooks_or_policies(&kind.group, &kind.plural) || request.options.reviewed {
             return Ok(());
         }
         let operation = match (value, old) {
@@ -325,8 +337,14 @@ impl Machinery {
         Box::pin(async move {
             let mut rounds = Reinvocation::default();
             let mut warnings = Vec::new();
-            let changed = self.run_mutation_round(subject, object, old, &Ok, &mut rounds, &mut warnings).await;
-            changed.map_err(|status| status.with_warnings(&warnings))?;
+            for second in [false, true] {
+                rounds.second = second;
+                let round = self.run_mutation_round(subject, object, old, &Ok, &mut rounds, &mut warnings).await;
+                round.map_err(|status| status.with_warnings(&warnings))?;
+                if !rounds.changed {
+                    break;
+                }
+            }
             let checked = self.run_validating_admission(subject, object.as_ref(), old).await;
             let more = checked.map_err(|status| status.with_warnings(&warnings))?;
             warnings.extend(more);
@@ -381,7 +399,7 @@ impl Machinery {
         (object, old): (Option<&Value>, Option<&Value>),
         mutating: bool,
     ) -> Result<Option<WebhookOutcome>, Status> {
-        if !webhook.may_match(&subject.resource.group, &subject.resource.plural) || is_exempt(&subject.resource) {
+        if !webhook.may_match(&subject.resource.group, &subject.resource.plural) {
             return Ok(None);
         }
         let refused = |refused| subject.rejection_status(refused, object);

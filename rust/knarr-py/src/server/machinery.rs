@@ -304,6 +304,18 @@ impl PyMachinery {
         Ok(())
     }
 
+    /// Replaces the webhooks and policies from manifests.
+    fn set_admission_manifests(&self, by_plural: &Bound<'_, PyAny>) -> PyResult<()> {
+        self.machinery.set_admission_manifests(&from_python(by_plural)?);
+        Ok(())
+    }
+
+    /// The metrics of mutating admission policies.
+    #[staticmethod]
+    fn mutation_metrics() -> String {
+        knarr_machinery::mutation_metrics()
+    }
+
     /// The names of a cluster-scoped kind's objects, each with its revision. Raises KeyError if it is not served.
     fn revisions(&self, group: &str, version: &str, plural: &str) -> PyResult<Vec<(String, u64)>> {
         let entry = self.find_kind(group, version, plural)?;

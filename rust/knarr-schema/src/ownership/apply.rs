@@ -31,7 +31,6 @@ pub fn apply(
     force: bool,
     now: WallTime,
 ) -> Result<Value, ApplyError> {
-    let types = schema.types;
     check_kind(schema, config, manager)?;
     if config.path(MANAGED_FIELDS).is_some_and(|v| !v.is_null()) {
         return Err(ApplyError::BadRequest("metadata.managedFields must be nil".into()));
@@ -47,9 +46,7 @@ pub fn apply(
         take_ownership(schema, &empty, &old, &before.identity(false), &mut list, now);
         entries::cap_update_managers(&mut list);
     }
-    let errors = walk::schema_errors(types, schema.root_type(), config);
-    if !errors.is_empty() {
-        let text = if let [only] = &errors[..] { only.clone() } else { format!("errors:\n  {}", errors.join("\n  ")) };
+    if let Some(text) = describe_schema_errors(schema, config) {
         return Err(ApplyError::Internal(format!(
             "failed to create typed patch object ({}): {text}",
             describe_object(config)
@@ -77,6 +74,15 @@ pub fn apply(
     }
     set_managed_fields(&mut merged, list);
     Ok(merged)
+}
+
+/// Lists the parts of a configuration that do not fit the schema; None if all fit.
+pub(super) fn describe_schema_errors(schema: Schema<'_>, config: &Value) -> Option<String> {
+    match &walk::schema_errors(schema.types, schema.root_type(), config)[..] {
+        [] => None,
+        [only] => Some(only.clone()),
+        all => Some(format!("errors:\n  {}", all.join("\n  "))),
+    }
 }
 
 fn describe_object(config: &Value) -> String {

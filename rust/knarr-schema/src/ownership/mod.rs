@@ -13,6 +13,7 @@
 //! `managedfields/internal/`, structured-merge-diff v6.
 
 mod apply;
+mod configuration;
 mod entries;
 mod reset;
 pub mod set;
@@ -26,6 +27,7 @@ use knarr_base::WallTime;
 use knarr_value::{Str, Value};
 
 pub use apply::apply;
+pub use configuration::merge_configuration;
 use entries::ManagerIdentity;
 pub use entries::UPDATE_MANAGERS_MAX;
 use set::Set;

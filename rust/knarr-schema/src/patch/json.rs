@@ -27,6 +27,13 @@ pub fn json_patch(mut doc: Value, patch: &Value) -> Result<Value, PatchError> {
     Ok(doc)
 }
 
+impl PatchError {
+    /// Whether a `test` operation found another value.
+    pub fn is_failed_test(&self) -> bool {
+        self.detail().starts_with("testing value ") && self.detail().ends_with(TEST_FAILED)
+    }
+}
+
 /// Returns a patch's operations after checking their structure and count.
 fn parse_operations(patch: &Value) -> Result<&[Value], PatchError> {
     let bad = |v: &Value, into: &str| {
