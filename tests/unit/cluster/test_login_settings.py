@@ -96,7 +96,7 @@ def test_a_ca_file_needs_a_certificate(tmp_path: Path, text: str) -> None:
         ("warn:", "warning:", "line 11: plugins[0].configuration.defaults.warning: unknown field; did you mean warn?"),
         ("[kube-system]", "[a, a]", "line 14: plugins[0].configuration.exemptions.namespaces[1]: 'a' is given twice"),
         ("[kube-system]", "[kube-*]", "line 14: plugins[0].configuration.exemptions.namespaces[0]: 'kube-*' is not"),
-        ("name: PodSecurity", "name: EventRateLimit", "line 5: plugins[0].name: only PodSecurity can be configured"),
+        ("name: PodSecurity", "name: EventRateLimit", "line 5: plugins[0].name: EventRateLimit cannot be configured"),
         ("    configuration:", "    path: a\n    configuration:", "line 5: plugins[0]: must have either"),
     ],
 )

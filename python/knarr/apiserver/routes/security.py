@@ -7,7 +7,7 @@ from knarr.apiserver.http import Request, Response, answer
 
 
 def get_fingerprints(context: RouteContext, request: Request) -> Response:
-    return answer(request, {"fingerprints": dict(context.security_fingerprints)}, protobuf=False)
+    return answer(request, {"fingerprints": context.fingerprints()}, protobuf=False)
 
 
 ROUTES = [BuiltInRoute("GET", "/knarr/v1/security", get_fingerprints)]

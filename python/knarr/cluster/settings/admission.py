@@ -1,4 +1,4 @@
-"""The settings of admission plugins: which optional ones run, and the cluster's defaults for Pod Security."""
+"""The settings of admission plugins: which optional ones run, Pod Security's defaults, and directories of manifests."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
-from knarr.files import kube_file
-from knarr.files.kube_file import FieldSteps, KubeFile, OneOf, Required
+from knarr.files import admission_manifests, kube_file
+from knarr.files.admission_manifests import DIRECTORY, PLUGINS
+from knarr.files.kube_file import FieldSteps, KubeFile, OneOf, Required, Unsupported
+from knarr.kits.api_level import MAJOR, MINOR
 
 POD_SECURITY: Final = "PodSecurity"
 # Admission plugins that always run, because they are built into the server.
@@ -19,9 +21,7 @@ _BUILT_IN: Final = (
     "CertificateApproval",
     "CertificateSigning",
     "CertificateSubjectRestriction",
-    "MutatingAdmissionWebhook",
-    "ValidatingAdmissionPolicy",
-    "ValidatingAdmissionWebhook",
+    *PLUGINS,
 )
 
 _VERSIONS: Final = ("apiserver.config.k8s.io/v1",)
@@ -41,30 +41,47 @@ _EXEMPT_NAMES: Final = {"usernames": r"(?s).+", "namespaces": _LABEL, "runtimeCl
 def read_file(path: str) -> str:
     """An AdmissionConfiguration as JSON, with the content of the files that it names. Raises KubeFileError."""
     file = kube_file.read(path, "AdmissionConfiguration", _VERSIONS, {"plugins": [_PLUGIN]})
-    plugins = []
+    plugins: list[dict[str, Any]] = []
     for index, plugin in enumerate(file.value.get("plugins", [])):
-        if plugin["name"] != POD_SECURITY:
-            raise file.error(("plugins", index, "name"), f"only {POD_SECURITY} can be configured, not {plugin['name']}")
-        if index > 0:
-            raise file.error(("plugins", index, "name"), f"{POD_SECURITY} is given twice")
+        name = plugin["name"]
+        if name != POD_SECURITY and name not in PLUGINS:
+            known = ", ".join((POD_SECURITY, *PLUGINS))
+            raise file.error(("plugins", index, "name"), f"{name} cannot be configured, only {known}")
+        if any(name == earlier["name"] for earlier in plugins):
+            raise file.error(("plugins", index, "name"), f"{name} is given twice")
         if bool(plugin.get("path")) == ("configuration" in plugin):
             raise file.error(("plugins", index), "must have either path or configuration")
-        if "configuration" in plugin:
-            head = {"apiVersion": Required(OneOf(*_POD_SECURITY_VERSIONS)), "kind": Required(OneOf(_POD_SECURITY_KIND))}
-            steps = ("plugins", index, "configuration")
-            configuration = _validate_pod_security(file, steps, file.check(steps, head | _POD_SECURITY))
-        else:
-            named = os.path.join(os.path.dirname(path), plugin["path"])
-            own = kube_file.read(named, _POD_SECURITY_KIND, _POD_SECURITY_VERSIONS, _POD_SECURITY)
-            configuration = _validate_pod_security(own, (), own.value)
-        plugins.append({"name": POD_SECURITY, "configuration": configuration})
+        plugins.append({"name": name, "configuration": _read_plugin(file, index, plugin)})
     return json.dumps(file.value | {"plugins": plugins}, sort_keys=True)
+
+
+def _read_plugin(file: KubeFile, index: int, plugin: Mapping[str, Any]) -> dict[str, Any]:
+    """A plugin's configuration, which is inline or in a file of its own."""
+    shape: Mapping[str, object] = _POD_SECURITY
+    kind, versions, validate = _POD_SECURITY_KIND, _POD_SECURITY_VERSIONS, _validate_pod_security
+    if plugin["name"] in PLUGINS:
+        shape = {DIRECTORY: str, "kubeConfigFile": Unsupported("webhooks are called without credentials")}
+        kind, versions, validate = PLUGINS[plugin["name"]].configuration_kind, _VERSIONS, _validate_directory
+    if "configuration" in plugin:
+        steps = ("plugins", index, "configuration")
+        head = {"apiVersion": Required(OneOf(*versions)), "kind": Required(OneOf(kind))}
+        return validate(file, steps, file.check(steps, {**head, **shape}))
+    own = kube_file.read(os.path.join(os.path.dirname(file.path), plugin["path"]), kind, versions, shape)
+    return validate(own, (), own.value)
+
+
+def _validate_directory(file: KubeFile, steps: FieldSteps, configuration: dict[str, Any]) -> dict[str, Any]:
+    directory = configuration.get(DIRECTORY)
+    if directory and not (os.path.isabs(directory) and os.path.isdir(directory)):
+        raise file.error((*steps, DIRECTORY), f"{directory} must be the absolute path of a directory on every master")
+    return configuration
 
 
 def _validate_pod_security(file: KubeFile, steps: FieldSteps, configuration: dict[str, Any]) -> dict[str, Any]:
     for key, value in configuration.get("defaults", {}).items():
         if key.endswith("-version") and not re.fullmatch(r"latest|v1\.(0|[1-9][0-9]{0,8})", value):
-            raise file.error((*steps, "defaults", key), f"must be latest or a version such as v1.34, not {value!r}")
+            problem = f"must be latest or a version such as v{MAJOR}.{MINOR}, not {value!r}"
+            raise file.error((*steps, "defaults", key), problem)
     for key, names in configuration.get("exemptions", {}).items():
         for index, name in enumerate(names):
             if not re.fullmatch(_EXEMPT_NAMES[key], name):
@@ -91,5 +108,18 @@ def plugin_settings(config: Config, contents: Mapping[str, str]) -> dict[str, di
     """The settings of the plugins that are enabled or configured, by name. contents: from `security.contents`."""
     plugins: dict[str, dict[str, Any]] = {name: {} for name in config.enable_admission_plugins}
     for plugin in json.loads(contents.get("admission_control_config_file", "{}")).get("plugins", []):
-        plugins[plugin["name"]] = {key: plugin["configuration"].get(key, {}) for key in _POD_SECURITY}
+        name, given = plugin["name"], plugin["configuration"]
+        plugins[name] = given if name in PLUGINS else {key: given.get(key, {}) for key in _POD_SECURITY}
     return plugins
+
+
+def manifest_fingerprints(config: Config, contents: Mapping[str, str]) -> dict[str, str]:
+    """Digests of the manifests that are on this host's disk now."""
+    found = {}
+    for plugin, directory in admission_manifests.directories(plugin_settings(config, contents)).items():
+        key = admission_manifests.fingerprint_key(plugin)
+        try:
+            found[key] = admission_manifests.digest(admission_manifests.read_directory(directory))
+        except kube_file.KubeFileError:
+            found[key] = "unreadable"
+    return found

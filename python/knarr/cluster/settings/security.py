@@ -78,6 +78,13 @@ def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
     return {key: "set" if key in own_paths else digest(value) for key, value in values.items()}
 
 
+def host_fingerprints(config: Config) -> dict[str, str]:
+    """What must be equal on all masters: the fingerprints of the settings and of admission manifests."""
+    from knarr.cluster.settings.admission import manifest_fingerprints  # loads the core
+
+    return fingerprints(shared_settings(config)) | manifest_fingerprints(config, saved_file_contents(config))
+
+
 def differing_keys(ours: Mapping[str, str], theirs: Mapping[str, str]) -> list[str]:
     return sorted(key for key in {*ours, *theirs} if ours.get(key) != theirs.get(key))
 

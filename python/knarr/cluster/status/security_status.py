@@ -25,7 +25,7 @@ def compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]
     with ThreadPoolExecutor(len(members)) as pool:
         responses = pool.map(lambda member: _fetch_fingerprints(config, member), members)
         found = dict(zip((member["name"] for member in members), responses, strict=True))
-    ours = security.fingerprints(security.shared_settings(config))
+    ours = security.host_fingerprints(config)
     keys = {name: security.differing_keys(ours, theirs) for name, theirs in found.items() if theirs is not None}
     return {
         "differences": {name: differing for name, differing in keys.items() if differing},
