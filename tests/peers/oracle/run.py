@@ -13,12 +13,14 @@ import asyncio
 import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from knarr import Client, Cluster
 
+from tests.api.aggregated import serving
 from tests.peers.oracle import scenarios
 from tests.peers.oracle.same import Dump, difference, dump
 from tests.support.programs import program
@@ -62,6 +64,22 @@ def stock(cluster: Cluster, binary: Path) -> Iterator[None]:
             running.wait()
 
 
+@contextmanager
+def metrics_adapter(cluster: Cluster) -> Iterator[None]:
+    """Serves the external metrics `idle` and `busy` to the scenario autoscaler-zero."""
+    group = "external.metrics.k8s.io"
+    with tempfile.TemporaryDirectory() as folder, serving(Path(folder), cluster.client) as backend:
+        backend.paths[f"/apis/{group}/v1beta1"] = {
+            "resources": [{"name": "idle", "kind": "ExternalMetricValueList", "namespaced": True, "verbs": ["get"]}]
+        }
+        for name, value in (("idle", "0"), ("busy", "2")):
+            values = {"apiVersion": f"{group}/v1beta1", "kind": "ExternalMetricValueList", "items": [{"value": value}]}
+            backend.paths[f"/apis/{group}/v1beta1/namespaces/autoscaler-zero/{name}"] = values
+        cluster.client.create(backend.api_service(group, "v1beta1"))
+        cluster.client.wait(f"apiservice/v1beta1.{group}", "condition=Available")
+        yield
+
+
 async def settled(client: Client, namespace: str) -> Dump:
     """The namespace's objects once they stay as they are."""
     loop = asyncio.get_running_loop()
@@ -83,7 +101,7 @@ async def play(cluster: Cluster, chosen: dict[str, Scenario]) -> dict[str, Dump 
             await client.wait("serviceaccount/default", "create")
             try:
                 await scenario(scenarios.Space(client, name))
-            except Exception as error:  # noqa: BLE001 - it is what differs, or both have it
+            except Exception as error:  # noqa: BLE001 - it is reported as a difference
                 return f"{type(error).__name__}: {error}"
             return await settled(client, name)
 
@@ -95,10 +113,10 @@ def main() -> int:
     wanted = sys.argv[1:]
     chosen = {name: scenario for name, scenario in scenarios.ALL.items() if not wanted or name in wanted}
     binary = program("kube-controller-manager")
-    with Cluster() as cluster:
+    with Cluster() as cluster, metrics_adapter(cluster):
         cluster.add_nodes(NODES)
         ours = asyncio.run(play(cluster, chosen))
-    with Cluster(controllers=OTHERS) as cluster, stock(cluster, binary):
+    with Cluster(controllers=OTHERS) as cluster, metrics_adapter(cluster), stock(cluster, binary):
         cluster.add_nodes(NODES)
         theirs = asyncio.run(play(cluster, chosen))
     different = 0

@@ -82,9 +82,9 @@ def said(event: Mapping[str, Any]) -> str:
 
 
 def difference(theirs: Dump | str, ours: Dump | str) -> str:
-    """As a diff from theirs to ours; empty where both are the same."""
+    """As a diff from theirs to ours; empty where both are the same. A scenario that failed is never the same."""
     if isinstance(theirs, str) or isinstance(ours, str):
-        return "" if theirs == ours else f"\n  theirs: {str(theirs)[:1000]}\n  ours:   {str(ours)[:1000]}"
+        return f"\n  theirs: {str(theirs)[:1000]}\n  ours:   {str(ours)[:1000]}"
     out = []
     for kind in theirs:
         # what both have is taken out first, so that the rest lines up

@@ -4,10 +4,13 @@ where its name does not."""
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from knarr import Client
+
+from tests.support.migrations import migration_of, storing, versioned_definition
 
 Object = dict[str, Any]
 ENDS = {"knarr.dev/exit-code": "0", "knarr.dev/exit-after": "0.2"}
@@ -34,6 +37,10 @@ class Space:
 
     async def gone(self, target: str) -> None:
         await self.client.wait(target, "delete", timeout=SECONDS)
+
+    async def note(self, name: str, value: Any) -> None:
+        """Keep a passing state, or one outside the namespace, for the comparison."""
+        await self.apply(configmap(name) | {"data": {"value": json.dumps(value, sort_keys=True, indent=1)}})
 
     async def count(self, kind: str, number: int, labels: Mapping[str, str] | None = None) -> list[Any]:
         """Wait until there are so many."""
@@ -69,6 +76,7 @@ def configmap(name: str, **metadata: Any) -> Object:
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name} | metadata}
 
 
+NOWHERE = {"spec": {"template": {"spec": {"nodeSelector": {"no": "where"}}}}}
 IMAGE = {"spec": {"template": {"spec": {"containers": [{"name": "c", "image": "two"}]}}}}
 
 
@@ -106,7 +114,7 @@ async def deployment_stuck(at: Space) -> None:
     """New pods find no node: a part of the old ones stays, and the deadline passes."""
     await at.apply(workload("Deployment", replicas=4, progressDeadlineSeconds=3))
     await at.wait("deployment/web", rolled_out)
-    await at.patch("deployment/web", {"spec": {"template": {"spec": {"nodeSelector": {"no": "where"}}}}})
+    await at.patch("deployment/web", NOWHERE)
     await at.wait("deployment/web", "condition=Progressing=False")
 
 
@@ -405,6 +413,7 @@ async def claims(at: Space) -> None:
     used = {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "bound"}}]}
     await at.apply(pod("user", **used))
     await at.wait("pod/user", "condition=Ready")
+    await at.wait("pvc/bound", "condition=Unused=False")  # It no longer changes once the claim is deleted.
     await at.client.delete("pvc/bound")
 
 
@@ -426,6 +435,91 @@ async def job_orphaned(at: Space) -> None:
     await at.count("pods", 0)
 
 
+async def statefulset_max_unavailable(at: Space) -> None:
+    """New pods find no node, so the update stops at its limit."""
+    strategy = {"rollingUpdate": {"maxUnavailable": "50%"}}
+    await at.apply(workload("StatefulSet", replicas=5, podManagementPolicy="Parallel", updateStrategy=strategy))
+    await at.wait("statefulset/web", "jsonpath={.status.readyReplicas}=5")
+    await at.patch("statefulset/web", NOWHERE)
+    await at.wait("statefulset/web", "jsonpath={.status.updatedReplicas}=2")
+
+
+async def statefulset_repaired(at: Space) -> None:
+    """A parallel set replaces its stuck pods by itself."""
+    await statefulset_max_unavailable(at)
+    await at.patch("statefulset/web", {"spec": {"template": {"spec": {"nodeSelector": None}}}})
+    await at.wait("statefulset/web", "jsonpath={.status.readyReplicas}=5")
+
+
+async def job_changed_while_suspended(at: Space) -> None:
+    await job_suspended(at)
+    await at.patch("job/work", {"spec": {"template": {"spec": limited() | {"tolerations": [{"operator": "Exists"}]}}}})
+    await at.patch("job/work", {"spec": {"suspend": False}})
+    await at.wait("job/work", "jsonpath={.status.ready}=2")
+
+
+async def claim_unused(at: Space) -> None:
+    await at.apply(claimed("data", {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}))
+    await at.apply(pod("user", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]))
+    await at.wait("pvc/data", "condition=Unused=False")
+    await at.client.delete("pod/user")
+    await at.wait("pvc/data", "condition=Unused")
+
+
+def autoscaler(metric: str, **spec: Any) -> Object:
+    external = {"metric": {"name": metric}, "target": {"type": "Value", "value": "1"}}
+    target = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web"}
+    spec |= {"scaleTargetRef": target, "minReplicas": 0, "metrics": [{"type": "External", "external": external}]}
+    return {
+        "apiVersion": "autoscaling/v2",
+        "kind": "HorizontalPodAutoscaler",
+        "metadata": {"name": "web"},
+        "spec": spec,
+    }
+
+
+async def autoscaler_zero(at: Space) -> None:
+    """Down to zero by an external metric, and up again."""
+    await at.apply(workload("ReplicaSet", replicas=1))
+    await at.wait("replicaset/web", "jsonpath={.status.readyReplicas}=1")
+    for generation, (metric, pods) in enumerate((("idle", 0), ("busy", 2)), 1):
+        await at.apply(autoscaler(metric, maxReplicas=2, behavior={"scaleDown": {"stabilizationWindowSeconds": 0}}))
+        await at.note(
+            metric, (await at.wait("hpa/web", f"jsonpath={{.status.observedGeneration}}={generation}")).status
+        )
+        await at.count("pods", pods)
+
+
+async def autoscaler_limits(at: Space) -> None:
+    """Its target is above the maximum, and then a user scales it to zero, where it stays."""
+    await at.apply(workload("ReplicaSet", replicas=2))
+    await at.count("pods", 2)
+    await at.apply(autoscaler("missing", maxReplicas=1))
+    await at.note("limited", (await at.wait("hpa/web", "condition=ScaledToZero=False")).status)
+    await at.client.scale("replicaset/web", 0)
+    await at.patch("hpa/web", {"spec": {"maxReplicas": 2}})
+    await at.note("disabled", (await at.wait("hpa/web", "jsonpath={.status.observedGeneration}=2")).status)
+
+
+async def storage_migration(at: Space) -> None:
+    name = "crd/things.example.com"
+    await at.client.create(versioned_definition("things"))
+    await at.wait(name, "condition=Established")
+    first = await at.client.create({"apiVersion": "example.com/v1", "kind": "Things", "metadata": {"name": "first"}})
+    await at.client.patch(name, {"spec": storing("v2")}, type="merge")
+    await at.client.create(migration_of("things"))
+    await at.wait("storageversionmigration/things", lambda item: item.status.get("resourceVersion"))
+    # Kubernetes' migrator waits until its cache has a change that is newer than the migration.
+    await at.client.create({"apiVersion": "example.com/v1", "kind": "Things", "metadata": {"name": "second"}})
+    await at.note(
+        "migration", (await at.wait("storageversionmigration/things", "condition=Running=False")).status.conditions
+    )
+    await at.note("definition", (await at.client.get(name)).status)
+    await at.note(
+        "rewritten", (await at.client.get("things/first")).metadata.resourceVersion != first.metadata.resourceVersion
+    )
+
+
 ALL: dict[str, Callable[[Space], Awaitable[None]]] = {
     scenario.__name__.replace("_", "-"): scenario
     for scenario in (
@@ -434,5 +528,7 @@ ALL: dict[str, Callable[[Space], Awaitable[None]]] = {
         daemonset, daemonset_surge, job_done, job_indexed, job_fails, job_index_fails, job_gives_up, job_late,
         job_success_policy, job_suspended, job_ttl, job_orphaned, cronjob, budget, budget_alone, quota, services,
         owners, owners_foreground, owners_orphan, owner_cycle, namespace_ends, accounts, claims, ephemeral_volume,
+        statefulset_max_unavailable, statefulset_repaired, job_changed_while_suspended, claim_unused,
+        autoscaler_zero, autoscaler_limits, storage_migration,
     )
 }  # fmt: skip

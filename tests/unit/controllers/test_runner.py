@@ -4,21 +4,24 @@ with prepared responses."""
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from collections.abc import Callable
 from datetime import datetime
 from typing import Any, cast
 
 import uvloop
+from knarr._core import View
 from knarr.client.errors import Conflict, Forbidden, NotFound
 from knarr.client.events import Recorder
 from knarr.client.http import PATCH_TYPES, HttpClient, Step, Written
 from knarr.client.protocol import Resource
-from knarr.controllers.runtime.declare import Controller, Outdated, Views
+from knarr.controllers.runtime.declare import META_PATHS, Controller, Outdated, Views
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.runner import Runner
+from knarr.controllers.runtime.sources import Source
 
 from tests.support.polling import until
 
@@ -158,3 +161,17 @@ async def test_a_long_queue_of_keys_without_writes_lets_other_tasks_run() -> Non
     assert len(done) < 100
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
+
+
+async def test_a_key_waits_until_the_view_has_its_own_write() -> None:
+    client = Client([Written("p", "u", 7)])
+    runner = runner_of(client, lambda *_: Plan([Write("create", PODS, "n", body={})]))
+    source = runner._sources[PODS] = Source(cast(HttpClient, client), PODS, View(list(META_PATHS)))
+    await runner._process_key("n/o")
+    for revision in (6, 7):
+        assert runner._defer_until_observed("n/o") and not len(runner.queue)
+        metadata = {"name": f"p{revision}", "uid": f"u{revision}", "resourceVersion": str(revision)}
+        source.view.chunk(json.dumps({"type": "ADDED", "object": {"metadata": metadata}}).encode() + b"\n")
+        source.dispatch()
+    assert len(runner.queue) == 1 and not runner._defer_until_observed("n/o")
+    runner.queue.close()

@@ -2,7 +2,7 @@
 
     missing ordinals          ->  created from the first to the last; ordered: each when all before it are available
     ordinals beyond the size  ->  deleted from the last to the first, when all of the former are available
-    pods of an old template   ->  deleted from the last down to the partition, maxUnavailable at a time, and created again
+    pods of an old template   ->  replaced from the last down to the partition, maxUnavailable at a time
 
 An ordered set does only the first of these that is needed, and waits for its effect. The former templates are in
 ControllerRevisions, and a label on each pod names its revision. Source: kubernetes

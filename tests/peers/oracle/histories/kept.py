@@ -68,14 +68,6 @@ def _counts_quota_exactly(history: History, knarr: State) -> bool:
     return is_exceeded or (pods(kubernetes) == pods(knarr) > int(kubernetes[used]))
 
 
-def _completes_on_delete(history: History, knarr: State) -> bool:
-    def is_complete(state: State) -> bool:
-        return state["StatefulSet web status currentRevision"] == state["StatefulSet web status updateRevision"]
-
-    is_on_delete = _setting(history, "updateStrategy")["type"] == "OnDelete"
-    return is_on_delete and is_complete(knarr) and not is_complete(history.states[-1])
-
-
 def _keeps_more_available(history: History, knarr: State) -> bool:
     available, kubernetes = "Deployment web status availableReplicas", history.states[-1]
     is_scaled = history.states[-2].get("Deployment web spec replicas") != knarr.get("Deployment web spec replicas")
@@ -135,11 +127,6 @@ FINAL = (
         "A quota's usage is exact. Kubernetes can miss a pod that is created while it counts, and then admit more.",
         "ResourceQuota *|Deployment *|ReplicaSet *|StatefulSet *|Job *|Pod *|PodDisruptionBudget *",
         _counts_quota_exactly,
-    ),
-    Kept(
-        "With OnDelete, a StatefulSet's current revision follows once all pods are updated, as in Kubernetes 1.37.",
-        "StatefulSet web status current*|ControllerRevision *",
-        _completes_on_delete,
     ),
     Kept(
         "Scaling during a rollout keeps the minimum of available pods. Kubernetes may give their places to others.",

@@ -233,7 +233,8 @@ class StatefulSet(Workload):
     def strategy(self) -> Object:
         if self.chance(0.2):
             return {"type": "OnDelete", "rollingUpdate": None}
-        return {"type": "RollingUpdate", "rollingUpdate": {"partition": self.one(0, 0, 0, 1, 2)}}
+        limits = {"partition": self.one(0, 0, 0, 1, 2), "maxUnavailable": self.one(1, 1, 2, "70%")}
+        return {"type": "RollingUpdate", "rollingUpdate": limits}
 
     def retention(self) -> Object:
         return {key: self.one("Retain", "Delete") for key in ("whenScaled", "whenDeleted")}
