@@ -333,11 +333,12 @@ def test_policies_and_webhooks_see_each_others_changes(target: Target, configure
         trace = request["object"]["data"].get("trace", "")
         return change({"op": "add", "path": "/data/trace", "value": f"{trace} webhook"})(request)
 
-    for name, reinvocation in (("again", "IfNeeded"), ("once", "Never")):
-        mutate(name, "configmaps", "/data/trace", f"object.data.trace + ' {name}'", reinvocation)
+    mutate("again", "configmaps", "/data/trace", "object.data.trace + ' policy'", "IfNeeded")
+    mutate("once", "configmaps", "/data/once", "object.data.once + ' policy'")
     rules = [EVERYTHING | {"operations": ["CREATE"], "resources": ["configmaps"]}]
     configure("Mutating", ("/append", append, {"reinvocationPolicy": "IfNeeded", "rules": rules}))
-    assert create(target, trace="start").json()["data"]["trace"] == "start again once webhook again webhook"
+    data = create(target, trace="start", once="start").json()["data"]
+    assert data == {"trace": "start policy webhook policy webhook", "once": "start policy"}
 
 
 @pytest.mark.usefixtures("configure")

@@ -52,18 +52,18 @@ fn broken_rules_are_reported_at_their_fields() {
         (
             value!({"min": 1, "max": 2, "name": "a"}),
             Some(value!({"min": 1, "max": 2, "name": "b"})),
-            vec!["spec.name: Invalid value: \"string\": is immutable"],
+            vec!["spec.name: Invalid value: \"a\": is immutable"],
         ),
         // Items belong together by their keys, not by their places.
         (
             value!({"min": 1, "max": 2, "ports": [port("b", 2), port("a", 4)]}),
             Some(value!({"min": 1, "max": 2, "ports": [port("a", 4), port("b", 4)]})),
-            vec!["spec.ports[0].port: Invalid value: \"integer\": cannot shrink"],
+            vec!["spec.ports[0].port: Invalid value: 2: cannot shrink"],
         ),
         (
             value!({"min": 1, "max": 2, "labels": {"x": "bad", "y": "good"}}),
             None,
-            vec!["spec.labels[x]: Invalid value: \"string\": is bad"],
+            vec!["spec.labels[x]: Invalid value: \"bad\": is bad"],
         ),
     ];
     for (spec, old, expected) in table {
@@ -76,9 +76,9 @@ fn what_was_broken_before_is_only_a_warning() {
     let old = value!({"min": 1, "max": 2, "labels": {"x": "bad"}});
     let (errors, warnings) = check(value!({"min": 1, "max": 3, "labels": {"x": "bad"}}), Some(old.clone()));
     assert_eq!(errors, Vec::<String>::new());
-    assert_eq!(warnings, ["spec.labels[x]: Invalid value: \"string\": is bad"]);
+    assert_eq!(warnings, ["spec.labels[x]: Invalid value: \"bad\": is bad"]);
     let (errors, _) = check(value!({"min": 1, "max": 3, "labels": {"y": "bad"}}), Some(old));
-    assert_eq!(errors, ["spec.labels[y]: Invalid value: \"string\": is bad"]);
+    assert_eq!(errors, ["spec.labels[y]: Invalid value: \"bad\": is bad"]);
 }
 
 #[test]
