@@ -19,8 +19,8 @@ pub fn class(spec: &Value) -> &'static str {
     for holder in holders {
         for name in ["cpu", "memory"] {
             let given = |which: &str| Quantity::parse(holder.str_at(&["resources", which, name])).ok();
-            let limit = given("limits").filter(|limit| limit.as_milli() > 0);
-            let request = given("requests").or(limit).filter(|request| request.as_milli() > 0);
+            let limit = given("limits").filter(|limit| limit.as_milli() != 0);
+            let request = given("requests").or(limit).filter(|request| request.as_milli() != 0);
             used |= limit.is_some() || request.is_some();
             guaranteed &= limit.is_some() && request == limit;
         }
