@@ -107,6 +107,7 @@ class Slice:
     family: int
     ports: tuple[tuple[str, str, int], ...] = ()  # name, protocol and number
     endpoints: tuple[Endpoint, ...] = ()
+    headless: bool = False  # it has the headless label, so only DNS uses it
     numbers: dict[tuple[str, str], int] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -131,13 +132,13 @@ class Backends:
         """(endpoint, port number) for a Service's port, each address once, in a stable order."""
         found: dict[tuple[str, int], Endpoint] = {}
         for each in self.slices.values():
-            if each.family != family:
+            if each.family != family or each.headless:
                 continue
             number = each.numbers.get((port.name, port.protocol))
             if not number:
                 continue
             for endpoint in each.endpoints:
-                if endpoint.local or (endpoint.address, number) not in found:
+                if not endpoint.terminating or (endpoint.address, number) not in found:
                     found[endpoint.address, number] = endpoint
         return [(endpoint, number) for (_, number), endpoint in sorted(found.items())]
 
@@ -174,7 +175,7 @@ def parse_service(item: Object, warn: Warn = ignore_warning) -> Service:
         internal_local=spec.get("internalTrafficPolicy") == "Local",
         external_local=local,
         publish_not_ready=bool(spec.get("publishNotReadyAddresses")),
-        proxied=PROXY_NAME_LABEL not in labels and HEADLESS_LABEL not in labels,
+        proxied=PROXY_NAME_LABEL not in labels,
         balanced=balanced,
         sources=tuple(map(str, parse_each(parse_network, sources, warn))),
         guarded=balancers if sources else (),  # If no range is valid, all clients are blocked.
@@ -252,7 +253,8 @@ def parse_slice(item: Object, node: str, warn: Warn = ignore_warning) -> Slice:
             # Use only the first address: the API does not define the meaning of the others.
             for address in parse_each(address_of, (each.get("addresses") or [])[:1], warn)
         ]
-    return Slice(meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints))
+    headless = HEADLESS_LABEL in (meta.get("labels") or {})
+    return Slice(meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints), headless)
 
 
 def usable_endpoints(candidates: list[tuple[Endpoint, int]], local: bool, zone: str = "") -> list[tuple[Endpoint, int]]:

@@ -136,6 +136,8 @@ def written() -> list[Case]:
             }.items()
         ),
         Case("labelled-headless", [near], balancer, labels={"service.kubernetes.io/headless": ""}),
+        Case("address-reused", [near, endpoint("near-1", ENDED)], local),
+        Case("address-reused-far", [endpoint("far-1", ENDED), far], balancer),
     ]
 
 

@@ -40,8 +40,12 @@ KEPT: dict[str, Callable[[Difference], bool]] = {
     "Source ranges do not lock the node out of its own load balancers.": lambda d: (
         d.has("loadBalancerSourceRanges") and d.what == "connect node to load balancer" and d.kubernetes == [DROPPED]
     ),
-    "UDP flows also leave the last endpoint, whose address another pod may get.": lambda d: (
-        d.case is not None and d.case.later == [] and d.what.startswith("continue") and d.knarr == [REJECTED]
+    "UDP flows to a node port also leave the last endpoint, whose address another pod may get.": lambda d: (
+        d.case is not None
+        and d.case.later == []
+        and d.what.startswith("continue")
+        and d.what.endswith("node port")
+        and d.knarr == [REJECTED]
     ),
     "There is one address family, so health is not listed by family.": lambda d: (
         d.what.startswith("health check /") and _without_families(d)

@@ -27,7 +27,7 @@ HINT = "install kmod and the kernel's modules, run `modprobe br_netfilter`, and 
 SYSCTL_DIR = Path("/proc/sys")
 CONNECTION_USAGE = [SYSCTL_DIR / f"net/netfilter/nf_conntrack_{name}" for name in ("count", "max")]
 # The defaults of kube-proxy.
-CONNECTIONS_PER_CPU, CONNECTIONS_MIN = 32768, 131072
+CONNECTIONS_PER_CPU, CONNECTIONS_MIN, CONNECTIONS_MAX = 32768, 131072, 1048576
 
 
 def configure() -> None:
@@ -65,7 +65,7 @@ def connection_usage() -> tuple[int, int]:
 def raise_connection_limit() -> None:
     """Raise nf_conntrack_max, whose default can be as low as 8,192. A higher setting is kept."""
     path = sysctl_path("net.netfilter.nf_conntrack_max")
-    desired = max(CONNECTIONS_PER_CPU * (os.cpu_count() or 1), CONNECTIONS_MIN)
+    desired = min(max(CONNECTIONS_PER_CPU * (os.cpu_count() or 1), CONNECTIONS_MIN), CONNECTIONS_MAX)
     try:
         if 0 < int(path.read_text()) < desired:
             path.write_text(str(desired))

@@ -45,7 +45,7 @@ def is_node_eligible(node: Mapping[str, Any]) -> bool:
 
 def count_local_endpoints(backends: Backends) -> int:
     """How many ready endpoints are on this node."""
-    slices = backends.slices.values()
+    slices = [part for part in backends.slices.values() if not part.headless]
     return len({each.address for part in slices for each in part.endpoints if each.local and each.ready})
 
 
