@@ -256,7 +256,8 @@ async def _running_causes(container: Container, running: Object, last: Object | 
     works = status.get("ready") and not container.is_init
     if last and has_restarted_recently(status, inquiry.now) and (last["exitCode"] or not container.is_init):
         ran_briefly = seconds_or_zero(last.get("finishedAt")) - seconds_or_zero(last.get("startedAt")) < RECENT_SECONDS
-        if ran_briefly and status["restartCount"] >= _CRASH_LOOP_RESTARTS:
+        has_times = last.get("reason") != "RestartingAllContainers"
+        if has_times and ran_briefly and status["restartCount"] >= _CRASH_LOOP_RESTARTS:
             return [await _termination_cause(container, last, "error")]
         causes = [await _termination_cause(container, last, "warning")]
     else:

@@ -127,7 +127,10 @@ def has_restarted_recently(status: Object, now: float) -> bool:
     """Whether a container status shows a recent restart."""
     if not status.get("restartCount"):
         return False
-    return now - seconds_or_zero(at(status, "lastState", "terminated", "finishedAt")) < RECENT_SECONDS
+    last = at(status, "lastState", "terminated") or {}
+    if last.get("reason") == "RestartingAllContainers":  # This state has no times.
+        return now - seconds_or_zero(at(status, "state", "running", "startedAt")) < RECENT_SECONDS
+    return now - seconds_or_zero(last.get("finishedAt")) < RECENT_SECONDS
 
 
 def claims_of(pod: Object) -> Iterator[str]:

@@ -90,6 +90,8 @@ class Driver:
                 await self.create(step.argument)
             case "ConfigMap" | "Secret":
                 await self.client.patch(resource(step.action), name, step.argument, NAMESPACE)
+            case "label-node":
+                await self.client.patch(resource("Node"), NODE, {"metadata": {"labels": step.argument}})
             case "kill-sandbox":
                 for sandbox in await self.runtime.sandboxes({POD_UID: self.pods[name]["metadata"]["uid"]}):
                     os.kill((await sandbox_info(self.runtime, sandbox.id))["pid"], signal.SIGKILL)

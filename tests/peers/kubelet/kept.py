@@ -11,6 +11,8 @@ from knarr.kits.text.quantity import milli_value, quantity, whole_value
 
 from tests.peers.kubelet.cases import all_cases
 
+MEMORY_UNLIMITED = 2**63 - 4096
+
 
 class Kept(NamedTuple):
     """paths, cases: shell patterns, separated by `|`. when(kubelet's value, knarr's value): limits it further."""
@@ -49,6 +51,20 @@ def _same_quantity(kubelet: str | None, knarr: str | None) -> bool:
         return False
     rounded = whole_value if quantity(kubelet) > 1 << 20 else milli_value
     return rounded(quantity(kubelet)) == rounded(quantity(knarr))
+
+
+def _read_from_cgroup(kubelet: Any, knarr: Any) -> bool:
+    """Whether kubelet has the same totals as a cgroup v1 shows them: CPU and memory only, rounded, without a CPU value
+    that is not enforced, and always with a memory limit."""
+    if kubelet is None or knarr is None or "memory" not in kubelet.get("limits", {}):
+        return False
+    theirs, ours = (
+        {f"{part}.{name}": text for part, amounts in side.items() for name, text in amounts.items()}
+        for side in (kubelet, knarr)
+    )
+    in_pages = whole_value(quantity(ours.get("limits.memory", "0"))) // 4096 * 4096
+    is_same_limit = quantity(theirs.pop("limits.memory")) in (in_pages, MEMORY_UNLIMITED)
+    return is_same_limit and all(_same_quantity(text, ours.get(key)) for key, text in theirs.items())
 
 
 def _usual(conditions: list[str]) -> list[str]:
@@ -164,10 +180,15 @@ WITHOUT_EFFECT = (
 # What kubelet reports here depends on the order of its own loops, and can change from run to run.
 ACCIDENTS_OF_KUBELET = (
     Kept(
-        "kubelet loses the last state when it removes the earlier container's record.",
-        "status *Statuses * lastState terminated",
-        _only_knarr,
-        "delete-after-restart|status-retry-succeeds|init-retried|crash-loop|change-sandbox-lost",
+        "kubelet reports a pod's totals as knarr does, until a later sync reads them back from the cgroup.",
+        "status resources",
+        _read_from_cgroup,
+    ),
+    Kept(
+        "When it reads them back, it keeps the old CPU limit if the cgroup has none, and forgets the memory overhead.",
+        "status resources limits *|status resources requests memory",
+        lambda *values: values in (("200m", "300m"), (f"{MEMORY_UNLIMITED >> 10}Ki", "64Mi"), ("80Mi", "89Mi")),
+        "crash-resized-sidecar|resize-pod-only",
     ),
     Kept(
         "kubelet fails a pod that is deleted before it ran, but does not compute its conditions again.",
@@ -227,12 +248,6 @@ VISIBLE = (
         "knarr says at once why it waits for a claim, and when seLinuxOptions have no effect.",
         "events Warning FailedMount * it is not bound*|events Warning SELinuxDisabled *",
         _only_knarr,
-    ),
-    Kept(
-        "A container's status has only its own limits. kubelet adds the pod's if the container has some other limit.",
-        "status *Statuses * resources limits memory",
-        lambda kubelet, knarr: (kubelet, knarr) == ("1Gi", None),
-        "generated-*",
     ),
     Kept("knarr does not manage huge pages.", "* resources hugepage_limits", _only_kubelet),
     Kept(

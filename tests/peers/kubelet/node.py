@@ -137,6 +137,7 @@ def _start_kubelet(endpoint: str, log: Path) -> None:
         "evictionHard": EVICTION,
         "enableServer": False,
         "healthzPort": 0,
+        "failCgroupV1": False,
         "failSwapOn": False,
         "makeIPTablesUtilChains": False,
         # These only make it faster.

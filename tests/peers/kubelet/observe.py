@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.agent.host.cgroups import Cgroups
+from knarr.agent.pods.observed import reported_statuses
 from knarr.agent.pods.podspec import POD_UID, log_dir_name
 from knarr.agent.runtime._cri import cri_pb2 as pb
 from knarr.agent.runtime.cri import CriRuntime
@@ -62,6 +63,9 @@ async def observe(runtime: CriRuntime, pod: dict[str, Any], names: dict[str, str
     containers = sorted(await runtime.containers(selector), key=lambda container: container.attempt)
     names |= {sandbox.id: f"sandbox-{sandbox.attempt}" for sandbox in sandboxes}
     names |= {container.id: f"{container.name}-{container.attempt}" for container in containers}
+    for entry in reported_statuses(pod["status"]):  # The record of the previous run may be gone already.
+        if last := entry["lastState"].get("terminated", {}).get("containerID"):
+            names.setdefault(last.partition("://")[2], f"{entry['name']}-{entry['restartCount'] - 1}")
     result: dict[str, Any] = {"containers": {}, "runtime": {"containers": []}}
     result["runtime"]["sandboxes"] = [{"id": s.id, "attempt": s.attempt, "ready": s.ready} for s in sandboxes]
     if sandboxes:

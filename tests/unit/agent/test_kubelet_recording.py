@@ -23,7 +23,7 @@ from knarr.agent.pods.env import Sources
 from knarr.agent.pods.observed import Failure, ObservedState, ProbeState, Rejection
 from knarr.agent.pods.podspec import NodeFacts, every_container
 from knarr.agent.pods.resources import container_limits, pod_limits
-from knarr.agent.pods.status import RESIZE_CONDITIONS, Host, is_node_owned, pod_status
+from knarr.agent.pods.status import RESIZE_CONDITIONS, RESTARTING_ALL, Host, is_node_owned, pod_status
 from knarr.agent.pools import Pools
 from knarr.agent.runtime import Container, ContainerState, Image, Sandbox
 from knarr.agent.runtime.cri import container_config, sandbox_config
@@ -46,6 +46,7 @@ from tests.peers.kubelet.cases.base import (
     TIME,
 )
 from tests.peers.kubelet.compare import comparable_status, differences, digest, recorded
+from tests.peers.kubelet.kept import MEMORY_UNLIMITED
 from tests.peers.kubelet.observe import comparable_request, files, with_constants
 
 API_SERVICE = {
@@ -55,7 +56,6 @@ API_SERVICE = {
 API_AUDIENCE = "https://kubernetes.default.svc.cluster.local"
 ROOT_CA = {"data": {"ca.crt": "-----BEGIN CERTIFICATE"}}
 STATUS_FIELDS = ("initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses")
-MEMORY_UNLIMITED = 2**63 - 4096
 
 
 def observations():
@@ -95,6 +95,8 @@ class RecordingRuntime(HollowRuntime):
 
     async def create_container(self, sandbox_id, spec, sandbox):
         self.specs[spec.name] = spec
+        if content := dict(spec.env).get("ENV_FILE"):  # what this container's script does
+            Path(spec.mounts[0].host_path, "env").write_text(content)
         return await super().create_container(sandbox_id, spec, sandbox)
 
 
@@ -102,6 +104,8 @@ def as_json(value):
     """A message as Go encodes it: numbers for enums, and no fields that have their default."""
     if isinstance(value, Message):
         return {field.name: as_json(each) for field, each in value.ListFields()}
+    if isinstance(value, bytes):  # containerd reads it as a string
+        return value.decode(errors="replace")
     if isinstance(value, str | int):
         return value
     return dict(value) if hasattr(value, "items") else [as_json(each) for each in value]
@@ -230,7 +234,7 @@ async def start(name, directory, kernel):
             await starter.start(pod, container, sandbox, restarts, restarts, facts, lambda *_: None)
         except StartFailed as failed:
             path = f"status containerStatuses {container['name']} state waiting"
-            yield path, waiting, {"reason": failed.reason, "message": failed.message}
+            yield path, constant(waiting), constant({"reason": failed.reason, "message": failed.message})
     for container_name, spec in runtime.specs.items():
         path, kubelet = f"containers {container_name}", expected["containers"][container_name]
         yield f"{path} request", kubelet["request"], constant(comparable_request(as_json(container_config(spec))))
@@ -265,10 +269,13 @@ def test_cgroups_have_kubelets_values_also_after_a_resize():
     found, count = [], 0
     for name, observation, _ in observations():
         pod = resize.with_allocated_resources(observation["pod"], resize.allocated_resources(observation["pod"]))
+        is_resized = any("ResizeCompleted" in event for event in observation["events"])
         groups = {"cgroup": (observation, pod_limits(pod))}
         for container in every_container(pod):
             kubelet = observation.get("containers", {}).get(container["name"], {})
-            groups[f"containers {container['name']} cgroup"] = kubelet, container_limits(pod, container, 1 << 30)
+            is_updated = is_resized and not entries(pod["status"])[container["name"]]["restartCount"]
+            spec = resize.for_update(container) if is_updated else container
+            groups[f"containers {container['name']} cgroup"] = kubelet, container_limits(pod, spec, 1 << 30)
         for path, (kubelet, limits) in groups.items():
             if "cgroup" in kubelet:
                 actual, count = cgroup_values(limits), count + 1
@@ -281,7 +288,7 @@ def test_cgroups_have_kubelets_values_also_after_a_resize():
 # Statuses and decisions
 
 
-def observed_of(observation):
+def observed_of(observation, pod):
     """The runtime's records, and what else a worker would know: results of probes, messages and failed starts."""
     status = observation["pod"]["status"]
     known, now = entries(status), int(seconds_or_zero(TIME) * 1e9)
@@ -298,10 +305,23 @@ def observed_of(observation):
             created_at=now,
             started_at=now * record["started"],
             finished_at=now * (record["state"] == "exited"),
-            message=next((end.get("message", "") for end in ends if end["containerID"].endswith(record["id"])), ""),
+            message=next(
+                (end.get("message", "") for end in ends if end.get("containerID", "").endswith(record["id"])), ""
+            ),
         )
         containers[container.name] = (container, *containers.get(container.name, ()))
         probes[container.id] = ProbeState(entry.get("started", True), entry["ready"])
+    superseded = set()
+    for name, entry in known.items():  # kubelet removes these records, and the agent keeps them
+        last, runs = entry["lastState"].get("terminated"), containers.get(name, ())
+        if last and len(runs) == 1 and runs[0].attempt and "waiting" not in entry["state"]:
+            ended = {"state": ContainerState.EXITED, "exit_code": last["exitCode"], "reason": last["reason"]}
+            attempt = runs[0].attempt - 1
+            containers[name] += (replace(runs[0], id=f"{name}-{attempt}", attempt=attempt, finished_at=now, **ended),)
+            if last["reason"] == RESTARTING_ALL["reason"]:
+                superseded.add(containers[name][1].id)
+    resizing = tuple(each for each in status.get("conditions", ()) if each["type"] in RESIZE_CONDITIONS)
+    specs = {each["name"]: each for each in every_container(pod)}
     waiting = {name: entry["state"]["waiting"] for name, entry in known.items() if "waiting" in entry["state"]}
     sandboxes = [
         Sandbox(each["id"], "", NAMESPACE, "UID", each["attempt"], each["ready"], now, (POD_IP,))
@@ -320,7 +340,10 @@ def observed_of(observation):
         rejection=Rejection(status["reason"], status["message"]) if "reason" in status else None,
         volumes_failed=not sandboxes and not has_ended,
         cleaned=has_ended,
-        resize=tuple(each for each in status.get("conditions", ()) if each["type"] in RESIZE_CONDITIONS),
+        superseded=frozenset(superseded),
+        resources={runs[0].id: resize.effective_resources(pod, specs[name]) for name, runs in containers.items()},
+        totals=resize.status_totals(pod if resizing else observation["pod"]),
+        resize=resizing,
     )
 
 
@@ -329,11 +352,12 @@ def test_the_runtimes_state_gives_kubelets_status_and_no_further_action():
     for name, observation, before in observations():
         if "runtime" not in observation:
             continue
-        expected, observed = observation["pod"]["status"], observed_of(observation)
+        expected = observation["pod"]["status"]
         foreign = [each for each in expected.get("conditions", ()) if not is_node_owned(each)]
         own = [each for each in before.get("conditions", ()) if is_node_owned(each)]
         pod = resize.with_allocated_resources(observation["pod"], resize.allocated_resources(observation["pod"]))
         pod = pod | {"status": before | {"conditions": [*own, *foreign]}}
+        observed = observed_of(observation, pod)
         status = pod_status(pod, observed, Host((NODE_IP,)), seconds_or_zero(TIME))
         found += (
             f"{name}: {each}" for each in differences(name, "status", *map(comparable_status, (expected, status)))

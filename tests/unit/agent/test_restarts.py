@@ -61,6 +61,11 @@ def test_a_restart_of_the_whole_pod_goes_on_from_each_stage():
     assert outcome(subject, failed) == (["StopSandbox"], "Failed", False)
 
 
+def test_a_container_that_may_restart_gets_a_new_sandbox_whatever_the_pods_policy():
+    observed = seen(ran("c", EXITED, 137), boxes=(box(ready=False),))
+    assert outcome(with_rules(pod(policy="Never"), policy="OnFailure"), observed)[0] == ["CreateSandbox"]
+
+
 def test_stopping_the_sidecars_does_not_revive_a_finished_pod():
     sidecars = tuple(init(name, True, restartPolicyRules=[rule(ALL, "NotIn", 0)]) for name in "st")
     observed = seen(ran("s"), ran("t", EXITED, 143), ran("c", EXITED))

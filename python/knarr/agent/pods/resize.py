@@ -193,6 +193,12 @@ def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None
     return whole_value(new) if (new < old or not old) and not needs_restart(container, applied) else 0
 
 
+def for_update(container: Mapping[str, Any]) -> Mapping[str, Any]:
+    """The spec for an update in place. A missing CPU request counts as 0 here, but as the limit at a start."""
+    resources = container.get("resources") or {}
+    return {**container, "resources": {**resources, "requests": {"cpu": "0", **(resources.get("requests") or {})}}}
+
+
 def max_limits(one: Limits, other: Limits) -> Limits:
     """Return the larger of each limit, which keeps the pod's cgroup above its containers during a resize."""
 

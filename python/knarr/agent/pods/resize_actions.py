@@ -143,7 +143,7 @@ class Resizer:
             if resize.needs_restart(spec, before[spec["name"]]):
                 self._restart(container, f"Container {spec['name']} resize requires restart")
                 continue
-            limits = container_limits(pod, spec, facts.memory_capacity, facts.unified)
+            limits = container_limits(pod, resize.for_update(spec), facts.memory_capacity, facts.unified)
             await shared.runtime.update_container(container.id, limits)
             self.applied[container.id] = spec["resources"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from tests.peers.kubelet.cases.base import Case, Step, api_object, case, container, init, resources, sidecar
+from tests.peers.kubelet.cases.base import Case, Step, api_object, case, container, encoded, init, resources, sidecar
 
 CONFIG_ERROR = "waiting:CreateContainerConfigError"
 METADATA = {"labels": {"app": "demo", "a.b/c": "d"}, "annotations": {"note": 'two\nlines "quoted" é', "empty": ""}}
@@ -82,7 +82,32 @@ NETWORKS: dict[str, dict[str, Any]] = {
 }
 
 
+ENV_FILE = "# note\n A='one $(B)' # note\nB='two\nlines'\nA='again'\nEMPTY=''\nBLANK= 'x'\n"
+
+
+def _env_files() -> Iterator[Case]:
+    def key(name: str, path: str = "env", **more: Any) -> dict[str, Any]:
+        return source(name, "fileKeyRef", volumeName="v0", path=path, key=name, **more)
+
+    optional = [key(name, optional=True) for name in ("EMPTY", "BLANK", "NONE")]
+    for name, content, variables, until in (
+        ("values", ENV_FILE, [key("A"), key("B"), *optional, value("C", "$(A)!")], "ready"),
+        ("empty-value", ENV_FILE, [key("EMPTY")], CONFIG_ERROR),
+        ("missing", ENV_FILE, [key("A", "none", optional=True)], CONFIG_ERROR),
+        ("unquoted", "A=1", [key("A")], CONFIG_ERROR),
+    ):
+        mounts = [{"name": "v0", "mountPath": "/v0"}]
+        writer = container(
+            "init", 'printf %s "$ENV_FILE" >/v0/env', env=[value("ENV_FILE", content)], volumeMounts=mounts
+        )
+        spec = {"initContainers": [writer], "volumes": [{"name": "v0", "emptyDir": {}}]}
+        yield case(f"env-file-{name}", container(env=variables), until=until, **spec)
+
+
 def cases() -> Iterator[Case]:
+    yield from _env_files()
+    binary = api_object("Secret", "binary", data=encoded(A=b"a\xffb"))
+    yield case("env-binary", container(envFrom=[{"secretRef": {"name": "binary"}}]), objects=(binary,))
     yield case("env-literals", container(env=LITERALS))
     yield case("env-fields", container(env=FIELD_REFS), metadata=METADATA, serviceAccountName="robot")
     yield case("env-fields-host-network", container(env=FIELD_REFS), hostNetwork=True)
@@ -122,6 +147,8 @@ def cases() -> Iterator[Case]:
     yield case("image-invalid-name", container(image="Not/Valid::1"), until="waiting:InvalidImageName")
     for name, spec in NETWORKS.items():
         yield case(f"network-{name}", **spec)
+    yield case("network-override", hostnameOverride="any.example", hostname="h", subdomain="sub")
+    yield case("network-long-override", hostnameOverride="h" * 62 + ".x")
     yield case("network-name-that-is-too-long-for-a-host-so-it-is-cut-at-dash--63.and.more")
     yield case(
         "network-long-fqdn",

@@ -82,8 +82,32 @@ def _resizes(main: dict[str, Any]) -> Iterator[Case]:
         "resize-restarts", restarting, then=(_resize(f"{done} restarts:1", main=resources("", "/96Mi")),), **patient
     )
     yield case("resize-needs-no-restart", restarting, then=(_resize(done, main=resources("", "300m/")),))
-    too_much = _resize("ready condition:PodResizePending", main=resources("900/", "900/"))
-    yield case("resize-infeasible", main, then=(too_much, _resize(done, main=resources("30m/", "300m/"))))
+    # A lack of room would defer it too, but the message would depend on the other cases.
+    term = {"matchExpressions": [{"key": "defer", "operator": "DoesNotExist"}]}
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}}
+    steps = (
+        Step("ready", "label-node", {"defer": "yes"}),
+        _resize("ready condition:PodResizePending", main=resources("30m/", "300m/")),
+        _resize("ready", main=SMALL),
+    )
+    yield case("resize-deferred", main, affinity=affinity, then=steps)
+    step = _resize("running:init event:ResizeCompleted", "initContainers", init=resources("30m/", "300m/96Mi"))
+    yield case(
+        "resize-init", main, initContainers=[container("init", resources=SMALL)], until="running:init", then=(step,)
+    )
+    shared = resources("40m/64Mi", "300m/128Mi")
+    up, down = (
+        {"spec": {"resources": resources(*size)}} for size in (("50m/80Mi", "400m/160Mi"), ("30m/", "250m/96Mi"))
+    )
+    inheriting = container("b"), container("c", resources=resources("5m/", "200m/"))
+    for name, change in (("up", up), ("down", down)):
+        yield case(f"resize-pod-{name}", main, *inheriting, resources=shared, then=(Step(done, "resize", change),))
+    yield case("resize-pod-only", main, resources=shared, runtimeClassName="heavy", then=(Step(done, "resize", up),))
+    yield case("resize-pod-added", main, then=(Step(done, "resize", up),))
+    step = Step(f"{done} restarts:1", "resize", up)
+    yield case(
+        "resize-pod-restarts", container(script=SERVE, resizePolicy=policy), resources=shared, then=(step,), **patient
+    )
     volumes = [
         {
             "name": "v0",

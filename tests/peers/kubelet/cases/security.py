@@ -41,6 +41,8 @@ def cases() -> Iterator[Case]:
     for name, context in PODS.items():
         yield case(f"security-pod-{name}", securityContext=context)
     yield case("security-pod-group", securityContext={"runAsGroup": 4000}, until="settled")
+    tcp = [{"name": f"net.ipv4.tcp_{name}", "value": "0"} for name in ("slow_start_after_idle", "notsent_lowat")]
+    yield case("security-sysctl-tcp", securityContext={"sysctls": tcp})
     yield case(
         "security-sysctl-slashes", securityContext={"sysctls": [{"name": "net/ipv4/tcp_syncookies", "value": "0"}]}
     )
