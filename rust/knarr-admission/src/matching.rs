@@ -102,6 +102,21 @@ pub(crate) fn is_from_manifest(object: &Value) -> bool {
     object.str_at(&["metadata", "uid"]).is_empty()
 }
 
+/// Whether a resource is a token or access review. The cluster depends on those, so webhooks and policies skip them.
+pub(crate) fn is_review(group: &str, plural: &str) -> bool {
+    match group {
+        "authentication.k8s.io" => matches!(plural, "selfsubjectreviews" | "tokenreviews"),
+        "authorization.k8s.io" => matches!(
+            plural,
+            "localsubjectaccessreviews"
+                | "selfsubjectaccessreviews"
+                | "selfsubjectrulesreviews"
+                | "subjectaccessreviews"
+        ),
+        _ => false,
+    }
+}
+
 impl Matcher {
     /// Compiles a webhook's rules and selectors.
     pub fn from_webhook(webhook: &Value) -> Self {

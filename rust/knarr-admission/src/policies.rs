@@ -5,12 +5,12 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use knarr_schema::admission::{Denial, is_review, not_found};
+use knarr_schema::admission::{Denial, not_found};
 use knarr_value::selector::LabelSelector;
 use knarr_value::{Value, quote, value};
 
 use crate::attributes::{Attributes, Cluster, Kind};
-use crate::matching::{GROUP, MatchError, MatchedVersion, Matcher, is_from_manifest};
+use crate::matching::{GROUP, MatchError, MatchedVersion, Matcher, is_from_manifest, is_review};
 use crate::policy::{Failure, Findings, Policy};
 use crate::variables::{NULL, RequestVariables, read_namespace_object};
 
@@ -226,8 +226,8 @@ struct Evaluation<'a> {
     policy: &'a Policy,
     request: &'a Attributes<'a>,
     cluster: &'a dyn Cluster,
-    /// The value of `namespaceObject`; None if the namespace does not exist.
-    namespace_object: &'a OnceCell<Option<Value>>,
+    /// The value of `namespaceObject`.
+    namespace_object: &'a OnceCell<Result<Value, Box<Denial>>>,
     outcome: &'a mut PolicyOutcome,
     /// Audit annotations: each key with the distinct values from all bindings.
     annotations: Vec<(String, Vec<String>)>,
@@ -270,7 +270,7 @@ impl<'a> Evaluation<'a> {
 
     fn namespace(&self) -> Result<&'a Value, Box<Denial>> {
         let found = self.namespace_object.get_or_init(|| read_namespace_object(self.request, self.cluster));
-        found.as_ref().ok_or_else(|| Box::new(not_found("namespaces", self.request.namespace)))
+        found.as_ref().map_err(Clone::clone)
     }
 
     fn apply_findings(&mut self, binding: &Binding, findings: Findings) {

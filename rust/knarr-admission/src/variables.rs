@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use knarr_base::User;
 use knarr_cel::activation::Inputs;
 use knarr_cel::{AccessAttributes, Decision};
+use knarr_schema::admission::{Denial, not_found};
 use knarr_value::selector::FieldSelector;
 use knarr_value::{Map, Str, Value, value};
 
@@ -108,12 +109,13 @@ pub fn request_fields(uid: &str, request: &Attributes<'_>, kind: &Kind, resource
     fields
 }
 
-/// Reads `namespaceObject`, which is null for cluster-scoped objects, including Namespaces. None if it does not exist.
-pub fn read_namespace_object(request: &Attributes<'_>, cluster: &dyn Cluster) -> Option<Value> {
+/// Reads `namespaceObject`, which is null for cluster-scoped objects, including Namespaces. Fails if it is missing.
+pub fn read_namespace_object(request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<Value, Box<Denial>> {
     if request.namespace.is_empty() || (request.kind.group.is_empty() && request.kind.kind == "Namespace") {
-        return Some(Value::Null);
+        return Ok(Value::Null);
     }
-    cluster.read("", "namespaces", "", request.namespace).map(|stored| namespace_object(&stored))
+    let stored = cluster.read("", "namespaces", "", request.namespace);
+    stored.map(|stored| namespace_object(&stored)).ok_or_else(|| Box::new(not_found("namespaces", request.namespace)))
 }
 
 /// `namespaceObject`, from the stored Namespace.

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use knarr_schema::admission::{Denial, is_review, not_found};
+use knarr_schema::admission::{Denial, not_found};
 use knarr_value::{Value, json, quote, value};
 
 use crate::attributes::{Attributes, Cluster};
 use crate::conditions::Conditions;
-use crate::matching::{GROUP, MatchError, MatchedVersion, Matcher};
+use crate::matching::{GROUP, MatchError, MatchedVersion, Matcher, is_review};
 use crate::variables::request_fields;
 
 /// The address of a webhook and the CAs that verify it.

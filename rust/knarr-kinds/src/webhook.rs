@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use knarr_cel::url;
-use knarr_schema::admission::is_review;
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
@@ -46,18 +45,20 @@ fn string_list<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
 
 /// Warns about a rule that names token or access reviews, which no webhook gets.
 fn warn_about_reviews(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
-    let (mut groups, resources) = (string_list(scope.value, "apiGroups"), string_list(scope.value, "resources"));
-    let mut seen = BTreeSet::new();
-    groups.retain(|group| {
-        matches!(*group, "authentication.k8s.io" | "authorization.k8s.io") && seen.insert((*group, ""))
-    });
-    for group in groups {
-        for resource in &resources {
-            if is_review(group, resource) && seen.insert((group, *resource)) {
-                let detail =
-                    format!("{resource}.{group} is excluded from admission webhooks; this rule will have no effect");
-                warnings.push(FieldError::forbidden(scope.path.text(), detail));
-            }
+    let (groups, mut seen) = (string_list(scope.value, "apiGroups"), BTreeSet::new());
+    for resource in string_list(scope.value, "resources") {
+        let group = match resource {
+            "selfsubjectreviews" | "tokenreviews" => "authentication.k8s.io",
+            "localsubjectaccessreviews"
+            | "selfsubjectaccessreviews"
+            | "selfsubjectrulesreviews"
+            | "subjectaccessreviews" => "authorization.k8s.io",
+            _ => continue,
+        };
+        if seen.insert(resource) && groups.contains(&group) {
+            let detail =
+                format!("{resource}.{group} is excluded from admission webhooks; this rule will have no effect");
+            warnings.push(FieldError::forbidden(scope.path.text(), detail));
         }
     }
 }

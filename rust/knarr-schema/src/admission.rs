@@ -105,21 +105,6 @@ impl AdmissionRequest<'_> {
     }
 }
 
-/// Whether a resource is a token or access review. The cluster depends on those, so webhooks and policies skip them.
-pub fn is_review(group: &str, plural: &str) -> bool {
-    match group {
-        "authentication.k8s.io" => matches!(plural, "selfsubjectreviews" | "tokenreviews"),
-        "authorization.k8s.io" => matches!(
-            plural,
-            "localsubjectaccessreviews"
-                | "selfsubjectaccessreviews"
-                | "selfsubjectrulesreviews"
-                | "subjectaccessreviews"
-        ),
-        _ => false,
-    }
-}
-
 /// Builds a 404 denial for a missing object that a plugin needs.
 pub fn not_found(resource: &str, name: &str) -> Denial {
     Denial {

@@ -8,7 +8,6 @@ use knarr_admission::mutation::{self, Failures, Invocation, MutationError, Patch
 use knarr_admission::{Attributes, Kind, Operation, read_namespace_object};
 use knarr_base::limits::REQUEST_BODY_BYTES_MAX;
 use knarr_metrics::{Family, Histogram, write_header, write_sample};
-use knarr_schema::admission::not_found;
 use knarr_schema::decode::decode;
 use knarr_schema::ownership::merge_configuration;
 use knarr_schema::patch::json_patch;
@@ -103,8 +102,7 @@ impl Machinery {
         failures: &mut Failures,
     ) -> Result<Option<Value>, Status> {
         let cluster = AdmissionContext(self);
-        let namespace = read_namespace_object(request, &cluster);
-        let namespace = namespace.ok_or_else(|| denial_status(not_found("namespaces", request.namespace)))?;
+        let namespace = read_namespace_object(request, &cluster).map_err(|denial| denial_status(*denial))?;
         let mut mutated: Option<Value> = None;
         for mutation in invocation.mutations() {
             let (start, object) = (self.clock.now(), mutated.as_ref().unwrap_or(original));
