@@ -1,7 +1,7 @@
 """Goal: knarr's controllers and scheduler decide as Kubernetes' do when changes arrive in the middle of others.
 
 Method: replays a sample of random sequences, which `python -m tests.peers.oracle.histories --record` recorded on
-Kubernetes 1.34. After each step, it waits until the objects are as in the recording.
+Kubernetes. After each step, it waits until the objects are as in the recording.
 """
 
 from __future__ import annotations

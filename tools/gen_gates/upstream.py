@@ -42,9 +42,15 @@ def read_gates(sources: Sources) -> dict[str, Gate]:
     """The default state of each gate, by name."""
     gates = {}
     for gate in codec.yaml_load_all((sources.folder("k8s.io/kubernetes") / _LIST).read_bytes())[0]:
-        if reached := [spec for spec in gate["versionedSpecs"] if int(spec["version"].split(".")[1]) <= MINOR]:
+        if reached := [spec for spec in gate["versionedSpecs"] if _applies(spec)]:
             gates[gate["name"]] = Gate(reached[-1]["default"], reached[-1]["preRelease"])
     return gates
+
+
+def _applies(spec: Mapping[str, str]) -> bool:
+    """By default, Kubernetes stays compatible with its previous release."""
+    since, compatible = (int(spec.get(key, "1.0").split(".")[1]) for key in ("version", "minCompatibilityVersion"))
+    return since <= MINOR and compatible < MINOR
 
 
 def disabled_fields(sources: Sources, gates: Mapping[str, Gate]) -> list[DisabledField]:

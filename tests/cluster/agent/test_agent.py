@@ -22,6 +22,7 @@ from knarr.agent.host import mounts
 from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Sandbox
 from knarr.agent.server.handlers import Response, Upgrade
+from knarr.kits.api_level import KUBERNETES
 
 from tests.cluster.agent.node import CIDR, NODE, TestNode
 from tests.support.polling import until
@@ -305,9 +306,8 @@ async def test_the_node_is_told(node: TestNode) -> None:
         "PIDPressure": "False",
         "Ready": "True",
     }
-    assert status["nodeInfo"]["kubeletVersion"].startswith("v1.34.") and status["capacity"]["cpu"] == str(
-        os.cpu_count()
-    )
+    assert (status["nodeInfo"]["kubeletVersion"], status["nodeInfo"]["kubeProxyVersion"]) == (f"v{KUBERNETES}", "")
+    assert status["capacity"]["cpu"] == str(os.cpu_count())
     lease = await node.api.until(lambda: node.api.get("leases", "node-1", "kube-node-lease"))
     assert lease["spec"]["holderIdentity"] == "node-1" and lease["spec"]["leaseDurationSeconds"] == 40
     node.run("big", SLEEP | {"resources": {"requests": {"cpu": "1000"}}})
