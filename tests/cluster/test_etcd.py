@@ -58,7 +58,8 @@ def test_a_cluster_works_on_an_external_etcd(server: Etcd, tmp_path: Path) -> No
 
 def test_the_feature_level_rises_when_the_last_old_master_stops(server: Etcd, tmp_path: Path) -> None:
     def connect(name: str, level: int) -> _core.Store:
-        where = {"members": [server.url.removeprefix("etcd://")], "prefix": "/levels", "tls": None}
+        tls = server.folder / "ca.crt", (server.folder / "etcd.crt", server.folder / "etcd.key")
+        where = {"members": server.members, "prefix": "/levels", "tls": tls}
         return _core.Store.connect(
             where | {"cluster": "c", "known": False, "name": name, "address": "127.0.0.1:1", "level": level}
         )

@@ -23,4 +23,5 @@ KIND = Kind(
     generation=("spec",),
     unconditional_update=False,
     columns=BINDING_COLUMNS,
+    feature_level=6,
 )
