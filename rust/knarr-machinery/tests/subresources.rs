@@ -24,8 +24,8 @@ fn a_binding_leaves_its_annotations_and_the_condition() {
     let bound = world.ok("GET pods/p", "");
     assert_eq!(bound.str_at(&["spec", "nodeName"]), "n1");
     assert_eq!(bound.str_at(&["metadata", "annotations", "a"]), "2");
-    assert_eq!(bound.str_at(&["metadata", "labels", "app"]), "x", "labels are copied by an alpha feature only");
-    assert_eq!(bound.str_at(&["status", "nominatedNodeName"]), "zz");
+    assert_eq!(bound.str_at(&["metadata", "labels", "app"]), "y");
+    assert_eq!(bound.path(&["status", "nominatedNodeName"]), None);
     assert_eq!(bound.path(&["metadata", "managedFields"]).cloned(), owners);
     let text = |value: Option<&Value>| value.map(ToString::to_string).unwrap_or_default();
     assert_eq!(

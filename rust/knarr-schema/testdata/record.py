@@ -54,7 +54,8 @@ def service(ports: list[Json], **spec: Any) -> Json:
 
 
 def pod(**spec: Any) -> Json:
-    return partial("Pod", "v1", "p", spec={"containers": [copy.deepcopy(CONTAINER)], **spec})
+    account = {"serviceAccountName": "default", "automountServiceAccountToken": False}  # so that admission adds neither
+    return partial("Pod", "v1", "p", spec={"containers": [copy.deepcopy(CONTAINER)], **account, **spec})
 
 
 def containers(*items: Json) -> Json:
@@ -343,6 +344,7 @@ TYPES = {
 
 def record(server: Server) -> list[Json]:
     out: list[Json] = []
+    server.call("POST", "api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "default"}})
     for title, (path, steps) in SCENARIOS.items():
         server.call("DELETE", path + "?gracePeriodSeconds=0")
         server.call("PATCH", path, {"metadata": {"finalizers": None}}, TYPES["merge"])
@@ -372,6 +374,8 @@ def record(server: Server) -> list[Json]:
                     "answer": answer,
                 }
             )
+        if recorded[0]["code"] != 201:
+            sys.exit(f"{title}: {recorded[0]['answer']}")
         out.append({"title": title, "steps": recorded})
         server.call("PATCH", path, {"metadata": {"finalizers": None}}, TYPES["merge"])
         server.call("DELETE", path + "?gracePeriodSeconds=0")
