@@ -18,6 +18,7 @@ rules:
       - {resources: [secrets], resourceNames: [x]}
       - {group: batch, resources: ["*/status"]}
       - {group: apps}
+      - {group: "*", resources: [leases]}
   - {users: [matched], level: Request, omitStages: [RequestReceived], namespaces: ["y", ""]}
   - {users: [matched], level: None, nonResourceURLs: [/livez*, /readyz]}
   - {users: [matched], level: Request, nonResourceURLs: [/knarr/v1/audit]}

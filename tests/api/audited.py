@@ -189,7 +189,11 @@ def identities(send: Sender) -> None:
     send("anonymous", None, "GET", "/livez")
     other = {"impersonate_user": "ann", "impersonate_group": "developers", "impersonate_extra_scope": "a"}
     send("impersonated", "metadata", "GET", one, impersonate_uid="7", **other)
-    send("impersonated-denied", "metadata", "DELETE", one, impersonate_user="system:serviceaccount:team:default")
+    # Each has another sender, because kube-apiserver first tries the mode that has last worked for a sender.
+    send("impersonated-denied", "request", "DELETE", one, impersonate_user="system:serviceaccount:team:default")
+    send("impersonated-user", "full", "GET", one, impersonate_user="ann", impersonate_group="developers")
+    send("impersonated-node", "trimmed", "GET", one, impersonate_user="system:node:n1")
+    send("impersonated-nobody", "dev", "GET", one, impersonate_uid="7", impersonate_extra_scope="a")
     send("impersonation-denied", "dev", "GET", one, impersonate_user="ann")
     send("forwarded", "metadata", "GET", one, x_forwarded_for="192.0.2.1, junk, 192.0.2.2", x_real_ip="192.0.2.3")
     send("long-agent", "metadata", "GET", "/version", user_agent='"' + "a" * 1030)
@@ -206,7 +210,8 @@ def matching(send: Sender) -> None:
     /api/v1/namespaces/x/services/x /api/v1/namespaces/x/services/x/status /api/v1/namespaces/x/secrets/x
     /api/v1/namespaces/x/secrets/y /api/v1/namespaces/x/secrets?fieldSelector=metadata.name%3Dx /api/v1/namespaces/y
     /api/v1/namespaces/y/secrets/y /api/v1/persistentvolumes/x /apis/batch/v1/namespaces/x/jobs/x/status
-    /apis/apps/v1/namespaces/x/deployments/x /livez /livez/ping /readyz /readyz/ping"""
+    /apis/apps/v1/namespaces/x/deployments/x /livez /livez/ping /readyz /readyz/ping
+    /apis/coordination.k8s.io/v1/namespaces/x/leases/x"""
     for path in paths.split():
         send(f"matched {path}"[:64], "matched", "GET", path)
     send("matched verb", "matched", "DELETE", "/api/v1/nodes/x")

@@ -141,6 +141,18 @@ def test_access_reviews_use_the_field_selector(shared: Target, selector: Object,
     assert response.json()["status"]["allowed"] is allowed
 
 
+def test_the_listed_rules_of_a_service_account_come_from_all_its_bindings(shared: Target) -> None:
+    user, body = "system:serviceaccount:a:default", {"spec": {"namespace": "a"}}
+    rules = send(shared, user, f"POST {REVIEWS}/selfsubjectrulesreviews", body).json()["status"]["resourceRules"]
+    resources = sorted(resource for each in rules for resource in each["resources"])
+    assert resources == [
+        "clustertrustbundles",
+        "selfsubjectaccessreviews",
+        "selfsubjectreviews",
+        "selfsubjectrulesreviews",
+    ]
+
+
 def test_the_listed_rules_of_a_node_are_incomplete(shared: Target) -> None:
     response = send(shared, NODE, f"POST {REVIEWS}/selfsubjectrulesreviews", {"spec": {"namespace": "a"}})
     assert response.json()["status"]["incomplete"]

@@ -186,7 +186,7 @@ def test_a_node_reads_only_its_own_requests(shared: Target, own: Object) -> None
 def test_a_signers_bundle_needs_the_verb_attest(shared: Target) -> None:
     grant(shared, "attester", rule("*", "clustertrustbundles"), rule("attest", "signers", resourceNames=[SIGNER]))
     for name, signer, code in (
-        ("b", "", 201),
+        ("plain", "", 201),
         ("a.example:signer:b", SIGNER, 201),
         ("a.example:x:b", "a.example/x", 403),
     ):

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from tests.support.hosts import HostCluster
@@ -43,6 +45,25 @@ def space(real: HostCluster) -> str:
     return "look"
 
 
+def check_proxy_with_only_a_slice(real: HostCluster, space: str) -> None:
+    """A Service needs no Endpoints object, but its endpoint must name the pod that has the address."""
+    service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "sliced"}, "spec": {"ports": [{"port": 80}]}}
+    real.ok("apply", "-n", space, "-f", "-", stdin=json.dumps(service))
+    address = real.json("get", "pod", "page", "-n", space)["status"]["podIP"]
+    for pod, expected in (("other", "no endpoints available"), ("page", "here")):
+        endpoint_slice = {
+            "apiVersion": "discovery.k8s.io/v1",
+            "kind": "EndpointSlice",
+            "metadata": {"name": "sliced", "labels": {"kubernetes.io/service-name": "sliced"}},
+            "addressType": "IPv4",
+            "ports": [{"port": 8080}],
+            "endpoints": [{"addresses": [address], "targetRef": {"namespace": space, "name": pod}}],
+        }
+        real.ok("apply", "-n", space, "-f", "-", stdin=json.dumps(endpoint_slice))
+        done = real.kubectl("get", "--raw", f"/api/v1/namespaces/{space}/services/sliced/proxy/x")
+        assert expected in done.out + done.err
+
+
 def test_a_look_into_a_pod(real: HostCluster, space: str) -> None:
     try:
         pod = f"/api/v1/namespaces/{space}/pods/page"
@@ -55,6 +76,7 @@ def test_a_look_into_a_pod(real: HostCluster, space: str) -> None:
         assert "no service port 81 found" in real.fails(
             "get", "--raw", f"/api/v1/namespaces/{space}/services/page:81/proxy/"
         )
+        check_proxy_with_only_a_slice(real, space)
 
         look = "ps | grep [h]ttpd; sleep 3600"
         debug = ["debug", "-n", space, "page", "--image=knarr.dev/busybox:1", "--image-pull-policy=IfNotPresent"]

@@ -136,8 +136,8 @@ impl Authorizer {
         }
         let reason = match self.authorize_node(user, attributes) {
             Some(Ok(())) => return Decision::Allowed,
-            Some(Err(why)) => why,
-            None => String::new(),
+            Some(Err(why)) if !why.is_empty() => format!("node: {why}"),
+            _ => String::new(),
         };
         if self.permissions_of(user).allow(attributes) { Decision::Allowed } else { Decision::Denied(reason) }
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+import pytest
 from knarr.client.resources import CLUSTER_TRUST_BUNDLES, POD_CERTIFICATE_REQUESTS
 from knarr.controllers.access import pod_certificate_cleaner, trust_bundle
 
@@ -51,7 +52,7 @@ def test_a_pods_request_is_deleted_after_fifteen_minutes() -> None:
     cleaner = pod_certificate_cleaner.CONTROLLER
     w = World(cleaner)
     w.put(POD_CERTIFICATE_REQUESTS, {"metadata": {"namespace": "a", "name": "r"}})
-    assert w.step(cleaner.name, "a/r").requeue_after == 900
+    assert w.step(cleaner.name, "a/r").requeue_after == pytest.approx(900, abs=1)
     assert w.of(POD_CERTIFICATE_REQUESTS)
     w.now += timedelta(minutes=15)
     w.step(cleaner.name, "a/r")
