@@ -22,9 +22,8 @@ DIFFERENT = (
     r'Pod create mounts: .*mountPath="/dev/disk"',
     r"Pod create local volumes: spec.volumes.0.(gcePersistentDisk|cephfs|downwardAPI)=",
     r'Pod update spec: spec.containers(=|.0="<removed>")',
-    r"Pod update spec: spec.containers.0.name=",
     r'Pod update gated.*(nodeSelector.zone|nodeSelectorTerms.0)="<removed>"',
-    r'Service create .*spec.clusterIP(s.0)?="(127.0.0.1|192.000.2.1)"',
+    r'Service create .*spec.clusterIP="127.0.0.1"',
     r"Service (create|update) families: spec.ipFamilies.*IPv6",
     r'Service update .*spec.(clusterIPs?|ipFamilies)(.0)?=\[?"other"',
     r"Service update load balancer: spec.ports=\[",
@@ -36,8 +35,10 @@ DIFFERENT = (
     # knarr treats "" as absent in the one, and leaves null in the other.
     r'Pod create spec: spec.preemptionPolicy=""',
     r'Pod create probes: .*grpc(.service="<removed>"|=\{\})',
+    # An empty list is decoded like an omitted one, which keeps the stored statuses.
+    r'Pod status pod: then status.resourceClaimStatuses.0="<removed>"',
     # Status updates get no warnings.
-    r'(Pod|Service) status .*(podIP|ingress.0.ip)="(192.000.2.1|2001:DB8::1)"',
+    r'(Pod|Service) status .*(podIP|ingress.0.ip)="2001:DB8::1"',
 )
 
 
@@ -65,3 +66,15 @@ def test_changed_fields_have_the_outcome_that_they_have_in_kubernetes(server: Ta
         if lines != expected[case] and not any(re.match(pattern, f"{kind} {case}") for pattern in DIFFERENT)
     ]
     assert not wrong, "\n".join(wrong)
+
+
+def test_a_table_marks_only_the_default_storage_class_that_applies(server: Target) -> None:
+    path = "/apis/storage.k8s.io/v1/storageclasses"
+    default = {"storageclass.kubernetes.io/is-default-class": "true"}
+    for name in ("b", "a"):
+        server.post(path, {"metadata": {"name": name, "annotations": default}, "provisioner": "example.com/disk"})
+    table = server.http("GET", path, headers={"Accept": "application/json;as=Table;v=v1;g=meta.k8s.io"}).json()
+    deleted = [server.http("DELETE", f"{path}/{name}").json() for name in ("a", "b")]
+    assert [row["cells"][0] for row in table["rows"]] == ["a (default)", "b", "growing"]
+    assert table["rows"][0]["object"]["metadata"]["name"] == "a"
+    assert [each["kind"] for each in deleted] == ["StorageClass"] * 2

@@ -2,10 +2,11 @@
 //! the default class on an Ingress without a class.
 
 use knarr_schema::admission::{AdmissionRequest, Denial, ObjectQuery, Pass, Plugin, Reads, find_objects};
+use knarr_schema::error::check_domain_prefixed_path;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
-use knarr_schema::{FieldError, Natives, check_format, formats};
+use knarr_schema::{FieldError, Natives};
 use knarr_value::Value;
 
 use crate::{plugin_without_settings, text};
@@ -69,21 +70,7 @@ fn warn_about_class_annotation(scope: &Scope<'_>, warnings: &mut Vec<FieldError>
 
 /// Checks that the value is a domain-prefixed path such as `acme.io/foo`.
 pub fn validate_domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    const PATH: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
-    let (given, place) = (scope.value.as_str().unwrap_or(""), scope.path.text());
-    if given.is_empty() {
-        return errors.push(FieldError::required(place, ""));
-    }
-    let Some((domain, path)) = given.split_once('/').filter(|(domain, path)| !domain.is_empty() && !path.is_empty())
-    else {
-        let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
-        return errors.push(FieldError::invalid(place, given, detail));
-    };
-    check_format(formats::validate_dns1123_subdomain, domain, scope.path, errors);
-    if !path.bytes().all(|b| b.is_ascii_alphanumeric() || br"/-._~%!$&'()*+,;=:".contains(&b)) {
-        let detail = format!("Invalid path (regex used for validation is '{PATH}')");
-        errors.push(FieldError::invalid(place, path, detail));
-    }
+    check_domain_prefixed_path(scope.value.as_str().unwrap_or(""), scope.path, errors);
 }
 
 fn hosts_cell(row: &Row<'_>) -> Value {

@@ -1,9 +1,10 @@
 //! StatefulSet: its update strategy, and the volumes that its pods get from its claim templates.
 
 use knarr_schema::library::Rule;
-use knarr_schema::rules::Scope;
+use knarr_schema::rules::immutable::semantic_eq;
+use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives};
-use knarr_value::{Value, value};
+use knarr_value::{Map, Value, value};
 
 use crate::workload::{int_or_percent_value, validate_percent_bounds};
 use crate::{list, text};
@@ -12,6 +13,7 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("statefulSetStrategy", Rule::Plain(validate_strategy)),
         ("statefulSetMaxUnavailable", Rule::Plain(validate_max_unavailable)),
+        ("sameClaimTemplates", Rule::Plain(validate_claim_templates_unchanged)),
     ],
     steps: &[("claimedVolumes", add_claim_volumes)],
     ..Natives::NONE
@@ -47,6 +49,52 @@ fn validate_max_unavailable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if let Some(value) = scope.value.get(FIELD).filter(|value| int_or_percent_value(value) == 0) {
         errors.push(FieldError::invalid(scope.path.child(FIELD), value.clone(), "cannot be 0"));
     }
+}
+
+fn validate_claim_templates_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    if scope.old.is_some_and(|old| !semantic_eq(scope.value, old)) {
+        let shown = scope.value.as_list().map_or(Value::Null, |claims| claims.iter().map(format_claim).collect());
+        errors.push(FieldError::invalid(scope.path.text(), shown, "field is immutable"));
+    }
+}
+
+/// Formats a claim template like Go's internal struct, which has the metadata inline.
+fn format_claim(claim: &Value) -> Value {
+    const SPEC: &[&str] = &[
+        "accessModes",
+        "selector",
+        "resources",
+        "volumeName",
+        "storageClassName",
+        "volumeMode",
+        "dataSource",
+        "dataSourceRef",
+        "volumeAttributesClassName",
+    ];
+    const STATUS: &[&str] = &[
+        "phase",
+        "accessModes",
+        "capacity",
+        "conditions",
+        "allocatedResources",
+        "allocatedResourceStatuses",
+        "currentVolumeAttributesClassName",
+        "modifyVolumeStatus",
+        "healthStatus",
+    ];
+    let capitalized = |path: &[&str], fields: &[&str]| {
+        let (value, mut shown) = (claim.path(path).unwrap_or(&NULL), Map::new());
+        for field in fields {
+            shown.insert(field[..1].to_ascii_uppercase() + &field[1..], value.get(field).cloned().unwrap_or_default());
+        }
+        Value::Map(shown)
+    };
+    let mut shown = claim.get("metadata").cloned().unwrap_or_default();
+    shown.set_path(&["Spec"], capitalized(&["spec"], SPEC));
+    shown.set_path(&["Spec", "Resources"], capitalized(&["spec", "resources"], &["limits", "requests"]));
+    shown.set_path(&["Spec", "VolumeName"], claim.str_at(&["spec", "volumeName"]));
+    shown.set_path(&["Status"], capitalized(&["status"], STATUS));
+    shown
 }
 
 /// Adds a volume for each claim template to the pod template, as the controller will. It replaces a volume with the

@@ -3,5 +3,6 @@
 mod fuzzed;
 mod laws;
 mod steps;
+mod stored;
 mod tables;
 mod verdicts;

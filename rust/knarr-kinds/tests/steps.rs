@@ -14,7 +14,7 @@ use serde_json::json as j;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-static KINDS: LazyLock<BTreeMap<String, CompiledKind>> = LazyLock::new(|| {
+pub static KINDS: LazyLock<BTreeMap<String, CompiledKind>> = LazyLock::new(|| {
     let table = include_bytes!("../../../python/knarr/api/_tables/types.json.zz");
     let library = library();
     let types = Arc::new(TypeTable::load(table).unwrap());
@@ -25,11 +25,11 @@ static KINDS: LazyLock<BTreeMap<String, CompiledKind>> = LazyLock::new(|| {
         .collect()
 });
 
-fn value(json: serde_json::Value) -> Value {
+pub fn value(json: serde_json::Value) -> Value {
     json::parse(&serde_json::to_vec(&json).unwrap()).unwrap().value
 }
 
-fn made(kind: &str, json: serde_json::Value) -> Value {
+pub fn made(kind: &str, json: serde_json::Value) -> Value {
     let kind = &KINDS[kind];
     let mut object = kind.decode(value(json)).unwrap().value;
     kind.apply_defaults(&mut object);
@@ -368,4 +368,20 @@ fn a_controller_revision_keeps_its_data() {
     };
     assert_eq!(update(j!({"requests": {"cpu": "1000m"}})), (true, 0));
     assert_eq!(update(j!({"requests": {"cpu": "2"}})), (false, 1));
+}
+
+#[test]
+fn a_started_job_may_change_resources_only_once_it_has_stopped() {
+    let job = |cpu: &str| {
+        let container = j!({"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}});
+        let spec = j!({"suspend": true, "template": {"spec": {"restartPolicy": "Never", "containers": [container]}}});
+        made("batch/v1/Job", j!({"metadata": {"name": "j", "namespace": "n", "uid": "1"}, "spec": spec}))
+    };
+    for (suspended, active, is_allowed) in [("True", 0, true), ("True", 1, false), ("False", 0, false)] {
+        let (mut old, conditions) = (job("1"), j!([{"type": "Suspended", "status": suspended}]));
+        let status = j!({"startTime": "2024-01-01T00:00:00Z", "active": active, "conditions": conditions});
+        old.set_path(&["status"], value(status));
+        let errors = KINDS["batch/v1/Job"].validate_update(&job("2"), &old, Subresource::None);
+        assert_eq!(errors.is_empty(), is_allowed, "{errors:?}");
+    }
 }

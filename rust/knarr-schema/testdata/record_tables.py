@@ -447,6 +447,7 @@ OBJECTS: list[tuple[str, Json, Json | None]] = [
 def main(url: str, cert: str, key: str) -> None:
     server = Server(url, cert, key)
     server.call("POST", "api/v1/namespaces", obj("v1", "Namespace", NS, metadata={"labels": {"t": NS}}))
+    server.call("POST", f"api/v1/namespaces/{NS}/serviceaccounts", obj("v1", "ServiceAccount", "default"))
     for collection, body, status in OBJECTS:
         code, answer = server.call("POST", collection, body)
         assert code in (201, 409), (collection, answer)

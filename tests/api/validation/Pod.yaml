@@ -301,7 +301,7 @@ resize:
     fixed: {spec: {containers: [{resources: *resources}]}}
     spec: {resources: {requests: {cpu: "1"}}}
   first limits:
-    fixed: {spec: {containers: [{resources: {requests: {cpu: "1"}}}], initContainers: [{name: i, image: "web:1"}]}}
+    fixed: {spec: {containers: [{resources: {requests: {cpu: "1"}}}], initContainers: [{name: i, image: "web:1", resizePolicy: [{resourceName: cpu, restartPolicy: NotRequired}]}]}}
     spec:
       containers: [{resources: {limits: {try: [{cpu: "1"}, {ephemeral-storage: 1Gi}]}}}]
       initContainers: [{resources: {limits: {try: [{cpu: "1"}, {ephemeral-storage: 1Gi}]}}, resizePolicy: [{resourceName: cpu, restartPolicy: {try: [NotRequired, RestartContainer]}}]}]

@@ -323,7 +323,7 @@ SLICE: Changes = {
         attributes={"a": {}, "b": {"int": 1, "bool": True}, "c": {"version": "1"}, "d": {"string": LONG}}
     ),
     "attribute names": device(attributes={"/a": {"int": 1}, "a/": {"int": 1}, "a-b": {"int": 1}}),
-    "disabled": device(taints=[{"key": "a", "effect": "NoSchedule"}]),
+    "tainted": device(taints=[{"key": "a", "effect": "NoSchedule", "timeAdded": "2026-01-01T00:00:00Z"}]),
 }
 
 KINDS: dict[str, tuple[Object, Changes]] = {

@@ -21,15 +21,15 @@ STORED = {
         "PodTemplate ReplicationController ResourceQuota Secret Service ServiceAccount"
     ),
     "admissionregistration.k8s.io": (
-        "MutatingWebhookConfiguration ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding "
-        "ValidatingWebhookConfiguration"
+        "MutatingAdmissionPolicy MutatingAdmissionPolicyBinding MutatingWebhookConfiguration "
+        "ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding ValidatingWebhookConfiguration"
     ),
     "apiextensions.k8s.io": "CustomResourceDefinition",
     "apiregistration.k8s.io": "APIService",
     "autoscaling": "HorizontalPodAutoscaler HorizontalPodAutoscaler",  # two versions
     "batch": "CronJob Job",
     "apps": "ControllerRevision DaemonSet Deployment ReplicaSet StatefulSet",
-    "certificates.k8s.io": "CertificateSigningRequest",
+    "certificates.k8s.io": "CertificateSigningRequest ClusterTrustBundle PodCertificateRequest",
     "coordination.k8s.io": "Lease",
     "discovery.k8s.io": "EndpointSlice",
     "events.k8s.io": "Event",
@@ -38,9 +38,10 @@ STORED = {
     "node.k8s.io": "RuntimeClass",
     "policy": "PodDisruptionBudget",
     "rbac.authorization.k8s.io": "ClusterRole ClusterRoleBinding Role RoleBinding",
-    "resource.k8s.io": "DeviceClass ResourceClaim ResourceClaimTemplate ResourceSlice",
+    "resource.k8s.io": "DeviceClass DeviceTaintRule ResourceClaim ResourceClaimTemplate ResourceSlice",
     "scheduling.k8s.io": "PriorityClass",
     "storage.k8s.io": "CSIDriver CSINode CSIStorageCapacity StorageClass VolumeAttachment VolumeAttributesClass",
+    "storagemigration.k8s.io": "StorageVersionMigration",
 }
 
 
@@ -138,6 +139,8 @@ def test_admission_runs_in_kubernetes_order() -> None:
         "Priority",
         "DefaultTolerationSeconds",
         "RuntimeClass",
+        "NodeDeclaredFeatureValidator",
+        "PodResizeValidator",
         "ResourceQuota",
     ]
 

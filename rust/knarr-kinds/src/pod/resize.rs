@@ -94,11 +94,9 @@ pub fn validate_resize(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             validate_no_resources_removed(&place.index(index), "resource", now, was, errors);
         }
     }
-    if list(new, "containers")
-        .iter()
-        .zip(list(old, "containers"))
-        .any(|(now, was)| !differs_only_in_resizable(now, was))
-    {
+    let adds_empty_resources = old.get("resources").is_none() && new.get("resources").is_some_and(Value::is_empty);
+    let mut containers = list(new, "containers").iter().zip(list(old, "containers"));
+    if adds_empty_resources || containers.any(|(now, was)| !differs_only_in_resizable(now, was)) {
         errors.push(FieldError::forbidden(path.text(), "only cpu and memory resources are mutable"));
     }
     for (index, (now, was)) in list(new, "initContainers").iter().zip(list(old, "initContainers")).enumerate() {

@@ -51,6 +51,10 @@ pub fn validate_status_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     validate_claim_statuses(now, was, spec, &path, errors);
     validate_addresses(now, was, "podIPs", "podIP", &path, errors);
+    if let Some(ips) = now.get("podIPs").filter(|_| text(now, "podIP").is_empty()) {
+        let detail = "podIP and podIPs must either both be set or both be unset";
+        errors.push(FieldError::invalid(path.child("podIPs"), ips.clone(), detail));
+    }
     validate_addresses(now, was, "hostIPs", "hostIP", &path, errors);
 }
 

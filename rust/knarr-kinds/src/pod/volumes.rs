@@ -5,20 +5,39 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
-use knarr_schema::{FieldError, check_format, formats};
+use knarr_schema::{FieldError, Reason, check_format, formats};
 use knarr_value::Value;
 
 use super::references::{ReferenceOptions, validate_field_ref, validate_resource_field_ref};
 use crate::{index_by_field, list, text};
 
-/// The pod's volumes that the mounts or devices refer to, by name.
-fn referenced_volumes<'a>(scope: &Scope<'a>) -> BTreeMap<&'a str, &'a Value> {
+/// The number of errors that are searched for invalid volumes, which are validated first. Each container searches.
+const ERRORS_SEARCHED_MAX: usize = 32;
+/// Longer error paths, which hold huge map keys, are not searched.
+const PATH_SEARCHED_BYTES_MAX: usize = 256;
+
+/// The pod's volumes that the mounts or devices refer to, by name. As in Kubernetes, an invalid one counts as missing.
+fn referenced_volumes<'a>(scope: &Scope<'a>, errors: &[FieldError]) -> BTreeMap<&'a str, &'a Value> {
+    let Some(spec) = scope.frame.parent else { return BTreeMap::new() };
     let names = scope.value.items().iter().map(|mount| text(mount, "name"));
-    names.filter_map(|name| Some((name, scope.frame.parent?.find_by_name(&["volumes"], name)?))).collect()
+    let mut volumes: BTreeMap<_, _> =
+        names.filter_map(|name| Some((name, spec.find_by_name(&["volumes"], name)?))).collect();
+    let volume_of = |error: &FieldError| {
+        let (index, _) = error.path.split_once("spec.volumes[")?.1.split_once(']')?;
+        list(spec.value, "volumes").get(index.parse::<usize>().ok()?)
+    };
+    let searched = errors
+        .iter()
+        .take(ERRORS_SEARCHED_MAX)
+        .filter(|error| error.reason != Reason::Duplicate && error.path.len() <= PATH_SEARCHED_BYTES_MAX);
+    for invalid in searched.filter_map(volume_of) {
+        volumes.remove(text(invalid, "name"));
+    }
+    volumes
 }
 
 pub fn validate_mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let volumes = referenced_volumes(scope);
+    let volumes = referenced_volumes(scope, errors);
     let container = scope.frame.value;
     let devices = list(container, "volumeDevices");
     let (device_names, device_paths) = (index_by_field(devices, "name"), index_by_field(devices, "devicePath"));
@@ -95,7 +114,7 @@ fn validate_recursive_read_only(mount: &Value, path: &Path<'_>, errors: &mut Vec
 }
 
 pub fn validate_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let volumes = referenced_volumes(scope);
+    let volumes = referenced_volumes(scope, errors);
     let mounts = list(scope.frame.value, "volumeMounts");
     let (mount_names, mount_paths) = (index_by_field(mounts, "name"), index_by_field(mounts, "mountPath"));
     let (mut names, mut paths) = (BTreeSet::new(), BTreeSet::new());

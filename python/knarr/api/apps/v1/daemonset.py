@@ -84,8 +84,8 @@ _STATUS = at(
 _TEMPLATE_GENERATION: tuple[Node, ...] = (steps.native("templateGeneration"),)
 
 
-def _count_column(name: str, path: str, description: str = "") -> Column:
-    return Column(name, description, path=f"status.{path}", cell="integer", type="integer")
+def _count_column(name: str, path: str) -> Column:
+    return Column(name, path=f"status.{path}", cell="integer", type="integer")
 
 
 KIND = Kind(
@@ -106,12 +106,7 @@ KIND = Kind(
         NAME,
         _count_column("Desired", "desiredNumberScheduled"),
         _count_column("Current", "currentNumberScheduled"),
-        _count_column(
-            "Ready",
-            "numberReady",
-            "The number of nodes that should be running the daemon pod and have one or more of the daemon pod "
-            "running and ready.",
-        ),
+        _count_column("Ready", "numberReady"),
         _count_column("Up-to-date", "updatedNumberScheduled"),
         _count_column("Available", "numberAvailable"),
         Column("Node Selector", path="spec.template.spec.nodeSelector", cell="selector.labels"),

@@ -26,7 +26,7 @@ from knarr.declare.rules import (
 )
 
 _RETENTION = "persistentVolumeClaimRetentionPolicy"
-_IMMUTABLE_FIELDS = ("selector", "volumeClaimTemplates", "serviceName", "podManagementPolicy")
+_IMMUTABLE_FIELDS = ("selector", "serviceName", "podManagementPolicy")
 
 STATEFULSET_SPEC = TypeRules(
     "StatefulSetSpec",
@@ -99,6 +99,7 @@ KIND = Kind(
         meta_update(),
         at("spec", apply("StatefulSetSpec")),
         *(at(f"spec.{field}", immutable()) for field in _IMMUTABLE_FIELDS),
+        at("spec.volumeClaimTemplates", native("sameClaimTemplates")),
     ),
     warnings=(
         *template_warnings("spec"),

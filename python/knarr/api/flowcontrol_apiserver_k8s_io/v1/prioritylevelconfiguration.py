@@ -63,16 +63,9 @@ _LIMITED = (
     at(
         "limitResponse",
         when(
-            is_value("type", "Reject"),
-            at("queuing", forbidden_pointer("")),
-        ),
-        when(
             is_value("type", "Queue"),
-            when(
-                is_set("queuing", pointer=True),
-                _QUEUING,
-                otherwise=[fail_at("queuing", "required")],
-            ),
+            when(is_set("queuing", pointer=True), _QUEUING, otherwise=[fail_at("queuing", "required")]),
+            otherwise=[at("queuing", forbidden_pointer(""))],
         ),
         at("type", one_of("Queue", "Reject", required=True)),
     ),
@@ -92,17 +85,13 @@ _RULES = (
         ),
         when(
             is_value("type", "Exempt"),
-            at("limited", forbidden_pointer("")),
             at("exempt", _SHARES, _LENDABLE),
+            otherwise=[at("exempt", forbidden_pointer(""))],
         ),
         when(
             is_value("type", "Limited"),
-            at("exempt", forbidden_pointer("")),
-            when(
-                is_set("limited", pointer=True),
-                at("limited", *_LIMITED),
-                otherwise=[fail_at("limited", "required")],
-            ),
+            at("limited", when(is_set(pointer=True), *_LIMITED, otherwise=[fail("required")])),
+            otherwise=[at("limited", forbidden_pointer(""))],
         ),
         at("type", one_of("Exempt", "Limited", required=True)),
     ),

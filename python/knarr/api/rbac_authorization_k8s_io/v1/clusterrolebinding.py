@@ -4,7 +4,7 @@ from knarr.api._shared.rbac import binding_kind
 
 KIND = binding_kind(
     "ClusterRoleBinding",
-    "RoleRef can only reference a ClusterRole in the global namespace. If the RoleRef cannot "
+    "roleRef can only reference a ClusterRole in the global namespace. If the RoleRef cannot "
     "be resolved, the Authorizer must return an error.",
     namespaced=False,
 )
