@@ -59,7 +59,7 @@ def test_a_kind_that_cannot_be_listed_does_not_stop_garbage_collection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # knarr lists metadata even if the conversion webhook is down. A list of whole objects fails.
-    monkeypatch.setattr("knarr.controllers.runtime.sources._METADATA_ONLY", "application/json")
+    monkeypatch.setattr("knarr.controllers.runtime.sources.METADATA_ONLY", "application/json")
     schema = {"served": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
     closed = {"url": f"https://127.0.0.1:{free_port('127.0.0.1')}/"}
     definition = {

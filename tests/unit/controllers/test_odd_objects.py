@@ -97,7 +97,6 @@ def test_every_controller_handles_what_the_api_accepts(server: Local, ordinary: 
         ("CronJob", {"status": {"active": [{}], "lastScheduleTime": "9999-12-31T23:59:59Z"}}),
         ("Job", {"spec": {"activeDeadlineSeconds": 2**63 - 1}}),
         ("Pod", {"status": {"startTime": "9999-12-31T23:59:59Z"}}),
-        ("Endpoints", {"subsets": [{"addresses": [{"ip": "010.0.0.1"}]}]}),
         ("ReplicaSet", {"metadata": {"annotations": {"deployment.kubernetes.io/revision": "\N{SUPERSCRIPT TWO}"}}}),
     ],
 )
@@ -107,6 +106,11 @@ def test_extreme_values_are_handled(server: Local, ordinary: list[Object], kind:
         return stored(server, item | parts)
 
     check_all_plans(WholeWorld([changed(item) if item["kind"] == kind else item for item in ordinary]))
+
+
+def test_an_address_that_only_an_earlier_release_accepted_is_handled(ordinary: list[Object]) -> None:
+    change = {"subsets": [{"addresses": [{"ip": "010.0.0.1"}]}]}
+    check_all_plans(WholeWorld([item | change if item["kind"] == "Endpoints" else item for item in ordinary]))
 
 
 def test_a_node_with_an_invalid_address_is_left_out_of_load_balancers(server: Local, ordinary: list[Object]) -> None:

@@ -308,9 +308,9 @@ def test_a_claim_does_not_get_a_volume_of_another_class_by_naming_it(volume_firs
 
 @pytest.mark.parametrize(("grace", "is_own", "stays"), [(30, True, True), (0, True, False), (30, False, False)])
 def test_an_ephemeral_claim_waits_only_for_its_own_pod_until_that_stops(grace: int, is_own: bool, stays: bool) -> None:
-    w = world()
+    w = World(pvc_protection.CONTROLLER)
     metadata = {"name": "p", "namespace": "a", "finalizers": ["foregroundDeletion"]}
-    volumes = [{"name": "v", "ephemeral": {"volumeClaimTemplate": {}}}]
+    volumes = [{"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}}]
     pod = w.put(PODS, {"metadata": metadata, "spec": {"nodeName": "n1", "volumes": volumes}})
     made = claim(w, "p-v")
     made["metadata"]["ownerReferences"] = [controller_reference(PODS, "p", pod["metadata"]["uid"] if is_own else "old")]

@@ -177,6 +177,7 @@ def test_a_claim_is_lost_when_its_volume_disappears_and_bound_when_it_returns() 
     volume(w, "v")
     w.settle()
     assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"] == {
+        "conditions": [ANY],
         "phase": "Bound",
         "accessModes": ["ReadWriteOnce"],
         "capacity": {"storage": "1Gi"},
