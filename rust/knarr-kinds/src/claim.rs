@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
-use knarr_schema::rules::{NULL, Scope};
+use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, Natives, check_format, formats};
 use knarr_value::{Quantity, Value};
 
@@ -12,7 +12,6 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("accessModes", Rule::Plain(validate_access_modes)),
         ("claimedStorage", Rule::Plain(validate_storage_request)),
-        ("claimTemplateWarnings", Rule::Plain(warn_about_claim_template)),
     ],
     ..Natives::NONE
 };
@@ -54,14 +53,6 @@ fn validate_storage_request(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 fn storage_quantity(spec: &Value, list: &str) -> Option<Quantity> {
     Quantity::parse(spec.path(&["resources", list, "storage"])?.as_str()?).ok()
-}
-
-/// Warns about fractional byte values in a StatefulSet's claim template. Kubernetes omits `spec` from the path on
-/// create, and writes it `Spec` on update.
-fn warn_about_claim_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let written = scope.path.field("Spec");
-    let spec: &Path<'_> = if scope.old.is_some() { &written } else { scope.path };
-    warn_about_fractions(scope.value.get("spec").unwrap_or(&NULL), spec, errors);
 }
 
 /// Warns about fractional byte values in a claim's spec.

@@ -6,6 +6,7 @@ use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives};
 use knarr_value::{Map, Value, value};
 
+use crate::claim::warn_about_fractions;
 use crate::workload::{int_or_percent_value, validate_percent_bounds};
 use crate::{list, text};
 
@@ -13,6 +14,7 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("statefulSetStrategy", Rule::Plain(validate_strategy)),
         ("statefulSetMaxUnavailable", Rule::Plain(validate_max_unavailable)),
+        ("claimTemplateWarnings", Rule::Plain(warn_about_claim_template)),
         ("sameClaimTemplates", Rule::Plain(validate_claim_templates_unchanged)),
     ],
     steps: &[("claimedVolumes", add_claim_volumes)],
@@ -95,6 +97,14 @@ fn format_claim(claim: &Value) -> Value {
     shown.set_path(&["Spec", "VolumeName"], claim.str_at(&["spec", "volumeName"]));
     shown.set_path(&["Status"], capitalized(&["status"], STATUS));
     shown
+}
+
+/// Warns about fractional byte values in a StatefulSet's claim template. Kubernetes omits `spec` from the path on
+/// create, and writes it `Spec` on update.
+fn warn_about_claim_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let written = scope.path.field("Spec");
+    let spec = if scope.old.is_some() { &written } else { scope.path };
+    warn_about_fractions(scope.get("spec"), spec, errors);
 }
 
 /// Adds a volume for each claim template to the pod template, as the controller will. It replaces a volume with the
