@@ -114,6 +114,7 @@ def test_relative_paths_start_at_the_file(machine: Machine) -> None:
         ("taints: {a: b}", "must be a list"),
         ("control-plane-only: maybe", "true or false"),
         ("pod-routing: wireguard", "auto, vxlan"),
+        ("max-container-restart-period: 301", "out of range"),
         ("pod-max-pids: 5000000", "out of range"),
         ("system-reserved: memory=500m", "not a valid amount"),
         ("system-reserved: memory=1e999999999", "not a valid amount"),

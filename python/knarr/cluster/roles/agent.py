@@ -57,6 +57,7 @@ def run_for_cluster(config: Config) -> None:
         taints=registration.parse_taints(config.initial_taints),
         host_paths=config.real and is_primary(config),
         max_pods=config.max_pods,
+        max_container_restart_period=config.max_container_restart_period,
         pod_max_pids=config.pod_max_pids if config.pod_max_pids > 0 else None,
         system_reserved=node_settings.parse_reserved(config.system_reserved),
         eviction_hard=thresholds or None,

@@ -178,7 +178,7 @@ class Config:
         "list", "ALGORITHM", "What tokens may be signed with.  [default: RS256]", default=(), scope="security"
     )
     admission_control_config_file: str | None = setting(
-        "path", "FILE", "An AdmissionConfiguration: Pod Security's defaults.", default=None, scope="security"
+        "path", "FILE", "An AdmissionConfiguration: Pod Security, manifests.", default=None, scope="security"
     )
     enable_admission_plugins: tuple[str, ...] = setting(
         "list", "NAME", "Further admission plugins: DenyServiceExternalIPs.", default=(), scope="security"
@@ -267,6 +267,9 @@ class Config:
         "The most processes in one pod.  [default: {}, its namespace's share]",
         default=-1,
         check=parsing.check_max_pids,
+    )
+    max_container_restart_period: int = setting(
+        "number", "SECONDS", "The longest back-off of a container.", default=300, check=parsing.check_restart_period
     )
     system_reserved: tuple[str, ...] = setting(
         "list",

@@ -63,6 +63,11 @@ def check_max_pids(count: int) -> None:
         raise Refusal(f"--pod-max-pids {count} is out of range", f"use at most {PIDS_MAX}, or -1 for no limit")
 
 
+def check_restart_period(seconds: int) -> None:
+    if not 1 <= seconds <= 300:
+        raise Refusal(f"--max-container-restart-period {seconds} is out of range", "use 1 to 300 seconds")
+
+
 def check_retention(count: int) -> None:
     if count < 1:
         hint = f"use 1 or more; to make no backups, set --snapshot-schedule-cron {NEVER}"
