@@ -1,7 +1,6 @@
 """Goal: env files are read as kubelet reads them, and a pod cannot misuse them. Method: tables of files."""
 
 import os
-from pathlib import Path
 
 import pytest
 from knarr.agent.pods import env_files
@@ -22,13 +21,13 @@ from knarr.agent.pods.env import ConfigError
     ],
 )
 def test_the_first_value_of_a_key_counts(content, value):
-    assert env_files.parse(Path("f"), content, {"A"}).values.get("A") == value
+    assert env_files.parse(content, {"A"}).get("A") == value
 
 
 @pytest.mark.parametrize("line", [b"B", b"B=", b"B=1", b'B="1"', b"B ='1'", b" ='1'", b"B='1'x", b"B='1"])
 def test_a_malformed_line_before_the_key_is_an_error(line):
     with pytest.raises(ConfigError, match="couldn't parse env file"):
-        env_files.parse(Path("f"), line + b"\nA='1'\n", {"A"})
+        env_files.parse(line + b"\nA='1'\n", {"A"})
 
 
 @pytest.fixture

@@ -5,6 +5,7 @@ tests/peers/kubelet/kept.py."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import math
 import os
@@ -96,7 +97,7 @@ class RecordingRuntime(HollowRuntime):
     async def create_container(self, sandbox_id, spec, sandbox):
         self.specs[spec.name] = spec
         if content := dict(spec.env).get("ENV_FILE"):  # what this container's script does
-            Path(spec.mounts[0].host_path, "env").write_text(content)
+            await asyncio.to_thread(Path(spec.mounts[0].host_path, "env").write_text, content)
         return await super().create_container(sandbox_id, spec, sandbox)
 
 

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, cast
+from unittest.mock import AsyncMock, Mock
 
 from knarr.agent.pods.pleg import Pleg
 from knarr.agent.pods.podspec import POD_UID
@@ -52,3 +53,15 @@ def test_ends_are_seen_while_new_pods_arrive() -> None:
     pleg = Pleg(cast("Runtime", Ended()), "i", lambda: cast("Any", workers), orphan)
     asyncio.run(pleg.relist())
     assert [workers[uid].containers[f"c-{uid}"].state for uid in ("a", "b")] == [ContainerState.EXITED] * 2
+
+
+async def test_an_exit_is_seen_when_a_slow_runtime_records_it_seconds_after_its_event(monkeypatch: Any) -> None:
+    worker, sleep = Worker("a"), AsyncMock()
+    monkeypatch.setattr("knarr.agent.pods.pleg.asyncio", Mock(sleep=sleep))
+
+    async def record(_container_id: str) -> Container:
+        waited = sum(call.args[0] for call in sleep.await_args_list)
+        return container("a", ContainerState.EXITED if waited > 10 else ContainerState.RUNNING)
+
+    await Pleg(Mock(container=record), "i", dict, Mock()).await_exit(worker, "c-a")
+    assert worker.containers["c-a"].state is ContainerState.EXITED

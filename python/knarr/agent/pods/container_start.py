@@ -19,7 +19,7 @@ from ..runtime import Container, ContainerSpec, Image, Mount, Runtime, RuntimeCa
 from ..volumes import MountLost, PodVolumes
 from ..volumes.errors import ImageMountError
 from . import env_files, isolation
-from .env import ConfigError, FileName, is_binary
+from .env import ConfigError, is_binary
 from .podspec import (
     CONTAINER_NAME,
     POD_UID,
@@ -133,9 +133,9 @@ class ContainerStarter:
                 return await self._validate_and_create(sandbox.id, spec, sandbox_request, record_event)
 
         try:
-            wanted = env_files.wanted_keys(container) if facts.real else {}
+            wanted = facts.real and env_files.references(container)
             async with self._holding_env_files if wanted else nullcontext():
-                container_id = await create(await self._with_env_files(facts, wanted) if wanted else facts)
+                container_id = await create(await self._with_env_files(facts, container) if wanted else facts)
         except (OSError, RuntimeCallError, ImageMountError) as error:
             raise _report_config_error(error, record_event) from None
         record_event("Normal", "Created", "Container created")
@@ -147,10 +147,11 @@ class ContainerStarter:
         record_event("Normal", "Started", "Container started")
         return await self._runtime.container(container_id)
 
-    async def _with_env_files(self, facts: NodeFacts, wanted: Mapping[FileName, set[str]]) -> NodeFacts:
-        contents = await self._volumes.disk.run(lambda: env_files.read(wanted, self._volumes.path_of))
+    async def _with_env_files(self, facts: NodeFacts, container: Mapping[str, Any]) -> NodeFacts:
+        references = env_files.references(container)
+        contents = await self._volumes.disk.run(lambda: env_files.read(references, self._volumes.path_of))
         async with self._pools.loop_seconds.computing():
-            files = {name: env_files.parse(*contents[name], keys) for name, keys in wanted.items()}
+            files = {name: env_files.resolve(*contents[name], refs) for name, refs in references.items()}
         return replace(facts, sources=replace(facts.sources, env_files=files))
 
     async def _validate_and_create(

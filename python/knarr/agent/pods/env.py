@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
 from itertools import chain
-from typing import Any, NamedTuple
+from typing import Any
 
 from knarr.kits.text.gofmt import quoted
 from knarr.kits.text.quantity import quantity, resource_amount
@@ -39,11 +39,6 @@ FileName = tuple[str, str]
 """The name of a volume, and a path in it."""
 
 
-class EnvFile(NamedTuple):
-    host_path: str
-    values: Mapping[str, str]
-
-
 @dataclass(frozen=True)
 class Sources:
     """The objects that variables and volumes get their values from. A missing ConfigMap or Secret is None."""
@@ -54,7 +49,7 @@ class Sources:
     allocatable: Mapping[str, str] = field(default_factory=dict)  # the defaults for unset limits
     pod_ips: tuple[str, ...] = ()
     host_ips: tuple[str, ...] = ()
-    env_files: Mapping[FileName, EnvFile] | None = None  # None on a hollow node, where containers write no files
+    env_files: Mapping[FileName, Mapping[str, str]] = field(default_factory=dict)  # Hollow nodes have none.
 
 
 def find_variable_references(text: str) -> Iterator[re.Match[str]]:
@@ -245,16 +240,6 @@ def is_binary(text: str) -> bool:
     return not text.isascii() and _ESCAPED_BYTE.search(text) is not None
 
 
-def _file_value(ref: Mapping[str, Any], sources: Sources) -> str | None:
-    """The value of a fileKeyRef. An empty value counts as missing."""
-    if sources.env_files is None:
-        return None
-    file = sources.env_files[ref["volumeName"], ref["path"]]
-    if not (value := file.values.get(ref["key"])) and not ref.get("optional"):
-        raise ConfigError(f"environment variable key {quoted(ref['key'])} not found in file {quoted(file.host_path)}")
-    return value or None
-
-
 def _referenced_data(kind: str, ref: Mapping[str, Any], sources: Sources) -> Mapping[str, str]:
     """Return the data of a ConfigMap or Secret. Raises ConfigError if it is missing and not optional."""
     found = (sources.secrets if kind == "Secret" else sources.config_maps).get(ref.get("name", ""))
@@ -283,7 +268,7 @@ def _resolve_value_from(
     if ref := origin.get("resourceFieldRef"):
         return resource_value(pod, container["name"], ref, sources)
     if ref := origin.get("fileKeyRef"):
-        return _file_value(ref, sources)
+        return sources.env_files.get((ref["volumeName"], ref["path"]), {}).get(ref["key"])
     namespace = pod["metadata"]["namespace"]
     if not (ref := origin.get("configMapKeyRef") or origin.get("secretKeyRef")):
         raise ConfigError("unsupported valueFrom")

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits import tree
+from knarr.kits.text.gofmt import quoted
 
 from ..volumes import VolumeError, subpath
-from .env import ConfigError, EnvFile, FileName
+from .env import ConfigError, FileName
 
 FILES_MAX, BYTES_MAX = 32, 1 << 20
 """The limits for all env files of one container together."""
@@ -29,12 +30,12 @@ _ENTRY = re.compile(
 """A comment, KEY='VALUE', or the end. As in a shell, a blank after the = makes the value empty."""
 
 
-def wanted_keys(container: Mapping[str, Any]) -> dict[FileName, set[str]]:
-    wanted: dict[FileName, set[str]] = {}
+def references(container: Mapping[str, Any]) -> dict[FileName, list[Mapping[str, Any]]]:
+    found: dict[FileName, list[Mapping[str, Any]]] = {}
     for variable in container.get("env") or ():
         if ref := (variable.get("valueFrom") or {}).get("fileKeyRef"):
-            wanted.setdefault((ref["volumeName"], ref["path"]), set()).add(ref["key"])
-    return wanted
+            found.setdefault((ref["volumeName"], ref["path"]), []).append(ref)
+    return found
 
 
 def read(names: Collection[FileName], volume_path: Callable[[str], Path | None]) -> dict[FileName, tuple[Path, bytes]]:
@@ -63,7 +64,16 @@ def _read_below(root: Path, path: str, bytes_max: int) -> bytes:
         raise ConfigError(f"{UNREADABLE}: {path} is not a regular file inside its volume") from None
 
 
-def parse(path: Path, content: bytes, keys: Collection[str]) -> EnvFile:
+def resolve(path: Path, content: bytes, refs: Collection[Mapping[str, Any]]) -> dict[str, str]:
+    """Return the values that are not empty. Raises ConfigError if a required key has none."""
+    values = {key: value for key, value in parse(content, {ref["key"] for ref in refs}).items() if value}
+    for ref in refs:
+        if ref["key"] not in values and not ref.get("optional"):
+            raise ConfigError(f"environment variable key {quoted(ref['key'])} not found in file {quoted(str(path))}")
+    return values
+
+
+def parse(content: bytes, keys: Collection[str]) -> dict[str, str]:
     """Find the first value of each key. Raises ConfigError if a malformed line comes before one of them."""
     text = (content.decode(errors="surrogateescape") + "\n").replace("\r\n", "\n")
     values: dict[str, str] = {}
@@ -74,4 +84,4 @@ def parse(path: Path, content: bytes, keys: Collection[str]) -> EnvFile:
         if entry["key"] in keys:
             values.setdefault(entry["key"], entry["value"] or "")
         position = entry.end()
-    return EnvFile(str(path), values)
+    return values

@@ -29,6 +29,8 @@ UNKNOWN_EXITS_MAX = 1024
 """How many exits of unknown containers are remembered."""
 EXIT_POLL_DELAYS = (0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0)
 """The delays between polls after an exit event. The runtime updates its record shortly after the event."""
+SLOW_EXIT_POLL_DELAYS = (1.0,) * 20
+"""On an overloaded host that takes seconds. Without these polls, only the next list would show the exit."""
 
 
 class Worker(Protocol):
@@ -141,7 +143,7 @@ class Pleg:
 
     async def await_exit(self, worker: Worker, container_id: str) -> None:
         """Poll a container after its exit event, until the runtime's record shows the exit."""
-        for delay in EXIT_POLL_DELAYS:
+        for delay in (*EXIT_POLL_DELAYS, *SLOW_EXIT_POLL_DELAYS):
             try:
                 container = await self._runtime.container(container_id)
             except RuntimeCallError:

@@ -145,12 +145,15 @@ def container_status(
             status["state"] = {"terminated": dict(before)}
             if newest.reason == OOM_KILLED:  # containerd may learn this after the exit
                 status["state"]["terminated"]["reason"] = newest.reason
-        if len(found) > 1 and found[1].id in observed.superseded:
+        last = (old or {}).get("lastState") or {}
+        if (last.get("terminated") or {}).get("containerID") == status["containerID"]:
+            status["lastState"] = last  # A back-off has ended. Do not go back to an older run.
+        elif len(found) > 1 and found[1].id in observed.superseded:
             status["lastState"] = _superseded_state()
         elif len(found) > 1:
             status["lastState"] = _container_state(pod, found[1], host.runtime)
         elif old is not None and old.get("restartCount", 0) >= status["restartCount"]:
-            status["lastState"] = old.get("lastState") or {}
+            status["lastState"] = last
         elif before:
             status["lastState"] = {"terminated": dict(before)}
         if newest.user is not None:
