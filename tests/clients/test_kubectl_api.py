@@ -1,5 +1,5 @@
 """Goal: the output of every kubectl transcript in transcripts/ is the same as with kube-apiserver.
-Method: a cluster with one hollow node, as in the recording; what kubectl itself words follows kubectl 1.34.
+Method: a cluster with one hollow node, as in the recording.
 Those in transcripts/commands/ are about kubectl rather than the server. They are only recorded here;
 test_own_kubectl.py plays them."""
 

@@ -16,14 +16,18 @@ from pathlib import Path
 LOGIN = "reader:secret"
 
 
+def read_archive(path: Path) -> dict[str, bytes]:
+    with tarfile.open(path) as archive:
+        return {each.name: file.read() for each in archive if (file := archive.extractfile(each))}
+
+
 @contextmanager
 def serve_archive(
     path: Path, *, host: str = "127.0.0.1", certificate: Path | None = None, aliases: Mapping[str, str] = {}
 ) -> Iterator[tuple[str, list[str]]]:
     """Yields the registry's address and the requests that it has received. Images have their names without the host.
     certificate: a file with a certificate and its key, to serve HTTPS and ask for LOGIN. aliases: of repositories."""
-    with tarfile.open(path) as archive:
-        contents = {each.name: archive.extractfile(each).read() for each in archive if each.isfile()}  # type: ignore[union-attr]
+    contents = read_archive(path)
     entries = json.loads(contents["index.json"])["manifests"]
     digests = {each["annotations"]["io.containerd.image.name"].partition("/")[2]: each["digest"] for each in entries}
     media_types = {each["digest"]: each["mediaType"] for each in entries}

@@ -15,6 +15,7 @@ import sys
 import tarfile
 import tempfile
 from collections.abc import Callable, Mapping
+from hashlib import sha256
 from pathlib import Path
 
 from knarr.agent.daemons.containerd import pause_archive
@@ -23,6 +24,7 @@ from knarr.kits.oci import add_directory, add_file, add_link
 
 from deploy.images.build import busybox_files, find_busybox
 from tests.support.programs import program
+from tests.support.registry import read_archive
 from tools.gen_schema import sources
 
 Fill = Callable[[tarfile.TarFile], None]
@@ -82,8 +84,22 @@ def agnhost_files(debian: Path) -> Fill:
         add_link(tar, "agnhost-2", "agnhost")
         add_directory(tar, "uploads", 0o777)
         files(contents)(tar)
+        registry_files(tar)
 
     return fill
+
+
+def registry_files(tar: tarfile.TarFile) -> None:
+    """The image pause:testing, as `agnhost fake-registry-server` reads it."""
+    with tempfile.TemporaryDirectory() as scratch:
+        pause_archive("pause:testing").write(Path(scratch, "pause.tar"))
+        contents = read_archive(Path(scratch, "pause.tar"))
+    index = contents["index.json"]
+    add_file(tar, "var/registry/pause/manifests/testing", f"sha256:{sha256(index).hexdigest()}".encode())
+    for data in contents.values():
+        digest = sha256(data).hexdigest()
+        for kind in ("manifests", "blobs"):
+            add_file(tar, f"var/registry/pause/{kind}/sha256/{digest[:2]}/{digest}/data", data)
 
 
 def image_names() -> dict[str, str]:

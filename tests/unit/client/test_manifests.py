@@ -1,4 +1,4 @@
-"""Goal: a manifest that kubectl reads gives the same object. Method: kubectl 1.34's results for written and generated
+"""Goal: a manifest that kubectl reads gives the same object. Method: kubectl's results for written and generated
 texts, which `python -m tests.peers.differential.manifests --record` saves."""
 
 from __future__ import annotations
