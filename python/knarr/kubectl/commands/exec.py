@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
+from knarr.client.errors import NotFound
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.flags import Line
-from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, exec_in_container
+from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, UPGRADE_FAILED, exec_in_container
 from knarr.kubectl.resource.builder import FILENAME
 from knarr.kubectl.session import Session
 from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, fetch_targets, pod_of, running_timeout_flag
@@ -21,7 +24,9 @@ def _exec(session: Session, line: Line) -> None:
         raise CommandError("pod, type/name or --filename must be specified")
     if not line.after_dash:
         raise CommandError("you must specify at least one command for the container")
-    items = list(fetch_targets(session, line.before_dash[:1]))
+    # kubectl does not look up the pod of a file before it connects.
+    with as_command_error(NotFound, UPGRADE_FAILED) if flags.filename else nullcontext():
+        items = list(fetch_targets(session, line.before_dash[:1]))
     if len(items) != 1:
         raise CommandError("cannot exec into multiple objects at a time" if items else "the file has no objects")
     pod = pod_of(session, items[0], flags.pod_running_timeout)

@@ -33,6 +33,7 @@ STDIN: Final = Flag("stdin", "Pass standard input to the container.", default=Fa
 TTY: Final = Flag("tty", "Use a terminal: keys such as Ctrl-C go to the container.", default=False, short="t")
 QUIET: Final = Flag("quiet", "Only print what the container prints.", default=False, short="q")
 
+UPGRADE_FAILED: Final = "unable to upgrade connection: "
 _READ_BYTES: Final = 32 << 10
 _END: Final = 0  # the stop byte in `_StdinForwarder`'s pipe; other bytes are signal numbers, which start at 1
 _STOP_SECONDS: Final = 1.0
@@ -125,7 +126,8 @@ def connect_to_container(
 ) -> Remote:
     """Start a command, or with None connect to the running process."""
     path = place.path("attach" if command is None else "exec")
-    return session.finish(open_session(session.http, path, container, command or (), stdin=stdin, tty=tty))
+    with as_command_error(ApiError, UPGRADE_FAILED):
+        return session.finish(open_session(session.http, path, container, command or (), stdin=stdin, tty=tty))
 
 
 def _print_remote_output(remote: Remote) -> None:
