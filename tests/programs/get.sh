@@ -7,7 +7,7 @@
 #       likewise from conda-forge; else built from crates.io
 #   etcd, etcdctl
 #       always built from the Go module: conda-forge and Debian 12 have only 3.4
-#   e2e.test, ginkgo, agnhost, nonewprivs, sample-apiserver
+#   e2e.test, ginkgo, agnhost, nonewprivs, resource-consumer, sample-apiserver
 #       the conformance suite and the programs in its images; always built from the Go module
 #   metrics-server, coredns
 #       an aggregated API server, and the DNS server of Kubernetes; always built from the Go module
@@ -50,7 +50,7 @@ prebuilt-kube-scheduler) name=kube-scheduler conda_package=kubernetes-server && 
 kustomize) conda_package=$name go_package=sigs.k8s.io/kustomize/kustomize/v5 ;;
 e2e.test) go_package=$kubernetes/test/e2e ;;
 ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;
-agnhost | nonewprivs) go_package=$kubernetes/test/images/$name ;;
+agnhost | nonewprivs | resource-consumer) go_package=$kubernetes/test/images/$name ;;
 sample-apiserver) go_package=k8s.io/$name ;;
 metrics-server) module=sigs.k8s.io/$name go_package=$module/cmd/$name ;;
 coredns) module=github.com/coredns/coredns go_package=. ;;

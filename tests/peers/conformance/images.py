@@ -129,6 +129,8 @@ def build(debian_root: Path, out: Path) -> None:
     archive.image(names["NonRoot"], busybox, Cmd=["sh"], User="1234")
     sample = archive.layer(files({"sample-apiserver": program("sample-apiserver").read_bytes()}, 0o755))
     archive.image(names["APIServer"], [*busybox, sample], Entrypoint=["/sample-apiserver"])
+    consumer = archive.layer(files({"consumer": program("resource-consumer").read_bytes()}, 0o755))
+    archive.image(names["ResourceConsumer"], [*busybox, consumer], Entrypoint=["/consumer"])
     etcd = archive.layer(files({"usr/local/bin/etcd": program("etcd").read_bytes()}, 0o755))
     archive.image(names["Etcd"], [debian, etcd], Cmd=["etcd"])
     for name in ("Nginx", "NginxNew"):
