@@ -73,6 +73,8 @@ pub enum Error {
 pub struct EvalOutcome<'a> {
     pub value: Result<Val<'a>>,
     pub cost: u64,
+    /// What Kubernetes charges in addition to `cost`. It does not count towards the cost limit or a budget.
+    pub surcharge: u64,
 }
 
 /// Whether an expression uses the list extensions or a field name in backticks. Older masters cannot compile those.
@@ -119,7 +121,7 @@ impl Expression {
         Ok(Self {
             used: slots.iter().map(|name| ast.has_identifier(name)).collect(),
             selected_variables: ast.selected_fields_of("variables"),
-            root: plan::plan(&ast, root, &checked, slots).map_err(Error::Constant)?,
+            root: plan::plan(&ast, root, &checked, slots, has_patch_types).map_err(Error::Constant)?,
             result: checked.type_of(root).clone(),
             cost_max: estimate.max,
         })
@@ -149,6 +151,6 @@ impl Expression {
         interrupt::check();
         let mut run = eval::Evaluator::new(variables, limit, host);
         let value = run.eval(&self.root);
-        EvalOutcome { value, cost: run.cost }
+        EvalOutcome { value, cost: run.cost, surcharge: run.surcharge }
     }
 }

@@ -1,7 +1,7 @@
 //! Goal: expressions of policies have the same types, values, prices and errors as in Kubernetes.
 //!
 //! Method: as in `recorded.rs`, with the variables of `testdata/admission.json`. The authorizer allows `get`, and its reason
-//! is the question.
+//! is the question. Both sides compile the expressions as those of mutations.
 
 use knarr_cel::activation::{Activation, Inputs, Variables};
 use knarr_cel::admission::Environment;
@@ -46,13 +46,7 @@ fn answers_are_those_of_kubernetes() {
         resource: Some(resource),
     };
     let recorded = read(include_str!("../testdata/admission-recorded.json"));
-    let mut recorded = recorded.items().to_vec();
-    // The one intended difference: `orValue` returns a value that is not optional, because stored policies rely on it.
-    for case in recorded.iter_mut().filter(|case| case.str_at(&["expression"]) == "object.spec.name.orValue('a')") {
-        assert_eq!(case.remove_path(&["fault"]), Some("no such overload".into()));
-        case.set_path(&["value"], "\"web\"");
-    }
-    compare(&recorded, |source| {
+    compare(recorded.items(), |source| {
         let mut answer = value!({"expression": source});
         let expression = match environment.compile(source, &[]) {
             Ok(expression) => expression,
@@ -68,8 +62,15 @@ fn answers_are_those_of_kubernetes() {
             Ok(value) => answer.set_path(&["value"], show(value)),
             Err(fault) => answer.set_path(&["fault"], fault.to_string()),
         }
-        answer.set_path(&["cost"], Value::Int(outcome.cost as i64));
+        answer.set_path(&["cost"], Value::Int((outcome.cost + outcome.surcharge) as i64));
         answer.set_path(&["composed"], Value::Int(composed as i64));
         answer
     });
+}
+
+/// An intended difference from Kubernetes, on which stored policies may rely.
+#[test]
+fn or_value_returns_a_plain_value_outside_mutations() {
+    let expression = Environment::new(false).compile("dyn('web').orValue('a')", &[]).expect("valid");
+    assert_eq!(expression.evaluate(Vec::new(), 100).value.map(|value| value.to_string()), Ok("web".to_owned()));
 }

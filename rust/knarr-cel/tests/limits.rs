@@ -61,3 +61,14 @@ fn values_cannot_grow_without_limit() {
     }
     assert_eq!(evaluate(&format!("{text}.replace('a', '0123456789').size()")), Ok("200000".into()));
 }
+
+#[test]
+fn calls_that_kubernetes_has_made_more_expensive_have_a_limit_of_their_own() {
+    let (text, pattern) = ("a".repeat(20_000), format!("[{}]", "a".repeat(4000)));
+    let repeat = |times: u32, call: &str| evaluate(&format!("lists.range({times}).all(n, {call})"));
+    let global = format!("matches('{text}', '{pattern}')");
+    assert_eq!(repeat(10, &global), Ok("true".into()));
+    assert_eq!(repeat(600, &format!("!'a'.startsWith('{text}')")), Ok("true".into()));
+    assert_eq!(repeat(600, &global), Err(EvalError::Limit.to_string()));
+    assert_eq!(repeat(1, &format!("'{text}'.matches('{pattern}')")), Err(EvalError::Limit.to_string()));
+}

@@ -86,7 +86,7 @@ fn answer(source: &str, root: &Arc<Decl>, object: &Value, old: &Value) -> Value 
         Ok(value) => answer.set_path(&["value"], show(value)),
         Err(fault) => answer.set_path(&["fault"], fault.to_string()),
     }
-    answer.set_path(&["cost"], outcome.cost as i64);
+    answer.set_path(&["cost"], (outcome.cost + outcome.surcharge) as i64);
     answer
 }
 

@@ -336,7 +336,7 @@ impl Estimator<'_> {
             CostRule::ParseTarget => (of_target.scaled(READ_COST), Some(of_target)),
             CostRule::Canonical => (first.scaled(2.0 * READ_COST), None),
             CostRule::Contains => (of_target.scaled(READ_COST).times(first.scaled(READ_COST)), None),
-            CostRule::Matches => {
+            CostRule::Matches | CostRule::GlobalMatches => {
                 let (text, pattern) = if target.is_some() { (of_target, first) } else { (first, second) };
                 (text.plus(one).scaled(READ_COST).times(pattern.scaled(REGEX_COST)), None)
             }

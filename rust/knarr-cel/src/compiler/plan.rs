@@ -77,6 +77,9 @@ pub enum Op {
     Otherwise {
         sides: OperandPair,
         value: bool,
+        /// Whether an `a` that is not optional is an error, as in Kubernetes. Otherwise it is the result, as it was in
+        /// earlier releases. Only mutations are strict: all other expressions may have been stored by such a release.
+        is_strict: bool,
     },
     List(Vec<(Op, bool)>),
     Map(Vec<(Op, Op, bool)>),
@@ -129,13 +132,14 @@ struct Planner<'a> {
     ast: &'a Ast,
     checked: &'a TypeInfo,
     variables: Vec<Str>,
+    is_mutation: bool,
 }
 
 type PlanResult = Result<Op, String>;
 
 /// Builds the plan. Fails if a constant subexpression cannot be evaluated.
-pub fn plan(ast: &Ast, root: NodeId, checked: &TypeInfo, variables: Vec<Str>) -> PlanResult {
-    Planner { ast, checked, variables }.plan(root)
+pub fn plan(ast: &Ast, root: NodeId, checked: &TypeInfo, variables: Vec<Str>, is_mutation: bool) -> PlanResult {
+    Planner { ast, checked, variables, is_mutation }.plan(root)
 }
 
 impl Planner<'_> {
@@ -238,7 +242,11 @@ impl Planner<'_> {
                     _ => Op::In { sides, rule },
                 }
             }
-            "or" | "orValue" => Op::Otherwise { sides: self.plan_pair(args)?, value: function == "orValue" },
+            "or" | "orValue" => Op::Otherwise {
+                sides: self.plan_pair(args)?,
+                value: function == "orValue",
+                is_strict: self.is_mutation,
+            },
             "check" => Op::Authorize(self.plan_pair(args)?, self.overload_guard(id, args)),
             "sum" => {
                 let of = self.checked.type_of(id).name().to_owned();

@@ -37,6 +37,8 @@ pub enum CostRule {
     Affix,
     Contains,
     Matches,
+    /// The cost of `matches(text, pattern)`.
+    GlobalMatches,
     BytesOfString,
     StringOfBytes,
     Quote,
@@ -205,7 +207,7 @@ const GLOBAL_FUNCTIONS: &[SignatureRow] = &[
     ("uint", "(double) uint", CostRule::Unit),
     ("uint", "(int) uint", CostRule::Unit),
     ("uint", "(string) uint", CostRule::Unit),
-    ("matches", "(string, string) bool", CostRule::Matches),
+    ("matches", "(string, string) bool", CostRule::GlobalMatches),
     ("lists.range", "(int) list(int)", CostRule::Range),
     ("jsonpatch.escapeKey", "(string) string", CostRule::Parse),
     ("optional.of optional.ofNonZeroValue", "(V) optional(V)", CostRule::Unit),

@@ -68,6 +68,16 @@ fn pairs_cost(list: Option<&Val<'_>>) -> u64 {
     LIST_CALL_COST.saturating_add(((list.len() as f64).powi(2) * factor) as u64)
 }
 
+/// The part of a call's cost that earlier Kubernetes releases did not charge. It has a limit of its own, because
+/// stored expressions must stay within their budgets.
+pub fn surcharge(rule: CostRule, args: &[Val<'_>], cost: u64) -> u64 {
+    match rule {
+        CostRule::GlobalMatches => cost.saturating_sub(1),
+        CostRule::Affix => cost.saturating_sub(read_cost(size_for_cost(args.first()), 1.0)),
+        _ => 0,
+    }
+}
+
 pub fn call_cost(rule: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
     let (a, b) = (size_for_cost(args.first()), size_for_cost(args.get(1)));
     match rule {
@@ -90,7 +100,7 @@ pub fn call_cost(rule: CostRule, args: &[Val<'_>], result: &Val<'_>) -> u64 {
         | CostRule::ParseTarget
         | CostRule::ParseUrl => read_cost(a, 1.0),
         CostRule::Contains => read_cost(a, 1.0) * read_cost(b, 1.0),
-        CostRule::Matches | CostRule::Find => regex_cost(a, b),
+        CostRule::Matches | CostRule::GlobalMatches | CostRule::Find => regex_cost(a, b),
         CostRule::Traverse => args.first().map_or(0, traversal_cost),
         CostRule::Canonical | CostRule::Replace | CostRule::Split => read_cost(a, 2.0),
         CostRule::Join => read_cost(size_for_cost(Some(result)), 2.0),

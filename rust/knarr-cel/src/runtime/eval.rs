@@ -8,7 +8,7 @@ use crate::compiler::plan::Op;
 use crate::library::authz_values::AuthzValue;
 use crate::library::signatures::{CostRule, Overload};
 use crate::library::{authz, dispatch, lists, numbers};
-use crate::runtime::cost::call_cost;
+use crate::runtime::cost::{call_cost, surcharge};
 use crate::runtime::equal;
 use crate::runtime::host::Host;
 use crate::runtime::memory::MemoryUsage;
@@ -28,11 +28,14 @@ const PATTERN_COST: u64 = 1000;
 const PATTERNS_FREE: usize = 16;
 /// The memory limit of a compiled non-constant pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// The limit of all surcharges of an evaluation. It allows a pattern of 13,000 characters on the largest request.
+const SURCHARGE_MAX: u64 = 1_000_000_000;
 
 pub struct Evaluator<'a, 'h> {
     /// The values of the variables, by slot.
     pub variables: Vec<Val<'a>>,
     pub cost: u64,
+    pub surcharge: u64,
     limit: u64,
     memory: MemoryUsage,
     host: &'h dyn Host<'a>,
@@ -42,7 +45,7 @@ pub struct Evaluator<'a, 'h> {
 impl<'a, 'h> Evaluator<'a, 'h> {
     pub fn new(variables: Vec<Val<'a>>, limit: u64, host: &'h dyn Host<'a>) -> Self {
         let patterns = HashMap::with_hasher(FixedState::with_seed(0));
-        Self { variables, cost: 0, limit, memory: MemoryUsage::default(), host, patterns }
+        Self { variables, cost: 0, surcharge: 0, limit, memory: MemoryUsage::default(), host, patterns }
     }
 
     fn charge(&mut self, units: u64) -> Result<()> {
@@ -56,7 +59,12 @@ impl<'a, 'h> Evaluator<'a, 'h> {
             Ok(result) => call_cost(rule, args, result),
             Err(_) => call_cost(rule, args, &Val::Null),
         };
-        self.charge(units)?;
+        let extra = surcharge(rule, args, units);
+        self.surcharge = self.surcharge.saturating_add(extra);
+        self.charge(units - extra)?;
+        if self.surcharge > SURCHARGE_MAX {
+            return Err(EvalError::Limit);
+        }
         self.charge_memory(result)
     }
 
@@ -222,10 +230,10 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 });
                 self.charge_call(CostRule::Traverse, &values, result)
             }
-            Op::Otherwise { sides, value } => match self.eval(&sides.0)? {
+            Op::Otherwise { sides, value, is_strict } => match self.eval(&sides.0)? {
                 Val::Optional(Some(inner)) if *value => Ok(Val::clone(&inner)),
                 Val::Optional(None) => self.eval(&sides.1),
-                // Kubernetes fails for a value that is not optional. It used to return it, and stored policies rely on that.
+                other if *is_strict && !matches!(other, Val::Optional(_)) => no_overload_error(),
                 other => Ok(other),
             },
             Op::List(elements) => self.build_collection(LIST_COST, |run| run.eval_list(elements)),
