@@ -89,7 +89,8 @@ def group(each: dict[str, Any]) -> str:
 def body(each: dict[str, Any], names: dict[int, str]) -> str:
     lines = [
         f"    {field['n']}: {annotation(field['s'], names)}\n"
-        for field in each["f"]
+        # A field that is named like a type hides that type from the fields after it.
+        for field in sorted(each["f"], key=lambda field: field["n"] in WORDS.values())
         if not keyword.iskeyword(field["n"]) and field["n"].isidentifier() and not hasattr(dict, field["n"])
     ]
     return "".join(lines) or "    pass\n"

@@ -818,14 +818,14 @@ class DeviceAllocationResult(Object):
     config: list[DeviceAllocationConfiguration]
 
 class DeviceAttribute(Object):
-    int: int
-    bool: bool
     string: str
     version: str
     ints: list[int]
     bools: list[bool]
     strings: list[str]
     versions: list[str]
+    int: int
+    bool: bool
 
 class DeviceCapacity(Object):
     value: str

@@ -53,7 +53,7 @@ class Verdict(NamedTuple):
 
 def read_verdicts() -> dict[str, Verdict]:
     """The verdicts by gate. A line that begins in the first column holds for the indented gates below it."""
-    verdicts, current = {}, Verdict("", "")
+    verdicts, current = dict[str, Verdict](), Verdict("", "")
     for line in VERDICTS.read_text().splitlines():
         if line.startswith(" "):
             verdicts |= dict.fromkeys(line.split(), current)

@@ -23,12 +23,14 @@ import zlib
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.api_level import KUBERNETES
+
 from tools.gen_schema import build, sources
 
 FOLDER = Path(__file__).parents[2] / "python" / "knarr" / "api" / "_tables"
 
 NOTICE = f"""\
-types.json.zz and descriptions.json.zz are derived from the Go sources of Kubernetes {sources.KUBERNETES} (k8s.io/api,
+types.json.zz and descriptions.json.zz are derived from the Go sources of Kubernetes {KUBERNETES} (k8s.io/api,
 k8s.io/apimachinery, k8s.io/apiextensions-apiserver, k8s.io/kube-aggregator, k8s.io/metrics, k8s.io/kubernetes),
 Copyright The Kubernetes Authors, licensed under the Apache License, Version 2.0
 (http://www.apache.org/licenses/LICENSE-2.0). They are made by `python -m tools generate schema`;

@@ -7,8 +7,10 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+from knarr.kits.api_level import KUBERNETES
+
 from tools.gen_schema.gosource import GoField, GoPackage, GoType, markers, read_package
-from tools.gen_schema.sources import KUBERNETES, PACKAGES, SourceError, Sources
+from tools.gen_schema.sources import PACKAGES, SourceError, Sources
 
 FORMAT = 1
 META = "k8s.io/apimachinery/pkg/apis/meta/v1"

@@ -118,7 +118,7 @@ def _allocated_pod_level(pod: Mapping[str, Any]) -> Resources:
         return wanted
     overhead, allocated = parse_amounts(pod["spec"].get("overhead")), {}
     for part, texts in (("requests", status.get("allocatedResources")), ("limits", status["resources"].get("limits"))):
-        totals = parse_amounts({name: texts[name] for name in wanted.get(part) or () if name in (texts or ())})
+        totals = parse_amounts({name: texts[name] for name in wanted.get(part) or () if texts and name in texts})
         allocated[part] = {name: str(total and total - overhead.get(name, 0)) for name, total in totals.items()}
     return allocated
 

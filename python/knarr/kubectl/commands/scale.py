@@ -55,8 +55,8 @@ def _set_replicas(session: Session, place: Place, flags: Flags, params: dict[str
         _check_preconditions(scale, flags)
         scale["spec"]["replicas"] = flags.replicas
         try:
-            scale = session.ask("PUT", path, params, scale)
-            return scale
+            updated: Object = session.ask("PUT", path, params, scale)
+            return updated
         except Conflict:
             if time.monotonic() > end:
                 raise CommandError("timed out waiting for the condition") from None
