@@ -11,7 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.apiserver.crds import custom_kinds
+from knarr.apiserver.crds.definitions import schema_of
+from knarr.apiserver.openapi.documents import Documents
 from knarr.cluster.pki.host_certificates import ensure_authority
+from knarr.errors import StatusError
 from knarr.kits.crypto.certificates import PEM
 
 NOW = "2026-01-01T00:00:00Z"
@@ -149,3 +152,14 @@ def test_a_definition_with_a_broken_certificate_is_not_established(tmp_path: Pat
         client = {"url": "https://webhook.example", "caBundle": base64.b64encode(bundle).decode()}
         given["spec"]["conversion"] = {"strategy": "Webhook", "webhook": {"clientConfig": client}}
         assert settled(given, [])["status"]["conditions"][1]["reason"] == reason
+
+
+def test_openapi_is_built_although_a_definition_has_just_been_deleted() -> None:
+    class WithoutDefinitions:
+        def request(self, *_, **__):
+            raise StatusError("gone", code=404, reason="NotFound")
+
+    kind = custom_kinds.kinds_from_crd(settled(definition(), []))[0].document()
+    assert (
+        b'"example.sea.v1.Boat"' in Documents([kind], schema_of=lambda each: schema_of(WithoutDefinitions(), each)).v2
+    )

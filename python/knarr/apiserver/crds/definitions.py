@@ -200,9 +200,14 @@ class DefinitionController:
 
 
 def schema_of(local: Local, kind: Any) -> Object:
-    """Read a custom kind's schema from its CRD. Raises StatusError if the CRD is gone."""
+    """Read a custom kind's schema from its CRD. It is empty if the CRD is gone, and the kind about to be removed."""
     name = kind["definedBy"]["name"]
-    definition = local.request("get", GROUP, "v1", PLURAL, name=name, query=ANY_REVISION)
+    try:
+        definition = local.request("get", GROUP, "v1", PLURAL, name=name, query=ANY_REVISION)
+    except StatusError as error:
+        if error.code != 404:
+            raise
+        return {}
     versions = definition["spec"]["versions"]
     found: Object = next((each for each in versions if each["name"] == kind["version"]), {})
     schema: Object = (found.get("schema") or {}).get("openAPIV3Schema") or {}
