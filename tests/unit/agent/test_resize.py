@@ -72,6 +72,33 @@ def test_pod_level_resources_are_recovered_from_the_status_without_the_overhead(
     assert allocated["spec"]["resources"] == asks("200m")
 
 
+@pytest.mark.parametrize("state", ["running", "waiting"])
+@pytest.mark.parametrize("reported", [{}, {"requests": {"cpu": "10m"}}])
+def test_a_new_agent_grants_no_part_of_a_pending_resize(state: str, reported: dict[str, Any]) -> None:
+    subject = pod("50", containerStatuses=[{"name": "c", "state": {state: {}}, "resources": reported}])
+    assert resize.same_resources(resize.allocated_resources(subject)["c"], reported)
+
+
+def test_a_new_agent_does_not_take_the_sum_of_limits_for_a_pod_level_limit() -> None:
+    subject = pod("100m", containerStatuses=[{"name": "c", "resources": asks("100m")}])
+    subject["spec"]["containers"].append({"name": "unlimited"})
+    subject["status"] |= resize.status_totals(subject)
+    subject["spec"]["resources"] = {"limits": {"memory": "4Gi"}}
+    assert resize.allocated_resources(subject)[resize.POD_LEVEL]["limits"] == {}
+
+
+async def test_a_pending_resize_takes_no_room_after_a_restart_of_the_agent(tmp_path: Path) -> None:
+    async with TestNode(tmp_path, "hollow") as node:
+        node.run("p", {"resources": asks("100m")})
+        await node.until_ready("p")
+        await node.stop_agent()
+        change_spec(node, lambda spec: spec["containers"][0].update(resources=asks("1000")))
+        await node.start_agent()
+        await node.api.until(lambda: any(c.get("reason") == "Infeasible" for c in node.status("p")["conditions"]))
+        node.run("q", {"resources": asks("100m")})
+        await node.until_ready("q")
+
+
 def test_a_new_agent_leaves_inherited_limits_as_they_are() -> None:
     for reported in (asks("100m"), asks("100m") | {"limits": {"cpu": "1", "memory": "1Gi"}}):
         entry = {"name": "c", "containerID": "x://id", "state": {"running": {}}, "resources": reported}

@@ -93,25 +93,29 @@ def same_resources(one: Resources | None, other: Resources | None) -> bool:
 
 def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
     """Allocated resources by container, from the status of a pod that was running before the agent started."""
-    found = {POD_LEVEL: _allocated_pod_level(pod)}
+    found: dict[str, Resources] = {}
     entries = {entry["name"]: entry for entry in reported_statuses(pod.get("status") or {})}
     for container in init_and_main_containers(pod):
         entry = entries.get(container["name"]) or {}
         reported, spec = entry.get("resources") or {}, container.get("resources") or {}
-        if "running" not in (entry.get("state") or {}) or not reported:
+        if "resources" not in entry:
             continue
         requests = {**(reported.get("requests") or {}), **(entry.get("allocatedResources") or {})}
         allocated = dict(spec)
         for part, have in (("requests", requests), ("limits", reported.get("limits") or {})):
             if part in spec:
-                allocated[part] = spec[part] | {
-                    n: have[n] for n in NAMES if n in have and resource_amount(spec[part], n)
-                }
+                resizable = [name for name in NAMES if resource_amount(spec[part], name)]
+                fixed = {name: amount for name, amount in spec[part].items() if name not in resizable}
+                allocated[part] = fixed | {name: have[name] for name in resizable if name in have}
         found[container["name"]] = allocated
-    return found
+    shown = {name: entries[name]["resources"] for name in found}
+    return found | {POD_LEVEL: _allocated_pod_level(pod, found, shown)}
 
 
-def _allocated_pod_level(pod: Mapping[str, Any]) -> Resources:
+def _allocated_pod_level(
+    pod: Mapping[str, Any], own: Mapping[str, Resources], shown: Mapping[str, Resources]
+) -> Resources:
+    """own, shown: the containers' resources, without and with the inherited limits that their statuses show."""
     wanted: Resources = pod["spec"].get("resources") or {}
     status = pod.get("status") or {}
     if not wanted or "resources" not in status:
@@ -120,6 +124,13 @@ def _allocated_pod_level(pod: Mapping[str, Any]) -> Resources:
     for part, texts in (("requests", status.get("allocatedResources")), ("limits", status["resources"].get("limits"))):
         totals = parse_amounts({name: texts[name] for name in wanted.get(part) or () if texts and name in texts})
         allocated[part] = {name: str(total and total - overhead.get(name, 0)) for name, total in totals.items()}
+    # Without a pod-level limit, the status has the sum of the containers' limits. No container must inherit that.
+    specs = (with_allocated_resources(dict(pod), {**each, POD_LEVEL: {}})["spec"] for each in (own, shown))
+    sums = [status["resources"].get("limits"), *(_total(spec, "limits") for spec in specs)]
+    for name in NAMES:
+        is_resized = resource_amount(allocated["limits"], name) != resource_amount(wanted.get("limits"), name)
+        if is_resized and len({resource_amount(each, name) for each in sums}) == 1:
+            allocated["limits"].pop(name, None)
     return allocated
 
 

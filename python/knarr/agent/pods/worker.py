@@ -75,7 +75,7 @@ class PodWorker(PodActions):
         self._volume_retry = Backoff(VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST)
         self._usage_due = 0.0
         self._beyond_limit = self._size.excess if self.ended or is_deleting(pod) else ""
-        self.demands = demands(pod)
+        self.demands = demands(self.pod)  # without a pending resize
         self.probe_counts: Counter[tuple[str, str, str]] = Counter()
         self._status: dict[str, Any] = dict(pod.get("status") or {})
         self._shutdown_grace: int | None = None
