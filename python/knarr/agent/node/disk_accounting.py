@@ -17,7 +17,7 @@ from knarr.kits.tree import disk_usage, walk
 
 from ..host.cgroups import Cgroups
 from ..local_volumes import LocalVolumes
-from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir
+from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir, sidecar_limits_marker
 from ..pods.resources import pod_total
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Image, Runtime
@@ -93,7 +93,7 @@ class DiskAccounting:
         volumes += disk_usage(pod_dir(facts, pod) / "containers")
         with suppress(FileNotFoundError):
             volumes += hosts_path(facts, pod).lstat().st_blocks * 512
-        return Usage(pod, disk=disk, volumes=volumes)
+        return Usage(pod, disk=disk, volumes=volumes, limits_sidecars=sidecar_limits_marker(facts, pod).exists())
 
     async def usage_by_signal(
         self, signals: Iterable[str], workers: Sequence[PodWorker], stats: Stats

@@ -98,6 +98,7 @@ class Usage:
     disk: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
     volumes: int = 0  # bytes on disk
     processes: int = 0
+    limits_sidecars: bool = True  # whether its sidecars are held to their own ephemeral-storage limits
 
     @property
     def namespace(self) -> str:
@@ -213,7 +214,7 @@ def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[s
 
 def exceeded_limit(usage: Usage) -> tuple[str, str] | None:
     """The signal and the message for a pod that exceeds its ephemeral-storage limits."""
-    limits = _storage_limits(usage.pod)
+    limits = _storage_limits(usage.pod, usage.limits_sidecars)
     total = pod_total(usage.pod["spec"], "limits")["ephemeral-storage"]
     if all(c["name"] in limits for c in usage.pod["spec"]["containers"]) and usage.total_disk > total:
         return (
@@ -231,10 +232,11 @@ def has_storage_limit(pod: Mapping[str, Any]) -> bool:
     return bool(_storage_limits(pod))
 
 
-def _storage_limits(pod: Mapping[str, Any]) -> dict[str, str]:
+def _storage_limits(pod: Mapping[str, Any], with_sidecars: bool = True) -> dict[str, str]:
+    sidecars = filter(is_sidecar, pod["spec"].get("initContainers") or ()) if with_sidecars else ()
     return {
         c["name"]: c["resources"]["limits"]["ephemeral-storage"]
-        for c in (*pod["spec"]["containers"], *filter(is_sidecar, pod["spec"].get("initContainers") or ()))
+        for c in (*pod["spec"]["containers"], *sidecars)
         if "ephemeral-storage" in ((c.get("resources") or {}).get("limits") or {})
     }
 

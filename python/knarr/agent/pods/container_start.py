@@ -32,6 +32,7 @@ from .podspec import (
     log_dir,
     pod_dir,
     sandbox_spec,
+    sidecar_limits_marker,
     termination_file,
 )
 from .security import sandbox_security, with_groups
@@ -74,6 +75,8 @@ class ContainerStarter:
             return
         log_dir(facts, pod).mkdir(parents=True, exist_ok=True)
         pod_dir(facts, pod).mkdir(parents=True, exist_ok=True)
+        if pod["spec"].get("initContainers"):
+            sidecar_limits_marker(facts, pod).touch()
 
     async def start(
         self,

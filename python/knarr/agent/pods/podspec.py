@@ -107,6 +107,11 @@ def hosts_path(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
     return pod_dir(node, pod) / "etc-hosts"
 
 
+def sidecar_limits_marker(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+    """Sidecars' storage limits apply only if this file exists. Release 0.3 ignored them, and its pods must run on."""
+    return pod_dir(node, pod) / "sidecar-limits"
+
+
 def termination_file(node: NodeFacts, pod: Mapping[str, Any], container: str, attempt: int) -> Path:
     return pod_dir(node, pod) / "containers" / container / str(attempt)
 
