@@ -84,6 +84,13 @@ async def test_an_image_volume_lasts_as_long_as_its_pod(
         assert await node.agent.runtime.image(layered) is None
         assert await output(node, LISTING) == EXPECTED and node.container("p")["restartCount"] == 0
 
+        [id_file] = node.config.pods_dir.glob("*/image-volumes/v")
+        image_id = id_file.read_bytes()
+        id_file.write_bytes(b"\xff")
+        await node.agent.keeper.remove_garbage()
+        assert await output(node, LISTING) == EXPECTED, "a damaged record must not release mounted files"
+        id_file.write_bytes(image_id)
+
         # A reboot ends all containers and mounts. Neither the image nor its registry exists any more.
         unmount_below(node.config.pods_dir)
         await node.stop_agent()

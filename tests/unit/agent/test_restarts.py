@@ -2,6 +2,7 @@
 The final states are compared with kubelet's in test_kubelet_recording.py."""
 
 import pytest
+from knarr.agent.pods import interrupted
 from knarr.agent.pods import step as steps
 from knarr.agent.pods.observed import CrashBackoff
 from knarr.agent.pods.status import Host, pod_status
@@ -88,3 +89,8 @@ def test_the_node_limits_the_back_off(longest, backoffs):
     observed = seen(ran("c", EXITED, 1), backoffs=backoffs, backoff_max=longest)
     (start,) = steps.step(pod(), observed, NOW + 10).actions
     assert start.backoff.delay == longest
+
+
+def test_a_damaged_record_of_a_restart_keeps_its_readable_ids(tmp_path):
+    (file := tmp_path / interrupted.RESTART_FILE).write_bytes(b"abc\n\xff\xfe")
+    assert "abc" in interrupted.read(file)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -21,7 +22,8 @@ from knarr.kits.system.paths import make_directory
 
 from ..config import AgentConfig
 from ..errors import AgentError
-from ..host.mounts import MountSource
+from ..host.files import read_or_empty
+from ..host.mounts import MountSource, is_mount_point
 from ..pools import slots
 
 if TYPE_CHECKING:
@@ -30,6 +32,12 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 DIRECTORY = "image-volumes"
+
+
+def read_image_id(file: Path) -> str:
+    """The id in a pod's file, or "" if the file is missing or damaged."""
+    found = read_or_empty(file)
+    return found if re.fullmatch(r"\w+:[0-9a-f]{64,}", found) else ""
 
 
 def _digest(image_id: str) -> str:
@@ -58,9 +66,18 @@ class UnpackedImages:
             if directory.name not in map(_digest, used) and directory not in self._locks:
                 async with self._locked_store(directory) as store:
                     # Read again: a pod may have mounted it while another image was released.
-                    if directory.name not in map(_digest, await asyncio.to_thread(self._images_in_use)):
+                    if not await asyncio.to_thread(self._may_be_mounted, directory):
                         await _release(store, directory)
         return used
+
+    def _may_be_mounted(self, directory: Path) -> bool:
+        """A mounted volume whose file is lost may have any image."""
+        for pod in self._config.pods_dir.glob("*"):
+            with suppress(FileNotFoundError):  # The pod is being removed.
+                for volume in pod.glob("volumes/kubernetes.io~image/*"):
+                    if not read_image_id(pod / DIRECTORY / volume.name) and is_mount_point(volume):
+                        return True
+        return directory.name in map(_digest, self._images_in_use())
 
     def _images_in_use(self) -> set[str]:
         found = set()

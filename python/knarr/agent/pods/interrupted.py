@@ -24,7 +24,7 @@ REASON = "NodeShutdown"
 def read(file: Path) -> set[str]:
     """Return the ids of the interrupted containers."""
     try:
-        return set(file.read_text().split())
+        return set(file.read_text(errors="replace").split())
     except FileNotFoundError:
         return set()
 

@@ -7,7 +7,6 @@ that mounts it starts, and the pod keeps that version for its whole life.
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
@@ -17,9 +16,8 @@ from knarr.kits.system.paths import write_atomic
 from .. import metrics
 from ..errors import AgentError, ImageMissing
 from ..host import mounts
-from ..host.files import read_or_empty
 from ..images.pull import RecordEvent
-from ..images.unpacked import DIRECTORY
+from ..images.unpacked import DIRECTORY, read_image_id
 from .base import Context, Volume
 from .disk_queue import DiskQueue
 from .errors import ImageMountError, VolumeError
@@ -42,8 +40,7 @@ class ImageVolume(Volume):
         self.image_id = ""
 
     def setup(self) -> None:
-        found = read_or_empty(self._id_file)
-        self.image_id = found if re.fullmatch(r"\w+:[0-9a-f]{64,}", found) else ""
+        self.image_id = read_image_id(self._id_file)
 
     async def mount(self, pull: Pull, disk: DiskQueue) -> None:
         """Pull and mount the image, unless it is mounted. Raises ImageError, ImageMountError."""
