@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -60,7 +61,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
     while True:
         comments = head + "".join(results.reasons) if output != "json" else ""
         previous, old = text, path
-        text, path = _launch_editor(session, comments + text, output)
+        text, path = _launch_editor(session, comments + text, "json" if output == "json" else "yaml")
         try:
             if results.reasons and _equal_ignoring_comments(previous, text):
                 raise CommandError("Edit cancelled, no valid changes were saved.")
@@ -84,7 +85,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
             raise Exit(1)
         if not results.reasons:
             return path.unlink()
-        text = _without_comments(text)
+        text = _without_header(text)
 
 
 def _parse_edits(text: str, place: Place, results: _EditResult, session: Session) -> list[Object]:
@@ -159,11 +160,12 @@ def _equal_ignoring_comments(left: str, right: str) -> bool:
     try:
         return json_equal(yaml_load_all(left), yaml_load_all(right))
     except YamlError:
-        return _without_comments(left) == _without_comments(right)
+        return _without_header(left) == _without_header(right)
 
 
-def _without_comments(text: str) -> str:
-    return "".join(line for line in text.splitlines(keepends=True) if not line.lstrip().startswith("#"))
+def _without_header(text: str) -> str:
+    """Remove the comments at the top. A later line that begins with '#' may be part of a string, such as a script."""
+    return "".join(dropwhile(lambda line: line.lstrip()[:1] in ("", "#"), text.splitlines(keepends=True)))
 
 
 # ---- the editor ----
