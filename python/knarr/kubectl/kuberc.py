@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -44,6 +44,7 @@ class Preferences(NamedTuple):
     aliases: Mapping[str, Alias] = {}
     defaults: Sequence[tuple[str, Options]] = ()  # commands, each with its default flags
     credential_policy: CredentialPolicy = CredentialPolicy()
+    unknown_fields: str = ""  # a message, if the file has any
 
     def mistake(self) -> str:
         """Why no command can run with these preferences, or ""."""
@@ -88,13 +89,16 @@ def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
             )
         return Preferences()
     try:
-        return _read_preferences(file)
+        preferences = _read_preferences(file)
     except (ValueError, OSError) as error:
         if named or os.environ.get("KUBERC"):
             raise error if isinstance(error, OSError) else _preferences_error(f"kuberc error kuberc: {error}") from None
         if not quiet and os.path.exists(file):
             print(f"kuberc: no preferences loaded: {error}", file=sys.stderr)
         return Preferences()
+    if preferences.unknown_fields and not quiet:
+        print(f"kuberc: ignoring strict decoding error in {file}: {preferences.unknown_fields}", file=sys.stderr)
+    return preferences
 
 
 def open_for_editing(named: str) -> tuple[Path, Preferences]:
@@ -103,11 +107,14 @@ def open_for_editing(named: str) -> tuple[Path, Preferences]:
     if file is None:
         raise CommandError("KUBERC is disabled via KUBERC=off environment variable")
     try:
-        return file, _read_preferences(file)
+        preferences = _read_preferences(file)
     except FileNotFoundError:
         return file, Preferences()
     except (ValueError, OSError) as error:
         raise CommandError(f"error reading kuberc file: {error}") from None
+    if preferences.unknown_fields:  # Saving would delete them.
+        raise CommandError(f"error reading kuberc file: {preferences.unknown_fields}")
+    return file, preferences
 
 
 def save(file: Path, preferences: Preferences) -> None:
@@ -159,6 +166,8 @@ def _read_preferences(file: Path) -> Preferences:
     defaults, options = _FIELDS[document["apiVersion"]]
     entry = {"command": str, options: [{"name": str, "default": str}]}
     schema = {
+        "apiVersion": str,
+        "kind": str,
         defaults: [entry],
         "aliases": [entry | {"name": str, "prependArgs": [str], "appendArgs": [str]}],
         "credentialPluginPolicy": str,
@@ -177,10 +186,23 @@ def _read_preferences(file: Path) -> Preferences:
         before, after = each.get("prependArgs") or (), each.get("appendArgs") or ()
         aliases[name] = Alias(each.get("command") or "", before, after, pairs(each))
     commands = [(each.get("command") or "", pairs(each)) for each in document.get(defaults) or ()]
-    preferences = Preferences(aliases, commands, _credential_policy(document))
+    unknown = ", ".join(f'unknown field "{path[1:]}"' for path in _find_unknown_fields(document, schema))
+    message = unknown and f"strict decoding error: {unknown}"
+    preferences = Preferences(aliases, commands, _credential_policy(document), message)
     if mistake := preferences.mistake():
         raise _preferences_error(mistake)
     return preferences
+
+
+def _find_unknown_fields(value: Any, schema: Any, path: str = "") -> Iterator[str]:
+    """The paths of the fields that the schema lacks, each with a leading dot. The types must have been checked."""
+    if isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from _find_unknown_fields(item, schema[0], f"{path}[{index}]")
+    elif isinstance(value, dict):
+        for name, inner in value.items():
+            field = f"{path}.{name}"
+            yield from _find_unknown_fields(inner, schema[name], field) if name in schema else [field]
 
 
 def _credential_policy(document: Object) -> CredentialPolicy:

@@ -36,6 +36,16 @@ def test_a_mistake_is_an_error_in_a_named_file_and_a_warning_in_the_default_one(
         assert str(kuberc) in line and message in line
 
 
+def test_a_misspelt_field_is_reported_and_never_deleted(kuberc, capsys):
+    content = HEAD + "credentialPluginPolcy: DenyAll\ndefaults: [{command: delete, flags: []}]\n"
+    kuberc.write_text(content)
+    assert main(["version", "--client"], "knarr") == 0
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.endswith('unknown field "credentialPluginPolcy", unknown field "defaults[0].flags"')
+    assert main(["kuberc", "set", "--section=aliases", "--name=g", "--command=get"], "knarr") == 1
+    assert kuberc.read_text() == content
+
+
 def test_the_variable_names_another_file(monkeypatch, tmp_path, capsys):
     (tmp_path / "other").write_text(HEAD + "aliases: [{name: v, command: version, appendArgs: [--client]}]")
     monkeypatch.setenv("KUBERC", str(tmp_path / "other"))
