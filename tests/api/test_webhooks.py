@@ -382,3 +382,9 @@ def test_calls_are_spread_over_the_endpoints_of_a_service(target: Target, config
             assert create(target, f"c{number}").code == 201
         assert first.asked
         assert second.asked
+
+
+def test_a_mutation_can_remove_managed_fields(target: Target, configure: Configure) -> None:
+    configure("Mutating", ("/strip", change({"op": "add", "path": "/metadata/managedFields", "value": []}), {}))
+    assert "managedFields" not in create(target).json()["metadata"]
+    assert "managedFields" not in target.get(f"{CONFIGMAPS}/a")["metadata"]

@@ -154,8 +154,9 @@ impl<'a> WebhookView<'a> {
             value.set_path(&scale.spec_replicas.split('.').collect::<Vec<_>>(), replicas);
             return Ok(());
         }
-        // Webhooks cannot change managedFields.
-        let owners = value.remove_path(&["metadata", "managedFields"]);
+        // Webhooks and policies can remove managedFields, but not change them.
+        let is_kept = shown.path(&["metadata", "managedFields"]).is_some_and(|owners| !owners.items().is_empty());
+        let owners = value.remove_path(&["metadata", "managedFields"]).filter(|_| is_kept);
         *value = shown;
         match owners {
             Some(owners) => value.set_path(&["metadata", "managedFields"], owners),
