@@ -85,6 +85,8 @@ class Store:
 
     def raise_level(self) -> None:
         """Make a single embedded member raise its feature level now, not after its next write. Raises OSError."""
+    def expect_masters(self, names: list[str]) -> None:
+        """Name the masters that must be running for the feature level on etcd to rise. An embedded store knows them."""
     def standing(self) -> dict[str, Any]:
         """The state of this member: member, term, leader (an id or None), leads, serves, alone, removed, level (the
         feature level that all members have agreed on). An embedded store adds applied (its last entry) and lostEntry

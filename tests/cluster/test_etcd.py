@@ -56,7 +56,7 @@ def test_a_cluster_works_on_an_external_etcd(server: Etcd, tmp_path: Path) -> No
         made.ok("rollout", "status", "deployment/web", "--timeout=120s")
 
 
-def test_the_feature_level_rises_when_the_last_old_master_stops(server: Etcd, tmp_path: Path) -> None:
+def test_the_feature_level_rises_when_the_last_old_master_is_removed(server: Etcd, tmp_path: Path) -> None:
     def connect(name: str, level: int) -> _core.Store:
         tls = server.folder / "ca.crt", (server.folder / "etcd.crt", server.folder / "etcd.key")
         where = {"members": server.members, "prefix": "/levels", "tls": tls}
@@ -68,6 +68,7 @@ def test_the_feature_level_rises_when_the_last_old_master_stops(server: Etcd, tm
     with contextlib.closing(connect("old", before)) as old, contextlib.closing(connect("new", before + 1)) as new:
         assert new.standing()["level"] == before
         old.close()
+        new.expect_masters(["new"])
         eventually(lambda: new.standing()["level"] == before + 1)
         new.save(tmp_path / "saved")
     with pytest.raises(OSError, match="needs a newer version"):

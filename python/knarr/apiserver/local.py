@@ -16,6 +16,7 @@ Handle = Callable[..., tuple[int, str, bytes]]
 
 # The query of a read that this master serves from its own state, without waiting for a leader.
 ANY_REVISION: Final = {"resourceVersion": "0"}
+CONTROL_PLANE: Final = "node-role.kubernetes.io/control-plane"
 
 
 class Local:
@@ -84,6 +85,13 @@ class Local:
 
     def update(self, wanted: Object, subresource: str = "") -> Object:
         return self.request("update", *self.of(wanted), wanted["metadata"]["name"], subresource, body=wanted)
+
+
+def list_master_nodes(local: Local, query: Mapping[str, str] | None = None) -> list[Object]:
+    """The masters' Nodes. Unlike the list in etcd, they include masters that are down. A removed host has no Node."""
+    selected = {"labelSelector": CONTROL_PLANE, **(query or {})}
+    nodes: list[Object] = local.request("list", "", "v1", "nodes", query=selected)["items"]
+    return nodes
 
 
 def fenced_client(local: Local, term: int) -> Local:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from operator import itemgetter
 from typing import Any
 
 from knarr import _core
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import ANY_REVISION, Local, list_master_nodes
 from knarr.declare import Kind
+from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.kits.package_files import package_file
 
@@ -52,7 +54,11 @@ class Registry:
         self._publish(served)
 
     def follow_feature_level(self) -> None:
-        """Add the kinds to discovery whose feature level the masters have reached."""
+        """Tell the store which masters must agree on a feature level, and add that level's kinds to discovery."""
+        if self._store.standing()["level"] < _core.FEATURE_LEVEL:
+            with suppress(StatusError):  # An unreadable Node must not keep custom kinds from being served.
+                nodes = list_master_nodes(self.local, ANY_REVISION)
+                self._store.expect_masters([node["metadata"]["name"] for node in nodes])
         if self._held and min(each["featureLevel"] for each in self._held) <= self._store.standing()["level"]:
             held, self._held = self._held, []
             self._publish(held)

@@ -22,6 +22,8 @@ pub struct Group {
     pub leader: Option<(String, Term)>,
     /// Address and feature level of the running masters, by name.
     pub masters: BTreeMap<String, (String, u32)>,
+    /// The names of all masters, running or not. None until the store's owner has set them.
+    pub expected: Option<Vec<String>>,
     /// The feature level that all masters have agreed on.
     pub level: u32,
     /// This master's lease, 0 if it has none.
@@ -83,6 +85,13 @@ impl Group {
         }
     }
 
+    /// The feature level that all masters support, or None while one is missing. That one may be an old master that
+    /// is only cut off from etcd, and will write again.
+    pub fn supported_level(&self) -> Option<u32> {
+        let is_complete = self.expected.as_ref()?.iter().all(|name| self.masters.contains_key(name));
+        self.masters.values().map(|(_, level)| *level).min().filter(|_| is_complete)
+    }
+
     fn is_alone(&self, name: &str) -> bool {
         self.masters.len() == 1 && self.masters.contains_key(name)
     }
@@ -108,6 +117,24 @@ impl Group {
                 Some(ReadLeaseStep::Delete(created))
             }
             _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_master_holds_back_the_feature_level() {
+        let mut group = Group::default();
+        group.masters.insert("new".into(), (String::new(), 6));
+        assert_eq!(group.supported_level(), None);
+        group.expected = Some(vec!["new".into(), "other".into()]);
+        assert_eq!(group.supported_level(), None);
+        for level in [5, 6] {
+            group.masters.insert("other".into(), (String::new(), level));
+            assert_eq!(group.supported_level(), Some(level));
         }
     }
 }

@@ -118,11 +118,11 @@ impl Shared {
         self.client.compact(COMPACT_TIMEOUT, revision).await.map_err(StoreError::from)
     }
 
-    /// Raises the feature level once every running master supports a higher one.
+    /// Raises the feature level once every master runs and supports a higher one.
     async fn raise_feature_level(&self) {
         let (level, supported, term) = {
             let group = self.group.lock();
-            let supported = group.masters.values().map(|(_, level)| *level).min().unwrap_or(0);
+            let supported = group.supported_level().unwrap_or(0);
             (group.level, supported, group.leader.as_ref().map_or(0, |(_, term)| term.0))
         };
         if supported <= level {

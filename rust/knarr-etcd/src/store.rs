@@ -153,6 +153,11 @@ impl EtcdStore {
         self.shared.group.lock().list_masters()
     }
 
+    /// Names the masters that must be running for the feature level to rise. It does not rise before the first call.
+    pub fn expect_masters(&self, names: Vec<String>) {
+        self.shared.group.lock().expected = Some(names);
+    }
+
     /// The members of etcd, with their health.
     pub fn members(&self) -> BoxFuture<Vec<Member>> {
         let shared = self.shared.clone();

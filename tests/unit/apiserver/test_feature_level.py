@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import call, patch
 
 import pytest
 from knarr import Cluster, _core
@@ -75,6 +75,15 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 def discovered(server: ApiServer) -> list[str]:
     return [kind.kind for kind in NEW_KINDS if any(each["kind"] == kind.kind for each in server.kinds)]
+
+
+def test_the_store_is_told_of_masters_that_are_down(mixed: Cluster) -> None:
+    metadata = {"name": "down", "labels": {"node-role.kubernetes.io/control-plane": ""}}
+    mixed.client.create(manifest("Node") | {"metadata": metadata})
+    server = server_of(mixed)
+    with patch.object(server._registry, "_store", wraps=server.store) as store:
+        eventually(lambda: call(["down"]) in store.expect_masters.call_args_list)
+    server.local.request("delete", "", "v1", "nodes", name="down")
 
 
 def test_new_kinds_are_not_served(mixed: Cluster) -> None:

@@ -16,7 +16,7 @@ from typing import Final
 
 from knarr import _core
 from knarr.apiserver.encryption.state import EncryptionState, KeyChange, Master, MasterProgress, encode
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import Local, list_master_nodes
 from knarr.apiserver.options import Options
 from knarr.errors import Conflict, OpenError
 from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
@@ -32,7 +32,6 @@ _BUSY_SECONDS: Final = 1.0  # The poll interval during a key change. New records
 _IDLE_SECONDS: Final = 10.0
 _GRACE_SECONDS: Final = 1.0  # The delay before a compaction, which lets requests and watches pass its revision.
 _LEVEL_SECONDS_MAX: Final = 30.0
-_MASTER_LABEL: Final = "node-role.kubernetes.io/control-plane"
 # All masters have these files, so the first key is wrapped with keys derived from them.
 _SHARED_SECRETS: Final = ("ca.key", "sa.key")
 # These paths may hold a copy of the store: leftovers of killed commands, and files that users may want to keep.
@@ -230,11 +229,10 @@ class EncryptionManager:
         return [Master(name, 0, name in running) for name in sorted({*running, *self._master_nodes()})]
 
     def _master_nodes(self) -> list[str]:
-        """The names of the masters' Nodes. Unlike etcd's member list, they include masters that are down."""
+        """The names of the masters' Nodes."""
         if self._local is None:
             raise OSError("the server is starting")
-        nodes = self._local.request("list", "", "v1", "nodes", query={"labelSelector": _MASTER_LABEL})["items"]
-        return [node["metadata"]["name"] for node in nodes]
+        return [node["metadata"]["name"] for node in list_master_nodes(self._local)]
 
     def _run(self) -> None:
         logged = ""

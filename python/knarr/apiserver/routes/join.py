@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any
 from knarr.apiserver import hosts, membership
 from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, answer
+from knarr.apiserver.local import CONTROL_PLANE
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
 from knarr.kits.objects import Object
@@ -47,7 +48,6 @@ KUBELET_PORT = 10250
 NODE_LEASES = ("coordination.k8s.io", "v1", "leases", "kube-node-lease")
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
 NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
-CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 REVOCABLE_LENGTH_MAX = 200  # no certificate has a longer name
 LEASE_SECONDS = 40  # The duration of a node's Lease. After it, another host may take the name.
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, answer
+from knarr.apiserver.local import ANY_REVISION, list_master_nodes
 from knarr.apiserver.membership import api_addresses
-from knarr.apiserver.routes.join import CONTROL_PLANE, internal_addresses
+from knarr.apiserver.routes.join import internal_addresses
 from knarr.errors import StatusError
-from knarr.kits.objects import Object
 
 READERS = {"system:masters", "system:nodes"}
 
@@ -24,12 +24,10 @@ def list_masters(context: RouteContext, request: Request) -> Response:
 
 
 def _masters_with_nodes(context: RouteContext) -> dict[str, str]:
-    """The addresses of the masters' Nodes, by name. A removed host has no Node."""
-    query = {"labelSelector": CONTROL_PLANE, "resourceVersion": "0"}
-    nodes: list[Object] = context.local.request("list", "", "v1", "nodes", query=query)["items"]
+    """The addresses of the masters' Nodes, by name."""
     return {
         node["metadata"]["name"]: f"[{host}]:{context.port}" if ":" in host else f"{host}:{context.port}"
-        for node in nodes
+        for node in list_master_nodes(context.local, ANY_REVISION)
         for host in internal_addresses(node)[:1]
     }
 

@@ -237,6 +237,13 @@ impl Store {
         Ok(())
     }
 
+    /// Names the masters that must be running for the feature level on etcd to rise. An embedded store knows them.
+    fn expect_masters(&self, names: Vec<String>) {
+        if let Backend::Etcd(store) = &self.inner {
+            store.expect_masters(names);
+        }
+    }
+
     /// The state of this member: member, term, leader (or None), leads, serves, alone, removed, level.
     fn standing<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let store = self.inner();
