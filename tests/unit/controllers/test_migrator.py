@@ -135,6 +135,21 @@ def instance(resource: Resource, name: str) -> Object:
     return {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": {"name": name}, "log": []}
 
 
+async def test_a_deleted_migration_releases_its_definition(cluster: Cluster) -> None:
+    resource = Resource("example.com", "v1", "halves", "Halves")
+    async with HttpClient(load_kubeconfig(cluster.kubeconfig)) as client:
+
+        async def is_migrating(expected: str) -> bool:
+            found = await client.get(CUSTOM_RESOURCE_DEFINITIONS, resource.group_resource)
+            return condition_status(found["status"]["conditions"], "StorageMigrating") == expected
+
+        await define(client, resource)
+        await client.create(STORAGE_VERSION_MIGRATIONS, migration_of("halves"))
+        await until(lambda: is_migrating("True"))
+        await client.delete(STORAGE_VERSION_MIGRATIONS, "halves")
+        await until(lambda: is_migrating("False"))
+
+
 async def test_objects_are_rewritten_while_a_client_writes(cluster: Cluster) -> None:
     async with HttpClient(load_kubeconfig(cluster.kubeconfig)) as client:
         await define(client, THINGS)
@@ -158,8 +173,15 @@ async def test_objects_are_rewritten_while_a_client_writes(cluster: Cluster) -> 
         webhook = {"conversionReviewVersions": ["v1"], "clientConfig": {"service": {"namespace": "no", "name": "no"}}}
         broken = {"spec": {"conversion": {"strategy": "Webhook", "webhook": webhook}}}
         await client.patch(CUSTOM_RESOURCE_DEFINITIONS, THINGS.group_resource, broken)
-        with pytest.raises(ApiError, match="conversion webhook"):
-            await client.get(THINGS, "t1", "default")
+
+        async def read_error() -> str:
+            try:
+                await client.get(THINGS, "t1", "default")
+            except ApiError as error:
+                return error.message
+            return ""
+
+        assert "conversion webhook" in await until(read_error)  # A changed CRD takes effect in the background.
         items = (await client.list(Resource("example.com", "v2", "things", "Things")))["items"]
         assert {item["metadata"]["name"]: item["log"] for item in items} == {name: [] for name in NAMES} | {"t0": log}
 

@@ -22,7 +22,7 @@ from knarr.controllers._plans import patch_status
 from knarr.controllers.runtime.declare import Controller, MetadataList, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, condition_status, set_condition, split
 from knarr.controllers.runtime.plan import Plan, Write
-from knarr.controllers.runtime.wakes import Itself
+from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _PAGE: Final = 200  # names per list request
@@ -46,6 +46,9 @@ class Migration(ObjectRow):
 
     def is_true(self, *kinds: str) -> bool:
         return any(condition_status(self.conditions, kind) == "True" for kind in kinds)
+
+    def has_ended(self) -> bool:
+        return self.is_true("Succeeded", "Failed") and not self.is_true("Running")
 
 
 class Definition(ObjectRow):
@@ -110,11 +113,11 @@ class _ReconcileState:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """Take the next step of the StorageVersionMigration with the key `/name`."""
+    """Take the next step of the StorageVersionMigration with the key `/name`. The key may also name a CRD."""
     migration = views[Migration].get(*split(key))
-    if migration is None or (migration.is_true("Succeeded", "Failed") and not migration.is_true("Running")):
+    if migration is None or migration.has_ended():
         views.memory.pop(key, None)
-        return Plan()
+        return _release_definition(views, split(key)[1], now)
     state = _ReconcileState(views, migration, views[Definition].get("", f"{migration.plural}.{migration.group}"), now)
     if migration.is_true("Succeeded", "Failed"):  # A user has ended it, so objects may be left in old versions.
         return _abort(state)
@@ -128,6 +131,21 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if progress is None or progress.identity != identity:
         return _start_pass(state, key, identity)
     return _advance(state, progress)
+
+
+def _release_definition(views: Views, name: str, now: datetime) -> Plan:
+    """End the condition StorageMigrating of a CRD whose migration was deleted while it ran."""
+    row = views[Definition].get("", name)
+    if row is None or (old := condition(row.conditions, "StorageMigrating")) is None or old.get("status") != "True":
+        return Plan()
+    plural, _, group = name.partition(".")
+    migrations = views[Migration].with_field("spec.resource.resource", plural)
+    if any(each.group == group and not each.has_ended() for each in migrations):
+        return Plan()
+    ended = {"status": "False", "reason": "MigrationFailed", "message": "The migration was deleted"}
+    conditions = set_condition(row.conditions or [], {**old, **ended, "lastTransitionTime": format_time(now)})
+    body = {"status": {"conditions": conditions}}
+    return Plan([patch_status(CUSTOM_RESOURCE_DEFINITIONS, row, body, revision=row.revision, missing_ok=True)])
 
 
 def _has_turn(views: Views, migration: Migration) -> bool:
@@ -218,8 +236,14 @@ CONTROLLER = Controller(
     name="storage-version-migrator",
     account="storage-version-migrator-controller",
     watches=(
-        Watch(STORAGE_VERSION_MIGRATIONS, Migration, (Itself(),), indexes=("spec.resource.resource",), deferred=True),
-        Watch(CUSTOM_RESOURCE_DEFINITIONS, Definition),
+        Watch(
+            STORAGE_VERSION_MIGRATIONS,
+            Migration,
+            (Itself(), Every(Definition, fields=())),
+            indexes=("spec.resource.resource",),
+            deferred=True,
+        ),
+        Watch(CUSTOM_RESOURCE_DEFINITIONS, Definition, (Itself(containing=("status.conditions", "MigrationRunning")),)),
     ),
     writes=(
         Writes(STORAGE_VERSION_MIGRATIONS, ("patch",), "status", ("status",)),
