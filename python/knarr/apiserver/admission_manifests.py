@@ -58,6 +58,10 @@ class AdmissionManifests:
         """The digests of the manifests that are in effect."""
         return {fingerprint_key(plugin): loaded for plugin, loaded in self._loaded_digests.items()}
 
+    def errors(self) -> list[str]:
+        """The mistakes in the files on disk. They would prevent the next start."""
+        return list(self._errors.copy().values())
+
     def metrics(self) -> str:
         counts, times = [], []
         for (plugin, status), (count, at) in self._reloads.copy().items():

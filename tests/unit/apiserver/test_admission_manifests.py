@@ -15,6 +15,7 @@ from knarr.apiserver.admission_manifests import AdmissionManifests
 from knarr.apiserver.http import User
 from knarr.cluster.config import Config
 from knarr.cluster.settings import admission, security
+from knarr.cluster.status import security_status
 from knarr.errors import OpenError, StatusError
 from knarr.files.admission_manifests import PLUGINS
 from knarr.files.kube_file import KubeFileError
@@ -111,6 +112,16 @@ def test_a_policy_follows_its_file_and_survives_a_mistake(master: Master) -> Non
         master.create_binding()
     master.load(VALIDATING, policy("true"), BINDING)
     assert master.create_binding()["metadata"]["uid"]
+
+
+def test_the_status_fails_until_a_mistake_is_corrected(master: Master, monkeypatch: pytest.MonkeyPatch) -> None:
+    admin = User("admin", groups=("system:masters",))
+    monkeypatch.setattr(security_status, "get", lambda _, path: master.server.gateway.call(admin, "GET", path)[2])
+    write(master.root / VALIDATING, policy("true +"))
+    problem = eventually(lambda: security_status.problem(security_status.status(master.config, [])))
+    assert str(master.root / VALIDATING / "all.yaml") in problem.message
+    master.load(VALIDATING)
+    eventually(lambda: security_status.problem(security_status.status(master.config, [])) is None)
 
 
 def test_the_api_neither_shows_nor_binds_a_manifest(master: Master) -> None:

@@ -1,4 +1,4 @@
-"""/knarr/v1/security: fingerprints of this master's security settings, which `knarr status` compares."""
+"""/knarr/v1/security: fingerprints of this master's security settings, and mistakes in its admission manifests."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ from knarr.apiserver.http import Request, Response, answer
 
 
 def get_fingerprints(context: RouteContext, request: Request) -> Response:
-    return answer(request, {"fingerprints": context.fingerprints()}, protobuf=False)
+    body: dict[str, object] = {"fingerprints": context.fingerprints()}
+    if errors := context.admission_manifests.errors():
+        body["manifestErrors"] = errors
+    return answer(request, body, protobuf=False)
 
 
 ROUTES = [BuiltInRoute("GET", "/knarr/v1/security", get_fingerprints)]

@@ -62,7 +62,7 @@ def status(config: Config) -> dict[str, Any]:
         "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},
         "audit": audit_status.backends(config),
         "encryption": json.loads(admin_client.get(config, encryption.PATH) or b"{}") if config.master and ready else {},
-        "security": security_status.compare(config, members.get("members", [])),
+        "security": security_status.status(config, members.get("members", [])),
         "login": login_status.status(config),
         "backups": backup_status.status(config),
         "podRangeShortage": range_shortage(config) if config.master and ready else None,

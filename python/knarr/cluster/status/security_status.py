@@ -1,4 +1,4 @@
-"""For `knarr status`: which masters have other security settings than this one."""
+"""For `knarr status`: which masters have other security settings than this one, and mistakes in manifests."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from knarr.client.errors import ApiError
-from knarr.cluster.api.admin_client import send_to_master
+from knarr.cluster.api.admin_client import get, send_to_master
 from knarr.cluster.api.masters import api_address
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
@@ -18,7 +18,13 @@ PATH: Final = "/knarr/v1/security"
 SECONDS_MAX: Final = 2.0  # a master that is gone must not hold up the status for long
 
 
-def compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
+def status(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    response = get(config, PATH) if config.master and config.admission_control_config_file else None
+    errors = json.loads(response or b"{}").get("manifestErrors")
+    return _compare(config, members) | ({"manifestErrors": errors} if errors else {})
+
+
+def _compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """The keys that differ on each master, and the masters that did not respond."""
     if len(members) < 2:
         return {"differences": {}, "notCompared": []}
@@ -40,6 +46,9 @@ def lines(compared: dict[str, Any]) -> list[str]:
 
 
 def problem(compared: dict[str, Any]) -> Refusal | None:
+    for error in compared.get("manifestErrors", ()):
+        hint = "correct it; the previous manifests stay in effect, but this master would not start again"
+        return Refusal(f"an admission manifest cannot be loaded: {error}", hint)
     for name, keys in compared["differences"].items():
         return Refusal(
             f"master {name} differs from this one in {', '.join(keys)}",
