@@ -227,6 +227,7 @@ class Peer(Side):
             "enforceNodeAllocatable": [],
             # Whatever the machine is like, the pods must run and their images must stay.
             "failSwapOn": False,
+            "failCgroupV1": False,
             "localStorageCapacityIsolation": False,
             "evictionHard": {"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"},
             "imageGCHighThresholdPercent": 100,

@@ -55,6 +55,7 @@ def main(directory: Path, address: str, kubelet: str) -> None:
         "cgroupsPerQOS": False,
         "enforceNodeAllocatable": [],
         "failSwapOn": False,
+        "failCgroupV1": False,
         "evictionHard": {"memory.available": "100Mi"},
     }
     (directory / "kubelet.json").write_text(json.dumps(config))
