@@ -59,6 +59,17 @@ fn a_stored_template_still_yields_pods() {
 }
 
 #[test]
+fn a_pod_of_a_stored_template_can_be_orphaned_and_adopted() {
+    let orphan = stored("v1/Pod", j!({"spec": outdated_pod_spec("010.0.0.1")}));
+    let mut owned = orphan.clone();
+    let owners = j!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "a", "uid": "1"}]);
+    owned.set_path(&["metadata", "ownerReferences"], value(owners));
+    for (old, new) in [(&owned, &orphan), (&orphan, &orphan), (&orphan, &owned)] {
+        assert_eq!(KINDS["v1/Pod"].validate_update(new, old, Subresource::None), []);
+    }
+}
+
+#[test]
 fn a_stored_pod_gets_no_new_defaults() {
     let kind = &KINDS["v1/Pod"];
     let env = j!([{"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": "v", "path": "p", "key": "k"}}}]);

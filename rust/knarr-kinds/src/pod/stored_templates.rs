@@ -24,7 +24,9 @@ fn is_created_by_workload(scope: &Scope<'_>) -> bool {
         root = parent;
     }
     let is_workload = |owner: &Value| WORKLOADS.contains(&(text(owner, "apiVersion"), text(owner, "kind")));
-    root.value.list_at(&["metadata", "ownerReferences"]).first().is_some_and(is_workload)
+    let is_owned = |object: &Value| object.list_at(&["metadata", "ownerReferences"]).first().is_some_and(is_workload);
+    // The stored owner counts too, or else the update that orphans the object would be rejected.
+    is_owned(root.value) || root.old.is_some_and(is_owned)
 }
 
 /// Validates the IP address of a name server or a host alias.
