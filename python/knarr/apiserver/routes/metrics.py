@@ -5,7 +5,8 @@ The gateway does not call these routes while an APIService assigns the group to 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -51,7 +52,14 @@ def get_pod(context: RouteContext, request: Request) -> Response:
 
 
 def _api_version(request: Request) -> str:
-    return "/".join(request.path.strip("/").split("/")[1:3])
+    return f"{GROUP}/{request.params['version']}"
+
+
+def _route(version: str, path: str, handler: Callable[[RouteContext, Request], Response]) -> BuiltInRoute:
+    def handle(context: RouteContext, request: Request) -> Response:
+        return handler(context, replace(request, params={**request.params, "version": version}))
+
+    return BuiltInRoute("GET", f"/apis/{GROUP}/{version}/{path}", handle)
 
 
 def _selector_params(request: Request) -> dict[str, str]:
@@ -169,8 +177,4 @@ _HANDLERS: Final = {
     "namespaces/{namespace}/pods": list_pods,
     "namespaces/{namespace}/pods/{name}": get_pod,
 }
-ROUTES = [
-    BuiltInRoute("GET", f"/apis/{GROUP}/{version}/{path}", handler)
-    for version in _VERSIONS
-    for path, handler in _HANDLERS.items()
-]
+ROUTES = [_route(version, path, handler) for version in _VERSIONS for path, handler in _HANDLERS.items()]
