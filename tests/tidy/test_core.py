@@ -21,6 +21,8 @@ IMPORTERS = {
     "agent/log_store/shipping_transports.py": "the responses of OTLP",
     "agent/runtime/docker/streams.py": "SPDY, for streams that a CRI runtime would serve",
     "agent/server/dispatch.py": "the node's HTTPS server",
+    "apiserver/admission_manifests.py": "policies and webhooks from files",
+    "kits/pod_amounts.py": "quantities that keep their units",
     "apiserver/aggregation/aggregator.py": "the connections to aggregated API servers",
     "apiserver/aggregation/monitor.py": "the documents that are read through them",
     "apiserver/encryption/manager.py": "the encryption of the store",

@@ -171,7 +171,8 @@ func bind() func() int {
 		`"metadata":{"name":%q,"labels":{"topology.kubernetes.io/zone":"a"}}}`, node))
 	return repeated(func(number int, send caller) {
 		send("POST", corePath("pods/"+podName(number)+"/binding"), jsonType, fmt.Sprintf(
-			`{"apiVersion":"v1","kind":"Binding","metadata":{"name":%q},"target":{"name":%q}}`, podName(number), node))
+			`{"apiVersion":"v1","kind":"Binding","metadata":{"name":%q},"target":{"kind":"Node","name":%q}}`,
+			podName(number), node))
 	})
 }
 

@@ -31,7 +31,7 @@ def test_pull_secrets_match_by_registry_and_path() -> None:
         b'{"auths": {"r.io/a": {"auth": "dTpw"}, "r.io": {"username": "x", "password": "y"}, "o.io": {"auth": "eDp5"}}}'
     )
     secret = {"data": {".dockerconfigjson": base64.b64encode(text).decode()}}
-    assert credentials("r.io/a/b:1", [secret, None]) == [
+    assert [each.login for each in credentials("r.io/a/b:1", [secret, None])] == [
         {"username": "u", "password": "p"},
         {"username": "x", "password": "y"},
     ]

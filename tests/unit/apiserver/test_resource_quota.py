@@ -134,7 +134,7 @@ def test_a_pod_that_enters_a_scope_must_specify_what_is_limited_there(space: Nam
 
 
 def test_a_resized_pod_must_specify_what_is_limited(space: Namespace) -> None:
-    space.pod("p", cpu="1")
+    space.create("Pod", "p", {"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": "1"}}}]})
     space.quota({"memory": "1Gi"})
     containers = [{"name": "c", "image": "i", "resources": {"requests": {"cpu": "2"}}}]
     with pytest.raises(Forbidden, match="failed quota: q: must specify memory for: c"):

@@ -187,7 +187,7 @@ def test_pod_metrics_decode_no_whole_pod(monkeypatch):
         )
 
         def get(path, accept="application/json"):
-            user, uri = User("root", groups=("system:masters",)), f"/apis/{metrics.VERSION}/{path}"
+            user, uri = User("root", groups=("system:masters",)), f"/apis/{metrics.GROUP}/v1/{path}"
             return codec.yaml_load_all(server.gateway.call(user, "GET", uri, b"", {"accept": accept})[2])[0]
 
         for accept in ("application/json", "application/yaml"):

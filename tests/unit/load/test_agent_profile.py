@@ -83,6 +83,9 @@ def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> Non
         "agent/node/status.py",
         "agent/parts.py",
         "agent/pods/referenced_objects.py",  # only for pods that name ConfigMaps or Secrets
+        "agent/volumes/csi/registry.py",  # only with a CSI driver
+        "agent/volumes/pod_certificates.py",  # only for pods with such a volume
+        "agent/volumes/trust_bundles.py",  # likewise
         "cluster/api/masters.py",
         "cluster/roles/node_key_follower.py",
         "network/watches.py",
