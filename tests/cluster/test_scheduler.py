@@ -160,3 +160,12 @@ def test_a_wrong_configuration_is_refused(client: tuple[SyncClient, str], tmp_pa
     command = [KNARR, "scheduler", "--kubeconfig", client[1], "--scheduler-config", tmp_path / "wrong.yaml"]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
     assert done.returncode == 1 and "profiles[0].name: this field is unknown" in done.stderr
+
+
+def test_a_pod_that_fits_nowhere_shows_which_generation_was_tried() -> None:
+    spec = {"containers": [{"name": "c", "image": "i"}], "nodeSelector": {"no": "node"}}
+    with Cluster() as cluster:
+        cluster.client.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec})
+        cluster.client.wait("pod/p", "condition=PodScheduled=False", timeout=DEADLINE_SECONDS)
+        (condition,) = cluster.client.get("pod", "p")["status"]["conditions"]
+        assert condition["observedGeneration"] == 1

@@ -83,6 +83,7 @@ pub struct Pod {
     pub namespace: Str,
     pub name: Str,
     pub uid: Str,
+    pub generation: i64,
     /// The pod's node; empty if it is unbound.
     pub node: Str,
     pub scheduler: Str,
@@ -140,6 +141,7 @@ impl Pod {
             namespace: text(&["metadata", "namespace"]),
             name: text(&["metadata", "name"]),
             uid: text(&["metadata", "uid"]),
+            generation: object.path(&["metadata", "generation"]).and_then(Value::as_i64).unwrap_or(0),
             node: text(&["spec", "nodeName"]),
             scheduler: text(&["spec", "schedulerName"]),
             priority: spec.get("priority").and_then(Value::as_i64).unwrap_or(0),

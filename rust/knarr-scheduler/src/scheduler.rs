@@ -331,6 +331,11 @@ impl Scheduler {
         self.requeue_woken_pods();
     }
 
+    /// The generation of a pod that decisions are based on; 0 if the pod is unknown.
+    pub fn observed_generation(&self, namespace: &str, name: &str) -> i64 {
+        self.pods.get(&pod_key(namespace, name)).map_or(0, |entry| entry.pod.generation)
+    }
+
     pub fn remove_pod(&mut self, namespace: &str, name: &str) {
         let key = pod_key(namespace, name);
         self.queue.remove(&key);

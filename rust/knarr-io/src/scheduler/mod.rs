@@ -136,8 +136,8 @@ struct SchedulerDriver {
     clock: Arc<dyn Clock>,
     runtime: Handle,
     stop: Arc<AtomicBool>,
-    /// The uid and last failure message of each unschedulable pod, by namespace and name.
-    last_failures: HashMap<(Str, Str), (Str, String)>,
+    /// The uid, generation and last failure message of each unschedulable pod, by namespace and name.
+    last_failures: HashMap<(Str, Str), (Str, i64, String)>,
     writing: Arc<AtomicUsize>,
     recorder: AttemptRecorder,
 }
@@ -271,7 +271,8 @@ impl SchedulerDriver {
         if !self.preempt(term, &uid, &victims) {
             self.scheduler.retry_unschedulable();
         }
-        let failure = (uid.clone(), message.clone());
+        let generation = self.scheduler.observed_generation(&namespace, &name);
+        let failure = (uid.clone(), generation, message.clone());
         if nominated.is_none() && self.last_failures.get(&(namespace.clone(), name.clone())) == Some(&failure) {
             return;
         }
@@ -279,6 +280,7 @@ impl SchedulerDriver {
         self.record_event(term, (&namespace, &name, &uid), "Warning", "FailedScheduling", "Scheduling", &message);
         let condition = value!({
             "type": "PodScheduled",
+            "observedGeneration": generation,
             "status": "False",
             "reason": reason,
             "message": message,
@@ -321,6 +323,7 @@ impl SchedulerDriver {
             let Assignment { namespace, name, uid, .. } = victim.clone();
             let condition = value!({
                 "type": DISRUPTION_TARGET,
+                "observedGeneration": self.scheduler.observed_generation(&namespace, &name),
                 "status": "True",
                 "reason": PREEMPTED,
                 "message": format!("{NAME}: {why}"),
