@@ -22,6 +22,7 @@ HOOKS: Final[dict[Step, tuple[str, ...]]] = {
     "kinds": (
         "poststarthook/start-apiserver-admission-initializer",
         "poststarthook/generic-apiserver-start-informers",
+        "poststarthook/storage-readiness",
         "poststarthook/start-service-ip-repair-controllers",
     ),
     "aggregator": (

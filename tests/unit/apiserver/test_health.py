@@ -23,6 +23,7 @@ def test_a_hook_fails_until_its_step_is_done():
     checks.stop()
     checks.done("definitions")
     assert gateway.checks["poststarthook/crd-informer-synced"]
+    assert "poststarthook/storage-readiness" in gateway.checks
     assert not gateway.checks["poststarthook/bootstrap-controller"] and not gateway.checks["informer-sync"]
     for step in health.HOOKS:
         checks.done(step)
