@@ -32,7 +32,7 @@ from tools import gen_results
 PASSES = Path(__file__).with_name("passes.txt")
 CACHE = ROOT / ".cache" / "conformance"
 SERIAL = "Serial || Disruptive"
-TAG = re.compile(r"\[(?!sig-|Driver:|Testpattern:)[^]]*\]")
+TAG = re.compile(r"\[(?!sig-|Provider:|Driver:|Testpattern:)[^]]*\]")
 REASON_CHARACTERS_MAX = 300
 ZONES = 3
 """Some tests need so many, and one needs two nodes in each."""
@@ -47,7 +47,8 @@ class Suite(NamedTuple):
 
 
 def without_tags(name: str) -> str:
-    """A test's name without tags such as `[Serial]`, which move from one release to the next. `[sig-NAME]` stays."""
+    """A test's name without tags such as `[Serial]`, which move from one release to the next. Those that tell
+    tests apart stay."""
     return " ".join(TAG.sub(" ", name).split())
 
 
