@@ -32,8 +32,10 @@ async def creation_causes(inquiry: Inquiry, owner: Object) -> list[Cause]:
 
 async def _rejection_causes(inquiry: Inquiry, owner: Object, error: str) -> list[Cause]:
     namespace, where = namespace_of(owner), await inquiry.workload_of(owner)
-    what = "Jobs" if owner["kind"] == "CronJob" else "claims" if error.startswith("create Claim") else "pods"
-    error = re.sub(r'^(Error creating( job)?: |create .*? failed error: )?([\w.]+ "[^"]*" is forbidden: )?', "", error)
+    what = "Jobs" if owner["kind"] == "CronJob" else "claims" if re.match("[Cc]reate Claim", error) else "pods"
+    error = re.sub(
+        r'^(Error creating( job)?: |[Cc]reate .*? failed error: )?([\w.]+ "[^"]*" is forbidden: )?', "", error
+    )
     lacks = f"{where.kind} {where.name} cannot create {what}"
     if match := re.match(r"exceeded quota: (\S+), requested: (\S+), used: (\S+), limited: (\S+)", error):
         if cause := await _quota_exceeded_cause(inquiry, namespace, lacks, *match.groups()):
