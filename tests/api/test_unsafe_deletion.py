@@ -3,12 +3,14 @@ deleted that way. Method: records of a real server are damaged."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
 from knarr import Cluster, _core
 
+from tests.cluster.test_recovery import SECTIONS
 from tests.support.clusters import eventually
 from tests.support.targets import Target
 
@@ -47,7 +49,9 @@ def test_an_unreadable_object_is_deleted_and_frees_its_quota(cluster: Cluster, s
     assert denied.code == 403 and "unsafe-delete-ignore-read-errors" in denied.message
     assert server.http("DELETE", f"{SECRETS}/s", {OPTION: True, "dryRun": ["All"]}).code == 200
     assert server.http("GET", f"{SECRETS}/s").code >= 500
-    assert [server.http("DELETE", f"{SECRETS}/s?{OPTION}=true").code for _ in range(2)] == [200, 404]
+    (command,) = SECTIONS["An object cannot be read"]
+    server.ok(*shlex.split(command.replace("NAMESPACE", "default").replace("NAME", "s"))[1:])
+    assert server.http("DELETE", f"{SECRETS}/s?{OPTION}=true").code == 404
     assert server.get(SECRETS)["items"] == []
     eventually(lambda: used() == "0")
 

@@ -117,8 +117,8 @@ def put_back(copy: Path, directory: Path) -> None:
     copy.rename(directory)
 
 
-def test_the_commands_of_every_section_are_run_here() -> None:
-    source = Path(__file__).read_text()
+def test_the_commands_of_every_section_are_run() -> None:
+    source = Path(__file__).read_text() + (ROOT / "tests/api/test_unsafe_deletion.py").read_text()
     assert [title for title, blocks in SECTIONS.items() if blocks and f'"{title}"' not in source] == []
 
 
