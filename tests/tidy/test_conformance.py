@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 from pathlib import Path
 
+from tests.peers.conformance.run import without_tags
+
 ROOT = Path(__file__).parents[2]
+LEVEL = "python/knarr/kits/api_level.py"
 PASSES = "tests/peers/conformance/passes.txt"
 
 
 def test_the_list_names_each_test_once_and_in_order() -> None:
     names = (ROOT / PASSES).read_text().splitlines()
     assert names == sorted(set(names))
-    assert [name for name in names if not re.fullmatch(r"\[sig-[a-z-]+\] .*\[Conformance\]", name)] == []
+    assert [name for name in names if not name.startswith("[sig-") or name != without_tags(name)] == []
 
 
 def test_the_list_of_other_tests_names_each_once_and_in_order() -> None:
     names = (ROOT / "tests/peers/conformance/beyond.txt").read_text().splitlines()
     assert names == sorted(set(names))
-    assert [name for name in names if not name.startswith("[sig-") or "[Conformance]" in name] == []
+    assert [name for name in names if not name.startswith("[sig-") or name != without_tags(name)] == []
+    assert not set(names) & set((ROOT / PASSES).read_text().splitlines())
 
 
 def test_no_name_has_left_the_list() -> None:
@@ -28,4 +31,7 @@ def test_no_name_has_left_the_list() -> None:
     changes = subprocess.run([*git, "log", "--format=%H", "--", PASSES], capture_output=True, text=True, check=False)
     for commit in changes.stdout.split()[:2]:
         old = subprocess.run([*git, "show", f"{commit}:{PASSES}"], capture_output=True, text=True, check=False)
-        assert set(old.stdout.splitlines()) <= set((ROOT / PASSES).read_text().splitlines())
+        before, now = set(old.stdout.splitlines()), set((ROOT / PASSES).read_text().splitlines())
+        # Another release of Kubernetes renames some tests.
+        is_same_level = subprocess.run([*git, "diff", "--quiet", commit, "--", LEVEL], check=False).returncode == 0
+        assert before <= now if is_same_level else len(before) <= len(now)
