@@ -230,7 +230,8 @@ VISIBLE = (
     ),
     Kept(
         "Sandbox and volumes are created together, which is faster. So a pod that waits for a volume has an address.",
-        "sandbox|cgroup|status podIP*|status conditions PodReadyToStartContainers status",
+        "sandbox|cgroup|status podIP*|status conditions PodReadyToStartContainers status"
+        "|status conditions PodReadyToStartContainers reason|status conditions PodReadyToStartContainers message",
         cases="delete-unmounted|volume-missing-*|volume-host-directory|volume-host-file|volume-host-socket",
     ),
     Kept(
