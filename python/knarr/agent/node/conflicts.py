@@ -1,0 +1,28 @@
+"""The replacements that this node's built-in parts have met. `knarr status` finds them in the Node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+KEY: Final = "knarr.dev/conflicts"
+"""An annotation with a message for each part, as JSON. A label of this name lets a list select these Nodes."""
+
+
+class Conflicts:
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        self._on_change = on_change
+        self._messages: dict[str, str] = {}
+
+    def report(self, part: str, message: str) -> None:
+        """Say what replaces a part that is on. An empty message ends the conflict."""
+        if self._messages.get(part, "") != message:
+            self._messages = {name: text for name, text in (self._messages | {part: message}).items() if text}
+            self._on_change()
+
+    def metadata_patch(self, metadata: Mapping[str, Any]) -> dict[str, Any]:
+        """The changes that the Node's metadata needs."""
+        text = json.dumps(self._messages, sort_keys=True) if self._messages else None
+        wanted = {"annotations": text, "labels": text and "true"}
+        return {field: {KEY: value} for field, value in wanted.items() if (metadata.get(field) or {}).get(KEY) != value}

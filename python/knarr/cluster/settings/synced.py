@@ -1,0 +1,90 @@
+"""The settings that a change on one master spreads to all hosts (docs/decisions/0040-synced-settings.md).
+
+Each value carries the time of its change, and the later one wins wherever two meet: in config.json, in this host's
+copy of the cluster's values, and in the store. So no restart and no lost copy brings an earlier value back.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import time
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NamedTuple
+
+from knarr.cluster.paths import Paths
+from knarr.cluster.settings.declarations import DEFAULTS, SYNCED, Config
+from knarr.kits.system.paths import short_id
+
+LABEL: Final = "knarr.dev/settings"
+"""A Node's label with the `fingerprint` of the values that its agent runs with."""
+
+
+class Change(NamedTuple):
+    time_ms: int
+    value: str  # JSON
+
+
+Changes = dict[str, Change]
+"""The latest change of each field. A field that was never set has none."""
+
+
+def changes_in(values: Mapping[str, Any]) -> Changes:
+    """The changes in a host's settings, which are given by field."""
+    times = (each.partition("=") for each in values.get("changed_at", ()))
+    return {
+        name: Change(int(when), json.dumps(values[name]))
+        for name, _, when in times
+        if name in values and when.isdecimal()
+    }
+
+
+def as_fields(changes: Changes) -> dict[str, Any]:
+    """The inverse of `changes_in`. It skips the fields of later releases."""
+    known = {name: change for name, change in sorted(changes.items()) if name in SYNCED}
+    times = [f"{name}={change.time_ms}" for name, change in known.items()]
+    return {name: json.loads(change.value) for name, change in known.items()} | {"changed_at": times}
+
+
+def merge(ours: Changes, theirs: Changes) -> Changes:
+    return ours | {name: max(change, ours.get(name, change)) for name, change in theirs.items()}
+
+
+def encode(changes: Changes) -> str:
+    fields = {name: {"time": each.time_ms, "value": json.loads(each.value)} for name, each in changes.items()}
+    return json.dumps(fields, sort_keys=True)
+
+
+def decode(document: str | bytes) -> Changes:
+    """The changes in a document; none if it is damaged."""
+    try:
+        fields = json.loads(document)
+        return {name: Change(int(each["time"]), json.dumps(each["value"])) for name, each in fields.items()}
+    except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
+        return {}
+
+
+def read_copy(paths: Paths) -> Changes:
+    try:
+        return decode(paths.synced_settings.read_bytes())
+    except OSError:
+        return {}
+
+
+def mark_changed(config: Config, names: Iterable[str]) -> Config:
+    """Make these fields' values the latest ones, even if another master's clock is ahead."""
+    changes, now = changes_in(config.shared()), time.time_ns() // 10**6
+    for name in names:
+        earliest = changes[name].time_ms + 1 if name in changes else 0
+        changes[name] = Change(max(now, earliest), json.dumps(getattr(config, name)))
+    return dataclasses.replace(config, changed_at=tuple(as_fields(changes)["changed_at"]))
+
+
+def values_of(config: Config) -> dict[str, Any]:
+    return {name: getattr(config, name) for name in SYNCED}
+
+
+def fingerprint(config: Config) -> str:
+    """A hash of the values that differ from their defaults; "" if none does."""
+    chosen = {name: value for name, value in values_of(config).items() if value != DEFAULTS[name]}
+    return short_id(json.dumps(chosen, sort_keys=True)) if chosen else ""
