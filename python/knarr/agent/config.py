@@ -63,6 +63,7 @@ class AgentConfig:
     cluster_servers: tuple[tuple[str, int], ...] = ()  # reserved ports of other hosts; the host "" means all
     logs: LogSettings | None = None  # None turns off the log store.
     own_logs: Mapping[str, Path] = field(default_factory=dict)  # log files of knarr's processes, by name
+    disabled: frozenset[str] = frozenset()  # the built-in parts that are off, as in the setting `disable`
     volumes_path: Path | None = None  # an existing directory for new `local-path` volumes
 
     @property

@@ -26,6 +26,7 @@ class Paths:
 
     config = _Entry("config.json")
     config_copy = _Entry("config.copy")  # Read if config.json is missing.
+    synced_settings = _Entry("cluster-settings.json")  # The cluster's last known values of the synced settings.
     store = _Entry("store")
     external = _Entry("store/external")  # An empty file that exists once the cluster has data in etcd.
     pki = _Entry("pki")

@@ -28,6 +28,7 @@ from ..host.files import read_or_empty
 from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
+from .conflicts import Conflicts
 from .duplicate import duplicate_node_error, foreign_address, is_lease_being_renewed
 from .features import DECLARED_FEATURES, is_in_user_namespace, without_features
 from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
@@ -183,6 +184,7 @@ class NodeStatus:
         self._beyond_disk_share = beyond_disk_share
         self._update_due = Latch()
         self.health = TaskHealth(self.request_update)
+        self.conflicts = Conflicts(self.request_update)
         self.shutting_down = False
         self._loaded: Mapping[str, str] = {}
         # A recreated Node requests the previous pod CIDRs, because running pods still have addresses from them.
@@ -462,8 +464,10 @@ class NodeStatus:
         patch = {k: v for k, v in status.items() if old.get(k) != v}
         if not due and _has_conditions(old.get("conditions") or [], status["conditions"]):
             patch.pop("conditions", None)
-        annotated = {ANNOTATION: self._used_ports()}
-        more = {} if annotated.items() <= self._annotations.items() else {"metadata": {"annotations": annotated}}
+        metadata = self.conflicts.metadata_patch(self.node["metadata"])
+        if (ports := self._used_ports()) != self._annotations[ANNOTATION]:
+            metadata.setdefault("annotations", {})[ANNOTATION] = ports
+        more = {"metadata": metadata} if metadata else {}
         # The server normalizes quantities, so a difference in notation is not a change.
         if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._quantities_equal(old, patch):
             return

@@ -66,6 +66,7 @@ def run_for_cluster(config: Config) -> None:
         resolv_conf=Path(config.resolv_conf or AgentConfig.resolv_conf),
         dns_stub_domains=node_settings.parse_stub_domains(config.dns_stub_domains, config.cluster_domain, dns),
         volumes_path=Path(config.volumes_dir) if config.volumes_dir else None,
+        disabled=frozenset(config.disable),
         pod_routing=config.pod_routing,
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
         logs=log_config.log_settings(config),

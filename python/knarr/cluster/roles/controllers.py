@@ -10,6 +10,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import key_followers
+from knarr.cluster.settings import synced
 from knarr.cluster.supervision import notify
 from knarr.controllers.runtime import RunConfig, run
 from knarr.controllers.runtime.main import run_until_outdated
@@ -39,6 +40,7 @@ def _run_config(config: Config, serial: int) -> RunConfig:
         on_ready=ready,
         metrics_socket=paths.controllers_metrics,
         settings={
+            **synced.values_of(config),
             "node_grace_seconds": config.node_monitor_grace_period,
             "signing_key": (paths.pki / "ca.key").read_text(),
             "server_url": config.external_url,

@@ -102,6 +102,14 @@ class Config:
         choices=("auto", "vxlan"),
         scope="cluster",
     )
+    disable: tuple[str, ...] = setting(
+        "list",
+        "PART",
+        f"Switch off built-in parts in the whole cluster: {', '.join(parsing.PARTS)}.  [default: none]",
+        default=(),
+        check=parsing.check_parts,
+        scope="synced",
+    )
     node_monitor_grace_period: int = setting(
         "number",
         "SECONDS",
@@ -343,6 +351,10 @@ class Config:
     file_fields: tuple[str, ...] = field(default=(), compare=False, repr=False)  # The fields that it set.
     # The file's values that a flag overrides, as FIELD=JSON.
     overridden: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    # When each synced setting was changed, as FIELD=MILLISECONDS.
+    changed_at: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    # The synced settings that this host was last given, as FIELD=JSON. Repeating one changes nothing.
+    last_given: tuple[str, ...] = field(default=(), compare=False, repr=False)
     node_ip_detected: bool = field(default=False, compare=False, repr=False)
     # Set until the server has confirmed a new service_cidr (service_range.py). It is "" if the old value was lost.
     previous_service_cidr: str | None = field(default=None, compare=False, repr=False)
@@ -423,7 +435,7 @@ class Config:
 
     def shared(self) -> dict[str, Any]:
         """The settings that all hosts of a cluster share, by field."""
-        return {name: getattr(self, name) for name in SHARED}
+        return {name: getattr(self, name) for name in (*SHARED, *SYNCED, "changed_at")}
 
     def file_contents(self) -> dict[tuple[str, str], str]:
         """The saved contents of the security settings' files, by field and path."""
@@ -447,10 +459,12 @@ DEFAULTS: dict[str, Any] = {each.name: each.default for each in dataclasses.fiel
 HOST = settings_of(Config)
 SECURITY = tuple(each for each in HOST if each.scope == "security")
 SHARED = tuple(each.field for each in HOST if each.scope == "cluster")
+SYNCED = tuple(each.field for each in HOST if each.scope == "synced")
 S3 = tuple(each for each in HOST if each.key.startswith("snapshot-s3-"))
 STORE_ACCESS = tuple(each for each in HOST if each.key in ("store-ca", "store-cert", "store-key", "store-prefix"))
 
 
 def sticky_fields(joined: bool) -> list[str]:
     """The fields that survive removal from the file. On a joined host, they include the cluster-wide ones."""
-    return [each.field for each in HOST if each.sticky or (joined and each.scope == "cluster")]
+    scopes = ("synced", "cluster") if joined else ("synced",)
+    return [each.field for each in HOST if each.sticky or each.scope in scopes]

@@ -20,6 +20,7 @@ PIDS_MAX = 1 << 22  # the kernel rejects a higher limit
 GRACE_SECONDS_MIN = 12
 AGE_SECONDS_MIN, AGE_SECONDS_MAX = 60, 36_500 * 24 * 3600
 SIZE_BYTES_MIN = 16 << 20  # The smallest store quota, and the smallest log store.
+PARTS = ("load-balancer", "local-path", "pod-network", "network-policy", "service-proxy", "dns", "metrics", "log-store")
 NEVER = "none"  # This schedule makes no backups.
 _ADDRESS_HINT = "use one of this host's, such as 192.168.1.10"
 
@@ -172,3 +173,9 @@ def parse_network(flag: str, text: str) -> ipaddress.IPv4Network | ipaddress.IPv
         return ipaddress.ip_network(text)
     except ValueError as cause:
         raise Refusal(f"{flag} {text!r} is not a network: {cause}", "use ADDRESS/BITS, such as 10.244.0.0/16") from None
+
+
+def check_parts(names: tuple[str, ...]) -> None:
+    for name in names:
+        if name not in PARTS:
+            raise Refusal(f"--disable {name!r} is not a built-in part", f"use some of {', '.join(PARTS)}; or only none")

@@ -10,10 +10,11 @@ from typing import Any, Literal, NamedTuple
 ValueType = Literal["text", "path", "location", "number", "switch", "list", "endpoint", "endpoints"]
 """A location is a path or a URL. An endpoint is a receiver of logs."""
 
-Scope = Literal["host", "master", "security", "cluster"]
-"""Each `host` or `master` has its own value. `security` is equal on all masters, and `cluster` on all hosts."""
+Scope = Literal["host", "master", "security", "cluster", "synced"]
+"""Each `host` or `master` has its own value. `security` is equal on all masters, and `cluster` on all hosts.
+`synced` is equal on all hosts too, and a change on one master spreads to them."""
 
-OFF = "none"  # This value switches a security setting off.
+OFF = "none"  # This value resets a security setting or a synced one.
 
 
 class Setting(NamedTuple):
