@@ -288,7 +288,7 @@ async def test_a_new_pod_waits_for_a_policy_that_the_watch_has_not_received(
 
 def test_policies_apply_to_another_runtimes_network_unless_it_enforces_them(nft: Nft) -> None:
     pods = LocalPods(lambda: [LocalPod(item("new", spec={}), "sandbox", ("10.88.0.2",))], Path())
-    enforcer = Enforcer(Mock(), Mock(), "here", nft, PODS, pods, own_network=False)
+    enforcer = Enforcer(Mock(), Mock(), "here", nft, PODS, pods, own_network=lambda: False)
     deliver(enforcer.namespaces)
     deliver(enforcer.pods)
     deliver(enforcer.policies, item("closed"))

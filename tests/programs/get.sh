@@ -11,6 +11,12 @@
 #       the conformance suite and the programs in its images; always built from the Go module
 #   metrics-server, coredns
 #       an aggregated API server, and the DNS server of Kubernetes; always built from the Go module
+#   metallb-controller, metallb-speaker, cloud-controller
+#       MetalLB, and the controllers of k8s.io/cloud-provider with its fake cloud; always built from the Go module
+#   flannel
+#       the daemon of that pod network, without the backends udp and tencent-vpc; always built from the Go module
+#   gateway.test, echo-basic
+#       the conformance suite of the Gateway API, and its backend; always built from the Go module
 #   victoria-logs, fluentforward
 #       receivers of logs: VictoriaLogs, and the OpenTelemetry Collector's receiver; always built from the Go module
 #   csi-mock, csi-lib, csi-node-driver-registrar
@@ -19,6 +25,10 @@
 #       the programs of tests/manual.sh clients; only from conda-forge
 #   prebuilt-kube-scheduler
 #       the newest kube-scheduler that conda-forge has; never built
+#   sample-device-plugin, pod-resources
+#       Kubernetes' device plugin for tests, and a client of the pod-resources socket; always built from the Go module
+#   runc
+#       a release with idmapped mounts; only from conda-forge
 #   weed
 #       SeaweedFS, an S3 server; only from conda-forge: its releases are not versions of a Go module
 #   prometheus
@@ -50,13 +60,17 @@ prebuilt-kube-scheduler) name=kube-scheduler conda_package=kubernetes-server && 
 kustomize) conda_package=$name go_package=sigs.k8s.io/kustomize/kustomize/v5 ;;
 e2e.test) go_package=$kubernetes/test/e2e ;;
 ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;
-agnhost | nonewprivs | resource-consumer) go_package=$kubernetes/test/images/$name ;;
+agnhost | nonewprivs | resource-consumer | sample-device-plugin) go_package=$kubernetes/test/images/$name ;;
 sample-apiserver) go_package=k8s.io/$name ;;
 metrics-server) module=sigs.k8s.io/$name go_package=$module/cmd/$name ;;
 coredns) module=github.com/coredns/coredns go_package=. ;;
+metallb-controller | metallb-speaker) module=go.universe.tf/metallb go_package=$module/${name#*-} ;;
+flannel) module=github.com/flannel-io/flannel go_package=./daemon ;;
+gateway.test) module=sigs.k8s.io/gateway-api/conformance go_package=$module ;;
+echo-basic) module=sigs.k8s.io/gateway-api/conformance go_package=$module/$name ;;
 victoria-logs) module=github.com/VictoriaMetrics/VictoriaLogs go_package=$module/app/$name ;;
 fluentforward) module=github.com/open-telemetry/opentelemetry-collector-contrib/receiver/fluentforwardreceiver go_package=. ;;
-csi-mock) go_package=. ;;
+cloud-controller | csi-mock | pod-resources) go_package=. ;;
 csi-lib) module=github.com/cert-manager/csi-lib go_package=. ;;
 csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registrar go_package=$module/cmd/$name ;;
 actionlint) conda_package=$name module=github.com/rhysd/$name go_package=$module/cmd/$name ;;
@@ -64,6 +78,7 @@ cargo-deny) conda_package=$name crate=$name ;;
 helm) conda_package=kubernetes-helm ;;
 argocd) conda_package=argocd-cli ;;
 traefik | redis-server | prometheus) conda_package=$name ;;
+runc) conda_package=$name ;;
 weed) conda_package=seaweedfs ;;
 promtool) debian_package=prometheus ;;
 *) usage_error tests/programs/get.sh "unknown program $name" ;;
@@ -74,6 +89,9 @@ etcd | etcdctl) project=etcd version=${2:-3.6.8} module=$go_package ;;
 kustomize) project=$name version=${2:-5.8.1} module=$go_package ;;
 metrics-server) project=$name version=${2:-0.8.1} ;;
 coredns) project=$name version=${2:-1.12.1} ;;
+metallb-*) project=metallb version=${2:-0.16.2} ;;
+flannel) project=$name version=${2:-0.27.4} ;;
+gateway.test | echo-basic) project=gateway-api version=${2:-1.5.1} ;;
 victoria-logs) project=$name version=${2:-1.52.2} ;;
 fluentforward) project=$name version=${2:-0.165.1} ;;
 csi-lib) project=$name version=${2:-0.12.0} ;;
@@ -85,6 +103,7 @@ argocd) project=$name version=${2:-3.4.3} ;;
 traefik) project=$name version=${2:-3.7.1} ;;
 redis-server) project=$name version=${2:-8.8.0} ;;
 prometheus) project=$name version=${2:-2.34.0} ;;
+runc) project=$name version=${2:-1.4.1} ;;
 weed) project=seaweedfs version=${2:-4.18} ;;
 promtool) project=$name version=debian ;;
 *) project=kubernetes version=${2:-$(kubernetes_version)} ;;
@@ -131,6 +150,33 @@ require_kubernetes() {
     printf '\nrequire %s v%s\n\nreplace (\n%s\n)\n' "$kubernetes" "$version" "$libraries" >>go.mod
 }
 
+# One of the omitted backends needs a C compiler, and the other a large SDK.
+copy_flannel_main() {
+    "$go" mod download "$module@v$version"
+    mkdir -p daemon
+    grep -Ev 'backend/(udp|tencentvpc)"' "$("$go" env GOMODCACHE)/$module@v$version/main.go" >daemon/main.go
+    version=$(cd "$directory/../../.." && kubernetes_version) # to share compiled libraries with the other programs
+    require_kubernetes
+}
+
+# The suite names its parent module as a directory. Newer libraries let it share compiled code with the other programs.
+require_gateway_api() {
+    printf '\nrequire sigs.k8s.io/controller-runtime v0.25.3\nreplace %s => %s v%s\n' "${module%/*}" "${module%/*}" "$version" >>go.mod
+    version=$(cd "$directory/../../.." && kubernetes_version)
+    require_kubernetes
+}
+
+# With these versions, MetalLB shares compiled libraries with the other programs.
+require_metallb() {
+    printf '\nrequire sigs.k8s.io/controller-runtime v0.25.3\n' >>go.mod
+    version=$(cd "$directory/../../.." && kubernetes_version)
+    require_kubernetes
+    # MetalLB asks for newer releases of some of Kubernetes' dependencies, which would compile everything again.
+    sed -nE 's#^\s(\S+) (v[1-9]\S*|v0\.[1-9]\S*|v0\.0\.0-\S*).*#replace \1 => \1 \2#p' \
+        "$("$go" env GOMODCACHE)/$kubernetes@v$version/go.mod" | grep -v mdlayher/ >>go.mod
+    echo 'replace github.com/mdlayher/socket => github.com/mdlayher/socket v0.2.1' >>go.mod # for its ARP library
+}
+
 from_go_module() {
     [ -n "${go_package:-}" ] || fail "cannot install $name from conda-forge" "install micromamba, or see $directory/conda.log"
     say "building $name $version from its Go module"
@@ -149,11 +195,14 @@ from_go_module() {
         stamp='-X k8s.io/component-base/version'
         ldflags="$ldflags $stamp.gitVersion=v$version $stamp.gitMajor=1 $stamp.gitMinor=${conda_version#1.}"
     fi
-    if [ "$name" = e2e.test ]; then set -- test -c -vet=off; else set -- build; fi
+    [ $project != metallb ] || require_metallb
+    [ "$name" != flannel ] || copy_flannel_main
+    [ $project != gateway-api ] || require_gateway_api
+    if [ "${name##*.}" = test ]; then set -- test -c -vet=off; else set -- build; fi
     gcflags=-dwarf=false
     # Nothing measures these programs, and they compile faster without optimization.
     case $project:$conda_package:$directory in
-    kubernetes::* | kubernetes:*-quick | metrics-server:* | coredns:*) gcflags="-N -l $gcflags" ;;
+    kubernetes::* | kubernetes:*-quick | metrics-server:* | coredns:* | metallb:* | gateway-api:* | flannel:*) gcflags="-N -l $gcflags" ;;
     *-quick) gcflags="-l -c=1 $gcflags" ;;
     esac
     [ "$gcflags" = -dwarf=false ] || export GOGC=off GOMEMLIMIT=2GiB

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from knarr.kits.system.paths import short_id
 from knarr.logs.settings import LogSettings
+from knarr.network.virtual.pool import VirtualConfig
 
 SHUTDOWN_SIGNAL = signal.SIGUSR1
 """Tells the agent that the host shuts down: it stops its pods and exits."""
@@ -36,6 +37,7 @@ class AgentConfig:
     cni_bin_dirs: tuple[str, ...] = ("/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni")
     port: int = 10250  # 0 starts no node server.
     bind: str = "0.0.0.0"
+    healthz_port: int = 0  # If set, 127.0.0.1 has /healthz there, and the node server at `port` whatever `bind` is.
     tls_cert: Path | None = None
     tls_key: Path | None = None
     client_ca: Path | None = None
@@ -60,9 +62,12 @@ class AgentConfig:
     dns_address: str = ""  # the Service address at which this node answers DNS queries
     api_address: str = ""  # the address of the Service `kubernetes`
     cluster_ports: tuple[int, ...] = ()  # TCP ports of this host that no Service or pod may take
+    virtual_addresses: VirtualConfig | None = None
     cluster_servers: tuple[tuple[str, int], ...] = ()  # reserved ports of other hosts; the host "" means all
     logs: LogSettings | None = None  # None turns off the log store.
     own_logs: Mapping[str, Path] = field(default_factory=dict)  # log files of knarr's processes, by name
+    external_cloud: bool = False  # whether a cloud controller sets the Node's addresses
+    provider_id: str = ""
     disabled: frozenset[str] = frozenset()  # the built-in parts that are off, as in the setting `disable`
     volumes_path: Path | None = None  # an existing directory for new `local-path` volumes
 
@@ -73,9 +78,14 @@ class AgentConfig:
 
     @property
     def own_network(self) -> bool:
-        """Whether this agent configures the pod network. Hollow pods have none, and an existing CRI runtime has its
+        """Whether this agent sets the CNI directories. Hollow pods have none, and an existing CRI runtime has its
         own."""
         return self.real and not self.cri_endpoint
+
+    @property
+    def builtin_network(self) -> bool:
+        """Whether this agent connects pods with its own bridge, instead of leaving that to an add-on."""
+        return self.own_network and "pod-network" not in self.disabled
 
     @property
     def cni_dir(self) -> Path:

@@ -54,7 +54,8 @@ async def serve(
 
 async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: Sequence[CompanionTask]) -> None:
     await agent.serve(companions)
-    await agent.parts.node.ready.wait()
+    if "pod-network" not in agent.config.disabled:  # Otherwise it waits for an add-on, which needs a running cluster.
+        await agent.parts.node.ready.wait()
     if on_ready is not None:
         on_ready()
 

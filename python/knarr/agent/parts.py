@@ -15,14 +15,16 @@ from knarr.client import Connection, HttpClient, load_kubeconfig
 from knarr.client.informer import Informer, ObjectSink, VersionSink
 from knarr.client.resources import NODES, PODS, SERVICES
 from knarr.kits.prometheus import render_text
-from knarr.kits.tasks import Latch, TaskSet
+from knarr.kits.tasks import Latch, TaskFailure, TaskSet
 
 from .companion import Companion
 from .config import AgentConfig, instance_id
 from .credentials import Credentials
 from .daemons.containerd import Containerd
+from .devices.manager import DeviceManager
+from .devices.plugins import DevicePlugins
 from .events import NodeRecorder
-from .host import cni, kubelet_directories, netns
+from .host import cni, cni_plugins, kubelet_directories, netns
 from .host.cgroups import Cgroups
 from .host.pid_shares import PidShares
 from .host.resolv_conf import read_resolv_conf
@@ -43,6 +45,8 @@ from .node.orphans import OrphanRemover
 from .node.pod_cidrs import PodCidrs
 from .node.pressure import Pressures, check_admission
 from .node.qos_cgroups import QosGroups
+from .node.runtime_monitor import RuntimeMonitor
+from .node.start_check import StartCheck
 from .node.status import NodeStatus
 from .node.teardown import pods_on_disk
 from .node.used_ports import UsedPorts
@@ -59,11 +63,13 @@ from .pods.table import PodTable
 from .pods.worker import PodWorker
 from .pools import USER_AGENT, FairClient, Pools
 from .runtime import CgroupDriver, Runtime
+from .runtime.gate import CallGate
 from .runtime.instrumented import instrument
 from .server import node_metrics
 from .server.access import Access
 from .server.dispatch import NodeApi
 from .server.handlers import Handlers
+from .user_namespaces.manager import UserNamespaces
 from .volumes.csi.manager import CsiManager
 from .volumes.pod_certificates import PodCertificates
 from .volumes.trust_bundles import TrustBundles
@@ -85,6 +91,7 @@ class Parts:
     facts: Callable[[], NodeFacts]
     containerd: Containerd | None
     runtime: Runtime
+    runtime_monitor: RuntimeMonitor | None
     pleg: Pleg
     pods: PodManager
     workers: Mapping[str, PodWorker]
@@ -111,36 +118,53 @@ class Parts:
 async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncExitStack) -> Parts:
     """Start the runtime and the registration of the node, and build everything else. `stack` closes the parts."""
     name, closing = config.node_name, stack.push_async_callback
-    registries, table, pressures, pod_cidrs = Registries.of(config), PodTable(), Pressures(), PodCidrs(config)
-    await asyncio.to_thread(_prepare_host, config, registries)
+    registries, table, pressures = Registries.of(config), PodTable(), Pressures()
+    pod_cidrs = PodCidrs(
+        config, lambda: any(not w.pod["spec"].get("hostNetwork") and w.sandboxes for w in table.workers.values())
+    )
+    missing_paths = await asyncio.to_thread(_prepare_host, config, registries)
     closing((client := FairClient(connection, share=64)).close)
     closing((watch_client := HttpClient(connection, user_agent=USER_AGENT)).close)
     closing((tasks := TaskSet("agent")).close)
     used_ports = UsedPorts((config.port, *config.cluster_ports))
     started_runtime: asyncio.Future[Runtime] = asyncio.Future()
     disk_shares = DiskShares(has_reserve=config.eviction_hard is None)
+    device_plugins: DevicePlugins = DevicePlugins(lambda: node.node)
+    closing(device_plugins.close)
     node = NodeStatus(
         client,
         config,
         lambda: pod_cidrs.configured,
         runtime=started_runtime,
+        device_amounts=device_plugins.amounts,
+        cni_problem=pod_cidrs.why_not_ready,
         pressures=lambda: pressures.now,
         beyond_disk_share=lambda: disk_shares.namespaces,
         used_ports=lambda: used_ports.annotation(table.host_ports()) if config.real else "",
     )
     check_reserved(node.machine, config)
+    if missing_paths:
+        node.health.set("host-paths", TaskFailure(missing_paths, critical=False))
     recorder = NodeRecorder(client, name, lambda: node.node)
     # The node registers while the runtime starts, so that the pod network is ready when the runtime looks for it.
     registration = tasks.supervise("registration", partial(pod_cidrs.register, node, recorder), health=node.health)
     containerd = await _start_containerd(config, stack)
-    closing((runtime := instrument(await _connect_runtime(config, containerd, registries, table))).close)
+    closing((direct_runtime := await _connect_runtime(config, containerd, registries, table)).close)
+    runtime = instrument(direct_runtime, gate := CallGate() if config.real else None)
     started_runtime.set_result(runtime)
     await (logs := LogCollector(config)).open()
     closing(logs.close)
     stack.callback((searches := LogSearches(logs, name)).close)
 
     info, cgroups = await runtime.info(), Cgroups.detect() if config.real else None
-    facts = _FactsCache(config, node, cgroups, info.cgroup_driver).get
+    legacy = cgroups.legacy_slices(instance_id(config)) if cgroups and info.cgroup_driver == "systemd" else {}
+    facts = _FactsCache(config, node, cgroups, info.cgroup_driver, legacy).get
+    runtime_monitor = None
+    if gate is not None:
+        start_check = StartCheck(config, direct_runtime, info.cgroup_driver, containerd, node.health)
+        runtime_monitor = RuntimeMonitor(
+            config, client, node, direct_runtime, gate, containerd, registries, start_check
+        )
     pods_changed, volumes_changed = Latch(), Latch()
     qos = pid_shares = None
 
@@ -148,7 +172,9 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         return unreserved_resources(node.machine, config)
 
     if cgroups is not None:
-        qos = QosGroups(cgroups, instance_id(config), info.cgroup_driver, for_pods, table.active_pods, pods_changed)
+        qos = QosGroups(
+            cgroups, instance_id(config), info.cgroup_driver, for_pods, table.active_pods, pods_changed, legacy
+        )
         await qos.prepare()
         pid_shares = PidShares(cgroups, lambda: for_pods()["pid"], config.pod_max_pids, lambda: table.cgroups(facts()))
     pools, services = Pools(node.machine.memory, config.max_pods), ObjectSink(keep=service_link_fields)
@@ -166,14 +192,30 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         from .node.networking import Networking
 
         closing((proxy := HttpClient(load_kubeconfig(config.proxy_kubeconfig))).close)
-        network = Networking(config, proxy, recorder, lambda: pod_cidrs.configured, table.workers, lambda: node.node)
+        network = Networking(
+            config,
+            proxy,
+            recorder,
+            lambda: pod_cidrs.configured,
+            table.workers,
+            lambda: node.node,
+            node.conflicts.report,
+        )
         closing((images := create_loaded_images(config, client, proxy, node.report_loaded_images)).close)
 
     async def sync_images() -> None:
         if images is not None:
             await images.run()
 
-    orphans = OrphanRemover(runtime, logs, csi, cgroups, facts, node, table, tasks)
+    device_plugins.listeners.append(node.request_update)
+    devices = DeviceManager(device_plugins, config.pods_dir, table.active_pods, table.objects_changed)
+    user_namespaces = UserNamespaces(config, runtime)
+
+    def pod_stopped(uid: str) -> None:
+        devices.release(uid)
+        user_namespaces.release(uid)
+
+    orphans = OrphanRemover(runtime, logs, csi, cgroups, facts, node, table, tasks, pod_stopped)
     pleg = Pleg(runtime, instance_id(config), lambda: table.workers, orphans.remove_if_unknown)
     shared = WorkerContext(
         runtime=runtime,
@@ -196,12 +238,16 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         backoff_max=config.max_container_restart_period,
         check_disk_share=disk_shares.reason_to_wait,
         running_pods=table.running_pods,
+        check_network=pod_cidrs.why_not_ready,
         secure_pod=None if network is None else network.secure_pod,
         local_volumes=volumes,
         logs=logs,
         mounts=config.real,
         csi=csi,
         pools=pools,
+        devices=devices if config.real else None,
+        user_namespaces=user_namespaces if config.real else None,
+        pod_stopped=pod_stopped,
     )
     admit_handlers: list[admission.Handler] = [
         lambda request: check_admission(request.pod, pressures.now, disk_shares.is_freeing_space(request.pod)),
@@ -269,6 +315,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         recorder=recorder,
         facts=facts,
         containerd=containerd,
+        runtime_monitor=runtime_monitor,
         runtime=runtime,
         pleg=pleg,
         pods=pods,
@@ -294,17 +341,20 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     )
 
 
-def _prepare_host(config: AgentConfig, registries: Registries) -> None:
+def _prepare_host(config: AgentConfig, registries: Registries) -> str:
+    """Returns why some of kubelet's directories are not provided, or ""."""
     for folder in (config.pods_dir, config.logs_dir):
         folder.mkdir(parents=True, exist_ok=True)
     config.pods_dir.chmod(0o750)
     config.pods_dir.parent.chmod(0o700)  # Hide the world-readable logs and volumes from other users.
-    if config.host_paths:
-        kubelet_directories.make(config)
+    if config.own_network:
+        cni_plugins.install(config)
+    missing_paths = kubelet_directories.make(config) if config.host_paths else ""
     if config.real:
         registries.load()
     if config.own_network:
         cni.recover_after_boot(config.cni_dir / "ipam", config.bridge)
+    return missing_paths
 
 
 def _open_pull_records(config: AgentConfig, runtime: Runtime) -> PullRecords | None:
@@ -357,6 +407,7 @@ class _FactsCache:
     node: NodeStatus
     cgroups: Cgroups | None
     cgroup_driver: CgroupDriver
+    legacy_slices: Mapping[str, str]
     _facts: NodeFacts | None = None
     _read_at: float = 0.0
 
@@ -379,5 +430,6 @@ class _FactsCache:
             resolv_conf=read_resolv_conf(config.resolv_conf),
             real=config.real,
             cgroup_driver=self.cgroup_driver,
+            legacy_slices=self.legacy_slices,
             unified=self.cgroups.container_settings() if self.cgroups is not None else {},
         )

@@ -61,7 +61,7 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
             say(f"serving on {config.server_url}")
             say(f"kubeconfig is {config.admin_kubeconfig}")
         else:
-            say(f"node {config.node_name} is Ready")
+            say(f"node {config.node_name} is {'registered' if 'pod-network' in config.disable else 'Ready'}")
         notify.report_ready()
 
     try:
@@ -404,7 +404,8 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
     for folder in (paths.run, paths.logs):
         shutil.rmtree(folder, ignore_errors=True)
     if not paths.store.exists() and not paths.pki.exists():
-        for record in (paths.group, paths.masters):  # The roles may have written these again during the deletion.
+        # The roles may have written these again during the deletion.
+        for record in (paths.group, paths.masters, paths.synced_settings):
             record.unlink(missing_ok=True)
     if paths.data_dir.is_dir() and not any(paths.data_dir.iterdir()):
         paths.data_dir.rmdir()

@@ -36,6 +36,7 @@ class Attachment(NamedTuple):
     netns: str
     address: str
     gateway: IPv4Interface  # the bridge's address
+    bridge: str
     bridge_mac: str
     port_mappings: list[Object]  # in the CNI plugins' format
     result: Object  # the output of the CNI plugins
@@ -45,7 +46,7 @@ def parse_attachment(sandbox_id: str, record: Object) -> Attachment:
     """Parse a record of libcni or of the Docker runtime. Raises LookupError or ValueError unless it describes one
     IPv4 address behind a bridge."""
     result = record["result"]
-    bridge, outer, inner = result["interfaces"]
+    bridge, outer, inner, *_ = result["interfaces"]  # Chained plugins may add more.
     (assigned,) = result["ips"]
     address = IPv4Interface(assigned["address"])
     return Attachment(
@@ -55,10 +56,27 @@ def parse_attachment(sandbox_id: str, record: Object) -> Attachment:
         netns=inner["sandbox"],
         address=str(address.ip),
         gateway=IPv4Interface((assigned["gateway"], address.network.prefixlen)),
+        bridge=bridge["name"],
         bridge_mac=bridge["mac"],
         port_mappings=record.get("ports") or (record.get("capabilityArgs") or {}).get("portMappings") or [],
         result=result,
     )
+
+
+class CniResult(NamedTuple):
+    """What any CNI plugin has reported for a pod."""
+
+    attachment: Attachment | None  # None without a bridge
+    bypasses_host: bool  # none of its links ends in the host, as with macvlan
+
+
+def parse_result(sandbox_id: str, record: Object) -> CniResult:
+    """Raises LookupError if the record has no result."""
+    interfaces = record["result"].get("interfaces") or ()
+    try:
+        return CniResult(parse_attachment(sandbox_id, record), False)
+    except (LookupError, ValueError, TypeError):
+        return CniResult(None, bool(interfaces) and all(each.get("sandbox") for each in interfaces))
 
 
 class LocalPods:
@@ -66,22 +84,27 @@ class LocalPods:
 
     def __init__(self, pods: Callable[[], Iterable[LocalPod]], cni_dir: Path) -> None:
         self._pods, self._cni_dir = pods, cni_dir
-        self._attachments: dict[str, Attachment | None] = {}
+        self._results: dict[str, CniResult | None] = {}
 
     def pods(self) -> list[LocalPod]:
         return [pod for pod in self._pods() if pod.address]
 
-    def attachments(self) -> list[Attachment]:
-        """Return the attachments of pods with a CNI result. They are cached, since a result never changes."""
-        known, sandboxes = self._attachments, [pod.sandbox_id for pod in self.pods()]
-        self._attachments = {each: known[each] if each in known else self._read_attachment(each) for each in sandboxes}
-        return [each for each in self._attachments.values() if each is not None]
+    def results(self) -> dict[str, CniResult]:
+        """Return the recorded results by sandbox id. They are cached, since a result never changes."""
+        known, sandboxes = self._results, [pod.sandbox_id for pod in self.pods()]
+        self._results = {each: known[each] if each in known else self._read_result(each) for each in sandboxes}
+        return {sandbox_id: each for sandbox_id, each in self._results.items() if each is not None}
 
-    def _read_attachment(self, sandbox_id: str) -> Attachment | None:
+    def attachments(self, bridge: str = "") -> list[Attachment]:
+        """Return the attachments to this bridge, or to any."""
+        found = (each.attachment for each in self.results().values())
+        return [each for each in found if each is not None and bridge in ("", each.bridge)]
+
+    def _read_result(self, sandbox_id: str) -> CniResult | None:
         libcni = LIBCNI_RESULTS.glob(f"*-{sandbox_id}-{POD_LINK}")
         for path in (*libcni, self._cni_dir / "results" / f"{sandbox_id}.json"):
             try:
-                return parse_attachment(sandbox_id, json.loads(path.read_bytes()))
+                return parse_result(sandbox_id, json.loads(path.read_bytes()))
             except (FileNotFoundError, LookupError, ValueError):
-                continue  # another runtime or plugin, or the sandbox is being removed
+                continue  # another runtime, or the sandbox is being removed
         return None

@@ -30,6 +30,8 @@ from knarr.network.stale_flows import delete_stale_flows
 
 PORT = 53
 LISTEN_PORTS = range(10053, 10063)
+SPARE_ADDRESS = "169.254.53.10"
+"""Beside kube-proxy the server listens here, because kube-proxy rejects packets to unknown ports of a cluster IP."""
 HINT = f"cluster DNS needs nftables and a free port from {LISTEN_PORTS[0]} to {LISTEN_PORTS[-1]}; see `ss -lntup`"
 
 StubDomains = Mapping[str, Sequence[tuple[str, int]]]
@@ -70,31 +72,53 @@ class ClusterDns:
         self._resolv_conf, self._address, self._nft = resolv_conf, address, nft
         self._stub_domains = {name: list(servers) for name, servers in (stub_domains or {}).items()}
         self._table: DnsTable | None = None
-        self._port = 0
+        self._ports: dict[str, int] = {}
         self._alias: str | None = None
         self._links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP)
 
-    def configure(self, pod_cidrs: Iterable[str] = ()) -> None:
+    def configure(self, pod_cidrs: Iterable[str] = (), other_proxy: bool = False) -> None:
         """Read the upstream servers again, and set up whatever is missing. Raises OSError, NftError."""
         upstreams = [(each, PORT) for each in read_nameservers(self._resolv_conf) if each != self._address]
         self._server.set_upstreams(upstreams, self._stub_domains)
-        self._links.check_if_changed(self._configure_link)
-        self._port = self._port or self._listen()
+        target = SPARE_ADDRESS if other_proxy else self._address
+        self._set_addresses({self._address, target})
+        if target not in self._ports:
+            self._ports[target] = self._listen(target)
         ranges = [ip_network(each, strict=False) for each in pod_cidrs]
         others = [str(each.network_address) for each in ranges if each.version == 4]
+        others += [self._address] if other_proxy else []
         if self._table is None or self._table.others != others:
-            self._table = DnsTable(self._nft, self._address, self._port, others)
+            self._table = DnsTable(self._nft, target, self._ports[target], others)
         self._table.apply(Elements())
 
-    def _listen(self) -> int:
+    def _listen(self, address: str) -> int:
         for port in LISTEN_PORTS[:-1]:
             with suppress(OSError):
-                self._server.listen(self._address, port)
+                self._server.listen(address, port)
                 return port
-        self._server.listen(self._address, LISTEN_PORTS[-1])
+        self._server.listen(address, LISTEN_PORTS[-1])
         return LISTEN_PORTS[-1]
 
-    def _configure_link(self) -> None:
+    def withdraw(self) -> None:
+        """Leave the address to a Service's pods, until `configure` is called again. Raises OSError, NftError."""
+
+        def remove_table() -> None:
+            self._nft.remove(table)
+            delete_stale_flows(
+                lambda flow: flow.sent_to == (self._address, PORT) and flow.answered_by[1] in LISTEN_PORTS
+            )
+
+        table = f"{DnsTable.family} {DnsTable.name}"
+        if self._table is not None:
+            remove_table()
+            self._table = None
+        self._nft.check_if_changed(table, remove_table)
+        self._set_addresses(set())
+
+    def _set_addresses(self, addresses: set[str]) -> None:
+        self._links.check_if_changed(lambda: self._configure_link(addresses), addresses)
+
+    def _configure_link(self, addresses: set[str]) -> None:
         """Create or repair the DNS link. A recreated link gets back its alias, the node's claim on the namespace."""
         link = next(iter(ip_json("address", "show", "dev", LINK)), {})
         if not link:
@@ -102,8 +126,9 @@ class ClusterDns:
             ip("link", "set", LINK, "alias", self._alias or "")
         elif self._alias is None:
             self._alias = next((each.get("ifalias", "") for each in list_links("show", "dev", LINK)), "")
-        if not any(each.get("local") == self._address for each in link.get("addr_info", ())):
-            ip("address", "replace", f"{self._address}/32", "dev", LINK)
+        present = {each.get("local") for each in link.get("addr_info", ())} & {self._address, SPARE_ADDRESS}
+        for address in addresses ^ present:
+            ip("address", "replace" if address in addresses else "delete", f"{address}/32", "dev", LINK)
         if "UP" not in link.get("flags", ()):
             ip("link", "set", LINK, "up")
 

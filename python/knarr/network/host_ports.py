@@ -43,13 +43,16 @@ class HostPorts:
         self._network, self._path = network, os.pathsep.join(bin_dirs)
         self._restored: dict[str, Attachment] = {}
 
-    def repair(self, attachments: Sequence[Attachment]) -> None:
-        """Restore the missing hostPort rules of these pods. Raises OSError."""
+    def repair(self, attachments: Sequence[Attachment], is_replaced: bool = False) -> None:
+        """Restore the missing hostPort rules of these pods. is_replaced: the runtime now uses another network's
+        plugins, so it will not delete these rules. Raises OSError."""
         desired = {each.sandbox_id: each for each in attachments if each.port_mappings}
         # Delete the restored rules of pods that are gone: the runtime may have done its cleanup before the restore.
         for sandbox_id in self._restored.keys() - desired.keys():
             self._run_portmap("DEL", self._restored[sandbox_id])
             del self._restored[sandbox_id]
+        if is_replaced:
+            self._restored |= desired
         if not desired:
             return
         listed = iptables("-t", "nat", "-S")
@@ -71,7 +74,7 @@ class HostPorts:
             raise OSError(f"the CNI plugin portmap is not in {self._path}")
         config = {
             **PLUGIN,
-            "cniVersion": CNI_VERSION,
+            "cniVersion": attachment.result.get("cniVersion", CNI_VERSION),
             "name": self._network,
             "runtimeConfig": {"portMappings": attachment.port_mappings},
             "prevResult": attachment.result,

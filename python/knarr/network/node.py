@@ -12,8 +12,8 @@ from typing import Any
 from knarr.client import Client
 from knarr.client.resources import NAMESPACES
 from knarr.kits.objects import Object
-from knarr.kits.tasks import Latch, supervise
-from knarr.network import bridge, dns, firewall, nft
+from knarr.kits.tasks import Latch, report_member_health, supervise
+from knarr.network import bridge, cni_files, dns, firewall, nft, replacements
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.connection_shares import ConnectionShares
 from knarr.network.host_ports import HostPorts
@@ -23,12 +23,13 @@ from knarr.network.pod_routes import pod_ranges
 from knarr.network.pod_routes.link_monitor import LinkMonitor
 from knarr.network.pod_routes.masquerade import MasqueradeTable
 from knarr.network.pod_routes.node_watch import PodRoutes
-from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, LINK_GROUP, ROUTE_GROUP
+from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, LINK_GROUP, ROUTE_GROUP, link_index
 from knarr.network.policy.enforcer import Enforcer, NetworkError
 from knarr.network.reconcile import reconcile
 from knarr.network.service_proxy.host_scanner import HostScanner
 from knarr.network.service_proxy.proxy import Proxy
 from knarr.network.service_proxy.service_routes import ServiceRoutes
+from knarr.network.services import Key
 from knarr.network.values import Warn
 from knarr.network.watches import RecordEvent, Watch
 
@@ -53,6 +54,7 @@ class NetworkConfig:
     dns_stub_domains: dns.StubDomains = field(default_factory=dict)
     cluster_ports: tuple[int, ...] = ()
     cluster_servers: tuple[tuple[str, int], ...] = ()
+    disabled: frozenset[str] = frozenset()  # the built-in parts that are off
 
 
 class NodeNetwork:
@@ -68,7 +70,12 @@ class NodeNetwork:
         pods: Callable[[], Iterable[LocalPod]],  # returns the pods with a running sandbox
         own_node: Callable[[], Mapping[str, Any]] = dict,
         host_ports: Callable[[], Mapping[Socket, Object]] = dict,  # returns the Pod for each hostPort
+        report: Callable[[str, str], None] = lambda _part, _message: None,  # gets each part's conflict or gap, or ""
     ) -> None:
+        self._report, self._dns_due = report, Latch()
+        self._kube_proxy_rules = ""
+        self._dns_replacement: Key | None = None
+        names_here = bool(config.dns_address) and "dns" not in config.disabled
         self._config, self._pod_cidrs = config, pod_cidrs
         node, address, tables = config.node_name, config.dns_address, nft.Nft()
         self._tables = tables
@@ -78,20 +85,44 @@ class NodeNetwork:
         services = nft.ServiceTable(tables, config.cluster_cidr)
         scanner = HostScanner(config.cluster_ports, config.cluster_servers, host_ports, config.own_network)
         self._proxy = Proxy(
-            client, record, node, services, self._dns, frozenset({address} if address else ()), own_node, scanner
+            client,
+            record,
+            node,
+            services,
+            self._dns if names_here else None,
+            frozenset({address} if names_here else ()),
+            own_node,
+            scanner,
+            enabled="service-proxy" not in config.disabled,
+            on_synced=self._follow_dns_service,
         )
         self._routes = PodRoutes(
-            client, record, node, config.cluster_cidr, config.pod_routing == "vxlan", self._proxy.set_node
+            client,
+            record,
+            node,
+            config.cluster_cidr,
+            config.pod_routing == "vxlan",
+            self._proxy.set_node,
+            self._is_replaced,
         )
         self._service_routes = ServiceRoutes(client, record, own_node)
-        self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
+        self._enforcer = Enforcer(
+            client,
+            record,
+            node,
+            tables,
+            config.cluster_cidr,
+            self._local,
+            self._uses_bridge,
+            "network-policy" not in config.disabled,
+        )
         self._connections = ConnectionShares(tables, config.bridge, self._local.pods, record, config.cluster_ports)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
         self._links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP | ROUTE_GROUP)
         self.cluster_cidr = config.cluster_cidr
         self._firewall_due, self._masquerading_due = Latch(), Latch()
-        self._firewall_cidr = config.cluster_cidr
+        self._firewall_matches: firewall.Matches | None = None
         system = f"metadata.name={pod_ranges.NAMESPACE}"
         self._ranges = Watch(
             client, NAMESPACES, record, Latch(), self._put_ranges, lambda _key: None, field_selector=system
@@ -108,14 +139,15 @@ class NodeNetwork:
     async def run(self) -> None:
         """Run until cancelled. The kernel's state stays in place, so that connections survive a restart."""
         own_network = self._config.own_network
+        builtin = own_network and "pod-network" not in self._config.disabled
         async with asyncio.TaskGroup() as tasks:
 
             def start(name: str, run: Callable[[], Awaitable[None]], critical: bool = True) -> None:
                 tasks.create_task(supervise(name, run, critical=critical))
 
             configure_kernel = partial(asyncio.to_thread, kernel.configure)
-            # Not critical with an external runtime, whose network may have no bridge.
-            start("kernel-settings", partial(reconcile, configure_kernel, kernel.HINT), critical=own_network)
+            # Not critical with another pod network, which may have no bridge.
+            start("kernel-settings", partial(reconcile, configure_kernel, kernel.HINT), critical=builtin)
             start("node-addresses", self._routes.nodes.informer.run)
             start("pod-ranges", self._ranges.informer.run)
             # Wait for the added ranges, or the other tasks would remove their existing routes and rules.
@@ -128,8 +160,10 @@ class NodeNetwork:
             if self._dns is not None:
                 start("cluster-dns", partial(self._serve_dns, self._dns))
                 start("service-routes", self._service_routes.run, critical=False)
-            if own_network:
+            start("replacements", partial(reconcile, self._report_replacements, nft.HINT), critical=False)
+            if builtin:
                 start("pod-routes", self._routes.run)
+            if own_network:  # Pods that are on the bridge keep working after another network has taken over.
                 start("masquerading", partial(reconcile, self._repair_masquerading, nft.HINT, self._masquerading_due))
                 start("pod-bridge", partial(reconcile, self._repair_bridge, "check the output of `ip address`"))
                 hint = "install iptables and the CNI plugins; if a table is incompatible, see docs/networking.md"
@@ -152,34 +186,77 @@ class NodeNetwork:
 
     async def _open_firewall(self) -> None:
         config, cluster_cidr = self._config, self.cluster_cidr
-        link = config.bridge if config.own_network else ""
+        link = "" if self._is_replaced() else config.bridge
         desired = firewall.accepted_matches(cluster_cidr, link, config.dns_address, config.api_address)
-        if cluster_cidr != self._firewall_cidr:
+        if self._firewall_matches not in (None, desired):
             await asyncio.to_thread(firewall.apply, desired, cluster_cidr)
-            self._firewall_cidr = cluster_cidr
+        self._firewall_matches = desired
         await asyncio.to_thread(firewall.repair, self._tables, desired, cluster_cidr)
 
     async def _serve_dns(self, server: dns.ClusterDns) -> None:
         await self._proxy.synced.wait()  # Otherwise existing Services would get NXDOMAIN.
-        await reconcile(partial(self._configure_dns, server), dns.HINT)
+        await reconcile(partial(self._configure_dns, server), dns.HINT, self._dns_due)
 
     async def _configure_dns(self, server: dns.ClusterDns) -> None:
+        if "dns" in self._config.disabled or self._dns_replacement:
+            await asyncio.to_thread(server.withdraw)
+            return
         self._update_dns_clients()
-        await asyncio.to_thread(server.configure, self._pod_cidrs())
+        other_proxy = "service-proxy" in self._config.disabled or bool(self._kube_proxy_rules)
+        await asyncio.to_thread(server.configure, self._pod_cidrs(), other_proxy)
+
+    def _follow_dns_service(self) -> None:
+        found = self._proxy.state.dns_replacement(self._config.dns_address)
+        if found != self._dns_replacement:
+            self._dns_replacement = found
+            self._dns_due.set()
 
     def _update_dns_clients(self) -> None:
         if self._dns is not None:
             self._dns.set_clients({each.address: each.pod["metadata"]["namespace"] for each in self._local.pods()})
 
     async def _repair_masquerading(self) -> None:
-        if cidrs := self._pod_cidrs():
+        if "pod-network" in self._config.disabled and not link_index(self._config.bridge):
+            await asyncio.to_thread(self._masquerade.ensure_removed)
+        elif cidrs := self._pod_cidrs():
             await asyncio.to_thread(self._masquerade.configure, cidrs)
 
     async def _repair_bridge(self) -> None:
         # Skip pods from a former pod CIDR, so that the repair does not restore that range.
-        current = [each for each in self._local.attachments() if str(each.gateway.network) in self._pod_cidrs()]
+        attached = self._local.attachments(self._config.bridge)
+        current = [each for each in attached if str(each.gateway.network) in self._pod_cidrs()]
         repair = partial(bridge.repair, self._config.bridge, current)
         await asyncio.to_thread(self._links.check_if_changed, repair, current)
 
     async def _repair_host_ports(self) -> None:
-        await asyncio.to_thread(self._host_ports.repair, self._local.attachments())
+        await asyncio.to_thread(
+            self._host_ports.repair, self._local.attachments(self._config.bridge), self._is_replaced()
+        )
+
+    def _is_replaced(self) -> bool:
+        """Whether new pods get another network than ours."""
+        config = self._config
+        if not config.own_network or "pod-network" in config.disabled:
+            return True
+        return bool(cni_files.replacement(config.cni_dir / "net.d", config.bridge))
+
+    def _uses_bridge(self) -> bool:
+        return not self._is_replaced() or (
+            self._config.own_network and bool(self._local.attachments(self._config.bridge))
+        )
+
+    async def _report_replacements(self) -> None:
+        found = await asyncio.to_thread(replacements.survey, self._is_replaced())
+        if found.kube_proxy_rules != self._kube_proxy_rules:
+            self._kube_proxy_rules = found.kube_proxy_rules
+            self._dns_due.set()
+        config = self._config
+        messages = replacements.describe(found, config.disabled, self._enforcer.has_policies)
+        messages["port-guard"] = self._enforcer.describe_weakness()
+        report_member_health("unenforced-policies", self, self._enforcer.describe_gap() or None)
+        if config.dns_address and self._proxy.synced.is_set():
+            messages["dns"] = replacements.describe_dns(
+                found, config.disabled, config.dns_address, self._dns_replacement
+            )
+        for part, message in messages.items():
+            self._report(part, message)

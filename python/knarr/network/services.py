@@ -6,6 +6,7 @@ Source: Kubernetes' Service and EndpointSlice API, kube-proxy (`pkg/proxy/servic
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
@@ -20,10 +21,12 @@ from knarr.network.values import (
     parse_port,
     parse_protocol,
 )
+from knarr.network.virtual.pool import parse_assignment
 
 Key = tuple[str, str]
 SERVICE_NAME = "kubernetes.io/service-name"
 HEADLESS_LABEL = "service.kubernetes.io/headless"
+MANAGED_BY_LABEL, DNS_MANAGER = "endpointslice.kubernetes.io/managed-by", "dns.knarr.dev"
 PROXY_NAME_LABEL = "service.kubernetes.io/service-proxy-name"
 SOURCE_RANGES_ANNOTATION = "service.beta.kubernetes.io/load-balancer-source-ranges"
 AFFINITY_SECONDS = 10800
@@ -63,6 +66,8 @@ class Service:
     balancers: frozenset[str] = NO_ADDRESSES  # the external addresses from its status
     granted: frozenset[tuple[str, int]] | None = None  # the ports in its status; None allows all
     created: str = ""
+    virtual: str = ""  # its address from the pool
+    candidates: tuple[str, ...] = ()  # the nodes that may hold that address
 
     @property
     def key(self) -> Key:
@@ -75,7 +80,11 @@ class Service:
     def addresses_for(self, port: ServicePort) -> list[str]:
         """Return the external IPv4 addresses on which the Service claims this port."""
         withheld = () if self.granted is None or (port.protocol, port.port) in self.granted else self.balancers
-        return [each for each in self.external_addresses if ":" not in each and each not in withheld]
+        return [
+            each
+            for each in self.external_addresses
+            if ":" not in each and (each == self.virtual or each not in withheld)
+        ]
 
     def with_external(self, addresses: Iterable[str]) -> Service:
         """A copy with only these of its external addresses."""
@@ -95,6 +104,7 @@ class Endpoint:
     local: bool = False  # it is on this node
     zones: tuple[str, ...] = ()  # the zones in its topology hints
     for_this_node: bool | None = None  # whether its hints name this node; None if they name no node
+    node: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +118,7 @@ class Slice:
     ports: tuple[tuple[str, str, int], ...] = ()  # name, protocol and number
     endpoints: tuple[Endpoint, ...] = ()
     headless: bool = False  # it has the headless label, so only DNS uses it
+    builtin_dns: bool = False  # its endpoints are the DNS servers of knarr's nodes
     numbers: dict[tuple[str, str], int] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -127,6 +138,17 @@ class Backends:
             for port in each.numbers if each.endpoints else ():
                 found.setdefault(port, Backends()).slices[name] = each
         return found
+
+    def has_node(self, names: frozenset[str]) -> bool:
+        return any(endpoint.node in names for each in self.slices.values() for endpoint in each.endpoints)
+
+    def avoiding(self, nodes: frozenset[str]) -> Backends:
+        """A copy in which the endpoints on these nodes are not ready, unless no others are."""
+        slices = {}
+        for name, each in self.slices.items():
+            endpoints = (replace(one, ready=False) if one.node in nodes else one for one in each.endpoints)
+            slices[name] = replace(each, endpoints=tuple(endpoints))
+        return Backends(slices) if any(one.ready for each in slices.values() for one in each.endpoints) else self
 
     def endpoints(self, port: ServicePort, family: int) -> list[tuple[Endpoint, int]]:
         """(endpoint, port number) for a Service's port, each address once, in a stable order."""
@@ -151,6 +173,8 @@ def parse_service(item: Object, warn: Warn = ignore_warning) -> Service:
     is_balancer = kind == "LoadBalancer"
     balanced = is_balancer and not spec.get("loadBalancerClass")
     ingress = ((item.get("status", {}).get("loadBalancer") or {}).get("ingress") or []) if is_balancer else []
+    virtual, candidates = parse_assignment(item) if balanced else ("", ())
+    balanced &= not virtual or len(ingress) > 1
     # Skip addresses with ipMode Proxy, whose traffic must pass through the load balancer.
     direct = [each["ip"] for each in ingress if each.get("ip") and each.get("ipMode") != "Proxy"]
     balancers = parse_addresses(direct, warn)
@@ -181,7 +205,9 @@ def parse_service(item: Object, warn: Warn = ignore_warning) -> Service:
         guarded=balancers if sources else (),  # If no range is valid, all clients are blocked.
         health_port=(spec.get("healthCheckNodePort") or 0) if local and is_balancer else 0,
         balancers=frozenset(balancers) or NO_ADDRESSES,
-        granted=granted_ports(ingress) if balanced else None,
+        granted=granted_ports(ingress[bool(virtual) :]) if balanced else None,
+        virtual=virtual,
+        candidates=candidates,
         created=meta.get("creationTimestamp") or "",
     )
 
@@ -249,12 +275,16 @@ def parse_slice(item: Object, node: str, warn: Warn = ignore_warning) -> Slice:
                 local=each.get("nodeName") == node,
                 zones=tuple(hint.get("name") for hint in hints.get("forZones") or ()),
                 for_this_node=node in nodes if nodes else None,
+                node=sys.intern(each.get("nodeName") or ""),
             )
             # Use only the first address: the API does not define the meaning of the others.
             for address in parse_each(address_of, (each.get("addresses") or [])[:1], warn)
         ]
-    headless = HEADLESS_LABEL in (meta.get("labels") or {})
-    return Slice(meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints), headless)
+    labels = meta.get("labels") or {}
+    headless, builtin_dns = HEADLESS_LABEL in labels, labels.get(MANAGED_BY_LABEL) == DNS_MANAGER
+    return Slice(
+        meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints), headless, builtin_dns
+    )
 
 
 def usable_endpoints(candidates: list[tuple[Endpoint, int]], local: bool, zone: str = "") -> list[tuple[Endpoint, int]]:

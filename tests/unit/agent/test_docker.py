@@ -161,7 +161,7 @@ def test_unified_settings_go_only_into_the_cgroup_of_the_container(tmp_path: Pat
 
 async def test_a_cni_plugin_that_hangs_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plugins, "PLUGIN_SECONDS", 0.05)
-    (tmp_path / "a.conflist").write_text('{"plugins": []}')
+    (tmp_path / "a.conflist").write_text('{"name": "a", "plugins": [{"type": "bridge"}]}')
     (tmp_path / "loopback").write_text("#!/bin/sh\nexec sleep 600\n")
     (tmp_path / "loopback").chmod(0o755)
     with pytest.raises(RuntimeCallError, match="CNI plugin loopback did not finish"):

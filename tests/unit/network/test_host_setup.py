@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from functools import partial
 from pathlib import Path
 
@@ -47,8 +48,9 @@ def test_upstream_servers_keep_their_zone_and_bad_lines_are_skipped(tmp_path: Pa
 
 @pytest.mark.parametrize("content", [b"", bytes(40), b'{"plugins": ['])
 def test_a_damaged_cni_configuration_is_replaced(tmp_path: Path, content: bytes) -> None:
-    (tmp_path / cni.CONFLIST).write_bytes(content)
+    (tmp_path / cni.OWN_FILE).write_bytes(content)
     assert cni.ranges(tmp_path) == ()
+    os.utime(tmp_path / cni.OWN_FILE, (0, 0))
     cni.write(tmp_path, ("10.244.1.0/24",), "knarr0", tmp_path / "ipam")
     assert cni.ranges(tmp_path) == ("10.244.1.0/24",)
 

@@ -7,18 +7,36 @@ Traffic that leaves the pod network is masqueraded by a table of the node, not b
 from __future__ import annotations
 
 import json
+import shutil
+import time
 from contextlib import suppress
 from pathlib import Path
 
+from knarr.kits.objects import Object
 from knarr.kits.system.paths import write_atomic
 from knarr.kits.system.process import boot_id
 from knarr.network import host_ports
 from knarr.network.attachments import LIBCNI_RESULTS
+from knarr.network.cni_files import OWN_FILE, TEARDOWN_FILE, list_files, read_network
 
-CONFLIST = "10-knarr.conflist"
+from ..config import AgentConfig
+
+STANDARD_DIR = Path("/etc/cni/net.d")
+CHAINED_FILE = "chained.conflist"
+"""A copy of our configuration while others have added plugins to it, from which a lost file is restored."""
+WRITE_SECONDS = 2.0
+"""An invalid file is not repaired for this long, because an installer may be in the middle of writing it."""
 
 
-def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> dict[str, object]:
+def conf_dir(config: AgentConfig) -> Path:
+    """The runtime's directory of configurations. Without our network, it is the one that installers write to."""
+    own = config.cni_dir / "net.d"
+    if config.host_paths and not config.builtin_network and STANDARD_DIR.is_dir():
+        return own if own.exists() and own.samefile(STANDARD_DIR) else STANDARD_DIR
+    return own
+
+
+def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> Object:
     """Build the CNI configuration. An `mtu` of 0 leaves the kernel's default."""
     return {
         "cniVersion": host_ports.CNI_VERSION,
@@ -43,22 +61,75 @@ def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int =
     }
 
 
-def write(conf_dir: Path, pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> None:
-    """Write the file if it differs; the runtime watches the folder."""
-    data = json.dumps(conflist(pod_cidrs, bridge, ipam_dir, mtu), indent=1).encode()
-    path = conf_dir / CONFLIST
-    conf_dir.mkdir(parents=True, exist_ok=True)
-    if not path.exists() or path.read_bytes() != data:
-        write_atomic(path, data)
+def write(directory: Path, pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> None:
+    """Write the file if it differs; the runtime watches the folder. Plugins that others have added to it stay."""
+    path, backup = directory / OWN_FILE, ipam_dir.parent / CHAINED_FILE
+    found, saved = _read_valid(path), _read_valid(backup)
+    if found is None and path.exists() and abs(time.time() - path.stat().st_mtime) < WRITE_SECONDS:
+        return
+    plain = conflist(pod_cidrs, bridge, ipam_dir, mtu)
+    wanted = _with_chained_plugins(plain, found or saved or plain)
+    if wanted != found:
+        _write_network(path, wanted)
+    if wanted == plain:
+        backup.unlink(missing_ok=True)
+    elif wanted != saved:
+        _write_network(backup, wanted)
 
 
-def ranges(conf_dir: Path) -> tuple[str, ...]:
-    """Read the pod CIDRs from the CNI configuration; empty if the file is missing or damaged by a power cut."""
+def _with_chained_plugins(plain: Object, existing: Object) -> Object:
+    bridge, portmap = plain["plugins"]
+    chained = [each for each in existing["plugins"] if each["type"] != bridge["type"]]
+    if all(each["type"] != portmap["type"] for each in chained):
+        chained.insert(0, portmap)
+    return plain | existing | {"name": plain["name"], "plugins": [bridge, *chained]}
+
+
+def _read_valid(path: Path) -> Object | None:
     try:
-        plugins = json.loads((conf_dir / CONFLIST).read_bytes())["plugins"]
+        return read_network(path)
     except (FileNotFoundError, ValueError):
+        return None
+
+
+def _write_network(path: Path, network: Object) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_atomic(path, json.dumps(network, indent=1).encode())
+
+
+def ranges(directory: Path) -> tuple[str, ...]:
+    """Read the pod CIDRs from the CNI configuration; empty if the file is missing or damaged."""
+    try:
+        return tuple(each["subnet"] for (each,) in read_network(directory / OWN_FILE)["plugins"][0]["ipam"]["ranges"])
+    except (FileNotFoundError, ValueError, LookupError, TypeError):
         return ()
-    return tuple(each["subnet"] for (each,) in plugins[0]["ipam"]["ranges"])
+
+
+def withdraw(config: AgentConfig) -> None:
+    """Remove our configuration, so that no new pod gets the bridge."""
+    for path in (config.cni_dir / "net.d" / OWN_FILE, config.cni_dir / CHAINED_FILE):
+        path.unlink(missing_ok=True)
+
+
+def allow_teardown(config: AgentConfig, has_pods: bool) -> None:
+    """Provide a configuration with which containerd can stop pods, as long as there are some and it has no other."""
+    path = conf_dir(config) / TEARDOWN_FILE
+    if not has_pods or list_files(path.parent):
+        path.unlink(missing_ok=True)
+    elif _read_valid(path) is None:
+        # The plugins find a pod's address and rules by its id, so the range does not matter.
+        _write_network(path, conflist((config.cluster_cidr,), config.bridge, config.cni_dir / "ipam"))
+
+
+def remove_state(config: AgentConfig) -> None:
+    """Remove what only running pods need. The files and plugins of add-ons stay for the next start."""
+    for name in ("ipam", "results"):
+        shutil.rmtree(config.cni_dir / name, ignore_errors=True)
+    for name in (OWN_FILE, TEARDOWN_FILE):
+        (config.cni_dir / "net.d" / name).unlink(missing_ok=True)
+    for folder in (config.cni_dir / "net.d", config.cni_dir / "bin", config.cni_dir):
+        with suppress(OSError):  # It is missing or has such files.
+            folder.rmdir()
 
 
 def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESULTS) -> None:

@@ -6,12 +6,16 @@ from pathlib import Path
 
 from ..errors import AgentError
 
+START_CHECK_RECORD = "agent/start-check.json"  # in the data directory; `node/start_check.py` writes it
 CNI_PLUGINS = ("bridge", "host-local", "loopback", "portmap")
+COPIES_FILE = ".knarr-copies"
+"""This file marks a node's own directory of plugins, and lists those that are copies."""
 
 
 def cni_bin_dir(candidates: tuple[str, ...]) -> str:
     """The first folder that has all required plugins. Raises AgentError if there is none."""
     complete = [each for each in candidates if all((Path(each) / plugin).exists() for plugin in CNI_PLUGINS)]
+    complete = [each for each in complete if not (Path(each) / COPIES_FILE).exists()]
     if complete:
         # Of several paths to one directory, take the last. The first may be another cluster's temporary bind mount.
         return [each for each in complete if Path(each).samefile(complete[0])][-1]

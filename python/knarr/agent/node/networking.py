@@ -27,6 +27,7 @@ class Networking:
         pod_cidrs: Callable[[], Sequence[str]],
         workers: Mapping[str, PodWorker],
         own_node: Callable[[], Mapping[str, Any]],
+        report: Callable[[str, str], None],
     ) -> None:
         self._recorder, self._workers = recorder, workers
         settings = NetworkConfig(
@@ -44,6 +45,7 @@ class Networking:
             dns_stub_domains=config.dns_stub_domains,
             cluster_ports=(config.port, *config.cluster_ports),
             cluster_servers=config.cluster_servers,
+            disabled=config.disabled,
         )
         self._network = NodeNetwork(
             settings,
@@ -53,6 +55,7 @@ class Networking:
             pods=self._pods,
             own_node=own_node,
             host_ports=self._host_ports,
+            report=report,
         )
 
     @property

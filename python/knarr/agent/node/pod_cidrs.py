@@ -1,18 +1,27 @@
-"""Configures the pod network for the address ranges that the cluster assigns to this node."""
+"""Keeps the CNI configuration for the node's address ranges, or hands the pod network over to an add-on."""
 
 from __future__ import annotations
 
+import asyncio
+import shutil
+from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
-from knarr.kits.tasks import Latch, report_healthy
+from knarr.kits.tasks import Latch, report_healthy, report_member_health
+from knarr.network import cni_files
 from knarr.network.linux import links
 from knarr.network.nft import NftError
-from knarr.network.pod_routes import masquerade
+from knarr.network.pod_routes import masquerade, routing
+from knarr.network.pod_routes.link_monitor import LinkMonitor
+from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, link_index
+from knarr.network.reconcile import CHECK_SECONDS
 
 from ..config import AgentConfig
 from ..events import NodeRecorder
-from ..host import cni
+from ..host import cni, cni_plugins
+from . import leftovers
 from .status import NodeStatus
 
 if TYPE_CHECKING:
@@ -20,13 +29,25 @@ if TYPE_CHECKING:
 
 
 class PodCidrs:
-    def __init__(self, config: AgentConfig) -> None:
-        self._config = config
-        self._node_changed = Latch()
+    """has_pods: returns whether any sandbox, running or not, is in a pod network."""
+
+    def __init__(self, config: AgentConfig, has_pods: Callable[[], bool]) -> None:
+        self._config, self._has_pods = config, has_pods
+        self._node_changed, self._addresses = Latch(), LinkMonitor(ADDRESS_GROUP)
+        self._mtu, self._rival_link, self._routes_removed = 0, "", False
         self.configured: tuple[str, ...] = ()
+
+    @cached_property
+    def _bin_dir(self) -> str:
+        return cni_plugins.directory(self._config)
 
     def on_update(self, _node: object) -> None:
         self._node_changed.set()
+
+    def why_not_ready(self) -> str:
+        """Why no new pod can be connected; "" if one can, or if only the runtime knows."""
+        config = self._config
+        return cni_files.why_unusable(cni.conf_dir(config), self._bin_dir) if config.own_network else ""
 
     async def register(self, node: NodeStatus, recorder: NodeRecorder) -> None:
         """Register the node, and configure the ranges that it gets."""
@@ -39,21 +60,80 @@ class PodCidrs:
             recorder.node("Normal", "CIDRNotAvailable", f"Node {name} status is now: CIDRNotAvailable")
 
     async def run(self, node: NodeStatus, network: Networking | None) -> None:
+        problem = ""
         while True:
             self._configure(node, network)
+            cni.allow_teardown(self._config, self._has_pods() or bool(link_index(self._config.bridge)))
+            node.conflicts.report("pod-network", await asyncio.to_thread(self._check_host))
+            report_member_health("pod-network", self, self._range_problem())
+            if problem != (problem := self.why_not_ready()):
+                node.request_update()
             report_healthy()
-            await self._node_changed.wait()
+            await self._node_changed.wait(CHECK_SECONDS)
 
     def _configure(self, node: NodeStatus, network: Networking | None) -> None:
         config, cidrs = self._config, node.pod_ranges()
-        if not cidrs or cidrs == self.configured:
+        if not config.builtin_network:
+            cni.withdraw(config)
+            self.configured = cidrs
             return
-        if network is not None:
-            masquerade.load(config.bridge, cidrs, network.cluster_cidr)
-        elif config.proxy_kubeconfig is None or not masquerade.exists(config.bridge):
-            # Keep an existing table, which may have CIDRs that were added later. The network task will replace it.
-            masquerade.load(config.bridge, cidrs, config.cluster_cidr)
-        mtu = links.mtu_of_address(config.node_ip)
-        cni.write(config.cni_dir / "net.d", cidrs, config.bridge, config.cni_dir / "ipam", mtu)
+        if not cidrs:
+            return
+        if cidrs != self.configured:
+            if network is not None:
+                masquerade.load(config.bridge, cidrs, network.cluster_cidr)
+            elif config.proxy_kubeconfig is None or not masquerade.exists(config.bridge):
+                # Keep an existing table, which may have CIDRs that were added later. The network task will replace it.
+                masquerade.load(config.bridge, cidrs, config.cluster_cidr)
+            self._mtu = links.mtu_of_address(config.node_ip)
+            node.request_update()
+        if not cni_files.replacement(cni.conf_dir(config), config.bridge):  # Cilium would rename our file again.
+            cni.write(cni.conf_dir(config), cidrs, config.bridge, config.cni_dir / "ipam", self._mtu)
         self.configured = cidrs
-        node.request_update()
+
+    def _check_host(self) -> str:
+        """Refresh the plugins, and make room for another network. Returns what `knarr status` should say."""
+        config, directory = self._config, cni.conf_dir(self._config)
+        if self._bin_dir == str(config.cni_dir / "bin"):
+            cni_plugins.refresh(config)
+        self._addresses.check_if_changed(partial(self._find_rival_link, self.configured), self.configured)
+        if not config.builtin_network:
+            remaining = self._retire_bridge()
+            # Until an add-on is here, only our routes lead to the pods that remain on other nodes.
+            if not remaining and not self._routes_removed and cni_files.list_files(directory):
+                routing.remove()
+                self._routes_removed = True
+            return remaining
+        if other := cni_files.replacement(directory, config.bridge):
+            return "; ".join(filter(None, (f"new pods use the CNI configuration {other}", self._retire_bridge())))
+        ignored = (
+            each.name for each in cni_files.list_files(directory) if cni_files.is_other_network(each, config.bridge)
+        )
+        return next((f"the CNI configuration {name} is ignored, because it is not the first" for name in ignored), "")
+
+    def _find_rival_link(self, cidrs: tuple[str, ...]) -> None:
+        found = (link for cidr in cidrs for link in links.ip_json("-4", "address", "show", "to", cidr))
+        routed = (link["ifname"] for link in found if any(each.get("prefixlen", 32) < 32 for each in link["addr_info"]))
+        self._rival_link = next((name for name in routed if name != self._config.bridge), "")
+
+    def _range_problem(self) -> str | None:
+        """Two links with the same range: the kernel routes to only one of them."""
+        config, link = self._config, self._rival_link
+        if not link:
+            return None
+        problem = f"some pods are unreachable, because {link} has the same range as {config.bridge}"
+        if config.builtin_network and not cni_files.replacement(cni.conf_dir(config), config.bridge):
+            return f"{problem} (hint: run `ip link delete {link}`, and recreate its pods)"
+        return f"{problem} (hint: recreate the node's older pods)" if link_index(config.bridge) else None
+
+    def _retire_bridge(self) -> str:
+        """Remove the bridge, whose route would hide another network's pods. Returns why it has to stay, or ""."""
+        config = self._config
+        if link_index(config.bridge) and not leftovers.remove_bridge(config.bridge):
+            return f"some pods still use the bridge {config.bridge}: recreate them"
+        # The runtime may have stopped our pods with the other network's plugins, which know nothing of these.
+        if (addresses := config.cni_dir / "ipam" / config.bridge).exists():
+            leftovers.remove_rules("iptables", config.bridge)
+            leftovers.remove_cni_results(config.bridge)
+            shutil.rmtree(addresses)
+        return ""

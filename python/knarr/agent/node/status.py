@@ -22,15 +22,17 @@ from knarr.kits.text.quantity import quantity
 from knarr.network.pod_routes.pod_ranges import FOLLOWS_RANGES_ANNOTATION
 
 from ..config import AgentConfig
+from ..devices.plugins import RESOURCES_ANNOTATION
 from ..errors import AgentError
 from ..host import cni
 from ..host.files import read_or_empty
 from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
+from . import cloud
 from .conflicts import Conflicts
 from .duplicate import duplicate_node_error, foreign_address, is_lease_being_renewed
-from .features import DECLARED_FEATURES, is_in_user_namespace, without_features
+from .features import DECLARED_FEATURES, is_in_user_namespace, runtime_handlers, without_features
 from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
 from .machine import allocatable, capacity, extended_resources_patch, measure
 from .pressure import BEYOND_SHARE_REASON, DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
@@ -178,10 +180,14 @@ class NodeStatus:
         pressures: Callable[[], Collection[str]] = tuple,
         beyond_disk_share: Callable[[], Collection[str]] = tuple,
         used_ports: Callable[[], str] = str,
+        device_amounts: Callable[[], Mapping[str, tuple[int, int]]] = dict,
+        cni_problem: Callable[[], str] = str,
     ) -> None:
         self._client, self._config, self._configured_cidrs = client, config, configured_cidrs
         self._runtime, self._pressures, self._used_ports = runtime, pressures, used_ports
         self._beyond_disk_share = beyond_disk_share
+        self._cni_problem = cni_problem
+        self._device_amounts = device_amounts
         self._update_due = Latch()
         self.health = TaskHealth(self.request_update)
         self.conflicts = Conflicts(self.request_update)
@@ -217,8 +223,9 @@ class NodeStatus:
         await Informer(client, NODES, ObjectSink(on_change), field_selector=selector).run()
 
     def _network_problem(self) -> str:
-        if not self._config.own_network or self._configured_cidrs():
-            return ""
+        if not self._config.builtin_network or self._configured_cidrs():
+            problem = self._cni_problem()
+            return problem and f"container runtime network not ready: {problem}"
         if self.pod_ranges():
             return "container runtime network not ready: the pod network is not configured yet"
         why = "no pod CIDR is left for this node" if self.lacks_pod_cidr() else "the node has no pod CIDR yet"
@@ -302,6 +309,12 @@ class NodeStatus:
                 if image.tags or image.digests
             ],
         }
+        if cloud.owns_addresses(config, self.node):
+            del status["addresses"]
+        for resource, amounts in self._device_amounts().items():
+            status["capacity"][resource], status["allocatable"][resource] = map(str, amounts)
+        if info.name != "unknown":
+            status["runtimeHandlers"] = runtime_handlers(info) or None
         if config.port:
             status["daemonEndpoints"] = {"kubeletEndpoint": {"Port": config.port}}
         return status
@@ -383,6 +396,7 @@ class NodeStatus:
                     "annotations": {
                         "volumes.kubernetes.io/controller-managed-attach-detach": "true",
                         **annotations,
+                        **cloud.annotations_patch(config, {}),
                     },
                 },
                 "status": status,
@@ -390,7 +404,7 @@ class NodeStatus:
             spec: dict[str, Any] = {"taints": [dict(taint) for taint in config.taints]}
             if not _is_ready(status):
                 spec["taints"].append(NOT_READY_TAINT)
-            body["spec"] = spec | self._cidr_spec()
+            body["spec"] = spec | self._cidr_spec() | cloud.spec_patch(config, {})
             try:
                 self.node = await self._client.create(NODES, body)
                 if self.runtime is not None:
@@ -407,6 +421,8 @@ class NodeStatus:
             patch["metadata"] = {"labels": wanted, "annotations": annotations}
         if self._previous_cidrs and not pod_cidrs(self.node):
             patch["spec"] = self._cidr_spec()
+        if identity := cloud.spec_patch(config, self.node):
+            patch.setdefault("spec", {}).update(identity)
         if patch:
             self.node = await self._client.patch(NODES, config.node_name, patch)
 
@@ -467,6 +483,10 @@ class NodeStatus:
         metadata = self.conflicts.metadata_patch(self.node["metadata"])
         if (ports := self._used_ports()) != self._annotations[ANNOTATION]:
             metadata.setdefault("annotations", {})[ANNOTATION] = ports
+        if provided := cloud.annotations_patch(self._config, self.node):
+            metadata.setdefault("annotations", {}).update(provided)
+        if (resources := ",".join(sorted(self._device_amounts()))) != self._annotations.get(RESOURCES_ANNOTATION, ""):
+            metadata.setdefault("annotations", {})[RESOURCES_ANNOTATION] = resources
         more = {"metadata": metadata} if metadata else {}
         # The server normalizes quantities, so a difference in notation is not a change.
         if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._quantities_equal(old, patch):
@@ -493,11 +513,14 @@ class NodeStatus:
         if STATUS_TASK in self.health.failures:
             await self.report_problem()
             self.request_update()
+        delay = NOT_READY_POLL_SECONDS
         while True:
             # Without a pod CIDR, write the Node in every round: each write retries the allocation.
             lacks_cidr = self.lacks_pod_cidr()
             soon = not self.ready.is_set() and not lacks_cidr and not self._deleted and not self._agent_problem()
-            await self._update_due.wait(NOT_READY_POLL_SECONDS if soon else STATUS_PERIOD_SECONDS)
+            was_woken = await self._update_due.wait(delay if soon else STATUS_PERIOD_SECONDS)
+            # Poll less often over time, because a node may stay NotReady for hours.
+            delay = min(delay * 1.1, STATUS_PERIOD_SECONDS) if soon and not was_woken else NOT_READY_POLL_SECONDS
             try:
                 await self._report(heartbeat=lacks_cidr)
                 report_healthy()

@@ -12,7 +12,7 @@ from knarr.kits import tree
 
 from ..config import AgentConfig, instance_id
 from ..daemons.containerd import Containerd
-from ..host import kubelet_directories, mounts
+from ..host import cni, kubelet_directories, mounts
 from ..host.cgroups import Cgroups
 from ..images import registries
 from ..images.unpacked import UnpackedImages
@@ -49,6 +49,7 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
         own = Containerd(config)
         if not own.dir.exists():
             return
+        cni.allow_teardown(config, has_pods=True)
         await own.start()
     runtime = CriRuntime(config.cri_endpoint if own is None else own.endpoint, partial(pods_on_disk, config))
     try:
@@ -118,7 +119,7 @@ def remove_folders(config: AgentConfig) -> None:
         if folder.exists():
             mounts.unmount_below(folder)
     tree.remove(config.pods_dir)
-    shutil.rmtree(config.cni_dir, ignore_errors=True)
+    cni.remove_state(config)
     if own.run_dir != own.dir:
         shutil.rmtree(own.run_dir, ignore_errors=True)
 

@@ -15,6 +15,7 @@ from typing import Any
 from knarr.kits.shares import FairSlots
 from knarr.kits.tasks import Backoff, Latch, TaskSet
 
+from ..devices.errors import AllocationFailed
 from ..runtime import Container, ContainerState, RuntimeCallError, Sandbox
 from ..volumes import Context, PodVolumes, Token, in_disk_thread
 from . import interrupted
@@ -22,14 +23,14 @@ from . import step as steps
 from .container_start import ContainerStarter, StartFailed, read_termination_message
 from .env import Sources
 from .limits import PodSize
-from .observed import CrashBackoff, Failure, Rejection, is_deleting
+from .observed import CrashBackoff, Failure, Rejection, has_run, is_deleting
 from .pleg import EXIT_POLL_DELAYS
 from .podspec import cgroup, dns_warnings, every_container, pod_dir
 from .probing.hooks import HookError, run_hook
 from .probing.probes import ContainerProbes
 from .referenced_objects import ObjectsOfKind, check_node_affinity, volume_of
 from .resize_actions import Resizer
-from .resources import init_and_main_containers, pod_limits
+from .resources import init_and_main_containers, pod_huge_pages, pod_limits
 from .shared import WorkerContext
 from .status_reporter import Reporter
 
@@ -94,13 +95,20 @@ class PodActions:
         self._size = PodSize(pod)
         self._volumes = PodVolumes(self._context(), shared.pools)
         self._reporter = Reporter(shared.client, pod)
-        self._starter = ContainerStarter(shared.runtime, shared.images, self._volumes, shared.pools)
+        self._starter = ContainerStarter(
+            shared.runtime, shared.images, self._volumes, shared.pools, shared.devices, shared.user_namespaces
+        )
 
     def _record_event(self, kind: str, reason: str, message: str, container: str = "") -> None:
         self._shared.recorder.pod(self.pod, kind, reason, message, container)
 
     def _warn(self, reason: str, message: str, container: str = "") -> None:
         self._record_event("Warning", reason, message, container)
+
+    def _fail_admission(self, reason: str, message: str) -> None:
+        self._warn(reason, message)
+        self._rejection = self._rejection or Rejection(reason, f"Pod was rejected: {message}")
+        self._latch.set()
 
     def _context(self) -> Context:
         shared = self._shared
@@ -114,11 +122,6 @@ class PodActions:
                 await check_node_affinity(shared.client, found, shared.facts().name)
             return found
 
-        def reject(reason: str, message: str) -> None:
-            self._warn(reason, message)
-            self._rejection = self._rejection or Rejection(reason, f"Pod was rejected: {message}")
-            self._latch.set()
-
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
         context = Context(
             self.pod, folder, self._sources, token, volume, None, mounts, mounts, self._warn, self._shares_claim
@@ -131,7 +134,7 @@ class PodActions:
             images=shared.unpacked_images,
             trust_bundles=shared.trust_bundles,
             certificates=shared.certificates,
-            reject=reject,
+            reject=self._fail_admission,
         )
 
     def image_ids(self) -> list[str]:
@@ -312,11 +315,19 @@ class PodActions:
             if shared.pid_shares is not None:
                 shared.pid_shares.check_sandbox_headroom(spec.cgroup_parent)
                 await shared.pid_shares.configure_pod(spec.cgroup_parent, pod_limits(self.pod))
+            if shared.cgroups is not None:
+                await asyncio.to_thread(
+                    shared.cgroups.limit_pod_huge_pages, spec.cgroup_parent, pod_huge_pages(self.pod)
+                )
             self._starter.prepare_pod(self.pod, facts)
             spec = replace(spec, runtime_handler=await self._runtime_handler())
-            sandbox_id = await shared.runtime.run_sandbox(spec)
-            sandbox = await shared.runtime.sandbox(sandbox_id)
+            if not spec.namespaces.host_network and (problem := shared.check_network()):
+                raise RuntimeCallError(f"network is not ready: {problem}")
+            sandbox = await shared.runtime.sandbox(await self._starter.run_sandbox(self.pod, spec))
         except (RuntimeCallError, OSError) as error:
+            if isinstance(error, AllocationFailed) and not has_run(self.pod):
+                self._fail_admission("UnexpectedAdmissionError", f"Allocate failed due to {error}, which is unexpected")
+                return
             self._warn("FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             await self._adopt_untracked_sandbox(attempt)
@@ -559,6 +570,7 @@ class PodActions:
     async def _cleanup(self) -> None:
         shared, facts = self._shared, self._shared.facts()
         self._cancel("start", "sandbox", "volumes", "usage")
+        shared.pod_stopped(self.uid)
         try:
             if facts.real:
                 await self._volumes.teardown()

@@ -9,6 +9,7 @@ from typing import Any
 
 from knarr.client.protocol import Client
 
+from ..devices.manager import DeviceManager
 from ..events import NodeRecorder
 from ..host.cgroups import Cgroups
 from ..host.pid_shares import PidShares
@@ -18,6 +19,7 @@ from ..local_volumes import LocalVolumes
 from ..log_store.collector import LogCollector
 from ..pools import Pools
 from ..runtime import Runtime
+from ..user_namespaces.manager import UserNamespaces
 from ..volumes.csi.manager import CsiManager
 from ..volumes.pod_certificates import PodCertificates
 from ..volumes.trust_bundles import TrustBundles
@@ -54,9 +56,14 @@ class WorkerContext:
     unpacked_images: UnpackedImages | None = None
     trust_bundles: TrustBundles | None = None
     certificates: PodCertificates | None = None
+    devices: DeviceManager | None = None
+    user_namespaces: UserNamespaces | None = None
+    pod_stopped: Callable[[str], None] = lambda _: None
+    """Releases the devices and ids of the pod with this uid, whose containers have stopped for good."""
     clock: Callable[[], float] = time.time
     check_disk_share: Callable[[Mapping[str, Any]], str] = lambda _: ""
     """Returns why a new pod must wait for disk space, or ""."""
+    check_network: Callable[[], str] = str  # returns why no new sandbox can be connected, or ""
     secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None
     """Waits until the NetworkPolicies of the pod with this uid are in force. Raises StartFailed."""
     running_pods: Callable[[], Iterable[Mapping[str, Any]]]

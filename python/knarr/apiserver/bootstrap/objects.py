@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Any
 
 from knarr._released import accepts_legacy_signature
 from knarr.api.scheduling_k8s_io.v1 import priorityclass
-from knarr.apiserver.bootstrap import flow, policy
+from knarr.apiserver.bootstrap import flow, optional, policy
 from knarr.apiserver.local import Local
-from knarr.errors import AlreadyExists, Conflict
+from knarr.errors import AlreadyExists, Conflict, Invalid, NotFound
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
@@ -39,23 +39,41 @@ def _ensure_and_publish(local: Local, service_address: str, dns_address: str, ma
 
 
 @accepts_legacy_signature(_ensure_and_publish)
-def ensure(local: Local, services: IPv4Network | IPv6Network, port: int) -> None:
+def ensure(local: Local, services: IPv4Network | IPv6Network, port: int, *, disabled: Collection[str] = ()) -> None:
     """Create the missing objects. `services` is the Service range, and `port` is the masters' API port."""
-    _ensure_defaults(local)
+    _ensure_defaults(local, disabled)
     _ensure_service_range(local, services)
     create_missing(local, kubernetes_service(str(services[1]), port))
-    create_missing(local, dns_service(str(services[10])))
+    _sync_dns_service(local, dns_service(str(services[10])), "dns" not in disabled)
 
 
-def _ensure_defaults(local: Local) -> None:
+def _sync_dns_service(local: Local, wanted: Object, enabled: bool) -> None:
+    """Create the Service kube-dns, or delete it unless it is a replacement's."""
+    if enabled:
+        with contextlib.suppress(Invalid):  # A replacement's Service has the address. The nodes report that.
+            create_missing(local, wanted)
+    elif (found := local.get(wanted)) and not found["spec"].get("selector"):
+        meta = found["metadata"]
+        if meta.get("labels") == wanted["metadata"]["labels"] and not meta.get("annotations"):
+            options = {"preconditions": {"resourceVersion": meta["resourceVersion"]}}
+            with contextlib.suppress(NotFound, Conflict):
+                local.request("delete", *local.of(wanted), meta["name"], body=options)
+
+
+def _ensure_defaults(local: Local, disabled: Collection[str] = ()) -> None:
     """Create the objects that depend on no address."""
     for name in NAMESPACES:
         create_missing(local, {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
     for wanted in [*priority_classes(), *flow.objects()]:
         create_missing(local, wanted)
-    if not local.list("storage.k8s.io", "v1", "storageclasses"):
-        create_missing(local, storage_class())
-    ensure_policy(local)
+    ensure_policy(local, skipped=(optional.METRICS_ROLE,) if "metrics" in disabled else ())
+    optional.free_metrics_server_role(local)
+    if "metrics" in disabled:
+        optional.remove_metrics_role(local)
+    if "local-path" in disabled:
+        optional.remove_storage_class(local)
+    else:
+        optional.ensure_storage_class(local)
 
 
 def _metadata(namespace: str, name: str, labels: dict[str, str]) -> Object:
@@ -86,22 +104,7 @@ def priority_classes() -> list[Object]:
     ]
 
 
-def storage_class() -> Object:
-    """The default class, whose volumes are directories on nodes. It is created only if no class exists."""
-    return {
-        "apiVersion": "storage.k8s.io/v1",
-        "kind": "StorageClass",
-        "metadata": {
-            "name": "local-path",
-            "annotations": {"storageclass.kubernetes.io/is-default-class": "true"},
-        },
-        "provisioner": "knarr.dev/local-path",
-        "volumeBindingMode": "WaitForFirstConsumer",
-        "allowVolumeExpansion": True,
-    }
-
-
-def ensure_policy(local: Local) -> None:
+def ensure_policy(local: Local, skipped: Collection[str] = ()) -> None:
     present: dict[tuple[str, str, str], Object] = {}
     for plural in ("clusterroles", "clusterrolebindings", "roles", "rolebindings"):
         for item in local.list(policy.GROUP, "v1", plural):
@@ -109,6 +112,8 @@ def ensure_policy(local: Local) -> None:
             present[plural, meta.get("namespace", ""), meta["name"]] = item
     for wanted in [*policy.objects(), *policy.controller_roles()]:
         meta = wanted["metadata"]
+        if meta["name"] in skipped:
+            continue
         plural = wanted["kind"].lower() + "s"
         found = present.get((plural, meta.get("namespace", ""), meta["name"]))
         if found is None:

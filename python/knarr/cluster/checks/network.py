@@ -14,6 +14,7 @@ from knarr.cluster import address
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
 from knarr.network.linux.links import LINK, ip_json
 from knarr.network.pod_routes.routes import PROTOCOL, TUNNEL
 
@@ -39,9 +40,24 @@ def check_node_address(config: Config, _host: Host) -> Iterator[Result]:
         )
 
 
+def check_virtual_addresses(config: Config, _host: Host) -> Iterator[Result]:
+    from knarr.cluster.settings import virtual_settings
+    from knarr.network.virtual.arp import find_link
+
+    try:
+        virtual_settings.check_host(config)
+    except Refusal as refusal:
+        yield error(refusal.message, refusal.hint)
+    for flag, addresses in virtual_settings.addresses_by_flag(config).items():
+        if link := find_link(addresses):
+            yield ok(f"{flag} is in {link.subnet} on {link.name}")
+        elif config.master and flag == virtual_settings.API:
+            yield warning(f"this master cannot hold {flag} {addresses[0]}", "connect it to that address's subnet")
+
+
 def check_routes(config: Config, _host: Host) -> Iterator[Result]:
     ranges = {"--service-cidr": config.service_cidr}
-    if config.cri is None:  # otherwise that runtime's CNI plugin routes the pod range
+    if config.cri is None and "pod-network" not in config.disable:  # otherwise another network routes the pod range
         ranges["--cluster-cidr"] = config.cluster_cidr
     yield from overlapping_routes(ranges) or [ok(f"no route overlaps {' or '.join(ranges.values())}")]
 

@@ -68,7 +68,7 @@ def check_node_ports(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def check_tunnel_port(config: Config, _host: Host) -> Iterator[Result]:
-    if config.cri is not None or list_links("show", TUNNEL):
+    if config.cri is not None or "pod-network" in config.disable or list_links("show", TUNNEL):
         return
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 
 from knarr.agent import AgentConfig, AgentError
 from knarr.agent.host.paths import cni_bin_dir
@@ -16,6 +16,7 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, fatal, ok, warning
 from knarr.cluster.config import Config
 from knarr.network import nft
+from knarr.network.policy import port_guard
 
 
 def check_requirement(severity: Callable[[str, str], Result], require: Callable[..., str], *arguments: str) -> Result:
@@ -96,7 +97,7 @@ def check_cni(config: Config, host: Host) -> Iterator[Result]:
         yield fatal(cause.message, "correct --cni-bin-dir" if config.cni_bin_dir else install)
 
 
-def check_nftables(_config: Config, host: Host) -> Iterator[Result]:
+def check_nftables(config: Config, host: Host) -> Iterator[Result]:
     try:
         nft.Nft().close()
     except nft.NftError as cause:
@@ -111,3 +112,6 @@ def check_nftables(_config: Config, host: Host) -> Iterator[Result]:
         )
     else:
         yield ok("libnftables and the kernel accept the rules for Services")
+        with closing(nft.Nft()) as tables:
+            if "network-policy" not in config.disable and not port_guard.PortGuardTable(tables).is_supported():
+                yield warning(port_guard.UNSUPPORTED, "for untrusted pods, use a kernel with CONFIG_NF_TABLES_BRIDGE")

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from knarr.cluster.api.admin_client import CERTIFICATE_REJECTED, node_conditions, why_not_ready, why_unavailable
-from knarr.cluster.config import Config
+from knarr.cluster.config import Config, load
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.supervision.failures import last_log_line, saved_refusals
 from knarr.cluster.supervision.processes import containerd_of, read_state, role_process
@@ -28,7 +28,7 @@ def await_ready(
     another supervisor may already serve, and their Node may be Ready, but only this one knows whether it adopts them.
     """
 
-    checked_at = time.monotonic()
+    checked_at, needs_add_on = time.monotonic(), False
 
     def processes() -> list[Process | None]:
         return [supervisor, containerd_of(config), *(role_process(config, role) for role in config.processes)]
@@ -44,13 +44,16 @@ def await_ready(
         wait_until(what, cause, Deadline(STALL_SECONDS_MAX, processes), f"check the logs in {config.paths.logs}", say)
 
     def node() -> str:
-        nonlocal checked_at
+        nonlocal checked_at, needs_add_on
         if cause := next(filter(None, map(starting, config.processes)), ""):
             if time.monotonic() - checked_at > REJECTION_CHECK_SECONDS:  # A rejected agent would wait forever.
                 _check_access(config)
                 checked_at = time.monotonic()
             return cause
-        return why_not_ready(node_conditions(config)) if announced() else "the supervisor is starting"
+        why = why_not_ready(node_conditions(config)) if announced() else "the supervisor is starting"
+        # The add-on can only be installed once the cluster runs.
+        needs_add_on = "network not ready" in why and "pod-network" in load(config.data_dir).disable
+        return "" if needs_add_on else why
 
     starting = partial(_why_starting, config)
     if config.master:
@@ -61,7 +64,8 @@ def await_ready(
         wait("the default ServiceAccount", lambda: starting("controllers") or why_unavailable(config, account))
         say("namespace default has its ServiceAccount")
     wait(f"node {config.node_name} to be Ready", node)
-    say(f"node {config.node_name} is Ready")
+    state = "NotReady until an add-on provides the pod network" if needs_add_on else "Ready"
+    say(f"node {config.node_name} is {state}")
 
 
 def _check_access(config: Config) -> None:

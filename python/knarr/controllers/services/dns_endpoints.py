@@ -55,7 +55,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan(requeue_after=_RECHECK_SECONDS if is_master else None)
     address = _network_address(node.pod_cidr)
     # With a selector, the cluster runs its DNS server in pods.
-    if not is_master or not address or service is None or service.selector:
+    is_off = "dns" in views.settings.get("disable", ())
+    if is_off or not is_master or not address or service is None or service.selector:
         if found is not None:
             plan.writes.append(Write("delete", ENDPOINT_SLICES, _NAMESPACE, name, uid=found.uid, missing_ok=True))
         return plan

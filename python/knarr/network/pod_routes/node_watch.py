@@ -31,8 +31,9 @@ class PodRoutes:
         cluster_cidr: str,
         always_tunnel: bool,
         on_node: Callable[[str, dict[str, Any] | None], None] = lambda _name, _node: None,
+        is_replaced: Callable[[], bool] = bool,  # returns whether another pod network is in use
     ) -> None:
-        self._on_node = on_node
+        self._on_node, self._is_replaced = on_node, is_replaced
         self._router, self._cluster_cidr = Router(node, always_tunnel), cluster_cidr
         self._pending: dict[str, Peer | None] = {}
         self._changed = Latch()
@@ -53,7 +54,7 @@ class PodRoutes:
         """Update the kernel's routes for the Nodes that have changed. Raises OSError."""
         changed, self._pending = self._pending, {}
         try:
-            skipped = await asyncio.to_thread(self._router.apply, changed, self._cluster_cidr)
+            skipped = await asyncio.to_thread(self._router.apply, changed, self._cluster_cidr, self._is_replaced())
         except BaseException:
             self._pending = changed | self._pending
             raise

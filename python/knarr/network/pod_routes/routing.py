@@ -16,6 +16,7 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from knarr.network.linux import netlink
+from knarr.network.linux.addresses import is_refresh
 from knarr.network.linux.links import ip, ip_json, run_batch
 from knarr.network.merging import Maps, MergedMaps, diff_maps
 from knarr.network.pod_routes import rtnetlink
@@ -58,18 +59,22 @@ class Router:
         self._tunnel = 0
         self._in_sync = False
         self._resync_at = 0.0
-        self._alone = False
+        self._alone = self._keep_foreign = False
 
     @cached_property
     def _announcements(self) -> socket.socket:
         return rtnetlink.subscribe(self, rtnetlink.GROUPS, QUEUE_BYTES)
 
-    def apply(self, changed: Mapping[str, Peer | None], cluster_cidr: str) -> dict[str, str]:
+    def apply(
+        self, changed: Mapping[str, Peer | None], cluster_cidr: str, keep_foreign: bool = False
+    ) -> dict[str, str]:
         """Update the kernel for the changed nodes (None means deleted). Returns the reason for each node that gets
-        no route. Raises OSError."""
+        no route. keep_foreign: leave the routes of another pod network in place. Raises OSError."""
         with self._lock:
             in_sync, self._in_sync = self._in_sync, False
             in_sync &= self._kernel_matches_desired() and time.monotonic() < self._resync_at
+            in_sync &= keep_foreign == self._keep_foreign and not (keep_foreign and changed)
+            self._keep_foreign = keep_foreign
             own, cluster = self._peers.get(self._node), parse_cluster_cidr(cluster_cidr)
             for name, peer in changed.items():
                 self._set_peer(name, peer)
@@ -113,7 +118,7 @@ class Router:
             for name in self._peers:
                 self._plan_routes_to(name)
         self._desired.take()
-        self._tunnel = resync_routes(local_node, self._desired.whole())
+        self._tunnel = resync_routes(local_node, self._desired.whole(), self._keep_foreign)
         self._resync_at = time.monotonic() + RESYNC_SECONDS
 
     def _kernel_matches_desired(self) -> bool:
@@ -124,7 +129,7 @@ class Router:
         latest = {}
         for kind, body in announcements:
             # The kernel removes routes silently when their link goes down or loses its address.
-            if kind in (rtnetlink.NEW_ADDRESS, rtnetlink.DELETE_ADDRESS):
+            if kind in (rtnetlink.NEW_ADDRESS, rtnetlink.DELETE_ADDRESS) and not is_refresh(kind, body):
                 return False
             if kind in (rtnetlink.NEW_LINK, rtnetlink.DELETE_LINK):
                 (link,) = rtnetlink.LINK_INDEX.unpack_from(body)
@@ -135,7 +140,7 @@ class Router:
         return all(self._desired.get(*key) == value for key, value in latest.items())
 
 
-def resync_routes(local_node: LocalNode, desired: Maps[str]) -> int:
+def resync_routes(local_node: LocalNode, desired: Maps[str], keep_foreign: bool) -> int:
     """Compare all of the kernel's entries with the desired ones, and correct them. Returns the index of the tunnel's
     link, or 0. Raises OSError."""
     needs_tunnel = bool(desired.get(FORWARDS))
@@ -149,11 +154,11 @@ def resync_routes(local_node: LocalNode, desired: Maps[str]) -> int:
         except OSError:
             # Still write the direct routes, which need no tunnel.
             direct = {network: via for network, via in desired[ROUTES].items() if not via.endswith(TUNNEL)}
-            rtnetlink.write(order_changes(diff_maps(rtnetlink.read(0), {ROUTES: direct})), 0)
+            rtnetlink.write(order_changes(diff_maps(rtnetlink.read(0), {ROUTES: direct})), 0, keep_foreign)
             raise
     index = rtnetlink.link_index(TUNNEL)
     if changes := order_changes(diff_maps(rtnetlink.read(index), desired)):
-        rtnetlink.write(changes, index)
+        rtnetlink.write(changes, index, keep_foreign)
         log.info("routes to other nodes' pods compared with the kernel's: changed=%d", len(changes))
     return index
 

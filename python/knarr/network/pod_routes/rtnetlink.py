@@ -24,6 +24,7 @@ NEW_NEIGHBOUR, DELETE_NEIGHBOUR, GET_NEIGHBOUR = 28, 29, 30
 LINK_GROUP, NEIGHBOUR_GROUP, ADDRESS_GROUP, ROUTE_GROUP = 0x1, 0x4, 0x10, 0x40  # the last two for IPv4
 GROUPS = LINK_GROUP | NEIGHBOUR_GROUP | ADDRESS_GROUP | ROUTE_GROUP
 REPLACE = 0x100 | 0x400  # NLM_F_REPLACE | NLM_F_CREATE
+CREATE = 0x200 | 0x400  # NLM_F_EXCL | NLM_F_CREATE
 
 ROUTE = struct.Struct("=BBBBBBBBI")
 MAIN_TABLE, UNICAST, ON_LINK = 254, 1, 0x4
@@ -108,15 +109,18 @@ def read(tunnel: int) -> dict[str, dict[str, str]]:
     return found
 
 
-def write(changes: Sequence[Change[str]], tunnel: int) -> None:
-    """Apply the changes in order. Continues after errors, and then raises OSError with the first error."""
+def write(changes: Sequence[Change[str]], tunnel: int, keep_foreign: bool = False) -> None:
+    """Apply the changes in order. Continues after errors, and then raises OSError with the first error.
+
+    keep_foreign: a new route does not replace that of another program.
+    """
     errors = []
     with connect() as kernel:
         for first in range(0, len(changes), REQUESTS_PER_SEND):
             batch = changes[first : first + REQUESTS_PER_SEND]
-            kernel.send(b"".join(_encode_request(change, tunnel) for change in batch))
+            kernel.send(b"".join(_encode_request(change, tunnel, keep_foreign) for change in batch))
             for change, number in zip(batch, _read_acknowledgements(kernel, len(batch)), strict=True):
-                if number and not (change.after is None and number in (errno.ESRCH, errno.ENOENT)):
+                if number and number not in ((errno.ESRCH, errno.ENOENT) if change.after is None else (errno.EEXIST,)):
                     action = "delete it" if change.after is None else f"set it to {change.after}"
                     errors.append(f"{change.map}: {change.key}: could not {action}: {os.strerror(number)}")
     if errors:
@@ -132,14 +136,15 @@ def _read_acknowledgements(kernel: socket.socket, count: int) -> Iterator[int]:
                 yield netlink.error_number(body)
 
 
-def _encode_request(change: Change[str], tunnel: int) -> bytes:
+def _encode_request(change: Change[str], tunnel: int, keep_foreign: bool) -> bytes:
     if change.map == ROUTES:
         kind = DELETE_ROUTE if change.after is None else NEW_ROUTE
         body = _encode_route(change.key, change.after, tunnel)
     else:
         kind = DELETE_NEIGHBOUR if change.after is None else NEW_NEIGHBOUR
         body = _encode_neighbour(change, tunnel)
-    flags = REQUEST | ACK | (0 if change.after is None else REPLACE)
+    mode = CREATE if keep_foreign and change.map == ROUTES and change.before is None else REPLACE
+    flags = REQUEST | ACK | (0 if change.after is None else mode)
     return HEADER.pack(HEADER.size + len(body), kind, flags, 0, 0) + body
 
 

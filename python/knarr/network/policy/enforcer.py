@@ -8,24 +8,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from knarr.client import ApiError, Client
 from knarr.client.resources import NAMESPACES, NETWORK_POLICIES, PODS
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Backoff, Latch
+from knarr.network import replacements
 from knarr.network.attachments import LocalPods
 from knarr.network.copy_limits import CopyLimit, deny_all, peer_fields, policy_fields
 from knarr.network.elements import Elements
 from knarr.network.linux import kernel
-from knarr.network.nft import HINT, Nft, PolicyTable
+from knarr.network.nft import HINT, Nft, NftError, PolicyTable
 from knarr.network.pacing import Pacer, ResumeTimer, run_cooperatively
 from knarr.network.policy.peer_watches import PeerWatches
 from knarr.network.policy.policies import Pod, parse_pod_at
 from knarr.network.policy.policy_state import PolicyState
-from knarr.network.policy.port_guard import PortGuardTable, port_elements
+from knarr.network.policy.port_guard import UNSUPPORTED, PortGuardTable, port_elements
 from knarr.network.policy.scopes import Scope
 from knarr.network.reconcile import reconcile
 from knarr.network.services import Key
@@ -37,8 +37,6 @@ log = logging.getLogger("knarr.network")
 POD_FIELDS = ("metadata.labels", "spec.nodeName", "status.phase", "status.podIPs")
 """The mutable fields of a pod that policies depend on."""
 SECURE_SECONDS_MAX = 30.0
-OTHER_ENFORCERS = ("cali", "cilium_", "antrea-", "kube-bridge", "ovn")
-"""Link name prefixes of networks that enforce policies themselves: Calico, Cilium, Antrea, kube-router, OVN."""
 
 
 class NetworkError(Exception):
@@ -46,7 +44,7 @@ class NetworkError(Exception):
 
 
 class Enforcer:
-    """Enforces the policies for one node's pods. own_network: False if the runtime provides the pod network."""
+    """Enforces the policies for one node's pods."""
 
     def __init__(
         self,
@@ -56,7 +54,8 @@ class Enforcer:
         nft: Nft,
         cluster_cidr: str,
         local: LocalPods,
-        own_network: bool = True,
+        own_network: Callable[[], bool] = lambda: True,  # returns whether pods use knarr's bridge
+        enabled: bool = True,  # False only removes the tables, and counts the policies
     ) -> None:
         self._table, self._ports, self._local = PolicyTable(nft, cluster_cidr), PortGuardTable(nft), local
         self._state = state = PolicyState(node)
@@ -66,7 +65,7 @@ class Enforcer:
         self._resume_timer = ResumeTimer(state.pacer, changed.set)
         self._sandboxes: dict[str, tuple[Object, Pod]] = {}
         self._client, self._own_network = client, own_network
-        self._has_applied = False
+        self._has_applied, self._enabled, self._guards_ports = False, enabled, True
         self._watch = watch = partial(Watch, client, record=record, changed=changed)
         limit = CopyLimit(policy_fields, deny_all)
         self.policies = watch(
@@ -133,7 +132,7 @@ class Enforcer:
         new: the pod has had no container yet. Only then is the API asked, so that restarts work while it is down.
         """
         found = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
-        if not found:  # it uses the host's network
+        if not found or not self._enabled:  # A pod in the host's network is not found.
             return
         namespace = found[0].pod["metadata"]["namespace"]
         if new:
@@ -151,8 +150,8 @@ class Enforcer:
             raise NetworkError(f"network policies are not in force yet: {self._why_not_enforced()}") from None
         finally:
             del self._waiting[applied]
-        unguarded = sandboxes - {each.sandbox_id for each in self._local.attachments()}
-        if unguarded and self._own_network and self._state.policies:
+        unguarded = sandboxes - self._local.results().keys()
+        if unguarded and self._own_network() and self._state.policies:
             raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
 
     async def _wait_for_policies(self, namespace: str) -> None:
@@ -177,10 +176,25 @@ class Enforcer:
                 return f"the node has not received the policy {meta['name']}"
         return ""
 
+    @property
+    def has_policies(self) -> bool:
+        return bool(self._state.policies)
+
+    def describe_gap(self) -> str:
+        """Why the rules of this node do not hold for all of its pods; "" if they do."""
+        if not self._must_enforce():
+            return ""
+        bypassing = {sandbox_id for sandbox_id, each in self._local.results().items() if each.bypasses_host}
+        for meta in (each.pod["metadata"] for each in self._local.pods() if each.sandbox_id in bypassing):
+            if meta["namespace"] in self._state.policies:
+                return f"NetworkPolicies are not enforced in {meta['namespace']}: its pods' network bypasses the host"
+        return ""
+
+    def describe_weakness(self) -> str:
+        return UNSUPPORTED if not self._guards_ports and self._must_enforce() else ""
+
     def _must_enforce(self) -> bool:
-        if not self._state.policies:
-            return False
-        return self._own_network or not any(name.startswith(OTHER_ENFORCERS) for _, name in socket.if_nameindex())
+        return self._enabled and self.has_policies and (self._own_network() or not replacements.enforcing_network())
 
     def _why_not_enforced(self) -> str:
         for watch in (self.policies, self.namespaces, self.pods) if self._state.policies else (self.policies,):
@@ -246,7 +260,12 @@ class Enforcer:
             yield pod._replace(labels=labels) if uid == meta["uid"] and not self.pods.informer.error else pod
 
     def _guard_ports(self, ports: Elements) -> int:
-        changed_count = self._ports.apply(ports)
+        try:
+            changed_count, self._guards_ports = self._ports.apply(ports), True
+        except NftError:
+            if self._ports.is_supported():
+                raise
+            changed_count, self._guards_ports = 0, False
         kernel.configure()  # without br_netfilter, the rules are not in force between pods of this node
         return changed_count
 

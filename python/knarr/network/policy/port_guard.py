@@ -11,12 +11,22 @@ from collections.abc import Container, Iterable
 
 from knarr.network.attachments import Attachment
 from knarr.network.elements import Elements
-from knarr.network.nft import PolicyTable, Table
+from knarr.network.nft import NftError, PolicyTable, Table
+
+UNSUPPORTED = "the kernel lacks nftables for bridges, so pods can evade NetworkPolicies with IPv6 or forged addresses"
 
 
 class PortGuardTable(Table):
     family = "bridge"
     name = PolicyTable.name
+
+    def is_supported(self) -> bool:
+        """Whether the kernel accepts this table. That of WSL2 is built without CONFIG_NF_TABLES_BRIDGE."""
+        try:
+            self.nft.run("\n".join(self.base()), dry_run=True)
+        except NftError:
+            return False
+        return True
 
     def base(self) -> list[str]:
         return self.replacement("""

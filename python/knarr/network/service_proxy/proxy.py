@@ -55,15 +55,20 @@ class Proxy:
         answered_here: frozenset[str] = frozenset(),  # cluster IPs that this node serves itself, without rules
         own_node: Callable[[], Mapping[str, Any]] = dict,  # returns this node's Node object
         scanner: HostScanner | None = None,
+        enabled: bool = True,  # False leaves rules and health ports to another proxy, and only feeds DNS
+        on_synced: Callable[[], None] = lambda: None,  # called after each round
     ) -> None:
+        self._enabled, self._on_synced = enabled, on_synced
         self._record, self._scanner, self._scan_at = record, scanner or HostScanner(), 0.0
         self._own_node = own_node
         self.table = table
         self.names = names
         self.state = state = ServiceState(node, answered_here, self._scanner.reserved, node_entries_max(memory_limit()))
+        state.has_rules = enabled
         self._timer = SyncTimer()
         self.synced = asyncio.Event()
         self.changed = Latch()
+        self.applied = Latch()  # set after each round that the kernel has accepted
         self.pacer = Pacer()
         self._resume_timer = ResumeTimer(self.pacer, self.changed.set)
         watch = partial(Watch, client, record=record, changed=self.changed)
@@ -128,7 +133,9 @@ class Proxy:
         state.set_pod_ranges(parse_cluster_cidr(self.table.cluster_cidr))
         health.begin_update(is_node_eligible(node))
         is_first = not self.synced.is_set()
-        if state.unscanned or time.monotonic() >= self._scan_at:
+        if not self._enabled:
+            state.unscanned.clear()
+        elif state.unscanned or time.monotonic() >= self._scan_at:
             self._scan_at = time.monotonic() + SCAN_SECONDS
             host = await self._scanner.scan(is_first or bool(state.exposed))
             self._scanner.report(state.set_host(host), self._record)
@@ -138,8 +145,15 @@ class Proxy:
             state.sync_in_steps(self.names) if is_first else state.sync_round(self.names, self.pacer)
         )
         self.synced.set()
+        self._on_synced()
+        if not self._enabled:
+            state.desired.forget_changes()
+            self._resume_timer.set(state.dirty)
+            await asyncio.to_thread(self.table.ensure_removed)
+            return
         self.services.report_conflicts(dict(state.problems))
         touched = await self.table.follow(state.desired)
+        self.applied.set()
         await health.apply({port: (key, endpoints) for key, (port, endpoints) in state.checked.items()})
         self._resume_timer.set(state.dirty)
         if touched:

@@ -63,13 +63,34 @@ class ServiceState:
     checked: dict[Key, tuple[int, int]] = field(default_factory=dict)  # health check port and local endpoint count
     problems: dict[Key, str] = field(default_factory=dict)
     desired: DesiredState = field(default_factory=DesiredState)
+    has_rules: bool = True  # False computes only the DNS records
     zone: str = ""
     pod_ranges: list[IPv4Network] = field(default_factory=list)
+    # The virtual addresses that this node may hold, each with all its candidates.
+    candidacies: dict[Key, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
+        self._pool: frozenset[str] = frozenset()
+        self._api_address = ""
+        self._lost_nodes: frozenset[str] = frozenset()
         self._entries = ServiceQuotas(NAMESPACE_ENTRIES_MAX, self.entries_max, NAMESPACE_ENTRIES_MIN)
         self._health_ports = ServiceQuotas(NAMESPACE_HEALTH_PORTS_MAX)
         self._owners = PortOwners(self.node, self.reserved)
+
+    def reserve_virtual(self, api: Socket, pool: Iterable[str]) -> None:
+        """Keep the virtual addresses for their owners. The API's address may be "". Call this before any Service."""
+        self._api_address, self._pool = api.address, frozenset(pool)
+        elements = Elements({"virtual": dict.fromkeys(self._pool, "")})
+        if api.address:
+            elements.add("virtual", api.address)
+            elements.add("host_owned", api.key)
+        self.desired.put(("",), elements)
+
+    def set_lost_nodes(self, names: frozenset[str]) -> None:
+        """Avoid the endpoints on these nodes, which the cluster takes for ready until its grace period ends."""
+        changed, self._lost_nodes = names ^ self._lost_nodes, names
+        if changed:
+            self._mark_dirty(key for key, backends in self.backends.items() if backends.has_node(changed))
 
     def set_zone(self, zone: str) -> None:
         if zone != self.zone:
@@ -190,6 +211,7 @@ class ServiceState:
         problems: list[str] = []
         elements = Elements()
         self.checked.pop(key, None)
+        self.candidacies.pop(key, None)
         try:
             if service := self.services.get(key):
                 elements = self._build_elements(service, names, problems.append)
@@ -216,14 +238,29 @@ class ServiceState:
         service, backends = self._apply_entry_limits(self._with_usable_addresses(service, warn), warn)
         if names:
             names.put(service, backends)
+        if not self.has_rules:
+            return Elements()
         self._mark_dirty(self._owners.claim(key, service))
         if denied := self._owners.denied(service):
             warn(denial_message(*min(denied.items())))
         is_checked = service.has_rules and service.health_port and ("", "tcp", service.health_port) not in denied
         self._set_health_check(key, service.health_port if is_checked else 0, backends, warn)
-        if not self.answered_here.isdisjoint(service.cluster_addresses):
+        if any(each in self.answered_here and not self.dns_replacement(each) for each in service.cluster_addresses):
             return Elements()
+        if self.node in service.candidates and service.virtual in self._pool:
+            self.candidacies[key] = service.virtual, service.candidates
+        if self._lost_nodes:
+            backends = backends.avoiding(self._lost_nodes)
         return service_elements(service, backends, self.numbering.setdefault(key, {}), self.zone, denied)
+
+    def dns_replacement(self, address: str) -> Key | None:
+        """The Service with this cluster IP, if it has a ready DNS server of its own. Tenants cannot replace ours."""
+        for key in self.cluster_users.get(address, ()):
+            if key[0] == "kube-system" or address not in self.answered_here:
+                slices = self.backends.get(key, Backends()).slices.values()
+                if any(each.ready for part in slices if not part.builtin_dns for each in part.endpoints):
+                    return key
+        return None
 
     def _with_usable_addresses(self, service: Service, warn: Warn) -> Service:
         if not service.external_addresses:
@@ -236,6 +273,10 @@ class ServiceState:
     def _address_conflict(self, address: str, service: Service) -> str:
         if address in self.answered_here or any(other != service.key for other in self.cluster_users.get(address, ())):
             return "another Service's cluster IP"
+        if address == self._api_address:
+            return "the virtual address of the API"
+        if address in self._pool and address not in service.balancers:
+            return "in the pool of load balancers"
         if address not in service.balancers and any(IPv4Address(address) in each for each in self.pod_ranges):
             return "in the range of the pods"
         return ""

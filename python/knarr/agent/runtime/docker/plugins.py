@@ -15,11 +15,14 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.text.quantity import quantity
+from knarr.network import cni_files
 
 from .. import PortMapping, RuntimeCallError, SandboxSpec
 from ..disk import read_state
 
 LINK = "eth0"
+BURST_BITS = 2**32 - 1
 PLUGIN_SECONDS = 240.0
 """The timeout of one plugin, the same as a CRI runtime's for starting a sandbox."""
 
@@ -34,14 +37,16 @@ class Plugins:
 
     def configured(self) -> bool:
         """Whether a CNI network configuration exists."""
-        return any(self.conf_dir.glob("*.conflist"))
+        return bool(cni_files.list_files(self.conf_dir))
 
     async def add(self, sandbox_id: str, spec: SandboxSpec, namespace: str) -> None:
         """Connect a sandbox. namespace: the path of its network namespace. Raises RuntimeCallError."""
         record = {
             "network": self._read_network_config(),
             "ports": [port_mapping(port) for port in spec.ports],
-            "arguments": f"IgnoreUnknown=1;K8S_POD_NAMESPACE={spec.namespace};K8S_POD_NAME={spec.name}",
+            "arguments": f"IgnoreUnknown=1;K8S_POD_NAMESPACE={spec.namespace};K8S_POD_NAME={spec.name}"
+            f";K8S_POD_INFRA_CONTAINER_ID={sandbox_id};K8S_POD_UID={spec.uid}",
+            "capabilities": capability_arguments(spec),
         }
         # Write the record first, so that the plugins can clean up after any failure.
         self._write(sandbox_id, record)
@@ -69,10 +74,11 @@ class Plugins:
         return {path.stem for path in self.results_dir.glob("*.json")}
 
     def _read_network_config(self) -> Any:
-        found = sorted(self.conf_dir.glob("*.conflist"))
-        if not found or (network := read_state(found[0])) is None:
-            raise RuntimeCallError("cni config uninitialized")
-        return network
+        found = cni_files.list_files(self.conf_dir) or [self.conf_dir / cni_files.TEARDOWN_FILE]
+        try:
+            return cni_files.read_network(found[0])
+        except (OSError, ValueError) as error:
+            raise RuntimeCallError(f"cni config uninitialized: {error}") from None
 
     def _write(self, sandbox_id: str, record: Mapping[str, Any]) -> None:
         self.results_dir.mkdir(parents=True, exist_ok=True)
@@ -91,16 +97,22 @@ class Plugins:
             "CNI_PATH": self.bin_dir,
         }
         plugins: Sequence[Mapping[str, Any]] = network["plugins"]
+        offered = {"portMappings": record["ports"], **record.get("capabilities", {})}
         for plugin in plugins if command == "ADD" else plugins[::-1]:
-            config = {"cniVersion": network.get("cniVersion", "0.4.0"), "name": network.get("name", "lo"), **plugin}
-            if (plugin.get("capabilities") or {}).get("portMappings"):
-                config["runtimeConfig"] = {"portMappings": record["ports"]}
+            config = {**plugin, "cniVersion": network.get("cniVersion", "0.4.0"), "name": network.get("name", "lo")}
+            if wanted := plugin.get("capabilities"):
+                config["runtimeConfig"] = {name: value for name, value in offered.items() if wanted.get(name)}
             if result:
                 config["prevResult"] = result
             program = str(Path(self.bin_dir) / plugin["type"])
+            if command == "DEL" and not os.access(program, os.X_OK):
+                continue  # Its add-on was uninstalled after the pod started.
             output = await _execute_plugin(program, json.dumps(config).encode(), environment)
             if command == "ADD":
-                result = json.loads(output)
+                try:
+                    result = json.loads(output)
+                except ValueError:
+                    raise RuntimeCallError(f"CNI plugin {plugin['type']} printed no valid result") from None
         return result
 
 
@@ -128,6 +140,24 @@ async def _execute_plugin(program: str, stdin: bytes, environment: Mapping[str, 
     except (ValueError, LookupError):
         message = (output + errors).decode(errors="replace").strip()
     raise RuntimeCallError(f"CNI plugin {Path(program).name} failed: {message}")
+
+
+def capability_arguments(spec: SandboxSpec) -> dict[str, Any]:
+    """What plugins may ask for besides the host ports, as with containerd."""
+    bandwidth = {}
+    for direction in ("ingress", "egress"):
+        if text := spec.annotations.get(f"kubernetes.io/{direction}-bandwidth"):
+            try:
+                bandwidth |= {f"{direction}Rate": int(quantity(text)), f"{direction}Burst": BURST_BITS}
+            except ValueError:
+                raise RuntimeCallError(
+                    f"the annotation kubernetes.io/{direction}-bandwidth is not a quantity"
+                ) from None
+    return {
+        "io.kubernetes.cri.pod-annotations": dict(spec.annotations),
+        "dns": {"servers": spec.dns_servers, "searches": spec.dns_searches, "options": spec.dns_options},
+        **({"bandwidth": bandwidth} if bandwidth else {}),
+    }
 
 
 def port_mapping(port: PortMapping) -> dict[str, Any]:

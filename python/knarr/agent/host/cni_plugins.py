@@ -1,0 +1,78 @@
+"""The directory from which the runtime runs CNI plugins.
+
+Installers of network add-ons write to /opt/cni/bin, and replace plugins of the same name. So a node that provides that
+path mounts a directory of its own there, with copies of the distribution's plugins.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+from knarr.kits.system.paths import write_atomic
+
+from ..config import AgentConfig
+from ..errors import AgentError
+from .paths import COPIES_FILE, cni_bin_dir
+
+STANDARD_DIR = Path("/opt/cni/bin")
+
+
+def directory(config: AgentConfig) -> str:
+    """The node's own directory if `install` has filled it, else the installed plugins. Raises AgentError."""
+    own = config.cni_dir / "bin"
+    return str(own) if (own / COPIES_FILE).exists() else cni_bin_dir(config.cni_bin_dirs)
+
+
+def install(config: AgentConfig) -> None:
+    """Decide whether the node needs copies, and make them. Call it before the runtime starts. Raises AgentError."""
+    own = config.cni_dir / "bin"
+    own.mkdir(parents=True, exist_ok=True)
+    is_searched, can_run = len(config.cni_bin_dirs) > 1, not os.statvfs(own).f_flag & os.ST_NOEXEC
+    if config.host_paths and is_searched and can_run and Path(cni_bin_dir(config.cni_bin_dirs)) != STANDARD_DIR:
+        refresh(config)
+    else:
+        (own / COPIES_FILE).unlink(missing_ok=True)
+
+
+def refresh(config: AgentConfig) -> None:
+    """Copy the plugins that are missing or were upgraded. Those that an installer has written stay. Raises OSError."""
+    own, sources = config.cni_dir / "bin", list[Path]()
+    own.mkdir(parents=True, exist_ok=True)
+    with suppress(AgentError):  # The package is being upgraded or is gone, and the copies still work.
+        sources += Path(cni_bin_dir(config.cni_bin_dirs)).iterdir()
+    if STANDARD_DIR.is_dir() and not STANDARD_DIR.samefile(own):  # It had files, so nothing is mounted there.
+        sources += STANDARD_DIR.iterdir()
+    try:
+        recorded = json.loads((own / COPIES_FILE).read_bytes())
+    except (FileNotFoundError, ValueError):
+        recorded = {}
+    copies = dict(recorded)
+    for name, source in {each.name: each for each in sources if each.is_file() and each.name[0] != "."}.items():
+        wanted, present = _version(source), _version(own / name)
+        if wanted and present in ("", copies.get(name), wanted):
+            if present != wanted:
+                _copy(source, own / name)
+            copies[name] = wanted
+    if copies != recorded:
+        write_atomic(own / COPIES_FILE, json.dumps(copies).encode())
+
+
+def _version(path: Path) -> str:
+    """The file's size and time; "" if it is missing or empty."""
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return ""
+    return f"{status.st_size} {int(status.st_mtime)}" if status.st_size else ""
+
+
+def _copy(source: Path, target: Path) -> None:
+    scratch = target.with_name(f".{target.name}.new")
+    shutil.copy2(source, scratch)
+    with scratch.open("rb") as file:
+        os.fsync(file.fileno())
+    scratch.replace(target)
