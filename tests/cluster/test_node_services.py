@@ -95,6 +95,16 @@ def test_a_token_opens_what_its_user_may_see(who: HostCluster) -> None:
     who.ok("delete", "clusterrolebinding/see-metrics", "clusterrole/see-metrics", "serviceaccount/prometheus")
 
 
+def test_the_host_reaches_the_node_at_kubelets_loopback_ports(who: HostCluster) -> None:
+    def get(url: str) -> str:
+        return run(*who.prefix, "curl", "-sk", "--noproxy", "*", "-w", " %{http_code}", url).out
+
+    assert get("https://127.0.0.1:10250/pods").endswith(" 401")
+    assert get("http://127.0.0.1:10248/healthz") == "ok 200"
+    assert get("http://127.0.0.1:10248/metrics").endswith(" 404")
+    assert get(f"http://{who.address}:10248/healthz") == " 000"
+
+
 def test_an_older_kubectl_streams_over_spdy(who: HostCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """These switches make kubectl do what it did before version 1.31."""
     monkeypatch.setenv("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false")

@@ -50,7 +50,7 @@ assert Path("/var/log/pods/foreign").exists(), "an administrator's own mount sta
 mounts.unmount("/var/log/pods")
 Path("/var/log/pods").rmdir()
 Path("/var/lib/kubelet").mkdir()
-Path("/var/lib/kubelet/config.yaml").touch()
+Path("/var/lib/kubelet/cpu_manager_state").touch()
 hostpaths.make(config)
 assert not Path("/var/log/pods").exists() and not hostpaths.is_owner(config)
 """

@@ -250,7 +250,7 @@ VISIBLE = (
         "events Warning FailedMount * it is not bound*|events Warning SELinuxDisabled *",
         _only_knarr,
     ),
-    Kept("knarr does not manage huge pages.", "* resources hugepage_limits", _only_kubelet),
+    Kept("The pod's cgroup forbids unrequested huge pages.", "* resources hugepage_limits", _only_kubelet),
     Kept(
         "The scheduler reserves a sidecar's host ports, so knarr opens them. kubelet leaves them out.",
         "sandbox request port_mappings",

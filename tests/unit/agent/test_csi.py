@@ -130,7 +130,7 @@ class Node:
 
         await until(is_ready)
 
-    def pod(self, uid: str = "u", source: Any = None, **spec: Any) -> PodVolumes:
+    def pod(self, uid: str = "u", source: Any = None, in_use: bool = False, **spec: Any) -> PodVolumes:
         async def token(audience: str, seconds: int) -> Token:
             return Token(TOKEN, 0.0)
 
@@ -142,7 +142,9 @@ class Node:
         pod = {"metadata": metadata, "spec": {"serviceAccountName": "sa", "volumes": volumes, **spec}}
         claimed = partial(volume_of, self.client, pod)
         more = {"mounts": False, "warn": record, "inform": record, "reject": record, "csi": self.csi}
-        return PodVolumes(Context(pod, self.root / "pods" / uid, Sources, token, claimed, **more))
+        return PodVolumes(
+            Context(pod, self.root / "pods" / uid, Sources, token, claimed, is_in_use=lambda _: in_use, **more)
+        )
 
 
 @pytest.fixture(scope="module")
@@ -368,6 +370,15 @@ async def test_the_fs_group_policy(node: Node, policy: str, fs_type: str, mode: 
     assert target.stat().st_mode & 0o7777 == (0o2770 if applied else 0o700)
 
 
+@pytest.mark.parametrize(("difference", "mode"), [(0, 0o700), (1, 0o2770)])
+async def test_a_second_pod_applies_only_a_different_fs_group(node: Node, difference: int, mode: int) -> None:
+    await node.prepare({"fsGroupPolicy": "File"})
+    target = node.root / "pods/u/volumes/kubernetes.io~csi" / node.name / "mount"
+    target.mkdir(0o700, parents=True)
+    assert await node.pod(in_use=True, securityContext={"fsGroup": target.stat().st_gid + difference}).setup() == {}
+    assert target.stat().st_mode & 0o7777 == mode
+
+
 @pytest.mark.parametrize("mode", ["Persistent", "Ephemeral"])
 async def test_an_inline_volume_needs_a_driver_that_allows_it(node: Node, mode: str) -> None:
     await node.prepare({"volumeLifecycleModes": [mode], "attachRequired": True})
@@ -385,6 +396,7 @@ async def test_a_block_volume_is_a_device_and_not_a_mount(node: Node) -> None:
     host = f"{node.root}/plugins/kubernetes.io/csi/volumeDevices/publish/{node.name}/u"
     devices = pod.container_devices({"name": "c", "volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]})
     assert devices == (Device("/dev/v", host, "mrw"),)
+    assert str((node.root / "pods/u/volumeDevices/kubernetes.io~csi" / node.name).readlink()) == host
     with pytest.raises(ConfigError, match="has volumeMode Block, but is specified in volumeMounts"):
         pod.container_mounts({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}, Sources())
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.node.machine import Machine, allocatable, check_reserved, huge_page_resources, measure
+from knarr.agent.node.machine import Machine, allocatable, check_reserved, measure
 
 from tests.cluster.agent.node import config_for
 
@@ -32,14 +32,8 @@ def test_a_reservation_of_the_whole_machine_is_rejected() -> None:
         check_reserved(MACHINE, config_for(Path(), system_reserved={"memory": "8Gi"}))
 
 
-def test_huge_page_sizes_are_the_kernels(tmp_path: Path) -> None:
-    for kilobytes in (2048, 524288, 16777216):
-        (tmp_path / f"hugepages-{kilobytes}kB").mkdir()
-    assert huge_page_resources(tmp_path) == ("hugepages-16Gi", "hugepages-2Mi", "hugepages-512Mi")
-
-
 def test_free_huge_pages_are_not_available_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     sizes = {"MemTotal": 8192, "MemFree": 90, "MemAvailable": 100, "AnonPages": 1000, "Hugetlb": 6144}
     meminfo, read = "".join(f"{name}: {size} kB\n" for name, size in sizes.items()), Path.read_text
-    monkeypatch.setattr(Path, "read_text", lambda path: meminfo if path.name == "meminfo" else read(path))
+    monkeypatch.setattr(Path, "read_text", lambda path, **_: meminfo if path.name == "meminfo" else read(path))
     assert measure(tmp_path).memory_available == 100 << 10

@@ -299,6 +299,7 @@ def test_a_local_block_volume_is_the_device_that_its_link_names_now(
         volumes.container_devices(container)
     link.symlink_to("sdc")
     assert volumes.container_devices(container)[0].host_path == str(tmp_path / "sdc")
+    assert (tmp_path / "u/volumeDevices/kubernetes.io~local-volume/pv-raw").readlink() == tmp_path / "sdc"
 
 
 def test_a_claim_is_the_path_of_its_volume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -465,10 +466,10 @@ def test_unsupported_mount_options_and_media_stop_only_new_pods(
 ) -> None:
     monkeypatch.setitem(VOLUMES, "c", {"local": {"path": str(tmp_path)}, "mountOptions": ["rw,noexec"]})
     claim = {"name": "c", "persistentVolumeClaim": {"claimName": "c"}}
-    made = context(tmp_path, SOURCES, claim, {"name": "e", "emptyDir": {"medium": "HugePages"}})
+    made = context(tmp_path, SOURCES, claim, {"name": "e", "emptyDir": {"medium": "Tape"}})
     assert setup(made)[1] == {
         "c": 'unsupported mount options: noexec; remove them from PersistentVolume "pv-c"',
-        "e": 'emptyDir medium "HugePages" is not supported; use Memory or none',
+        "e": 'unknown storage medium "Tape"',
     }
     for directory in (made.directory("empty-dir", "e"), made.pod_dir / "containers"):
         directory.mkdir(parents=True)

@@ -8,7 +8,10 @@ This is kubelet's layout, below a root directory of knarr's own: a kubelet on th
 pods below /kubepods. The path is passed to the CRI as cgroup_parent, and the runtime creates the containers' cgroups
 in it. With the systemd driver the groups are slices (slices.py):
 
-    /knarrID.slice/knarrID-burstable.slice/knarrID-burstable-podUID.slice
+    /knarrID.slice/knarrID-kubepods.slice/knarrID-kubepods-burstable.slice/knarrID-kubepods-burstable-podUID.slice
+
+Monitoring agents recognize pods by the word `kubepods`. The slices of releases up to 0.3 lack that level. A cgroup
+cannot move, so their pods keep these legacy slices.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ import logging
 import os
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,7 +29,7 @@ from typing import NamedTuple
 from .. import metrics
 from ..pods.resources import cpu_weight
 from ..runtime import CgroupDriver, Limits
-from . import disk_io, slices
+from . import disk_io, huge_pages, slices
 from .files import read_or_empty
 
 log = logging.getLogger(__name__)
@@ -73,13 +76,17 @@ def qos_class_path(instance: str, qos: str, driver: CgroupDriver, *below: str) -
     """The group that holds the pods of a QoS class, or a group below it."""
     parts = below if qos == "Guaranteed" else (qos.lower(), *below)
     if driver == "systemd":
-        return slices.cgroup_path(f"knarr{instance}", *parts)
+        return slices.cgroup_path(f"knarr{instance}", "kubepods", *parts)
     return "/".join((root_path(instance, driver), "kubepods", *parts))
 
 
 def pod_cgroup_path(instance: str, qos: str, uid: str, driver: CgroupDriver = "cgroupfs") -> str:
     """The CRI's cgroup_parent for a pod. qos: Guaranteed, Burstable or BestEffort."""
     return qos_class_path(instance, qos, driver, f"pod{uid}")
+
+
+def legacy_burstable_path(instance: str) -> str:
+    return slices.cgroup_path(f"knarr{instance}", "burstable")
 
 
 def missing_controller_message(name: str) -> str:
@@ -114,6 +121,51 @@ class Cgroups:
         if self.unified:
             return controller in (self.root / "cgroup.controllers").read_text().split()
         return (self.root / controller).is_dir()
+
+    def legacy_slices(self, instance: str) -> dict[str, str]:
+        """Find the slices of pods that are not below `kubepods`. Returns their paths by pod uid."""
+        top, found = root_path(instance, "systemd"), {}
+        for _, folder in self._controller_directories(top):
+            for group in (*folder.glob("*-pod*.slice"), *folder.glob("*/*-pod*.slice")):
+                if "-kubepods-" not in group.name:
+                    found[group.stem.rpartition("-pod")[2].replace("_", "-")] = f"{top}/{group.relative_to(folder)}"
+        return found
+
+    def limit_pod_huge_pages(self, path: str, limits: Mapping[int, int]) -> None:
+        """Allow a pod these bytes by page size, and no pages of other sizes. systemd does not manage this controller,
+        so slices are written directly too. Raises OSError."""
+        pools = huge_pages.read_pools()
+        is_needed = bool(limits) or any(pools.values())
+        hierarchy = self._hugetlb_hierarchy() if is_needed or self.has("hugetlb") else None
+        if hierarchy is None:
+            if limits:
+                raise OSError(missing_controller_message("hugetlb"))
+            return
+        folder = hierarchy._directory("hugetlb", path)
+        folder.mkdir(parents=True, exist_ok=True)
+        if hierarchy.unified:
+            hierarchy._enable_controllers(folder / "container", "+hugetlb")
+        # A failure must not stop a pod that has not asked for huge pages.
+        hierarchy._write_huge_page_limits(folder, dict.fromkeys(pools, 0) | dict(limits), required=bool(limits))
+
+    def limit_container_huge_pages(self, path: str, limits: Mapping[int, int]) -> None:
+        """Limit the container at POD/ID, unless it has ended. Docker cannot do that, and by default containerd ignores
+        these limits."""
+        if hierarchy := self._hugetlb_hierarchy():
+            folder = hierarchy._directory("hugetlb", self._container_path(path))
+            hierarchy._write_huge_page_limits(folder, limits, required=False)
+
+    def _hugetlb_hierarchy(self) -> Cgroups | None:
+        """In the hybrid layout, a controller that is not mounted as v1 belongs to the v2 hierarchy beside them."""
+        return next((each for each in (self, Cgroups.detect(self.root / "unified")) if each.has("hugetlb")), None)
+
+    def _write_huge_page_limits(self, folder: Path, limits: Mapping[int, int], required: bool) -> None:
+        suffix = "max" if self.unified else "limit_in_bytes"
+        for size, limit in limits.items():
+            prefix = f"hugetlb.{huge_pages.size_name(size)}"
+            # With a limit on reservations (Linux 5.7), mmap fails. Without one, the process gets SIGBUS later.
+            _write_setting(folder / f"{prefix}.rsvd.{suffix}", str(limit))
+            _write_setting(folder / f"{prefix}.{suffix}", str(limit), required)
 
     def container_settings(self) -> dict[str, str]:
         """Return the cgroup v2 settings of all containers: an OOM kill ends all processes, and swap is off."""
@@ -163,10 +215,10 @@ class Cgroups:
         if controller == "memory" and limits.memory:
             yield "memory.limit_in_bytes", str(limits.memory)
 
-    def _enable_controllers(self, folder: Path) -> None:
+    def _enable_controllers(self, folder: Path, controllers: str = V2_CONTROLLERS) -> None:
         for parent in [p for p in reversed(folder.parents) if p.is_relative_to(self.root)]:
             parent.mkdir(exist_ok=True)
-            for controller in V2_CONTROLLERS.split():
+            for controller in controllers.split():
                 _write_setting(parent / "cgroup.subtree_control", controller)
 
     def _inherit_cpuset(self, folder: Path) -> None:

@@ -3,11 +3,11 @@
     /var/log/pods             what containers write     (bind mount of the agent's folder)
     /var/log/containers       POD_NAMESPACE_CONTAINER-ID.log, links into /var/log/pods
     /var/lib/kubelet/pods     volumes by pod            (bind mount)
-    /var/lib/kubelet/...      plugins, plugins_registry: CSI drivers and staged volumes; device-plugins: unused
+    /var/lib/kubelet/...      plugins, plugins_registry: CSI drivers and staged volumes; device-plugins, pod-resources
     /etc/cni/net.d, /opt/cni/bin    configuration and programs of the pod network (bind mounts)
 
-A machine has only one of each, so only the cluster in the default data directory provides them. Folders that contain
-files of another program are not touched. `knarr down` removes them.
+A machine has only one of each, so only the cluster in the default data directory provides them. Those of a kubelet
+or of another pod network are not touched. `knarr down` removes them.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Mapping
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -22,15 +23,17 @@ from knarr.kits.system.paths import write_atomic
 
 from ..config import AgentConfig
 from ..runtime import Container
-from . import mounts
-from .paths import cni_bin_dir
+from . import cni_plugins, mounts
+from .files import read_or_empty
 
 log = logging.getLogger(__name__)
 
 PODS, LINKS = Path("/var/log/pods"), Path("/var/log/containers")
 KUBELET = Path("/var/lib/kubelet")
 MOUNT_POINTS = (PODS, KUBELET / "pods", Path("/etc/cni/net.d"), Path("/opt/cni/bin"))
-SOCKETS = ("device-plugins", "plugins", "plugins_registry")
+SOCKETS = ("device-plugins", "plugins", "plugins_registry", "pod-resources")
+KUBELET_FILES = ("cpu_manager_state", "memory_manager_state", "kubeadm-flags.env", "pki/kubelet*", "pods/*/etc-hosts")
+"""Only a kubelet has these. Any other file may be a user's or a DaemonSet's, such as a seccomp profile or a socket."""
 OWNER_FILE = Path("/run/knarr-host-paths")
 """This file names the data directory that owns the host paths. A reboot removes it, like the mounts."""
 FOREIGN_PATHS_FILE = Path("/run/knarr-host-paths.foreign")
@@ -45,7 +48,7 @@ def bind_mounts(config: AgentConfig) -> dict[Path, Path]:
     sources = {PODS: config.logs_dir, KUBELET / "pods": config.pods_dir}
     if config.own_network:
         sources[Path("/etc/cni/net.d")] = config.cni_dir / "net.d"
-        sources[Path("/opt/cni/bin")] = Path(cni_bin_dir(config.cni_bin_dirs))
+        sources[Path("/opt/cni/bin")] = Path(cni_plugins.directory(config))
     return {target: folder for target, folder in sources.items() if target != folder}
 
 
@@ -67,33 +70,85 @@ def root(config: AgentConfig) -> Path:
     return config.pods_dir.parent.resolve()
 
 
-def make(config: AgentConfig) -> None:
-    """Create and mount the host paths that no other program uses. Idempotent."""
-    if is_owner(config):
-        return
-    # Ignore the socket directories: our own DaemonSets may have left files there before a reboot.
-    kubelet = [path for path in KUBELET.glob("*") if path.name not in SOCKETS]
-    if not all(map(has_no_files, (*kubelet, LINKS))) or OWNER_FILE.exists():
-        log.warning(
-            "host paths left alone: another kubelet has one", extra={"paths": f"{KUBELET},{LINKS},{OWNER_FILE}"}
-        )
-        return
-    foreign = [target for target in MOUNT_POINTS if not has_no_files(target) or mounts.mount_points(target)]
-    FOREIGN_PATHS_FILE.write_text("".join(f"{target}\n" for target in foreign))
+def make(config: AgentConfig) -> str:
+    """Create or repair the host paths that no other program uses. Returns what DaemonSets will miss and why, or ""."""
+    if obstacle := _find_obstacle(config):
+        log.warning("host paths left alone", extra={"reason": obstacle})
+        return f"{KUBELET} and {PODS} are not provided to CSI drivers, device plugins and log collectors: {obstacle}"
+    sources = bind_mounts(config)
+    foreign = [target for target in MOUNT_POINTS if _is_foreign(target, sources.get(target))]
+    write_atomic(FOREIGN_PATHS_FILE, "".join(f"{target}\n" for target in foreign).encode())
     write_atomic(OWNER_FILE, bytes(config.data_dir))
-    for folder in (LINKS, *(KUBELET / name for name in SOCKETS)):
-        folder.mkdir(parents=True, exist_ok=True)
+    LINKS.mkdir(parents=True, exist_ok=True)
+    for name in SOCKETS:
+        (KUBELET / name).mkdir(0o750, parents=True, exist_ok=True)
     if KUBELET / "pods" not in foreign:
-        _make_shared(KUBELET)
-    for target, folder in bind_mounts(config).items():
+        _make_shared(KUBELET.resolve())
+    for target, folder in sources.items():
         if target in foreign:
             log.warning("host path left alone, it is somebody else's", extra={"path": target})
             continue
-        target.mkdir(parents=True, exist_ok=True)
         folder.mkdir(parents=True, exist_ok=True)
-        mounts.mount(str(folder), str(target), flags=mounts.MS_BIND | mounts.MS_REC)
+        if not _is_same(target, folder):
+            mounts.unmount_below(target)
+            target.mkdir(parents=True, exist_ok=True)
+            mounts.mount(str(folder), str(target), flags=mounts.MS_BIND | mounts.MS_REC)
         if target.parent == KUBELET:
-            _make_shared(target)
+            _make_shared(target.resolve())
+            _make_peers(folder.resolve(), target)
+    return "; ".join(
+        f"{target} is not provided, because another program has a mount or logs there; remove those and restart knarr"
+        for target in foreign
+        if target in (PODS, KUBELET / "pods")
+    )
+
+
+def _find_obstacle(config: AgentConfig) -> str:
+    """Say why this node cannot take the host paths, and how to change that; "" if it can."""
+    if is_owner(config) or _is_same(KUBELET / "pods", config.pods_dir):
+        return ""
+    if owner := read_or_empty(OWNER_FILE):
+        return f"the node in {owner} has them; run `knarr down` for that node, then restart this one"
+    files = (path for pattern in KUBELET_FILES for path in KUBELET.glob(pattern) if path.is_file())
+    links = (path for path in LINKS.glob("*_*_*.log") if path.exists() and path.resolve().is_relative_to(PODS))
+    if mark := next(chain(files, links), None):
+        return f"{mark} belongs to a kubelet; if that no longer runs, move its files away and restart knarr"
+    if socket := next(config.pods_dir.parent.glob("plugins_registry/*.sock"), None):
+        return f"a driver uses {socket}; install it for {KUBELET} instead, remove that socket and restart knarr"
+    return ""
+
+
+def _is_same(target: Path, source: Path) -> bool:
+    return target.exists() and source.exists() and target.samefile(source)
+
+
+def _is_foreign(target: Path, source: Path | None) -> bool:
+    """Whether a mount at the target would hide something that another program needs."""
+    if source is not None and _is_same(target, source):
+        return False
+    if mounts.mount_points(target):
+        return not FOREIGN_PATHS_FILE.exists() or str(target) in FOREIGN_PATHS_FILE.read_text().splitlines()
+    if target == PODS:
+        return any(target.glob("*_*_*/*/*.log"))
+    return target.parent != KUBELET and not has_no_files(target)
+
+
+def _make_peers(source: Path, target: Path) -> None:
+    """Make the volumes that the agent mounts below `source` appear below its shared bind mount `target`.
+
+    A private mount cannot join a peer group, so the target is mounted over it. Volumes of running pods move first.
+    """
+    if mounts.is_shared(source):
+        return
+    while points := [Path(each) for each in mounts.mount_points(source) if each != str(source)]:
+        outermost = min(points)
+        copy = target / outermost.relative_to(source)
+        if mounts.is_mount_point(copy):
+            mounts.mount("none", str(outermost), flags=mounts.MS_PRIVATE | mounts.MS_REC)
+            mounts.unmount(str(outermost))
+        else:
+            mounts.mount(str(outermost), str(copy), flags=mounts.MS_MOVE)
+    mounts.mount(str(target), str(source), flags=mounts.MS_BIND | mounts.MS_REC)
 
 
 def _make_shared(target: Path) -> None:
@@ -111,18 +166,21 @@ def remove(config: AgentConfig) -> None:
     if not is_owner(config):
         return
     foreign = FOREIGN_PATHS_FILE.read_text().splitlines() if FOREIGN_PATHS_FILE.exists() else []
-    if SHARED_MARKER.exists() and mounts.is_mounted(KUBELET):
-        mounts.unmount(str(KUBELET))
+    if SHARED_MARKER.exists() and mounts.is_mounted(KUBELET.resolve()):
+        mounts.unmount(str(KUBELET.resolve()))
     SHARED_MARKER.unlink(missing_ok=True)
     # Try all mount points, because the configuration may have changed.
     for target in (target for target in MOUNT_POINTS if str(target) not in foreign):
-        if str(target) in mounts.mount_points(target):
+        if str(target.resolve()) in mounts.mount_points(target):
             mounts.unmount_below(target)
         with contextlib.suppress(OSError):  # It is missing, or another program has files in it.
             target.rmdir()
     for link in LINKS.glob("*.log") if LINKS.is_dir() else ():
         if link.is_symlink() and not link.exists():  # Our links dangle once the mount is gone.
             link.unlink()
+    for socket in (KUBELET / name / "kubelet.sock" for name in SOCKETS):
+        if socket.is_socket():
+            socket.unlink()
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS), KUBELET, Path("/etc/cni"), Path("/opt/cni")):
         with contextlib.suppress(OSError):
             folder.rmdir()
@@ -141,8 +199,7 @@ def log_link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
 
 def sync_log_links(links: Mapping[str, str]) -> None:
     """Create missing links, and remove those of containers that no longer exist. Others' files stay."""
-    if not LINKS.is_dir():
-        return
+    LINKS.mkdir(exist_ok=True)
     existing = {path.name for path in LINKS.iterdir()}
     directories = {Path(target).parent for target in links.values()}
     for path in (LINKS / name for name in existing - links.keys()):

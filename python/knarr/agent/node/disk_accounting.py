@@ -88,7 +88,7 @@ class DiskAccounting:
         disk = {c.name: stats[c.id].writable + disk_usage(log_dir(facts, pod) / c.name) for c in containers}
         folder = pod_dir(facts, pod) / "volumes" / "kubernetes.io~empty-dir"
         empty_dirs = {v["name"]: v["emptyDir"] or {} for v in pod["spec"].get("volumes") or () if "emptyDir" in v}
-        volumes = sum(disk_usage(folder / name) for name, spec in empty_dirs.items() if spec.get("medium") != "Memory")
+        volumes = sum(disk_usage(folder / name) for name, spec in empty_dirs.items() if not spec.get("medium"))
         # Containers can also write to their hosts file and their termination messages.
         volumes += disk_usage(pod_dir(facts, pod) / "containers")
         with suppress(FileNotFoundError):

@@ -11,8 +11,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
-from functools import cache
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -20,10 +19,10 @@ from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 
 from ..config import AgentConfig
 from ..errors import AgentError
+from ..host.huge_pages import read_pools
 from .pressure import MEMORY, THRESHOLDS, format_bytes, threshold_value
 
 PID_LIMITS = Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kernel/threads-max")
-HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
 
 
 @dataclass(frozen=True)
@@ -42,6 +41,7 @@ class Machine:
     cpu_ns: int = 0  # the CPU time since the boot
     measured_at: float = 0.0  # monotonic seconds
     nano_cores: int = 0  # the CPU usage since the previous measurement
+    huge_pages: Mapping[int, int] = field(default_factory=dict)  # the bytes in each pool, by page size
 
 
 def measure(folder: Path, previous: Machine | None = None) -> Machine:
@@ -62,6 +62,7 @@ def measure(folder: Path, previous: Machine | None = None) -> Machine:
         cpu_ns=cpu_ns,
         measured_at=now,
         nano_cores=0 if previous is None else _nano_cores(previous, cpu_ns, now),
+        huge_pages=read_pools(),
     )
 
 
@@ -77,19 +78,12 @@ def read_cpu_ns() -> int:
     return (user + nice + system + irq + softirq + steal) * 10**9 // os.sysconf("SC_CLK_TCK")
 
 
-@cache
-def huge_page_resources(directory: Path = HUGE_PAGES) -> tuple[str, ...]:
-    """The resource names of the kernel's huge page sizes. They depend on the processor and the base page size."""
-    sizes = (int(path.name.removeprefix("hugepages-").removesuffix("kB")) for path in directory.glob("hugepages-*kB"))
-    return tuple(sorted(f"hugepages-{format_bytes(size << 10)}" for size in sizes))
-
-
 def capacity(machine: Machine, max_pods: int) -> dict[str, str]:
     return {
         "cpu": str(machine.cpus),
         "memory": f"{machine.memory >> 10}Ki",
         "ephemeral-storage": f"{machine.disk >> 10}Ki",
-        **dict.fromkeys(huge_page_resources(), "0"),  # none are offered to pods
+        **{f"hugepages-{format_bytes(size)}": format_bytes(pool) for size, pool in machine.huge_pages.items()},
         "pods": str(max_pods),
     }
 
@@ -133,7 +127,7 @@ def allocatable(machine: Machine, config: AgentConfig) -> dict[str, str]:
     left = unreserved_resources(machine, config)
     thresholds = eviction_thresholds(config)
     margin = (config.eviction_hard or {}).get(MEMORY, str(config.system_reserved_memory))
-    memory = left["memory"] - threshold_value(margin, machine.memory)
+    memory = left["memory"] - threshold_value(margin, machine.memory) - sum(machine.huge_pages.values())
     disk = left["ephemeral-storage"] - threshold_value(thresholds.get("nodefs.available", "0"), machine.disk)
     return capacity(machine, config.max_pods) | {
         "cpu": f"{left['cpu']}m" if left["cpu"] % 1000 else str(left["cpu"] // 1000),

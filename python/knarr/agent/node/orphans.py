@@ -33,6 +33,7 @@ class OrphanRemover:
     node: NodeStatus
     table: PodTable
     tasks: TaskSet
+    pod_stopped: Callable[[str], None]
     _removing: set[str] = field(default_factory=set)
 
     def is_orphan(self, uid: str) -> bool:
@@ -48,6 +49,7 @@ class OrphanRemover:
         labels = {AGENT_LABEL: self.facts().instance, POD_UID: uid}
         try:
             await remove_sandboxes(self.runtime, labels, partial(self.logs.finish_pod, uid))
+            self.pod_stopped(uid)
             await self.remove_files(uid)
         except RuntimeCallError as error:
             log.warning("could not remove an orphaned pod", extra={"uid": uid, "error": error})
@@ -67,6 +69,8 @@ class OrphanRemover:
                 for qos in ("Guaranteed", "Burstable", "BestEffort"):
                     path = pod_cgroup_path(facts.instance, qos, uid, facts.cgroup_driver)
                     await asyncio.to_thread(self.cgroups.remove, path, True)
+                if uid in facts.legacy_slices:
+                    await asyncio.to_thread(self.cgroups.remove, facts.legacy_slices[uid], True)
         except OSError as error:
             log.warning("could not remove a pod's directory or cgroup", extra={"uid": uid, "error": error})
 

@@ -7,14 +7,14 @@ weighs as much as its pods together, and the BestEffort group as little as possi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from knarr.kits.tasks import Latch, report_failure, report_healthy
 
-from ..host.cgroups import Cgroups, missing_controller_message, qos_class_path, root_path
+from ..host.cgroups import Cgroups, legacy_burstable_path, missing_controller_message, qos_class_path, root_path
 from ..pods.resources import SHARES_MIN, pod_total, qos_class, shares
 from ..runtime import CgroupDriver, Limits
 
@@ -26,6 +26,11 @@ Settings = tuple[Limits, int | None]
 """A cgroup's CPU and memory settings, and its pid limit."""
 
 
+def _weight_of(pods: Iterable[Mapping[str, Any]], *classes: str) -> Settings:
+    requested = sum(pod_total(pod["spec"], "requests")["cpu"] for pod in pods if qos_class(pod) in classes)
+    return Limits(cpu_shares=shares(requested)), None
+
+
 @dataclass(frozen=True)
 class QosGroups:
     cgroups: Cgroups
@@ -34,20 +39,28 @@ class QosGroups:
     unreserved: Callable[[], Mapping[str, int]]  # the resources for all pods together
     pods: Callable[[], Iterable[Mapping[str, Any]]]  # the pods that have not ended
     pods_changed: Latch
+    legacy_uids: Collection[str] = ()  # the pods in legacy slices
     _applied: dict[str, Settings] = field(default_factory=dict)
 
     def _desired_settings(self) -> dict[str, Settings]:
         instance, driver, total = self.instance, self.driver, self.unreserved()
-        burstable = sum(pod_total(p["spec"], "requests")["cpu"] for p in self.pods() if qos_class(p) == "Burstable")
+        legacy: list[Mapping[str, Any]] = []
+        current: list[Mapping[str, Any]] = []
+        for pod in self.pods():
+            (legacy if self.legacy_uids and pod["metadata"]["uid"] in self.legacy_uids else current).append(pod)
         memory = total["memory"] if self.cgroups.has("memory") else 0
         pids = total["pid"] if self.cgroups.has("pids") else None
         everything = Limits(cpu_shares=shares(total["cpu"]), memory=memory), pids
-        return {
+        settings: dict[str, Settings] = {
             root_path(instance, driver): everything,
             qos_class_path(instance, "Guaranteed", driver): everything,
-            qos_class_path(instance, "Burstable", driver): (Limits(cpu_shares=shares(burstable)), None),
+            qos_class_path(instance, "Burstable", driver): _weight_of(current, "Burstable"),
             qos_class_path(instance, "BestEffort", driver): (Limits(cpu_shares=SHARES_MIN), None),
         }
+        if legacy:  # They compete with `kubepods` as a whole, which must not outweigh them.
+            settings[qos_class_path(instance, "Guaranteed", driver)] = _weight_of(current, "Guaranteed", "Burstable")
+            settings[legacy_burstable_path(instance)] = _weight_of(legacy, "Burstable")
+        return settings
 
     async def prepare(self) -> None:
         """Create the top group before any pod: its files show what the kernel supports."""

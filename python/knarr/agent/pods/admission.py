@@ -41,11 +41,13 @@ class PodRequirements:
 
     requests: tuple[int, ...]  # millicores and bytes, in the order of RESOURCES
     ports: frozenset[tuple[str, str, int]]
+    huge_pages: tuple[tuple[str, int], ...] = ()  # resource names and bytes
 
 
 def demands(pod: Mapping[str, Any]) -> PodRequirements:
     requests = pod_total(pod["spec"], "requests")
-    return PodRequirements(tuple(requests[name] for name in RESOURCES), frozenset(host_ports(pod["spec"])))
+    pages = tuple((name, amount) for name, amount in requests.items() if amount and name not in RESOURCES)
+    return PodRequirements(tuple(requests[name] for name in RESOURCES), frozenset(host_ports(pod["spec"])), pages)
 
 
 @dataclass(frozen=True)
@@ -78,9 +80,10 @@ def check_resources(request: Request) -> Rejection | None:
             capacity = (milli_value if name == "cpu" else whole_value)(resource_amount(allocatable, name))
             if wanted + used > capacity:
                 return _resource_rejection(name, wanted, used, capacity)
-    for name, wanted in pod_total(request.pod["spec"], "requests").items():
-        if name.startswith("hugepages-") and wanted > (capacity := whole_value(resource_amount(allocatable, name))):
-            return _resource_rejection(name, wanted, 0, capacity)
+    for name, wanted in request.own.huge_pages:
+        used = sum(dict(other.huge_pages).get(name, 0) for other in request.others)
+        if wanted + used > (capacity := whole_value(resource_amount(allocatable, name))):
+            return _resource_rejection(name, wanted, used, capacity)
     return None
 
 

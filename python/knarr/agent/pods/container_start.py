@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Mapping
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from knarr.kits import tree
 
+from ..devices.allocations import Allocation, variables, with_devices
+from ..devices.manager import DeviceManager
+from ..host.cgroups import Cgroups
 from ..host.files import read_or_empty
 from ..images.pull import ImageError, ImagePuller, RecordEvent
 from ..pools import Pools
 from ..runtime import Container, ContainerSpec, Image, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
+from ..user_namespaces.manager import UserNamespaces, has_user_namespace
 from ..volumes import MountLost, PodVolumes
 from ..volumes.errors import ImageMountError
 from . import env_files, isolation
@@ -35,6 +39,7 @@ from .podspec import (
     sidecar_limits_marker,
     termination_file,
 )
+from .resources import container_huge_pages
 from .security import sandbox_security, with_groups
 
 MESSAGE_BYTES_MAX = 4096
@@ -56,8 +61,16 @@ class StartFailed(Exception):
 class ContainerStarter:
     """Starts the containers of one pod."""
 
-    def __init__(self, runtime: Runtime, images: ImagePuller, volumes: PodVolumes, pools: Pools) -> None:
-        self._pools = pools
+    def __init__(
+        self,
+        runtime: Runtime,
+        images: ImagePuller,
+        volumes: PodVolumes,
+        pools: Pools,
+        devices: DeviceManager | None = None,
+        user_namespaces: UserNamespaces | None = None,
+    ) -> None:
+        self._pools, self._devices, self._user_namespaces = pools, devices, user_namespaces
         self._creating = asyncio.Lock()  # One request at a time: each may have megabytes of variables.
         self._holding_env_files = asyncio.Lock()  # Only one container's files are in memory at a time.
         self._runtime, self._images, self._volumes = runtime, images, volumes
@@ -77,6 +90,27 @@ class ContainerStarter:
         pod_dir(facts, pod).mkdir(parents=True, exist_ok=True)
         if pod["spec"].get("initContainers"):
             sidecar_limits_marker(facts, pod).touch()
+
+    async def run_sandbox(self, pod: Mapping[str, Any], spec: SandboxSpec) -> str:
+        """Reserve the pod's ids and devices, and start its sandbox. Raises RuntimeCallError, OSError."""
+        if self._user_namespaces is not None and has_user_namespace(pod):
+            spec = await self._user_namespaces.assign(spec)
+        if self._devices is not None:
+            await self._devices.prepare_pod(pod, self._volumes.disk)
+        with self._starting(spec):
+            return await self._runtime.run_sandbox(spec)
+
+    def _starting(self, spec: SandboxSpec) -> AbstractContextManager[None]:
+        return nullcontext() if self._user_namespaces is None else self._user_namespaces.starting(spec)
+
+    async def _with_user_namespace(self, pod: Mapping[str, Any], sandbox: Sandbox, spec: SandboxSpec) -> SandboxSpec:
+        if self._user_namespaces is None or not has_user_namespace(pod):
+            return spec
+        spec = await self._user_namespaces.assign(replace(spec, runtime_handler=sandbox.runtime_handler))
+        if not self._user_namespaces.is_assigned(sandbox):
+            await self._runtime.stop_sandbox(sandbox.id)
+            raise ConfigError("the sandbox is not in the pod's user namespace, and will be replaced")
+        return spec
 
     async def start(
         self,
@@ -114,14 +148,24 @@ class ContainerStarter:
         except (ConfigError, ImageMountError) as error:
             raise _report_config_error(error, record_event) from None
 
+        devices: dict[str, Allocation] = {}
+        try:
+            sandbox_request = await self._with_user_namespace(pod, sandbox, sandbox_request)
+            if self._devices is not None:
+                devices = await self._devices.prepare_container(pod, container["name"], self._volumes.disk)
+                facts = replace(facts, sources=replace(facts.sources, device_variables=variables(devices)))
+        except (OSError, RuntimeCallError) as error:
+            raise _report_config_error(error, record_event) from None
+
         async def build_spec(mounts: tuple[Mount, ...], facts: NodeFacts) -> ContainerSpec:
             async with self._pools.loop_seconds.computing():
                 spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
             spec = replace(spec, block_volumes=self._volumes.container_devices(container))
             security = with_groups(spec.security, self._volumes.groups())
-            spec = replace(spec, namespaces=replace(spec.namespaces, target=target), security=security)
+            namespaces = replace(spec.namespaces, target=target, host_ids=sandbox_request.namespaces.host_ids)
+            spec = with_devices(replace(spec, namespaces=namespaces, security=security), devices)
             if facts.real:
-                support = await isolation.detect_support(self._runtime, container, spec)
+                support = await isolation.detect_support(self._runtime, container, spec, sandbox.runtime_handler)
                 spec = isolation.enforce(pod, container, spec, support)
                 if spec.security.selinux is not None and not support.runtime_selinux:
                     record_event(
@@ -143,10 +187,14 @@ class ContainerStarter:
             raise _report_config_error(error, record_event) from None
         record_event("Normal", "Created", "Container created")
         try:
-            await self._runtime.start_container(container_id)
+            with self._starting(sandbox_request):
+                await self._runtime.start_container(container_id)
         except RuntimeCallError as error:
             record_event("Warning", "Failed", f"Error: {error.details}")
             raise StartFailed("RunContainerError", error.details, container_id=container_id) from None
+        if facts.real and (pages := container_huge_pages(pod, container)):
+            group = f"{sandbox_request.cgroup_parent}/{container_id}"
+            await asyncio.to_thread(Cgroups.detect().limit_container_huge_pages, group, pages)
         record_event("Normal", "Started", "Container started")
         return await self._runtime.container(container_id)
 

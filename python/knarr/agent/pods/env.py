@@ -50,6 +50,7 @@ class Sources:
     pod_ips: tuple[str, ...] = ()
     host_ips: tuple[str, ...] = ()
     env_files: Mapping[FileName, Mapping[str, str]] = field(default_factory=dict)  # Hollow nodes have none.
+    device_variables: Mapping[str, str] = field(default_factory=dict)
 
 
 def find_variable_references(text: str) -> Iterator[re.Match[str]]:
@@ -140,7 +141,7 @@ def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mappin
     value = resource_amount(resources.get(which), resource)
     if which == "limits" and not value and resource in _POD_LEVEL:
         value = resource_amount((spec.get("resources") or {}).get("limits"), resource)
-    if which == "limits" and not value:
+    if which == "limits" and not value and not resource.startswith("hugepages-"):
         value = resource_amount(sources.allocatable, resource)
     divisor = quantity(selector.get("divisor") or "1") or Fraction(1)
     return str(math.ceil(value / divisor))
@@ -232,7 +233,7 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
         _check_size(size)
         own.pop(name, None)  # A repeated variable moves to the end.
         own[name] = value
-    return services | own
+    return {**sources.device_variables, **services, **own}
 
 
 def is_binary(text: str) -> bool:

@@ -34,7 +34,9 @@ TERMINATION_PATH = "io.kubernetes.container.terminationMessagePath"
 TERMINATION_POLICY = "io.kubernetes.container.terminationMessagePolicy"
 CONTAINER_PORTS = "io.kubernetes.container.ports"
 POD_GRACE = "io.kubernetes.pod.terminationGracePeriod"
+TRIAL_UID = "knarr-trial"  # of the pod that `runtime/trial.py` starts and removes
 AGENT_LABEL = "knarr.dev/agent"
+HOST_IDS_LABEL = "knarr.dev/host-ids"  # the first id of a sandbox's user namespace; never copied from a pod
 
 LOCAL_HOSTS = (
     "127.0.0.1\tlocalhost",
@@ -72,6 +74,8 @@ class NodeFacts:
     cgroup_driver: CgroupDriver = "cgroupfs"
     unified: Mapping[str, str] = field(default_factory=dict)
     """The cgroup v2 settings of every container."""
+    legacy_slices: Mapping[str, str] = field(default_factory=dict)
+    """The cgroups that pods keep from an earlier release, by uid."""
 
 
 def every_container(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
@@ -255,9 +259,10 @@ def identity_labels(pod: Mapping[str, Any], instance: str) -> dict[str, str]:
 
 def cgroup(pod: Mapping[str, Any], node: NodeFacts) -> str:
     """The pod's cgroup. Its sandbox and all of its containers are inside."""
-    return (
-        pod_cgroup_path(node.instance, qos_class(pod), pod["metadata"]["uid"], node.cgroup_driver) if node.real else ""
-    )
+    if not node.real:
+        return ""
+    uid = pod["metadata"]["uid"]
+    return node.legacy_slices.get(uid) or pod_cgroup_path(node.instance, qos_class(pod), uid, node.cgroup_driver)
 
 
 def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> SandboxSpec:
@@ -279,7 +284,7 @@ def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> Sandb
             f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long "
             f"({KERNEL_HOSTNAME_BYTES_MAX} characters is the max, {len(full)} characters requested)"
         )
-    labels = metadata.get("labels") or {}
+    labels = {key: value for key, value in (metadata.get("labels") or {}).items() if key != HOST_IDS_LABEL}
     if sum(len(key) + len(value) for key, value in labels.items()) > LABELS_BYTES_MAX:
         labels = {}
     return SandboxSpec(

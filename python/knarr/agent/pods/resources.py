@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any
 
 from knarr import pods
-from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
+from knarr.kits.text.quantity import milli_value, quantity, resource_amount, whole_value
 
 from ..runtime import Limits
 
@@ -25,7 +25,7 @@ BESTEFFORT_OOM_SCORE = 1000
 CRITICAL_PRIORITY = 2_000_000_000
 NODE_CRITICAL = "system-node-critical"
 RESOURCES = ("cpu", "memory", "ephemeral-storage")
-HUGE_PAGE_SIZES_MAX = 8
+HUGE_PAGES_PREFIX, HUGE_PAGE_SIZES_MAX = "hugepages-", 8
 
 
 def is_sidecar(container: Mapping[str, Any]) -> bool:
@@ -41,7 +41,7 @@ def pod_total(spec: Mapping[str, Any], which: str) -> dict[str, int]:
     """Sum the pod's "requests" or "limits". Resources that the node does not manage are skipped; there may be many."""
 
     def managed(amounts: Mapping[str, Any]) -> dict[str, Any]:
-        pages = (name for name, value in amounts.items() if name.startswith("hugepages-") and value != "0")
+        pages = (name for name, value in amounts.items() if name.startswith(HUGE_PAGES_PREFIX) and value != "0")
         return {name: amounts[name] for name in (*RESOURCES, *islice(pages, HUGE_PAGE_SIZES_MAX)) if name in amounts}
 
     def reduced(owner: Mapping[str, Any]) -> dict[str, Any]:
@@ -50,6 +50,30 @@ def pod_total(spec: Mapping[str, Any], which: str) -> dict[str, int]:
 
     containers = {field: list(map(reduced, spec.get(field) or ())) for field in ("containers", "initContainers")}
     return pods.pod_total({**reduced(spec), **containers, "overhead": managed(spec.get("overhead") or {})}, which)
+
+
+def _huge_page_requests(spec: Mapping[str, Any]) -> dict[str, int]:
+    """The pod's huge pages in bytes, by resource name. Their requests always equal their limits."""
+    return {name: amount for name, amount in pod_total(spec, "requests").items() if amount and name not in RESOURCES}
+
+
+def pod_huge_pages(pod: Mapping[str, Any]) -> dict[int, int]:
+    """The pod's huge pages in bytes, by page size."""
+    return {page_size(name): amount for name, amount in _huge_page_requests(pod["spec"]).items()}
+
+
+def page_size(name: str) -> int:
+    """The bytes in a page of the resource `hugepages-2Mi` or the medium `HugePages-2Mi`. Raises ValueError."""
+    return whole_value(quantity(name.partition("-")[2]))
+
+
+def container_huge_pages(pod: Mapping[str, Any], container: Mapping[str, Any]) -> dict[int, int]:
+    """The container's limit for each page size of its pod. The pod's cgroup forbids the other sizes."""
+    own = (container.get("resources") or {}).get("limits") or {}
+    return {
+        page_size(name): whole_value(_amount(container if name in own else pod["spec"], "limits", name))
+        for name in _huge_page_requests(pod["spec"])
+    }
 
 
 def qos_class(pod: Mapping[str, Any]) -> str:
@@ -92,6 +116,7 @@ def container_limits(
         memory=min(memory, LIMIT_MAX),
         oom_score_adj=oom_score(pod, container, memory_capacity),
         unified=unified or {},
+        huge_pages=container_huge_pages(pod, container),
     )
 
 

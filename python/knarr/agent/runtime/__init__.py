@@ -27,6 +27,7 @@ __all__ = [
     "Device",
     "ExecResult",
     "Filesystem",
+    "HandlerFeatures",
     "Image",
     "ImagePullError",
     "Limits",
@@ -77,6 +78,14 @@ class ContainerState(Enum):
     UNKNOWN = "unknown"
 
 
+@dataclass(frozen=True, kw_only=True)
+class HandlerFeatures:
+    """What the handler of a RuntimeClass supports."""
+
+    recursive_readonly: bool = False
+    user_namespaces: bool = False
+
+
 @dataclass(frozen=True)
 class RuntimeInfo:
     """The status and features of a runtime."""
@@ -91,6 +100,8 @@ class RuntimeInfo:
     selinux: bool = False  # It applies SELinux labels to containers.
     strict_groups: bool = False  # It obeys supplementalGroupsPolicy.
     _: KW_ONLY
+    cdi: bool = False  # It obeys `cdi_devices`.
+    handler_features: Mapping[str, HandlerFeatures] = field(default_factory=dict)  # The default handler is "".
 
 
 @dataclass(frozen=True)
@@ -103,6 +114,7 @@ class Namespaces:
     share_process: bool = False  # The pod's containers have one PID namespace.
     target: str = ""  # the id of the container whose PID namespace this one joins
     _: KW_ONLY
+    host_ids: range | None = None  # the host's user and group ids behind the pod's user namespace, if it has one
 
 
 @dataclass(frozen=True)
@@ -123,6 +135,7 @@ class Limits:
     memory: int = 0  # bytes
     oom_score_adj: int = 0
     unified: Mapping[str, str] = field(default_factory=dict)
+    huge_pages: Mapping[int, int] = field(default_factory=dict, kw_only=True)  # bytes by page size; here 0 allows none
 
 
 @dataclass(frozen=True)
@@ -168,6 +181,7 @@ class Mount:
     recursive_readonly: bool = False
     selinux_relabel: bool = False
     _: KW_ONLY
+    idmapped: bool = True  # In a user namespace, its files show the owners that they have on the host.
 
 
 @dataclass(frozen=True)
@@ -234,10 +248,12 @@ class ContainerSpec:
     namespaces: Namespaces = Namespaces()
     block_volumes: tuple[Device, ...] = ()
     _: KW_ONLY
+    plugin_devices: tuple[Device, ...] = ()
+    cdi_devices: tuple[str, ...] = ()  # names of the Container Device Interface, such as "nvidia.com/gpu=0"
 
     @property
     def all_devices(self) -> tuple[Device, ...]:
-        return (*(Device(path, path) for path in self.devices), *self.block_volumes)
+        return (*(Device(path, path) for path in self.devices), *self.plugin_devices, *self.block_volumes)
 
 
 @dataclass(frozen=True)
@@ -254,6 +270,8 @@ class Sandbox:
     ips: tuple[str, ...] = ()
     labels: Mapping[str, str] = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
+    _: KW_ONLY
+    runtime_handler: str = ""
 
 
 @dataclass(frozen=True)

@@ -13,10 +13,13 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
+from knarr.containerd import full_name
 from knarr.containerd.api import events_pb2, task_events_pb2
 from knarr.kits.grpc import Service, unix_channel
+from knarr.kits.text.image_references import server_url
 
 from ..host import netns
+from ..host.huge_pages import size_name
 from ..pods.podspec import POD_UID
 from . import (
     CgroupDriver,
@@ -26,6 +29,7 @@ from . import (
     ContainerStats,
     ExecResult,
     Filesystem,
+    HandlerFeatures,
     Image,
     ImagePullError,
     Limits,
@@ -112,6 +116,8 @@ class CriRuntime:
             recursive_readonly=any(h.name == "" and h.features.recursive_read_only_mounts for h in handlers),
             selinux=bool(settings.get("enableSelinux", True)),  # only containerd has this switch
             strict_groups=status.features.supplemental_groups_policy,
+            cdi=bool(settings.get("enableCDI", not _is_containerd_1(version))),
+            handler_features={handler.name: _handler_features(handler.features) for handler in handlers},
         )
 
     async def _cgroup_driver(self, settings: Mapping[str, Any]) -> CgroupDriver:
@@ -256,6 +262,8 @@ class CriRuntime:
         return [_image_from_cri(i) for i in answer.images]
 
     async def pull_image(self, reference: str, auth: Mapping[str, str] | None, sandbox: SandboxSpec) -> str:
+        if auth:  # Without an address, containerd gives the login to any mirror or redirect's target that asks.
+            auth = {"server_address": server_url(full_name(reference).partition("/")[0]), **auth}
         request = pb.PullImageRequest(
             image=pb.ImageSpec(image=reference),
             auth=pb.AuthConfig(**auth) if auth else None,
@@ -318,6 +326,16 @@ class CriRuntime:
             await self._call(method, request, timeout_seconds)
 
 
+def _is_containerd_1(version: Any) -> bool:
+    return bool(version.runtime_name == "containerd" and version.runtime_version.lstrip("v").startswith("1."))
+
+
+def _handler_features(features: Any) -> HandlerFeatures:
+    return HandlerFeatures(
+        recursive_readonly=features.recursive_read_only_mounts, user_namespaces=features.user_namespaces
+    )
+
+
 def _configured_driver(config: Mapping[str, Any]) -> CgroupDriver:
     """The driver of the default runtime in the configuration of containerd 1.x's CRI plugin."""
     section = config.get("containerd") or {}
@@ -336,6 +354,7 @@ def _sandbox_from_cri(s: Any, ips: tuple[str, ...]) -> Sandbox:
         ready=s.state == pb.SANDBOX_READY,
         created_at=s.created_at,
         ips=ips,
+        runtime_handler=s.runtime_handler,
         labels=dict(s.labels),
         annotations=dict(s.annotations),
     )
@@ -367,13 +386,19 @@ def _image_from_cri(i: Any) -> Image:
     )
 
 
+def _id_mappings(ids: range | None) -> list[Any]:
+    return [pb.IDMapping(host_id=ids.start, container_id=0, length=len(ids))] if ids else []
+
+
 def _namespace_option(n: Namespaces) -> Any:
+    ids = _id_mappings(n.host_ids)
     node, pod, own = pb.NODE, pb.POD, pb.CONTAINER
     return pb.NamespaceOption(
         network=node if n.host_network else pod,
         pid=node if n.host_pid else pod if n.share_process else pb.TARGET if n.target else own,
         ipc=node if n.host_ipc else pod,
         target_id=n.target,
+        userns_options=pb.UserNamespace(mode=pod, uids=ids, gids=ids) if ids else None,
     )
 
 
@@ -409,6 +434,9 @@ def _linux_resources(limits: Limits) -> Any:
         memory_limit_in_bytes=limits.memory,
         oom_score_adj=limits.oom_score_adj,
         unified=dict(limits.unified),
+        hugepage_limits=[
+            pb.HugepageLimit(page_size=size_name(size), limit=limit) for size, limit in limits.huge_pages.items()
+        ],
     )
 
 
@@ -432,7 +460,7 @@ def sandbox_config(spec: SandboxSpec) -> Any:
 
 
 def container_config(spec: ContainerSpec) -> Any:
-    security = spec.security
+    security, ids = spec.security, _id_mappings(spec.namespaces.host_ids)
     return pb.ContainerConfig(
         metadata=pb.ContainerMetadata(name=spec.name, attempt=spec.attempt),
         image=pb.ImageSpec(image=spec.image, user_specified_image=spec.image_name),
@@ -449,10 +477,13 @@ def container_config(spec: ContainerSpec) -> Any:
                 propagation=_PROPAGATION[m.propagation],
                 recursive_read_only=m.recursive_readonly,
                 selinux_relabel=m.selinux_relabel,
+                uidMappings=ids if m.idmapped else (),
+                gidMappings=ids if m.idmapped else (),
             )
             for m in spec.mounts
         ],
         devices=[pb.Device(**asdict(device)) for device in spec.all_devices],
+        CDI_devices=[pb.CDIDevice(name=name) for name in spec.cdi_devices],
         labels=dict(spec.labels),
         annotations=dict(spec.annotations),
         log_path=spec.log_path,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -25,6 +24,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CERTIFICATE_CHECK_SECONDS = 10.0
+PORT_RETRY_SECONDS = 30.0
+LOOPBACK = "127.0.0.1"
 _TEXT = "text/plain; charset=utf-8"
 
 
@@ -107,7 +108,7 @@ class NodeApi:
 
     def __init__(self, config: AgentConfig, handlers: Handlers, access: Access) -> None:
         self._config, self._access, self._bridge = config, access, Bridge(handlers, access)
-        self._server: NodeServer | None = None
+        self._servers: list[NodeServer] = []
         self._tasks = TaskSet("node-certificate")
 
     def start(self, health: TaskHealth | None = None) -> None:
@@ -124,23 +125,50 @@ class NodeApi:
         except (OSError, ValueError) as error:
             hint = f"if another kubelet or agent uses this address, choose a port other than {config.port}"
             raise AgentError(f"the node server cannot start: {error}", hint) from None
-        self._server = server
-        renew = partial(self._watch_certificate, config.tls_cert, server.reload_certificate)
+        self._servers.append(server)
+        if config.healthz_port:
+            self._tasks.supervise("healthz-port", self._serve_healthz, critical=False, health=health)
+        if config.healthz_port and config.bind not in (LOOPBACK, "0.0.0.0", "::"):
+            self._servers.append(local := NodeServer(LOOPBACK, config.port, *files, self._bridge.call))
+            self._tasks.supervise("loopback-port", partial(self._listen, local), critical=False, health=health)
+        renew = partial(self._watch_certificate, config.tls_cert)
         self._tasks.supervise("node-certificate", renew, critical=False, health=health)
+
+    async def _listen(self, server: NodeServer) -> None:
+        """Start the server on loopback as soon as its port is free. Only DaemonSets need it."""
+        while not server.port:
+            try:
+                server.start()
+            except OSError as error:
+                report_failure(f"cannot listen on {LOOPBACK}:{self._config.port}: {error}")
+                await asyncio.sleep(PORT_RETRY_SECONDS)
+
+    async def _serve_healthz(self) -> None:
+        """Answer from the event loop, so that a hanging agent fails the check. A kubelet may have the port."""
+        from knarr.network.service_proxy.health import HealthPorts
+
+        async with HealthPorts(status_port=self._config.healthz_port, status_paths=(b"/healthz",)) as ports:
+            while not ports.servers:
+                await ports.apply({})
+                await asyncio.sleep(PORT_RETRY_SECONDS)
+            await asyncio.Event().wait()
 
     def reload(self) -> None:
         """Reload the certificate and the client CA from their files. Raises OSError, ValueError."""
         self._access.forget_tokens()
-        if self._server is not None:
-            self._server.reload_certificate()
+        self._reload_certificate()
+
+    def _reload_certificate(self) -> None:
+        for server in self._servers:
+            server.reload_certificate()
 
     def revoke(self, host: str, valid_from: int) -> None:
         """Reject the certificates that the host got by joining before `valid_from`."""
         self._access.forget_tokens()
-        if self._server is not None:
-            self._server.revoke(host, valid_from)
+        for server in self._servers:
+            server.revoke(host, valid_from)
 
-    async def _watch_certificate(self, certificate: Path, reload: Callable[[], None]) -> None:
+    async def _watch_certificate(self, certificate: Path) -> None:
         """Reload the certificate whenever its file changes."""
         loaded_mtime = _mtime_ns(certificate)
         while True:
@@ -148,7 +176,7 @@ class NodeApi:
             if (now := _mtime_ns(certificate)) == loaded_mtime:
                 continue
             try:
-                reload()
+                self._reload_certificate()
                 loaded_mtime = now
                 report_healthy()
             except (OSError, ValueError) as error:  # The key may not be written yet, so the next check retries.
@@ -157,6 +185,5 @@ class NodeApi:
 
     async def close(self) -> None:
         await self._tasks.close()
-        if self._server is not None:
-            await asyncio.to_thread(self._server.stop)
+        await asyncio.gather(*(asyncio.to_thread(server.stop) for server in self._servers))
         await self._bridge.close()

@@ -102,6 +102,7 @@ def configz(config: AgentConfig, cgroup_driver: str) -> dict[str, Any]:
     settings = {
         "address": config.bind,
         "port": config.port,
+        "healthzPort": config.healthz_port,
         "clusterDomain": config.cluster_domain,
         "clusterDNS": list(config.cluster_dns),
         "resolvConf": str(config.resolv_conf),

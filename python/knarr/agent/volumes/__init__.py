@@ -250,7 +250,8 @@ class PodVolumes:
             host = root = root_of(mount["name"])
             part = wanted_subpath(mount, variables)
             if part:
-                mount_point = self._context.pod_dir / "volume-subpaths" / mount["name"] / container["name"] / str(index)
+                name = volume.volume_name if isinstance(volume, Claim) else mount["name"]
+                mount_point = self._context.pod_dir / "volume-subpaths" / name / container["name"] / str(index)
                 is_image = isinstance(volume, ImageVolume)
                 try:
                     host = (

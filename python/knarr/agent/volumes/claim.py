@@ -13,6 +13,7 @@ from typing import Any
 
 from ..local_volumes import LocalVolumes, Record
 from ..pods.security import UID_MAX
+from . import pod_paths
 from .base import Budget, Context, Volume
 from .csi.volume import CsiVolume
 from .errors import VolumeError
@@ -21,6 +22,7 @@ from .measure import FilesystemUsage
 from .nfs import Nfs
 from .ownership import apply_fs_group_once
 
+LOCAL_PLUGIN = "local-volume"
 NON_SOURCE_FIELDS = ("capacity", "claimRef", "nodeAffinity")
 """Fields of a volume's spec that are maps but do not specify its type."""
 OPTIONS_ANNOTATION = "volume.beta.kubernetes.io/mount-options"
@@ -89,7 +91,12 @@ class Claim(Volume):
         else:
             kinds = [key for key, value in spec.items() if isinstance(value, dict) and key not in NON_SOURCE_FIELDS]
             raise VolumeError(f"no volume plugin matched: {', '.join(kinds)}")
+        self._show_in_pod_directory()
         self._ready = True
+
+    @property
+    def volume_name(self) -> str:
+        return str(self._volume["metadata"]["name"])
 
     @property
     def is_block(self) -> bool:
@@ -118,12 +125,25 @@ class Claim(Volume):
 
     def _create_remote_volume(self) -> CsiVolume | Nfs | None:
         name, spec = self._volume["metadata"]["name"], self._volume["spec"]
-        # A pod may list a claim twice. It is mounted once, and read-only only if all uses are.
-        uses = (volume.get("persistentVolumeClaim") or {} for volume in self._context.pod["spec"]["volumes"])
-        read_only = self.read_only and all(use.get("readOnly") for use in uses if use.get("claimName") == self._name)
+        read_only = self._are_all_uses_read_only()
         if "csi" in spec:
             return CsiVolume(name, spec, self._name, read_only, self._context)
         return Nfs(name, spec["nfs"], self._mount_options(), read_only, self._context) if "nfs" in spec else None
+
+    def _are_all_uses_read_only(self) -> bool:
+        """A pod may list a claim twice, but it is mounted once."""
+        uses = (volume.get("persistentVolumeClaim") or {} for volume in self._context.pod["spec"]["volumes"])
+        return self.read_only and all(use.get("readOnly") for use in uses if use.get("claimName") == self._name)
+
+    def _show_in_pod_directory(self) -> None:
+        context, name = self._context, self.volume_name
+        if self.is_block:
+            plugin = "csi" if "csi" in self.source else LOCAL_PLUGIN
+            pod_paths.link_device(self.path, context.pod_dir / "volumeDevices" / f"kubernetes.io~{plugin}" / name)
+        elif "local" in self.source and context.mounts:
+            read_only = self._are_all_uses_read_only() or "ro" in self._mount_options()
+            target, staging = context.directory(LOCAL_PLUGIN, name), context.pod_dir / "volume-staging" / name
+            pod_paths.bind_directory(self.path, target, staging, read_only)
 
     def _mount_options(self) -> list[str]:
         annotated = (self._volume["metadata"].get("annotations") or {}).get(OPTIONS_ANNOTATION)
@@ -151,6 +171,7 @@ class Claim(Volume):
             self._resolve_local_path(was_created=True)
         elif "hostPath" in self.source:
             HostPath(self.source["hostPath"]).verify()
+        self._show_in_pod_directory()
 
     def _find_device(self) -> None:
         """Resolve the block device anew, because a link in /dev/disk/by-id may point to another name by now."""
@@ -163,6 +184,14 @@ class Claim(Volume):
         return VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{path}" {problem}')
 
     def _resolve_local_path(self, was_created: bool) -> None:
+        try:
+            self.path = self._find_directory(was_created)
+        except (VolumeError, OSError):
+            if self._context.mounts:  # Release the disk, which may have been unmounted for a repair.
+                pod_paths.unbind(self._context.directory(LOCAL_PLUGIN, self.volume_name))
+            raise
+
+    def _find_directory(self, was_created: bool) -> Path:
         context, path, metadata = self._context, Path(self.source["local"]["path"]), self._volume["metadata"]
         annotations = metadata.get("annotations") or {}
         local = context.local
@@ -175,7 +204,7 @@ class Claim(Volume):
             raise self._path_error(path, "is a block device: mount it and name the directory, or use volumeMode Block")
         elif not path.is_dir():
             raise self._path_error(path, "is not a directory" if path.exists() else "does not exist")
-        self.path = path
+        return path
 
     def _setup_local(self) -> None:
         context = self._context

@@ -1,4 +1,4 @@
-"""emptyDir: a folder (or tmpfs) that lives as long as the pod. Source: pkg/volume/emptydir/empty_dir.go."""
+"""emptyDir: a folder (or tmpfs, or hugetlbfs) that lives as long as the pod. Source: pkg/volume/emptydir/empty_dir.go."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 from knarr.kits.text.quantity import quantity, resource_amount, whole_value
 
 from ..host import mounts
-from ..pods.resources import pod_limits
+from ..pods.resources import page_size, pod_huge_pages, pod_limits
 from .base import Budget, Context, Volume
 from .errors import VolumeError
 from .ownership import apply_fs_group
@@ -22,25 +22,42 @@ class EmptyDir(Volume):
         self._spec, self._context = spec, context
         self.path: Path = context.directory("empty-dir", name)
         self._size_bytes = 0
-        self._is_memory_backed = spec.get("medium") == "Memory"
+        self._medium: str = spec.get("medium") or ""
+        self._is_memory_backed = self._medium == "Memory"
+        self._is_huge = self._medium.partition("-")[0] == "HugePages"
+        self._page_sizes = set(pod_huge_pages(context.pod)) if self._is_huge else set()
 
     async def fetch(self, budget: Budget) -> None:
         self._size_bytes = self._tmpfs_size() if self._is_memory_backed else 0
 
     def setup(self) -> None:
-        in_memory = self._is_memory_backed and self._context.mounts
+        in_memory = (self._is_memory_backed or bool(self._page_sizes)) and self._context.mounts
         # After a reboot or a failed mount, only the directory exists.
         exists = self.path.is_mount() if in_memory else self.path.is_dir()
         if exists and self._context.has_started():
             return
-        if self._spec.get("medium") and not self._is_memory_backed:
-            raise VolumeError(f'emptyDir medium "{self._spec["medium"]}" is not supported; use Memory or none')
+        if self._medium and not (self._is_memory_backed or self._is_huge):
+            raise VolumeError(f'unknown storage medium "{self._medium}"')
+        huge_page_size = self._huge_page_size() if self._is_huge else 0
         self.path.mkdir(parents=True, exist_ok=True)
-        if in_memory and not exists:
+        if in_memory and not exists and self._is_huge:
+            mounts.mount("nodev", str(self.path), "hugetlbfs", data=f"pagesize={huge_page_size}")
+        elif in_memory and not exists:
             mounts.mount_tmpfs(self.path, *([f"size={self._size_bytes}"] if self._size_bytes else []))
         # A tmpfs has the sticky bit from the start, and kubelet keeps it.
-        self.path.chmod(0o1777 if in_memory else 0o777)
+        self.path.chmod(0o1777 if in_memory and not self._is_huge else 0o777)
         apply_fs_group(self.path, self._context.fs_group, read_only=False)
+
+    def _huge_page_size(self) -> int:
+        """Return the size that the medium names, or else the pod's only one. Raises VolumeError, ValueError."""
+        medium = self._medium
+        sizes = self._page_sizes & {page_size(medium)} if "-" in medium else self._page_sizes
+        if len(sizes) > 1:
+            raise VolumeError(f"medium: {medium} can't be used if container requests multiple huge page sizes")
+        if not sizes:
+            why = "hugePages storage requested, but there is no resource request for huge pages"
+            raise VolumeError(f"medium {medium}: {why}")
+        return min(sizes)
 
     def _tmpfs_size(self) -> int:
         """Return the least of the sizeLimit and the pod's and the node's memory. 0 leaves the kernel's default."""

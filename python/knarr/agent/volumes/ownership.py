@@ -2,34 +2,64 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from knarr.kits import tree
 
 from .base import Context
 
+log = logging.getLogger(__name__)
 
-def apply_fs_group(path: Path, gid: int | None, read_only: bool) -> None:
+Guard = Callable[[], AbstractContextManager[object]]
+"""Surrounds each step on a file, and may suppress its error."""
+
+
+def apply_fs_group(path: Path, gid: int | None, read_only: bool, guard: Guard = nullcontext) -> None:
     """Give the group access to all files, and make new files inherit it. The root changes last, so `has_fs_group`
     is false after an interrupted run. Raises OSError."""
     if gid is None:
         return
-    for entry in tree.walk(path):
-        with suppress(FileNotFoundError):
-            _apply_to_entry(entry.name, entry.parent, gid, read_only)
-    _apply_to_entry(path, None, gid, read_only)
+
+    def can_list(name: str | Path, parent: int | None) -> bool:
+        with guard(), suppress(FileNotFoundError, NotADirectoryError), tree.open_nofollow(name, parent) as directory:
+            os.close(os.open(".", os.O_RDONLY, dir_fd=directory))  # This needs the rights to read and to search.
+            return True
+        return False
+
+    if can_list(path, None):
+        for entry in tree.walk(path, lambda each: can_list(each.name, each.parent)):
+            with suppress(FileNotFoundError):
+                _apply_to_entry(entry.name, entry.parent, gid, read_only, guard)
+    _apply_to_entry(path, None, gid, read_only, guard)
 
 
-def apply_fs_group_once(root: Path, context: Context) -> None:
-    """Apply the fsGroup to a writable volume, unless checking its root directory is enough. Raises OSError."""
+def apply_fs_group_once(root: Path, context: Context, is_shared: bool = False) -> None:
+    """Apply the fsGroup to a writable volume, unless checking its root directory is enough. Files that cannot be
+    changed, as on NFS with root_squash, are logged once. is_shared: whether another pod uses it. Raises OSError."""
     policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
-    # A restart of the agent must not change the modes that a running database has chosen.
-    root_suffices = policy == "OnRootMismatch" or context.has_started()
-    if not (root_suffices and has_fs_group(root, context.fs_group)):
-        apply_fs_group(root, context.fs_group, read_only=False)
+    # Neither a second pod nor a restart of the agent must change the modes that a running database has chosen.
+    if is_shared and (context.has_started() or root.lstat().st_gid == context.fs_group):
+        return
+    if (policy == "OnRootMismatch" or context.has_started()) and has_fs_group(root, context.fs_group):
+        return
+    is_logged = False
+
+    @contextmanager
+    def log_first_error() -> Iterator[None]:
+        nonlocal is_logged
+        try:
+            yield
+        except OSError as error:
+            if not is_logged:
+                log.warning("could not apply fsGroup to all files", extra={"volume": root, "error": error})
+            is_logged = True
+
+    apply_fs_group(root, context.fs_group, read_only=False, guard=log_first_error)
 
 
 def has_fs_group(path: Path, gid: int | None) -> bool:
@@ -38,12 +68,14 @@ def has_fs_group(path: Path, gid: int | None) -> bool:
     return status.st_gid == gid and stat.S_IMODE(status.st_mode) == _group_mode(status.st_mode, read_only=False)
 
 
-def _apply_to_entry(name: str | Path, parent: int | None, gid: int, read_only: bool) -> None:
+def _apply_to_entry(name: str | Path, parent: int | None, gid: int, read_only: bool, guard: Guard) -> None:
     with tree.open_nofollow(name, parent) as descriptor:
         mode = os.fstat(descriptor).st_mode
-        os.chown(name, -1, gid, dir_fd=parent, follow_symlinks=False)
+        with guard():
+            os.chown(name, -1, gid, dir_fd=parent, follow_symlinks=False)
         if not stat.S_ISLNK(mode):
-            os.chmod(tree.descriptor_path(descriptor), _group_mode(mode, read_only))
+            with guard():
+                os.chmod(tree.descriptor_path(descriptor), _group_mode(mode, read_only))
 
 
 def _group_mode(mode: int, read_only: bool) -> int:

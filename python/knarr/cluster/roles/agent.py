@@ -17,13 +17,15 @@ from knarr.cluster.api import masters
 from knarr.cluster.config import Config, is_primary
 from knarr.cluster.pki import kubeconfig
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.roles import node_key_follower
+from knarr.cluster.roles import node_key_follower, settings_followers
 from knarr.cluster.settings import log_config, node_settings, registration, store_settings
 from knarr.cluster.supervision import node_netns, notify
+from knarr.network.virtual.pool import VirtualConfig, parse_pool
 
 log = logging.getLogger(__name__)
 
 HTTPS_PORT = 443
+HEALTHZ_PORT = 10248
 
 if TYPE_CHECKING:
     from knarr.agent.agent import Companion, CompanionTask
@@ -34,6 +36,8 @@ def run_for_cluster(config: Config) -> None:
     paths = config.paths
     dns = config.service_address(10)
     thresholds = node_settings.parse_thresholds(config.eviction_hard)
+    # Hollow nodes and those at 127.0.0.2 and the like share their host with other nodes.
+    has_loopback_ports = config.real and (config.node_ip == "127.0.0.1" or not config.node_ip.startswith("127."))
     agent = AgentConfig(
         kubeconfig=paths.kubeconfig("agent"),
         node_name=config.node_name,
@@ -47,7 +51,9 @@ def run_for_cluster(config: Config) -> None:
         cluster_cidr=config.cluster_cidr,
         cluster_ports=(config.port, config.port + 1, config.forwarder_port),
         cluster_servers=cluster_servers(config),
+        virtual_addresses=virtual_addresses(config),
         bind=config.node_ip,
+        healthz_port=HEALTHZ_PORT if has_loopback_ports else 0,
         tls_cert=paths.pki / "kubelet.crt",
         tls_key=paths.pki / "kubelet.key",
         client_ca=paths.pki / "ca.crt",
@@ -66,6 +72,8 @@ def run_for_cluster(config: Config) -> None:
         resolv_conf=Path(config.resolv_conf or AgentConfig.resolv_conf),
         dns_stub_domains=node_settings.parse_stub_domains(config.dns_stub_domains, config.cluster_domain, dns),
         volumes_path=Path(config.volumes_dir) if config.volumes_dir else None,
+        external_cloud=config.cloud_provider == "external",
+        provider_id=config.provider_id,
         disabled=frozenset(config.disable),
         pod_routing=config.pod_routing,
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
@@ -73,6 +81,7 @@ def run_for_cluster(config: Config) -> None:
         own_logs={role: paths.log(role) for role in ("supervisor", "server", "controllers", "agent")}
         | {"containerd": paths.agent / "containerd" / "containerd.log"},
     )
+    settings = settings_followers.AgentSettingsFollower(config)
     forwarder = masters.start_forwarder(config)
 
     def on_masters(known: Sequence[str], serving: Sequence[str]) -> None:
@@ -95,11 +104,26 @@ def run_for_cluster(config: Config) -> None:
         await asyncio.Event().wait()
 
     async def follow_keys(companion: Companion) -> None:
-        await node_key_follower.follow_key_rotations(config, companion)
+        await node_key_follower.follow_key_rotations(config, companion, settings.on_secret)
 
     # Hollow pods have no network, so a hollow node does not claim the network namespace.
     with node_netns.hold_claim(config) if config.real else nullcontext():
-        start(agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_group, follow_keys))
+        start(
+            agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_group, follow_keys, settings.follow_settings)
+        )
+
+
+def virtual_addresses(config: Config) -> VirtualConfig | None:
+    if not config.has_virtual_addresses:
+        return None
+    pool = () if "load-balancer" in config.disable else parse_pool(config.load_balancer_pool)
+    node, proxy = map(config.paths.kubeconfig, ("agent", "proxy"))
+    own = [masters.own_address(config)] if config.master else []
+
+    def own_master_first() -> list[str]:
+        return list(dict.fromkeys([*own, *masters.known_addresses(config)]))
+
+    return VirtualConfig(config.api_address, config.port, pool, node, proxy, own_master_first)
 
 
 def cluster_servers(config: Config) -> tuple[tuple[str, int], ...]:

@@ -85,6 +85,7 @@ class HealthPorts:
     proxy_port: int = 0
     clock: Callable[[], float] = time.monotonic
     status_port: int = 0
+    status_paths: tuple[bytes, ...] = (b"/healthz", b"/metrics", b"/proxyMode")
     counts: dict[int, tuple[Key, int]] = field(default_factory=dict)  # the Service and its local endpoints, by port
     servers: dict[int, asyncio.Server] = field(default_factory=dict)
     refused: set[int] = field(default_factory=set)  # ports that could not be opened
@@ -136,7 +137,7 @@ class HealthPorts:
 
     def _response(self, port: int, path: bytes) -> bytes:
         if port == self.status_port:
-            return _status_response(path)
+            return _status_response(path if path in self.status_paths else b"")
         healthy = self.updating_since is None or self.clock() - self.updating_since < UPDATE_SECONDS_MAX
         if port != self.proxy_port:
             (namespace, name), endpoints = self.counts[port]

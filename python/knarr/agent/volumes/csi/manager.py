@@ -31,7 +31,7 @@ from . import records
 from .driver import Driver
 from .node_info import NODE_IDS, announce
 from .records import Record
-from .registry import Registry
+from .registry import PluginHandler, Registry
 
 DRIVER_SECONDS = 5.0
 """How long a pod waits for its driver's registration before that is reported as a failure."""
@@ -71,6 +71,10 @@ class CsiManager:
             self._node = node
             self._usage_changed.set()
             self._wake_waiters()
+
+    def add_plugin_type(self, name: str, handler: PluginHandler) -> None:
+        """Pass on plugins that share the directory `plugins_registry` with CSI drivers."""
+        self._registry.other_types[name] = handler
 
     async def run_registration(self) -> None:
         for name in ("plugins", "plugins_registry"):

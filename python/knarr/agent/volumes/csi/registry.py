@@ -31,6 +31,9 @@ SCAN_SECONDS = 1.0
 REGISTRAR_SECONDS = 10.0
 RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST = 0.5, 120.0
 
+PluginHandler = Callable[[Path, Mapping[str, Any]], Awaitable[None]]
+"""Gets a plugin's socket and its response to GetInfo. Returns when the plugin has disconnected."""
+
 
 class Socket(NamedTuple):
     """Identifies a plugin's socket. The mtime is needed, because a restarted plugin may reuse the path and inode."""
@@ -63,6 +66,7 @@ class Registry:
     ) -> None:
         self._directory, self._announce, self._changed = directory, announce, changed
         self._client = client
+        self.other_types: dict[str, PluginHandler] = {}
         self._registered: dict[Socket, Driver] = {}
         self._announcing = asyncio.Lock()
         self._is_stale = False  # the API may differ from the registered drivers
@@ -143,6 +147,9 @@ class Registry:
 
     async def _register(self, socket: Socket) -> None:
         info = await call(socket.path, "GetInfo", {}, REGISTRAR_SECONDS)
+        if handler := self.other_types.get(info.get("type", "")):
+            await handler(socket.path, info)
+            raise VolumeError("the plugin is not connected")
         try:
             driver = await _query_driver(socket.path, info)
             async with self._announcing:

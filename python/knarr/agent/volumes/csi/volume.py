@@ -75,8 +75,8 @@ class CsiVolume(Volume):
     def setup(self) -> None:
         if self._prepared or self.is_block:
             return
-        if self._applies_fs_group() and not self._in_use:
-            apply_fs_group_once(self.path, self._context)
+        if self._applies_fs_group():
+            apply_fs_group_once(self.path, self._context, is_shared=self._in_use)
         self.managed = not self.read_only and self.path.exists() and mounts.has_selinux_labels(self.path)
         self._prepared = True
 

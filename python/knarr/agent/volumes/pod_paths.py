@@ -1,0 +1,75 @@
+"""Shows a claim in its pod's directory, where backup tools such as Velero look for it.
+
+    volumes/kubernetes.io~local-volume/VOLUME    a bind mount of a `local` directory
+    volumeDevices/kubernetes.io~PLUGIN/VOLUME    a link to a block device
+
+Containers get the volume's own path. Remove a pod's directory only with `tree.remove`, which stops at a mount point.
+All functions block, and raise OSError.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from ..host import mounts
+
+DIRECTORY_MODE = 0o750
+KEPT_FLAGS = mounts.MS_NOSUID | mounts.MS_NODEV | mounts.MS_NOEXEC
+
+
+def bind_directory(source: Path, target: Path, staging: Path, read_only: bool) -> None:
+    """Mount `source` at `target`, unless it is there already.
+
+    The target itself is always read-only, so that `rm -r` on the data directory cannot delete the volume's files.
+    `read_only` applies to the copies that propagate to /var/lib/kubelet and into pods, where a restore has to write.
+    """
+    unbind(staging)
+    if not _shows(target, source):
+        unbind(target)
+        _bind_privately(source, target, staging, read_only)
+    _make_read_only(target)
+
+
+def _shows(target: Path, source: Path) -> bool:
+    try:
+        return target.samefile(source)
+    except OSError:  # The target is missing, or its disk has failed.
+        return False
+
+
+def _bind_privately(source: Path, target: Path, staging: Path, read_only: bool) -> None:
+    """The mount must not be a peer of its source, or unmounting the pod would also unmount the host's mounts in the
+    volume. It is prepared at `staging`, because a later change would not reach its propagated copies."""
+    staging.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
+    mounts.mount(str(source), str(staging), flags=mounts.MS_BIND)
+    try:
+        mounts.mount("none", str(staging), flags=mounts.MS_PRIVATE)
+        if read_only:
+            _make_read_only(staging)
+        target.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
+        mounts.mount(str(staging), str(target), flags=mounts.MS_BIND)
+    finally:
+        unbind(staging)
+
+
+def _make_read_only(point: Path) -> None:
+    kept = os.statvfs(point).f_flag & KEPT_FLAGS
+    mounts.mount("none", str(point), flags=mounts.MS_BIND | mounts.MS_REMOUNT | mounts.MS_RDONLY | kept)
+
+
+def unbind(target: Path) -> None:
+    """Unmount a directory and remove it, so that no backup takes it for an empty volume."""
+    while mounts.is_mount_point(target):
+        mounts.unmount(str(target))
+    with suppress(OSError):  # It is missing, or somebody wrote into it while nothing was mounted.
+        target.rmdir()
+
+
+def link_device(device: Path, link: Path) -> None:
+    if link.is_symlink() and link.readlink() == device:
+        return
+    link.parent.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
+    link.unlink(missing_ok=True)
+    link.symlink_to(device)
