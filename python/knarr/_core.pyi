@@ -356,6 +356,7 @@ class Gateway:
         audiences: Sequence[str] | None = None,
         token_keys: Sequence[bytes] = ...,
         anonymous: Sequence[str] | None = None,
+        older_issuers: Sequence[str] = ...,
     ) -> Gateway: ...
     def add_route(
         self,

@@ -96,6 +96,16 @@ class Cluster:
     def down(self, *flags: str) -> Done:
         return run(KNARR, "down", "--data-dir", self.data_dir, *flags)
 
+    def restart(self, *flags: str) -> Done:
+        """Start again with other flags. Pods keep running, as under `systemctl restart`."""
+        state = json.loads((self.data_dir / "run" / "state.json").read_bytes())
+        if supervisor := Process.from_json(state["supervisor"]):
+            supervisor.end(DEADLINE_SECONDS)
+        self.flags = flags
+        done = self.up()
+        assert done.code == 0, done.err + logs(self)
+        return done
+
     @property
     def kubeconfig(self) -> Path:
         return self.data_dir / "admin.conf"

@@ -66,6 +66,9 @@ class RouteContext:
     def group(self) -> Object | None:
         return self.host.group() if self.host.group else None
 
+    def is_disabled(self, part: str) -> bool:
+        return part in self.settings.get("disable", ())
+
     def fingerprints(self) -> dict[str, str]:
         """What must be equal on all masters: the security settings, and the admission manifests in effect."""
         return {**self.security_fingerprints, **self.admission_manifests.fingerprints()}

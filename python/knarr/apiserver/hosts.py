@@ -55,7 +55,7 @@ def _write_record(local: Local, name: str, valid_from: int, role: str) -> int:
     def change(known: Data) -> Data:
         return {"valid-from": str(max(valid_from, _next_valid_from(known))), "role": role}
 
-    return int(_update_secret(local, SECRET_PREFIX + name, change)["valid-from"])
+    return int(update_secret(local, SECRET_PREFIX + name, change)["valid-from"])
 
 
 def _publish_removal(local: Local, name: str, is_master: bool, valid_from: int) -> None:
@@ -66,7 +66,7 @@ def _publish_removal(local: Local, name: str, is_master: bool, valid_from: int) 
         listed = sorted((key for key in data if key.startswith(prefix)), key=data.__getitem__)
         return {key: value for key, value in data.items() if key not in listed[:-REMOVALS_MAX]}
 
-    _update_secret(local, KEYS_SECRET, change)
+    update_secret(local, KEYS_SECRET, change)
 
 
 def _empty_secret(name: str) -> Object:
@@ -82,7 +82,7 @@ def _read_secret(local: Local, name: str) -> Data:
     return _decode_data(local.get(_empty_secret(name)))
 
 
-def _update_secret(local: Local, name: str, change: Callable[[Data], Data]) -> Data:
+def update_secret(local: Local, name: str, change: Callable[[Data], Data]) -> Data:
     """Create or update a Secret, and retry after a conflict."""
     for _ in range(_TRIES_MAX):
         found = local.get(_empty_secret(name))

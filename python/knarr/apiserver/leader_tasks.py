@@ -8,9 +8,9 @@ import ipaddress
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from knarr import _core
 from knarr.apiserver import bootstrap
@@ -41,6 +41,8 @@ class LeaderTasks:
         self._registry = registry
         self._store = store
         self._quota = quota
+        self.settings: Mapping[str, Any] = {}
+        self._applied_settings = self.settings
         self._term = 0
         self._published: list[str] = []
         self._published_at = 0.0
@@ -72,6 +74,9 @@ class LeaderTasks:
             self._pending = {self._ensure_objects: "", self._publish_client_ca: ""}
             self._published = []
             self._term = term
+        if self.settings is not self._applied_settings:
+            self._applied_settings = self.settings
+            self._pending.setdefault(self._ensure_objects, "")
         self._write_pending(local, options)
         masters = self._serving_masters(options)
         members = [] if options.etcd else api_addresses(self._store.members()[1])  # etcd lists only live masters.
@@ -96,7 +101,9 @@ class LeaderTasks:
                     log.warning("could not write a bootstrap object", extra={"error": str(error)})
 
     def _ensure_objects(self, local: Local, options: Options) -> None:
-        bootstrap.ensure(local, ipaddress.ip_network(options.service_cidr), options.port)
+        bootstrap.ensure(
+            local, ipaddress.ip_network(options.service_cidr), options.port, disabled=self.settings.get("disable", ())
+        )
 
     def _publish_client_ca(self, local: Local, options: Options) -> None:
         authority, front_proxy = (Path(options.pki_dir, name) for name in ("ca.crt", "front-proxy-ca.crt"))

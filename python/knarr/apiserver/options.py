@@ -61,5 +61,8 @@ class Options:
     quota: MasterQuota | None = None  # The store quota that this master allows.
     _: KW_ONLY
     host: HostHooks = field(default_factory=HostHooks)
+    issuers: Sequence[str] = ()  # The accepted issuers of ServiceAccount tokens. New tokens name the first.
+    audiences: Sequence[str] = ()  # The audiences of the API; by default, the first issuer.
+    jwks_uri: str = ""  # The public address of the tokens' keys; by default, below the issuer.
     controllers_in_process: bool = False
     flags: Mapping[str, str] = field(default_factory=dict)  # What /flagz shows.

@@ -106,6 +106,7 @@ class ApiServer:
     ) -> None:
         options = options or Options("", "", "127.0.0.1", 0, service_cidr)
         self.issuer: str = authn.get("issuer", ISSUER)
+        self._jwks_uri = options.jwks_uri or f"{self.issuer.rstrip('/')}/openid/v1/jwks"
         self.admission = tuple(admission)
         ranges = {"serviceCidr": service_cidr, "podRanges": pod_ranges, "nodePorts": node_ports}
         self._registry = registry = Registry(store, kinds, authn, self.admission, ranges)
@@ -127,6 +128,7 @@ class ApiServer:
         self._reload_lock = threading.Lock()
         self._streams: StreamRunner | None = None  # Created for the first streamed response.
 
+        self.apply_settings(options.settings)
         for route in cold:
             self.add_route(route)
         self.set_documents(authn["ca"])
@@ -134,6 +136,10 @@ class ApiServer:
             self.aggregator.load_certificate(Path(self.pki_dir))
         if options.login is not None:
             self.gateway.set_authentication(*options.login)
+
+    def apply_settings(self, settings: Mapping[str, Any]) -> None:
+        """Use the cluster's current settings, by field."""
+        self.settings = self.leading.settings = settings
 
     def _follow_store(self, term: int) -> None:
         self._registry.follow_feature_level()
@@ -175,8 +181,11 @@ class ApiServer:
             "token_keys": _token_keys(pki),
             "kubelet_client_cert": (pki / "kubelet-client.crt").read_bytes(),
             "kubelet_client_key": (pki / "kubelet-client.key").read_bytes(),
-            "issuer": ISSUER,
+            "issuer": next(iter(options.issuers), ISSUER),
+            "audiences": options.audiences or None,
         }
+        if options.issuers[1:]:
+            authn["older_issuers"] = options.issuers[1:]
         return cls(
             store,
             all_kinds(),
@@ -278,7 +287,7 @@ class ApiServer:
         keys = self.gateway.jwks()
         discovery = {
             "issuer": self.issuer,
-            "jwks_uri": f"{self.issuer}/openid/v1/jwks",
+            "jwks_uri": self._jwks_uri,
             "response_types_supported": ["id_token"],
             "subject_types_supported": ["public"],
             "id_token_signing_alg_values_supported": ["ES256"],

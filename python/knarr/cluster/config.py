@@ -27,6 +27,7 @@ from knarr.cluster.settings import (
     config_file,
     declarations,
     store_settings,
+    synced,
 )
 from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.settings.declarations import DEFAULTS as DEFAULTS
@@ -84,9 +85,9 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
         {key: value for key, value in given.items() if is_given(value) and (key, value) != ("node_ip", "auto")}
     )
     values["data_dir"] = directory
-    for setting in declarations.SECURITY:
-        if values.get(setting.field) in (OFF, (OFF,)):
-            del values[setting.field]
+    for name in (*(each.field for each in declarations.SECURITY), *declarations.SYNCED):
+        if values.get(name) in (OFF, (OFF,)):
+            del values[name]
     if not given.get("cri") and given.get("runtime") in ("docker", "hollow"):
         values["cri"] = None
     if not given.get("docker") and given.get("runtime") in ("cri", "hollow"):
@@ -159,7 +160,10 @@ def load(data_dir: str | None) -> Config:
 def saved_settings(directory: str) -> dict[str, Any]:
     """Read the saved settings by field name; empty if the directory holds no cluster. Raises Refusal."""
     paths = Paths(Path(directory))
-    return read_settings_file(paths.config) or read_settings_file(paths.config_copy)
+    own = read_settings_file(paths.config) or read_settings_file(paths.config_copy)
+    if not own or not (changes := synced.read_copy(paths)):
+        return own
+    return own | synced.as_fields(synced.merge(synced.changes_in(own), changes))
 
 
 def read_settings_file(path: Path) -> dict[str, Any]:

@@ -19,9 +19,9 @@ from knarr.cluster import address
 from knarr.cluster.api import masters
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, resolve_config, resolve_data_dir, saved_settings
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import audit, config_file, declarations, log_config, security
+from knarr.cluster.settings import audit, config_file, declarations, log_config, security, synced, token_issuer
 from knarr.cluster.settings.config_file import ConfigFile
-from knarr.cluster.settings.setting import describe_value, flag_of
+from knarr.cluster.settings.setting import OFF, describe_value, flag_of
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.waiting import Say
 
@@ -56,7 +56,7 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
     if path is None and last_path and last_path != config_file.DEFAULT_PATH:
         if not os.path.exists(last_path):  # /tmp after a reboot, for example
             say(f"warning: {last_path} is gone; using the settings that it had at the last start")
-            return RequestedSettings(directory, given, {})
+            return RequestedSettings(directory, without_repeated(given, saved, say), {})
         path = last_path
     file = read_default_config_file(directory) if path is None else config_file.read(path)
     used, origins, overridden = {}, {}, []
@@ -71,7 +71,29 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
         elif name in DEFAULTS:
             overridden.append(entry)
     source = {"config_file": file.path, "file_fields": tuple(used), "overridden": tuple(overridden)}
-    return RequestedSettings(directory, {**used, **given, **source}, origins)
+    return RequestedSettings(directory, without_repeated({**used, **given, **source}, saved, say), origins)
+
+
+def without_repeated(values: Mapping[str, Any], saved: Mapping[str, Any], say: Say) -> dict[str, Any]:
+    """Keep a synced setting only if it is new to this master. An old file or script must not undo a later change."""
+    kept, last = dict(values), {each.partition("=")[0]: each for each in saved.get("last_given", ())}
+    for name in (each for each in declarations.SYNCED if values.get(each) is not None):
+        value = DEFAULTS[name] if values[name] in (OFF, (OFF,)) else values[name]
+        current, entry = saved.get(name, DEFAULTS[name]), f"{name}={_comparable(value)}"
+        is_node = saved.get("role") == "node"
+        if is_node or last.get(name) == entry:
+            del kept[name]
+            if _comparable(value) != _comparable(current):
+                why = "only a master can change it" if is_node else "it was changed later; start once with that value"
+                say(f"warning: {flag_of(name)} stays {describe_value(current)}, as in the cluster: {why}")
+        elif value == ():
+            kept[name] = (OFF,)  # An empty list in the file is a value, unlike an unused flag.
+        last[name] = entry
+    return kept | {"last_given": tuple(last.values())} if last else kept
+
+
+def _comparable(value: Any) -> str:
+    return json.dumps(sorted(set(value)) if isinstance(value, list | tuple) else value)
 
 
 def read_default_config_file(directory: str) -> ConfigFile:
@@ -86,6 +108,11 @@ def configure(request: RequestedSettings, say: Say) -> Config:
     """The settings to start with. Raises Refusal."""
     with request.locating_errors():
         config = security.load_security_files(resolve_config(request.data_dir, request.values), say)
+        if config.service_account_issuer:
+            from knarr.cluster.settings.authentication import check_issuers_differ  # loads the core
+
+            check_issuers_differ(config, security.saved_file_contents(config))
+        config = synced.mark_changed(config, request.values.keys() & declarations.SYNCED)
         if not saved_settings(request.data_dir):
             if "server" in request.values:
                 raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
@@ -95,10 +122,13 @@ def configure(request: RequestedSettings, say: Say) -> Config:
                     raise Refusal(f"{flag_of(name)} is only for joining a cluster", hint)
             log_config.check_files(config, None)
             audit.check_log_path(config, None)
+            check_virtual_addresses(config, None, say)
             return config
         before = load(request.data_dir)
+        token_issuer.check_change(config, before)
         log_config.check_files(config, before)
         audit.check_log_path(config, before)
+        check_virtual_addresses(config, before, say)
         if not config.master and config.node_name != before.node_name:
             message = f"--node-name cannot change, because this node's certificates are for {before.node_name}"
             raise Refusal(message, f"leave it out, or use --node-name {before.node_name}")
@@ -116,6 +146,13 @@ def configure(request: RequestedSettings, say: Say) -> Config:
             if any(flag == f"--{each.key}" for each in declarations.SECURITY):
                 say(f"warning: {flag} changes on this master only; make the same change on all other masters")
     return with_current_address(config, say)
+
+
+def check_virtual_addresses(config: Config, before: Config | None, say: Say) -> None:
+    if config.has_virtual_addresses and config.master:
+        from knarr.cluster.settings import virtual_settings
+
+        virtual_settings.check_changes(config, before, say if len(masters.known_addresses(config)) > 1 else None)
 
 
 def preview_config(request: RequestedSettings, say: Say) -> Config:

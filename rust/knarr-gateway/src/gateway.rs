@@ -39,6 +39,8 @@ use crate::wire::body::WatchMetrics;
 pub struct Config {
     /// The `iss` claim of the server's tokens.
     pub issuer: String,
+    /// Other issuers whose tokens are still accepted.
+    pub older_issuers: Vec<String>,
     pub audiences: Vec<String>,
     pub signer: Signer,
     /// Public points (65 bytes) of older signing keys whose tokens are still accepted.
@@ -149,7 +151,7 @@ impl Gateway {
         let mut keys = vec![config.signer.public_key()];
         keys.extend(config.older_keys);
         let login = OidcAuthenticator::new(config.audiences.clone(), clock.clone());
-        let tokens = TokenVerifier::new(config.issuer, config.audiences, keys);
+        let tokens = TokenVerifier::new(config.issuer, config.audiences, keys).with_older_issuers(config.older_issuers);
         tokens.revocations.sync_from_store(&**machinery.store())?;
         Ok(Arc::new(Self {
             login,

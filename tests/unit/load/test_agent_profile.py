@@ -63,7 +63,7 @@ async def test_the_profile_has_the_watches_of_the_agent(tmp_path: Path, monkeypa
         monkeypatch.setattr("knarr.client.HttpClient", Mock(return_value=AsyncMock()))
         monkeypatch.setattr("knarr.client.load_kubeconfig", Mock())
         images = LoadedImages(AsyncMock(), NODE, AsyncMock(), tmp_path, AsyncMock(), AsyncMock(), AsyncMock())
-        keys = node_key_follower.follow_key_rotations(Mock(), Mock())
+        keys = node_key_follower.follow_key_rotations(Mock(), Mock(), Mock())
         parts = (network_of(tmp_path).run(), images.run(), known_masters.watch_masters(Mock(), Mock()), keys)
         tasks = [asyncio.create_task(part) for part in parts]
         try:

@@ -23,12 +23,13 @@ DOCUMENTS_MAX = 256  # The cache is cleared when it reaches this size.
 
 def _cached_response(context: RouteContext, request: Request, form: str, build: BuildDocument) -> Response:
     snapshot = context.aggregator.snapshot
-    key = (id(context), (context.registry.generation, snapshot.generation), request.path, form)
+    lacks_metrics = context.is_disabled("metrics")
+    key = (id(context), (context.registry.generation, snapshot.generation, lacks_metrics), request.path, form)
     known = _cache.get(key)
     if known is None:
         kinds = context.registry.kinds
         # A metrics server replaces all built-in versions. Otherwise clients would prefer one that it does not serve.
-        if any(group == METRICS_GROUP for group, _ in snapshot.remote):
+        if lacks_metrics or any(group == METRICS_GROUP for group, _ in snapshot.remote):
             kinds = [each for each in kinds if each["group"] != METRICS_GROUP]
         document = build(kinds, snapshot.registered)
         if document is None:

@@ -9,6 +9,8 @@ from knarr.logs.query import SEARCH_PATH, LogQuery
 
 
 def search(context: RouteContext, request: Request) -> StreamedResponse:
+    if context.is_disabled("log-store") and context.logs.store is None:
+        raise StatusError.bad_request("the log store is off in this cluster: see the setting `disable`")
     try:
         query = LogQuery.parse(request.query_pairs)
     except ValueError as error:

@@ -57,6 +57,8 @@ def _api_version(request: Request) -> str:
 
 def _route(version: str, path: str, handler: Callable[[RouteContext, Request], Response]) -> BuiltInRoute:
     def handle(context: RouteContext, request: Request) -> Response:
+        if context.is_disabled("metrics"):
+            raise StatusError("the built-in metrics are off: see the setting `disable`", code=404, reason="NotFound")
         return handler(context, replace(request, params={**request.params, "version": version}))
 
     return BuiltInRoute("GET", f"/apis/{GROUP}/{version}/{path}", handle)

@@ -19,6 +19,7 @@ from knarr.apiserver.crds.definitions import schema_of
 from knarr.apiserver.http import JSON, Request, Response
 from knarr.apiserver.openapi import documents as openapi
 from knarr.apiserver.openapi import gnostic
+from knarr.apiserver.routes.metrics import GROUP as METRICS_GROUP
 from knarr.errors import StatusError
 
 Handler = Callable[[RouteContext, Request], Response]
@@ -34,10 +35,12 @@ _build_lock = threading.Lock()
 def _current_documents(context: RouteContext) -> openapi.Documents:
     known = _cache.get(id(context))
     remote = context.aggregator.snapshot.openapi
-    state = context.registry.generation, remote
+    state = context.registry.generation, remote, context.is_disabled("metrics")
     if known is None or known[0] != state:
         before = None if known is None else known[1]
         kinds = [kind for kind in context.registry.kinds if (kind["group"], kind["version"]) not in remote]
+        if context.is_disabled("metrics"):
+            kinds = [kind for kind in kinds if kind["group"] != METRICS_GROUP]
         schemas = functools.partial(schema_of, context.local)
         known = state, openapi.Documents(kinds, schema_of=schemas, before=before, remote=remote)
         _cache[id(context)] = known

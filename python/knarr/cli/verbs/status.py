@@ -13,7 +13,17 @@ from knarr.cluster.config import load
 from knarr.cluster.hosts.membership import expects_heartbeats
 from knarr.cluster.pki.rotation_state import RETIRED
 from knarr.cluster.settings import store_quota
-from knarr.cluster.status import audit_status, backup_status, host_status, login_status, security_status
+from knarr.cluster.status import (
+    address_status,
+    audit_status,
+    backup_status,
+    host_status,
+    ingress_status,
+    login_status,
+    manifest_status,
+    parts_status,
+    security_status,
+)
 
 
 @click.command()
@@ -41,15 +51,19 @@ def format_status(found: dict[str, Any]) -> str:
         *([f"why         {found['why']}"] if "why" in found else []),
         *master_lines(found),
         *(f"down        master {each['name']} at {each['address']}" for each in found["masters"] if each["problem"]),
+        *address_status.lines(found.get("virtualAddresses", [])),
         *etcd_lines(found),
         *store_quota.lines(found["cluster"]),
         *audit_status.lines(found["audit"]),
         *security_status.lines(found["security"]),
         *encryption.status_lines(found["encryption"]),
         *login_status.lines(found["login"]),
+        *manifest_status.lines(found.get("manifests", {})),
+        *ingress_status.lines(found.get("ingress", {})),
         *backup_status.lines(found["backups"]),
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
+        *parts_status.lines(found["parts"]),
         *pod_range_lines(found),
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),
         *(f"certificate {name} expires {ends[:10]}" for ends, name in first_expiry(found)),
@@ -92,7 +106,9 @@ def etcd_lines(found: dict[str, Any]) -> list[str]:
     lines: list[str] = []
     for each in found["store"]["members"]:
         role = "leader" if each["leads"] else "follower"
-        health = f"{each['version']}, {role}, {each['bytes'] / (1 << 20):.0f} MiB" if each["version"] else "down"
+        health = "healthy" if each["healthy"] else "unhealthy"
+        if each["version"]:  # etcd may show the details only to its role root
+            health = f"{each['version']}, {role}, {each['bytes'] / (1 << 20):.0f} MiB"
         problem = f": {each['problem']}" if each["problem"] else ""
         lines.append(f"{'' if lines else 'etcd':<12}{each['address']} ({health}){problem}")
     return lines

@@ -24,7 +24,7 @@ from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_S
 from knarr.cluster.config import Config
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import Refusal, os_error_refusal
-from knarr.cluster.settings import backup_settings, security
+from knarr.cluster.settings import backup_settings, security, synced
 from knarr.cluster.supervision.processes import role_process
 from knarr.cluster.waiting import wait_until
 from knarr.kits.crypto import age, age_keys
@@ -116,7 +116,7 @@ def save_store(config: Config) -> tuple[dict[str, Any], Path]:
         "taken": format_time(datetime.datetime.now(datetime.UTC)),
         "by": config.node_name,
         "masters": masters.known_addresses(config),
-        "settings": config.shared(),
+        "settings": synced.current_shared(config),
     }
     with translate_api_errors("cannot save a snapshot"):
         if found["standing"]["serves"] or found["standing"].get("leader") is not None:

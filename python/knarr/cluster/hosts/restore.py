@@ -32,8 +32,8 @@ from knarr.cluster.hosts.recovery import record_new_group
 from knarr.cluster.pki.key_file import check_key_directory
 from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import security, store_settings
-from knarr.cluster.settings.declarations import SECURITY
+from knarr.cluster.settings import security, store_settings, synced
+from knarr.cluster.settings.declarations import SECURITY, SYNCED
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.status import master_status
 from knarr.cluster.supervision.processes import role_process, try_lock
@@ -85,6 +85,7 @@ def restore_snapshot(
         if ENCRYPTION_KEYS in contents.files:
             encryption.restore_keys(config, contents.files[ENCRYPTION_KEYS])
         store_replacement.move_entries(scratch / "store", paths.store)
+        paths.synced_settings.unlink(missing_ok=True)
         record_new_group(config, group, [*former, *(record.former if record else ())])
         security.load_security_files(config, say).save()
     except BaseException:
@@ -150,4 +151,6 @@ def restored_settings(
     bare = resolve_config(directory, {name: value for name, value in values.items() if name not in own.values()})
     inherited, files = security.inherit(with_defaults(bare, [each.field for each in SECURITY]), saved)
     config = with_defaults(resolve_config(directory, values | inherited), store_settings.ETCD_FIELDS)
+    # The snapshot's synced settings count as a new change, because nodes may remember later ones.
+    config = synced.mark_changed(with_defaults(config, [name for name in SYNCED if name not in values]), SYNCED)
     return validate(config), files | {name: contents.files[name] for name in KEYS}

@@ -116,7 +116,7 @@ def run_for_cluster(config: Config) -> None:
 def virtual_addresses(config: Config) -> VirtualConfig | None:
     if not config.has_virtual_addresses:
         return None
-    pool = () if "load-balancer" in config.disable else parse_pool(config.load_balancer_pool)
+    pool = () if {"load-balancer", "service-proxy"} & set(config.disable) else parse_pool(config.load_balancer_pool)
     node, proxy = map(config.paths.kubeconfig, ("agent", "proxy"))
     own = [masters.own_address(config)] if config.master else []
 

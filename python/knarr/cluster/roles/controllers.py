@@ -9,7 +9,7 @@ from typing import Any
 from knarr.cluster.config import Config
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.roles import key_followers
+from knarr.cluster.roles import admin_tasks, key_followers, settings_followers
 from knarr.cluster.settings import synced
 from knarr.cluster.supervision import notify
 from knarr.controllers.runtime import RunConfig, run
@@ -17,11 +17,13 @@ from knarr.controllers.runtime.main import run_until_outdated
 
 
 def run_for_cluster(config: Config) -> None:
-    """Run the controllers next to this machine's server until SIGTERM. Each key rotation stage restarts them."""
+    """Run the controllers next to this machine's server until SIGTERM. New keys or settings restart them."""
 
     def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
+        nonlocal config
         serial = key_followers.loaded_serial(config, "server")  # Read it first, so that the files are at least as new.
-        return _run_config(config, serial), _await_new_serial(config, serial)
+        config = settings_followers.with_changes(config, synced.read_copy(config.paths))
+        return _run_config(config, serial), admin_tasks.run_until(config, lambda: _await_change(config, serial))
 
     run_until_outdated(configure)
 
@@ -62,7 +64,10 @@ def run_for_kubeconfig(kubeconfig: str, root_ca: str | None) -> None:
         raise Refusal(f"the Lease {error}", "start it again to wait for the Lease") from None
 
 
-async def _await_new_serial(config: Config, serial: int) -> None:
-    """Wait until this master's server has loaded a rotation state with a different serial."""
-    while key_followers.loaded_serial(config, "server") == serial:  # noqa: ASYNC110 - another process writes it
+async def _await_change(config: Config, serial: int) -> None:
+    """Wait until this master's server has loaded a rotation state with a different serial, or other settings."""
+    while key_followers.loaded_serial(config, "server") == serial:
+        changes = synced.read_copy(config.paths)
+        if changes and settings_followers.with_changes(config, changes) != config:
+            return
         await asyncio.sleep(key_followers.POLL_SECONDS)

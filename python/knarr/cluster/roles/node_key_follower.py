@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -24,8 +25,10 @@ PROCESS_SECONDS_MAX = 30.0  # After this time, the agent reports that they have 
 RECHECK_SECONDS = 30.0  # Check periodically, because a recreated Node has lost its annotation.
 
 
-async def follow_key_rotations(config: Config, companion: Companion) -> None:
-    """Follow rotations until cancelled, and close the node's port to removed hosts."""
+async def follow_key_rotations(
+    config: Config, companion: Companion, listener: Callable[[dict[str, Any]], None]
+) -> None:
+    """Follow rotations until cancelled, and close the node's port to removed hosts. `listener` gets the Secret."""
     from knarr.client import Informer
     from knarr.client.informer import ObjectSink
 
@@ -35,6 +38,7 @@ async def follow_key_rotations(config: Config, companion: Companion) -> None:
         for key, value in (secret.get("data") or {}).items():
             if key.startswith("removed-") and (valid_from := base64.b64decode(value)).isdigit():
                 companion.credentials.revoke(key.partition(".")[2], min(int(valid_from), 1 << 62))
+        listener(secret)
         changed.set()
 
     sink = ObjectSink(on_secret)

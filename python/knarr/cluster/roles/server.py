@@ -20,10 +20,20 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import raft_ca, rotation_state
 from knarr.cluster.pki.prepare import lock_directory, prepare
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.roles import key_followers, master_node, service_range
+from knarr.cluster.roles import key_followers, master_node, service_range, settings_followers
+from knarr.cluster.roles.api_address import ApiAddress
 from knarr.cluster.roles.group_watch import GroupWatch
 from knarr.cluster.roles.metrics import master_metrics
-from knarr.cluster.settings import admission, audit, authentication, log_config, security, store_quota, store_settings
+from knarr.cluster.settings import (
+    admission,
+    audit,
+    authentication,
+    log_config,
+    security,
+    store_quota,
+    store_settings,
+    token_issuer,
+)
 from knarr.cluster.settings.setting import visible_flags
 from knarr.cluster.supervision import log_level, notify
 from knarr.cluster.supervision.processes import role_process
@@ -73,14 +83,19 @@ def run(config: Config) -> None:
     if config.store:
         write_private(config.paths.external, b"")
     keys = key_followers.ServerKeyFollower(config, server.local, lambda: server.reload_certificates(options))
+    settings = settings_followers.ServerSettingsFollower(config, server.local, server.apply_settings)
     backups = BackupTimer(config, lambda text: server.gateway.set_metrics("backups", text))
     watch: GroupWatch = GroupWatch(config, server.store, server.gateway, stop)
+    api_address = ApiAddress(config, server)
     try:
         watch.start()
         keys.catch_up()
+        settings.exchange(publish=False)
         is_range_confirmed = service_range.confirm_service_cidr(server.local, config)
         server.start(options)
         keys.start(stop)
+        api_address.start()
+        settings.start(stop)
         is_migrated = finish_raft_ca_migration(server, config)
         supervised = notify.is_supervised()
         notify.report_ready()
@@ -95,6 +110,7 @@ def run(config: Config) -> None:
             )  # A repeat could recreate deleted files.
             is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
+            api_address.follow()
             if (now := certificate_mtimes(config)) != loaded_mtimes and try_reload_certificates(server, options):
                 loaded_mtimes = now
         watch.raise_if_refused()
@@ -103,8 +119,10 @@ def run(config: Config) -> None:
         raise Refusal(str(error), error.hint) from None
     finally:
         stop.set()
+        api_address.stop()
         backups.stop()
         keys.join()
+        settings.join()
         server.stop()
         watch.finish()
 
@@ -133,6 +151,9 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         admission=admission.plugin_settings(config, security.saved_file_contents(config)),
         checkpoint=store_guard.required_checkpoint(config),
         quota=MasterQuota(store_quota.quota_bytes(config), config.node_name, bool(config.store_quota)),
+        issuers=token_issuer.issuers(config),
+        audiences=token_issuer.audiences(config),
+        jwks_uri=config.service_account_jwks_uri,
         host=hooks,
         flags=visible_flags(config),
     )

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from knarr import _core
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import token_issuer
 from knarr.cluster.settings.declarations import SECURITY, Config
 from knarr.files import kube_file
 from knarr.files.kube_file import FieldSteps, OneOf, Required, Unsupported
@@ -21,7 +22,6 @@ from knarr.kits.objects import Object
 Problems = Iterator[tuple[FieldSteps, str]]
 
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384")
-OWN_ISSUER: Final = "https://kubernetes.default.svc.cluster.local"
 PROVIDERS_MAX: Final = 64
 PROBED_PATH: Final = "/readyz"
 
@@ -108,6 +108,14 @@ def check(config: Config) -> None:
             raise Refusal(f"--oidc-required-claim names {claim} twice", "remove one of them")
 
 
+def check_issuers_differ(config: Config, contents: Mapping[str, str]) -> None:
+    """Raises Refusal if the cluster is its own OIDC provider: the tokens of deleted pods would then log in."""
+    login = login_options(config, contents)
+    for provider in json.loads(login[0]).get("jwt") or () if login else ():
+        if (url := provider["issuer"]["url"]) in config.service_account_issuer:
+            raise Refusal(f"--service-account-issuer {url} is also an OIDC provider of users", "use another URL")
+
+
 def login_options(config: Config, contents: Mapping[str, str]) -> tuple[bytes, Sequence[str]] | None:
     """The configuration, and the algorithms that tokens may be signed with. contents: from `security.contents`."""
     if config.authentication_config:
@@ -173,7 +181,7 @@ def _url_problem(url: str) -> str:
 
 
 def _issuer_problem(url: str) -> str:
-    return "is the issuer of the cluster's own tokens" if url == OWN_ISSUER else _url_problem(url)
+    return "is the issuer of the cluster's own tokens" if url == token_issuer.BUILT_IN else _url_problem(url)
 
 
 def _check_issuer(steps: FieldSteps, issuer: Object) -> Problems:

@@ -120,6 +120,13 @@ class Config:
     scheduler_config: str | None = setting(
         "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]", default=None
     )
+    manifests_dir: str | None = setting(
+        "path",
+        "DIR",
+        "Apply the manifests in this directory at the start, and when they change.",
+        default=None,
+        scope="master",
+    )
     snapshot_dir: str | None = setting(
         "location",
         "DIR",
@@ -185,6 +192,25 @@ class Config:
     oidc_signing_algs: tuple[str, ...] = setting(
         "list", "ALGORITHM", "What tokens may be signed with.  [default: RS256]", default=(), scope="security"
     )
+    service_account_issuer: tuple[str, ...] = setting(
+        "list",
+        "URL",
+        "The issuer of ServiceAccount tokens, then earlier ones that stay valid.  [default: the Service kubernetes]",
+        default=(),
+        check=parsing.check_issuers,
+        scope="security",
+    )
+    service_account_jwks_uri: str = setting(
+        "text",
+        "URL",
+        "Where others find the keys of these tokens.  [default: ISSUER/openid/v1/jwks]",
+        default="",
+        check=parsing.check_jwks_uri,
+        scope="security",
+    )
+    api_audiences: tuple[str, ...] = setting(
+        "list", "AUDIENCE", "The audiences of tokens for the API.  [default: the issuers]", default=(), scope="security"
+    )
     admission_control_config_file: str | None = setting(
         "path", "FILE", "An AdmissionConfiguration: Pod Security, manifests.", default=None, scope="security"
     )
@@ -233,6 +259,16 @@ class Config:
         check=parsing.check_endpoint,
         scope="cluster",
     )
+    api_address: str = setting(
+        "text", "ADDRESS", "A virtual address for the API, which a working master holds.", default="", scope="synced"
+    )
+    load_balancer_pool: tuple[str, ...] = setting(
+        "list",
+        "FIRST-LAST",
+        "Virtual addresses for LoadBalancer Services; may be repeated.  [default: none, they use the nodes']",
+        default=(),
+        scope="synced",
+    )
     control_plane_only: bool = setting(
         "switch", None, "Taint this master, so that no pods are scheduled to it.", default=False, scope="master"
     )
@@ -268,6 +304,10 @@ class Config:
     taints: tuple[str, ...] = setting(
         "list", "KEY=VALUE:EFFECT", "Initial taints of the Node.", default=(), check=registration.parse_taints
     )
+    cloud_provider: str = setting(
+        "text", None, "Whether a cloud controller initializes the Node.", default="none", choices=("none", "external")
+    )
+    provider_id: str = setting("text", "ID", "This machine's ID in its cloud, for the Node's spec.", default="")
     max_pods: int = setting("number", "COUNT", "The most pods on this node.", default=110, check=parsing.check_max_pods)
     pod_max_pids: int = setting(
         "number",
@@ -389,8 +429,13 @@ class Config:
 
     @property
     def external_url(self) -> str:
-        """The URL for other hosts: the load balancer in front of the masters, if there is one."""
-        return f"https://{self.control_plane_endpoint}" if self.control_plane_endpoint else self.server_url
+        """The URL for other hosts: the load balancer in front of the masters, else their virtual address, if any."""
+        endpoint = self.control_plane_endpoint or (self.api_address and f"{self.api_address}:{self.port}")
+        return f"https://{endpoint}" if endpoint else self.server_url
+
+    @property
+    def has_virtual_addresses(self) -> bool:
+        return bool(self.api_address or self.load_balancer_pool)
 
     @property
     def forwarder_host(self) -> str:
@@ -431,7 +476,10 @@ class Config:
     def initial_taints(self) -> tuple[str, ...]:
         """The taints that the Node is registered with."""
         own = (registration.CONTROL_PLANE_TAINT,) if self.control_plane_only else ()
-        return tuple(dict.fromkeys((*self.taints, *own)))
+        is_listed = any(each.startswith(registration.UNINITIALIZED) for each in self.taints)
+        needs_cloud = self.cloud_provider == "external" and not is_listed
+        cloud = (f"{registration.UNINITIALIZED}=true:NoSchedule",) if needs_cloud else ()
+        return tuple(dict.fromkeys((*self.taints, *own, *cloud)))
 
     def shared(self) -> dict[str, Any]:
         """The settings that all hosts of a cluster share, by field."""

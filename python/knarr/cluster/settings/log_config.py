@@ -33,7 +33,7 @@ def log_settings(config: Config) -> LogSettings:
     from knarr.kits.text.quantity import quantity
 
     return LogSettings(
-        collect=config.logs_collect,
+        collect=config.logs_collect and "log-store" not in config.disable,
         max_age_seconds=parse_log_age(config.logs_max_age),
         max_bytes=int(quantity(config.logs_max_size)),
         store=store_endpoint(config),

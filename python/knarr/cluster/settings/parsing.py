@@ -179,3 +179,16 @@ def check_parts(names: tuple[str, ...]) -> None:
     for name in names:
         if name not in PARTS:
             raise Refusal(f"--disable {name!r} is not a built-in part", f"use some of {', '.join(PARTS)}; or only none")
+
+
+def check_issuers(urls: tuple[str, ...]) -> None:
+    for url in urls:
+        if not re.fullmatch(r"https://[-\w.:\[\]]+(/[^\s?#]*)?", url):
+            message = f"--service-account-issuer {url!r} is not an https URL without a query"
+            raise Refusal(message, "use one such as https://oidc.example.com")
+
+
+def check_jwks_uri(url: str) -> None:
+    if not re.fullmatch(r"https://[-\w.:\[\]]+(/\S*)?", url):
+        message = f"--service-account-jwks-uri {url!r} is not an https URL"
+        raise Refusal(message, "use one such as https://oidc.example.com/keys.json")

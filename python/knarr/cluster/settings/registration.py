@@ -21,6 +21,7 @@ OWN_LABELS = frozenset(
     }
 )
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
+UNINITIALIZED = "node.cloudprovider.kubernetes.io/uninitialized"  # A taint that the cloud controller removes.
 CONTROL_PLANE_TAINT = f"{CONTROL_PLANE}:NoSchedule"
 OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 

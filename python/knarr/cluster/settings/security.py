@@ -51,6 +51,18 @@ def saved_file_contents(config: Config) -> dict[str, str]:
     return {field: saved.get((field, path)) or _read(field, path) for field, path in _file_paths(config).items()}
 
 
+def changed_files(config: Config) -> list[str]:
+    """A warning for each file whose content is no longer that of the last start."""
+    warnings = []
+    for (field, path), content in config.file_contents().items():
+        try:
+            if os.path.lexists(path) and _read(field, path) != content:
+                warnings.append(f"{path}, or a file that it names, has changed; restart this master to load it")
+        except Refusal as error:
+            warnings.append(f"this master would not start again: {error}")
+    return warnings
+
+
 def shared_settings(config: Config) -> dict[str, Any]:
     """What a joining master inherits, by key: the values that are set. A file is given by its content, and a path in
     the data directory is relative to it. Raises Refusal."""
@@ -71,11 +83,13 @@ def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
 
     own_paths = {each.key for each in SECURITY if each.type == "path" and each.field not in READERS}
 
-    def digest(value: Any) -> str:
+    def digest(key: str, value: Any) -> str:
+        if key == "service-account-issuer":  # The first one is special.
+            value = ",".join(value)
         unordered = sorted(set(value)) if isinstance(value, list | tuple) else value
         return hashlib.sha256(json.dumps(unordered).encode()).hexdigest()
 
-    return {key: "set" if key in own_paths else digest(value) for key, value in values.items()}
+    return {key: "set" if key in own_paths else digest(key, value) for key, value in values.items()}
 
 
 def host_fingerprints(config: Config) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""The settings that a change on one master spreads to all hosts (docs/decisions/0040-synced-settings.md).
+"""The settings that a change on one master spreads to all hosts.
 
 Each value carries the time of its change, and the later one wins wherever two meet: in config.json, in this host's
 copy of the cluster's values, and in the store. So no restart and no lost copy brings an earlier value back.
@@ -16,6 +16,7 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.settings.declarations import DEFAULTS, SYNCED, Config
 from knarr.kits.system.paths import short_id
 
+MASTER_PARTS: Final = ("local-path", "metrics")  # Agents work the same without these.
 LABEL: Final = "knarr.dev/settings"
 """A Node's label with the `fingerprint` of the values that its agent runs with."""
 
@@ -59,9 +60,18 @@ def decode(document: str | bytes) -> Changes:
     """The changes in a document; none if it is damaged."""
     try:
         fields = json.loads(document)
-        return {name: Change(int(each["time"]), json.dumps(each["value"])) for name, each in fields.items()}
+        usable = {name: each for name, each in fields.items() if _has_right_type(name, each["value"])}
+        return {name: Change(int(each["time"]), json.dumps(each["value"])) for name, each in usable.items()}
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
         return {}
+
+
+def _has_right_type(name: str, value: Any) -> bool:
+    if name not in SYNCED:
+        return True
+    if isinstance(DEFAULTS[name], tuple):
+        return isinstance(value, list) and all(isinstance(each, str) for each in value)
+    return type(value) is type(DEFAULTS[name])
 
 
 def read_copy(paths: Paths) -> Changes:
@@ -69,6 +79,11 @@ def read_copy(paths: Paths) -> Changes:
         return decode(paths.synced_settings.read_bytes())
     except OSError:
         return {}
+
+
+def current_shared(config: Config) -> dict[str, Any]:
+    """`config.shared()` with the changes that this host has saved since `config` was loaded."""
+    return config.shared() | as_fields(merge(changes_in(config.shared()), read_copy(config.paths)))
 
 
 def mark_changed(config: Config, names: Iterable[str]) -> Config:
@@ -82,6 +97,10 @@ def mark_changed(config: Config, names: Iterable[str]) -> Config:
 
 def values_of(config: Config) -> dict[str, Any]:
     return {name: getattr(config, name) for name in SYNCED}
+
+
+def agent_values(config: Config) -> dict[str, Any]:
+    return values_of(config) | {"disable": tuple(part for part in config.disable if part not in MASTER_PARTS)}
 
 
 def fingerprint(config: Config) -> str:

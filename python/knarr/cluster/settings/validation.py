@@ -46,10 +46,15 @@ def validate(config: Config) -> Config:
     backup_settings.check(config)
     config = dataclasses.replace(
         validate_ranges(log_config.validate(config)),
+        disable=tuple(sorted(set(config.disable))),
         cluster_domain=parse_domain(config.cluster_domain),
         service_node_port_range="{}-{}".format(*config.node_ports),
     )
     node_settings.parse_stub_domains(config.dns_stub_domains, config.cluster_domain, config.service_address(10))
+    if config.has_virtual_addresses:
+        from knarr.cluster.settings import virtual_settings
+
+        virtual_settings.check(config)
     return config
 
 

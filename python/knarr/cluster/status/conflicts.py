@@ -2,11 +2,70 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import json
+from collections.abc import Callable, Sequence
+from urllib.parse import urlencode
+from knarr.cluster.api.admin_client import get
+from knarr.kits.objects import Object
+from knarr.network.balancer_status import CONFLICT_CONDITION, other_writer
 from typing import Final
 
 from knarr.cluster.config import Config
 
+ITEMS_MAX: Final = 500  # A status must stay cheap in a large cluster.
+NAMES_MAX: Final = 5
+
+
+def list_items(config: Config, path: str, **query: str) -> list[Object]:
+    """The first page of a list; empty if it cannot be read."""
+    page = json.loads(get(config, f"{path}?{urlencode({'limit': ITEMS_MAX, **query})}") or b"{}")
+    return list(page.get("items") or ())
+
+
+def name_some(names: Sequence[str]) -> str:
+    return ", ".join(names[:NAMES_MAX]) + (" and others" if names[NAMES_MAX:] else "")
+
+
+def _other_load_balancer(config: Config) -> str:
+    for service in list_items(config, "/api/v1/services", fieldSelector="spec.type=LoadBalancer"):
+        if service["spec"].get("loadBalancerClass"):
+            continue
+        metadata, status = service["metadata"], service.get("status", {})
+        name = f"{metadata['namespace']}/{metadata['name']}"
+        if writer := other_writer(status.get("loadBalancer", {}).get("ingress"), metadata.get("managedFields")):
+            return f"another controller ({writer!r}) sets the address of Service {name}"
+        if any(each["type"] == CONFLICT_CONDITION for each in status.get("conditions") or ()):
+            return f"another controller keeps removing the addresses of Service {name}"
+    return ""
+
+
+def _other_local_path(config: Config) -> str:
+    defaults = {}
+    for each in list_items(config, "/apis/storage.k8s.io/v1/storageclasses"):
+        name, annotations = each["metadata"]["name"], each["metadata"].get("annotations", {})
+        if each["provisioner"].endswith(("rancher.io/local-path", "local-path-provisioner")):
+            return f"the StorageClass {name} belongs to {each['provisioner']}"
+        if any(
+            annotations.get(f"storageclass.{beta}kubernetes.io/is-default-class") == "true" for beta in ("", "beta.")
+        ):
+            defaults[name] = each["provisioner"] == "knarr.dev/local-path"
+    if len(set(defaults.values())) > 1:
+        return f"the StorageClasses {name_some(list(defaults))} are all default, so the newest one is used"
+    if get(config, "/apis/rbac.authorization.k8s.io/v1/clusterroles/local-path-provisioner-role"):
+        return "Rancher's local-path-provisioner is installed, but has no StorageClass"
+    return ""
+
+
+def _other_metrics(config: Config) -> str:
+    for each in list_items(config, "/apis/apiregistration.k8s.io/v1/apiservices"):
+        if each["spec"].get("group") == "metrics.k8s.io" and (service := each["spec"].get("service")):
+            return f"the Service {service['namespace']}/{service['name']} serves metrics.k8s.io"
+    return ""
+
+
 FINDERS: Final[dict[str, Callable[[Config], str]]] = {
     # Each describes the part's replacement, or returns "". It runs on masters, and only while the part is on.
+    "load-balancer": _other_load_balancer,
+    "local-path": _other_local_path,
+    "metrics": _other_metrics,
 }

@@ -16,7 +16,17 @@ from knarr.cluster.pki.authorities import read_certificate
 from knarr.cluster.pod_ranges import range_shortage
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings import store_quota
-from knarr.cluster.status import audit_status, backup_status, login_status, master_status, security_status
+from knarr.cluster.status import (
+    address_status,
+    audit_status,
+    backup_status,
+    ingress_status,
+    login_status,
+    manifest_status,
+    master_status,
+    parts_status,
+    security_status,
+)
 from knarr.cluster.supervision import failures
 from knarr.cluster.supervision.processes import containerd_of, find_by_command_line, read_state
 from knarr.kits.build_stamp import BUILD
@@ -64,7 +74,11 @@ def status(config: Config) -> dict[str, Any]:
         "encryption": json.loads(admin_client.get(config, encryption.PATH) or b"{}") if config.master and ready else {},
         "security": security_status.status(config, members.get("members", [])),
         "login": login_status.status(config),
+        "parts": parts_status.status(config, ready),
+        "manifests": manifest_status.status(config, ready),
+        "ingress": ingress_status.status(config) if config.master and ready else {},
         "backups": backup_status.status(config),
+        "virtualAddresses": address_status.status(config, ready),
         "podRangeShortage": range_shortage(config) if config.master and ready else None,
     }
 
@@ -80,11 +94,15 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         or _node_problem(found)
         or master_status.problem(found["masters"])
         or _silent_member_problem(found)
+        or address_status.problem(found.get("virtualAddresses", []))
         or security_status.problem(found["security"])
         or audit_status.problem(found["audit"])
         or encryption.status_problem(found["encryption"])
         or backup_status.problem(found["backups"])
         or login_status.problem(found["login"])
+        or parts_status.problem(found["parts"])
+        or manifest_status.problem(found.get("manifests", {}))
+        or ingress_status.problem(found.get("ingress", {}))
         or _disk_share_problem(found["node"])
     )
 
@@ -187,6 +205,8 @@ def _node_problem(found: dict[str, Any]) -> Refusal | None:
     if node.get("reason") == admin_client.NO_NODE:
         hint = "register it again with `knarr down`, then `knarr up`; volumes stay"
         return Refusal(f"the Node {node['name']} was deleted", hint)
+    if "cannot start pods" in node.get("reason", ""):
+        describe = "repair that, with the help of `knarr check`; the node then recovers within a minute"
     if not node["ready"]:
         return Refusal(f"node {node['name']} is not Ready: {node['reason']}", describe)
     if "pressures" in node:

@@ -7,6 +7,8 @@ Only one Service can have a port: the one whose node port it is, else the one th
 annotation of each Node lists the ports that programs and pods use there (knarr.agent.node.used_ports). If one of them
 comes later, the Service loses only that node. Each node's proxy checks all this again (port_owners.py).
 
+With a pool of virtual addresses, a Service gets one of those instead, or before them (_address_pool.py).
+
 Services with a loadBalancerClass are ignored. One that is being deleted is not: its spec can still change.
 Source for events and for which nodes count: k8s.io/cloud-provider `controllers/service/controller.go`.
 """
@@ -16,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
@@ -25,8 +28,11 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watc
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
+from knarr.controllers.services import _address_pool as pool_rules
 from knarr.controllers.services._endpoints import SERVICE_NAME_LABEL
+from knarr.controllers.services._other_balancers import BalancerStatus, unless_replaced
 from knarr.network.values import parse_address
+from knarr.network.virtual.pool import parse_pool
 
 _EXCLUDED: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
 _BALANCERS: Final = ("spec.type", "LoadBalancer")
@@ -36,15 +42,12 @@ _PENDING_SECONDS: Final = 10.0
 Port = tuple[str, int]
 
 
-class Service(ObjectRow):
-    created: Annotated[str | None, "metadata.creationTimestamp"]
+class Service(pool_rules.PoolService):
     type: Annotated[str | None, "spec.type"]
     ports: Annotated[list[dict[str, Any]] | None, "spec.ports"]
     balancer: Annotated[str | None, "spec.loadBalancerClass"]
-    address: Annotated[str | None, "spec.loadBalancerIP"]
     policy: Annotated[str | None, "spec.externalTrafficPolicy"]
     health_port: Annotated[int | None, "spec.healthCheckNodePort"]
-    ingress: Annotated[list[dict[str, Any]] | None, "status.loadBalancer.ingress"]
 
     @property
     def is_managed(self) -> bool:
@@ -56,7 +59,12 @@ class Service(ObjectRow):
 
     @property
     def held(self) -> set[Port]:
-        """The ports that its status already lists. They are the same for all addresses."""
+        """The ports that its status already lists on the nodes."""
+        return self.listed if len(self.ingress or ()) > bool(self.virtual) else set()
+
+    @property
+    def listed(self) -> set[Port]:
+        """The ports in its status. They are the same for all addresses."""
         ports = self.ingress[0].get("ports") if self.ingress else None
         return {(port["protocol"], port["port"]) for port in ports or ()}
 
@@ -66,11 +74,13 @@ class Service(ObjectRow):
         return ports | {("TCP", self.health_port)} if self.health_port else ports
 
 
-class Node(ObjectRow):
-    labels: Annotated[dict[str, str] | None, "metadata.labels"]
+class Node(pool_rules.PoolNode):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
-    addresses: Annotated[list[dict[str, str]] | None, "status.addresses"]
     listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]
+
+    @property
+    def is_eligible(self) -> bool:
+        return self.ready == "True" and _EXCLUDED not in (self.labels or {})
 
     @property
     def address(self) -> str:
@@ -93,15 +103,29 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     service = views[Service].get(*split(key))
     if service is None or not service.is_managed:
         views.memory.pop(key, None)
-        if service is not None and service.type != "LoadBalancer" and service.ingress:
-            plan.writes.append(_status_write(service, []))
+        if service is not None:
+            conditions = pool_rules.conditions_patch(service, {})
+            if service.type != "LoadBalancer" and (service.ingress or conditions):
+                plan.writes.append(_status_write(service, [], conditions))
         return plan
-    nodes = [n for n in views[Node].all() if n.ready == "True" and _EXCLUDED not in (n.labels or {}) and n.address]
-    nodes, why = _usable_nodes(views, service, nodes)
-    if service.policy == "Local":
-        with_endpoints = _nodes_with_endpoints(views, service)
-        nodes = [node for node in nodes if node.name in with_endpoints]
-    addresses = sorted({node.address for node in nodes if service.address in (None, "", node.address)})
+    pool, nodes = _pool(views), views[Node].all()
+    local = _nodes_with_endpoints(views, service) if service.policy == "Local" else None
+    addresses: list[str] = []
+    condition: Object = {}
+    why, uses_nodes = "", service.uses_nodes(pool)
+    names_node = uses_nodes and service.address and any(node.address == service.address for node in nodes)
+    if pool and not names_node:
+        (virtual, why), condition = _virtual_address(views, service, nodes, local, now)
+        addresses, service = [virtual] if virtual else [], service._replace(address=None)
+    elif pool:
+        condition = pool_rules.new_condition(
+            service, pool_rules.Allocation("", "it asks for a node's address"), [], now
+        )
+    if uses_nodes:
+        nodes, obstacle = _usable_nodes(views, service, [node for node in nodes if node.is_eligible and node.address])
+        found = {node.address for node in nodes if local is None or node.name in local}
+        addresses += sorted(each for each in found if service.address in (None, "", each))
+        why = why or obstacle
     if why:
         plan.requeue_after = _PENDING_SECONDS
         if views.memory.get(key) != why:
@@ -110,11 +134,32 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         views.memory[key] = why
     else:
         views.memory.pop(key, None)
-    if addresses != [entry.get("ip") for entry in service.ingress or ()] or (
-        addresses and service.held != service.wanted
+    conditions, present = pool_rules.conditions_patch(service, condition), service.ingress or ()
+    if (
+        conditions
+        or addresses != [each.get("ip") for each in present]
+        or (addresses and service.listed != service.wanted)
     ):
-        plan.writes.append(_status_write(service, addresses))
+        plan.writes.append(_status_write(service, addresses, conditions))
     return plan
+
+
+def _pool(views: Views) -> tuple[str, ...]:
+    return parse_pool(tuple(views.settings.get("load_balancer_pool", ())))
+
+
+def _virtual_address(
+    views: Views, service: Service, nodes: list[Node], local: set[str] | None, now: datetime
+) -> tuple[pool_rules.Allocation, Object]:
+    """The Service's address from the pool, and its condition. local: the only nodes that can serve it."""
+    pool, reserved = _pool(views), views.memory.setdefault("reserved", {})
+    allocation = pool_rules.allocate(service, pool, views[Service].with_field(*_BALANCERS), nodes, reserved, now)
+    able = [node for node in nodes if pool_rules.is_in_subnet(pool[0], node.subnet) and node.is_eligible]
+    if not able and not allocation.problem:
+        allocation = allocation._replace(problem="no Ready node is in the subnet of the pool")
+    candidates = pool_rules.choose_candidates([node for node in able if local is None or node.name in local])
+    shown = allocation._replace(problem="") if able and allocation.address else allocation
+    return allocation, pool_rules.new_condition(service, shown, candidates, now)
 
 
 def _usable_nodes(views: Views, service: Service, nodes: list[Node]) -> tuple[list[Node], str]:
@@ -135,12 +180,12 @@ def _usable_nodes(views: Views, service: Service, nodes: list[Node]) -> tuple[li
 
 def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]]:
     """The wanted ports that belong to other Services, with their names."""
-    wanted, held = service.wanted, service.held
+    wanted, held, pool = service.wanted, service.held, _pool(views)
     for other in (*views[Service].with_field(*_BALANCERS), *views[Service].with_field("spec.type", "NodePort")):
         if other.uid == service.uid:
             continue
         lost = wanted & other.node_ports
-        if other.is_managed:
+        if other.is_managed and other.uses_nodes(pool):
             theirs = other.held
             shared = wanted & (other.wanted | theirs)
             lost.update(
@@ -169,12 +214,18 @@ def _is_ready(endpoint: Object) -> bool:
     return (endpoint.get("conditions") or {}).get("ready") is not False
 
 
-def _status_write(service: Service, addresses: list[str]) -> Write:
+def _status_write(service: Service, addresses: list[str], conditions: Object) -> Write:
     ports = [{"port": port, "protocol": protocol} for protocol, port in sorted(service.wanted)]
     ingress = [{"ip": address, "ipMode": "VIP", "ports": ports} for address in addresses]
     done = Event(reference_to(SERVICES, service), "EnsuredLoadBalancer", "Ensured load balancer")
-    body = {"status": {"loadBalancer": {"ingress": ingress or None}}}
-    return patch_status(SERVICES, service, body, on_success=done if addresses and not service.ingress else None)
+    body = {"status": {"loadBalancer": {"ingress": ingress or None}, **conditions}}
+    return patch_status(
+        SERVICES,
+        service,
+        body,
+        revision=service.revision,
+        on_success=done if addresses and not service.ingress else None,
+    )
 
 
 CONTROLLER = Controller(
@@ -182,9 +233,10 @@ CONTROLLER = Controller(
     account="service-controller",
     watches=(
         Watch(SERVICES, Service, (Itself(),)),
+        Watch(SERVICES, BalancerStatus, (Itself(fields=("status.conditions",)),)),
         Watch(NODES, Node, (Every(Service, _BALANCERS),)),
         Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(SERVICE_NAME_LABEL),), labels=True),
     ),
-    writes=(Writes(SERVICES, ("patch",), "status", fields=("status.loadBalancer",)),),
-    reconcile=reconcile,
+    writes=(Writes(SERVICES, ("patch",), "status", fields=("status.loadBalancer", "status.conditions")),),
+    reconcile=partial(unless_replaced, reconcile),
 )

@@ -153,7 +153,9 @@ def _provision(views: Views, plan: Plan, claim: Claim) -> None:
     node = views[Node].get("", chosen)
     regarding = reference_to(PERSISTENT_VOLUME_CLAIMS, claim)
     problem = ""
-    if not chosen:
+    if "local-path" in views.settings.get("disable", ()):
+        problem = "local-path is off in this cluster: see the setting `disable`"
+    elif not chosen:
         problem = "no node was chosen: the class needs the volumeBindingMode WaitForFirstConsumer"
     elif node is None:
         problem = f'node "{chosen}" not found'

@@ -216,6 +216,7 @@ impl Key {
 #[derive(Default)]
 pub struct TokenVerifier {
     issuer: String,
+    older_issuers: Vec<String>,
     audiences: Vec<String>,
     keys: ArcSwap<Vec<Key>>,
     /// The hosts' revocation times, which also apply to client certificates.
@@ -229,6 +230,17 @@ impl TokenVerifier {
         let tokens = Self { issuer, audiences, ..Self::default() };
         tokens.set_keys(keys);
         tokens
+    }
+
+    /// Also accepts the tokens of these issuers.
+    #[must_use]
+    pub fn with_older_issuers(self, older_issuers: Vec<String>) -> Self {
+        Self { older_issuers, ..self }
+    }
+
+    /// The audiences of the API. A token gets them unless others are requested.
+    pub fn audiences(&self) -> &[String] {
+        &self.audiences
     }
 
     /// Replaces the accepted keys. Tokens signed by a removed key stop working, even on open connections.
@@ -288,7 +300,7 @@ impl TokenVerifier {
         let known = self.verify(token)?;
         let (claims, _, credential) = &*known;
         if credential.issuer.is_retired()
-            || claims.issuer != self.issuer
+            || (claims.issuer != self.issuer && !self.older_issuers.contains(&claims.issuer))
             || now >= claims.expires
             || now < claims.not_before
         {

@@ -48,7 +48,7 @@ fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) ->
     let issuer = gateway.tokens.issuer();
     let mut audiences = string_list(wanted.path(&["spec", "audiences"]));
     if audiences.is_empty() {
-        audiences.push(issuer.to_owned());
+        audiences = gateway.tokens.audiences().to_vec();
     }
     let reference = wanted.path(&["spec", "boundObjectRef"]).filter(|given| !given.is_null()).cloned();
     let found = read_core_object(&gateway.machinery, "serviceaccounts", namespace, account)?;
@@ -68,8 +68,9 @@ fn create_token(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) ->
     if let Some(reference) = &reference {
         add_bound_claims(gateway, namespace, account, reference, &mut bound)?;
     }
+    let is_for_api = audiences.iter().all(|each| gateway.tokens.audiences().contains(each));
     let mut lifetime = seconds;
-    if seconds == PROJECTED_SECONDS && bound.path(&["pod"]).is_some() && audiences == [issuer] {
+    if seconds == PROJECTED_SECONDS && bound.path(&["pod"]).is_some() && is_for_api {
         lifetime = EXTENDED_SECONDS;
         bound.set_path(&["warnafter"], issued + seconds);
     }

@@ -199,6 +199,7 @@ impl World {
         let signing = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
         let issuer = "https://kubernetes.default.svc.cluster.local".to_owned();
         let config = Config {
+            older_issuers: Vec::new(),
             audiences: vec![issuer.clone()],
             issuer,
             signer: Signer::from_pem(signing.serialize_pem().as_bytes()).expect("a key"),

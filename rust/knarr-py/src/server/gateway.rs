@@ -62,7 +62,7 @@ impl Gateway {
     #[new]
     #[pyo3(signature = (machinery, *, client_ca, ca, token_signing_key, kubelet_client_cert, kubelet_client_key,
         issuer="https://kubernetes.default.svc.cluster.local".to_owned(), audiences=None, token_keys=Vec::new(),
-        anonymous=None))]
+        anonymous=None, older_issuers=Vec::new()))]
     #[allow(clippy::too_many_arguments)] // Keyword arguments of a Python constructor.
     fn new(
         machinery: PyRef<'_, PyMachinery>,
@@ -75,6 +75,7 @@ impl Gateway {
         audiences: Option<Vec<String>>,
         token_keys: Vec<Vec<u8>>,
         anonymous: Option<Vec<String>>,
+        older_issuers: Vec<String>,
     ) -> PyResult<Self> {
         let older_keys: Result<Vec<_>, _> = token_keys.iter().map(|pem| public_key_from_pem(pem)).collect();
         let kubelets =
@@ -82,6 +83,7 @@ impl Gateway {
         let config = Config {
             audiences: audiences.unwrap_or_else(|| vec![issuer.clone()]),
             issuer,
+            older_issuers,
             signer: Signer::from_pem(&token_signing_key).map_err(value_error)?,
             older_keys: older_keys.map_err(value_error)?,
             kubelets,

@@ -1,0 +1,35 @@
+"""What the Node needs for an external cloud controller.
+
+Source: Kubernetes, `initialNode` in pkg/kubelet/kubelet_node_status.go, `NodeAddress` in nodestatus/setters.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from ..config import AgentConfig
+
+PROVIDED_ADDRESS: Final = "alpha.kubernetes.io/provided-node-ip"
+"""This annotation tells the cloud controller which of the machine's addresses the node uses."""
+
+
+def provided_address(node: Mapping[str, Any]) -> str | None:
+    return ((node.get("metadata") or {}).get("annotations") or {}).get(PROVIDED_ADDRESS)
+
+
+def annotations_patch(config: AgentConfig, node: Mapping[str, Any]) -> dict[str, str | None]:
+    wanted = config.node_ip if config.external_cloud else None
+    return {} if provided_address(node) == wanted else {PROVIDED_ADDRESS: wanted}
+
+
+def owns_addresses(config: AgentConfig, node: Mapping[str, Any]) -> bool:
+    """Whether the Node's addresses are left to the cloud. After a move, the host reports its new one once."""
+    has_moved = provided_address(node) not in (None, config.node_ip)
+    return config.external_cloud and not has_moved and bool((node.get("status") or {}).get("addresses"))
+
+
+def spec_patch(config: AgentConfig, node: Mapping[str, Any]) -> dict[str, str]:
+    """A provider ID can be set only once."""
+    is_missing = config.provider_id and not (node.get("spec") or {}).get("providerID")
+    return {"providerID": config.provider_id} if is_missing else {}

@@ -1,0 +1,99 @@
+"""For `knarr status`: the parts that are off, their conflicts, and hosts that lack the cluster's settings."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from knarr.cluster.api.admin_client import get
+from knarr.cluster.config import DEFAULTS, Config
+from knarr.cluster.pod_ranges import KNARR_NODE
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import registration, synced
+from knarr.cluster.settings.parsing import PARTS
+from knarr.cluster.status.conflicts import FINDERS, list_items, name_some
+from knarr.kits.api_level import KUBERNETES
+from knarr.kits.objects import Object
+
+CONFLICTS: Final = "knarr.dev/conflicts"  # See agent/node/conflicts.py.
+_NODES: Final = "/api/v1/nodes"
+_MASTER: Final = "node-role.kubernetes.io/control-plane"
+
+
+def status(config: Config, is_ready: bool) -> dict[str, Any]:
+    """A master reports on all hosts, and a node on itself."""
+    found: dict[str, Any] = {"disabled": list(config.disable), "conflicts": {}, "tooOld": [], "pending": []}
+    found["logsNotSent"] = "log-store" in config.disable and bool(config.logs_store or config.logs_forward)
+    if not is_ready:
+        return found
+    own = json.loads(get(config, f"{_NODES}/{config.node_name}") or b"{}")
+    found["conflicts"] = _node_conflicts(
+        list_items(config, _NODES, labelSelector=CONFLICTS) if config.master else [own]
+    )
+    if config.master:
+        for part, find in FINDERS.items():
+            if part not in config.disable and (text := find(config)):
+                found["conflicts"][part] = text
+        for node in _nodes_with_other_settings(config):
+            is_old = node["status"]["nodeInfo"]["kubeletVersion"] != f"v{KUBERNETES}"
+            found["tooOld" if is_old else "pending"].append(node["metadata"]["name"])
+    spec = own.get("spec") or {}
+    found["awaitsCloud"] = any(each["key"] == registration.UNINITIALIZED for each in spec.get("taints") or ())
+    if config.provider_id and spec.get("providerID", config.provider_id) != config.provider_id:
+        found["otherProviderID"] = spec["providerID"]
+    return found
+
+
+def _node_conflicts(nodes: list[Object]) -> dict[str, str]:
+    by_part: dict[str, dict[str, str]] = {}
+    for node in nodes:
+        with suppress(ValueError, KeyError, AttributeError):
+            for part, text in json.loads(node["metadata"]["annotations"][CONFLICTS]).items():
+                by_part.setdefault(part, {})[node["metadata"]["name"]] = str(text)
+    return {part: f"on {name_some(list(texts))}, {next(iter(texts.values()))}" for part, texts in by_part.items()}
+
+
+def _nodes_with_other_settings(config: Config) -> list[Object]:
+    if not config.changed_at:
+        return []
+    wanted = synced.fingerprint(config)
+    nodes = list_items(config, _NODES, labelSelector=f"{synced.LABEL}!={wanted}" if wanted else synced.LABEL)
+    concerns_agents = any(value != DEFAULTS[name] for name, value in synced.agent_values(config).items())
+    return [
+        each
+        for each in nodes
+        if KNARR_NODE in each["metadata"].get("annotations", {})
+        and (concerns_agents or each["metadata"].get("labels", {}).keys() & {_MASTER, synced.LABEL})
+    ]
+
+
+def lines(found: dict[str, Any]) -> Iterator[str]:
+    if found["disabled"]:
+        yield f"disabled    {', '.join(found['disabled'])}"
+    for part, text in found["conflicts"].items():
+        if part in PARTS and part not in found["disabled"]:
+            yield f"conflict    {part}: {text}; add {part} to the setting `disable`"
+        else:
+            yield f"warning     {part}: {text}"
+    if found["pending"]:
+        yield f"settings    not yet in effect on {name_some(found['pending'])}"
+    if found["tooOld"]:
+        yield f"settings    ignored by the earlier release on {name_some(found['tooOld'])}"
+
+
+def problem(found: dict[str, Any]) -> Refusal | None:
+    if found["tooOld"]:
+        message = f"the release on {name_some(found['tooOld'])} cannot obey the cluster's settings, such as `disable`"
+        return Refusal(message, "upgrade knarr there")
+    if found["logsNotSent"]:
+        hint = "remove log-store from `disable`, or set logs.store and logs.forward to none"
+        return Refusal("no logs are sent to their receivers, because the log store is off", hint)
+    if "otherProviderID" in found:
+        hint = "correct provider-id, or drain and delete the Node, then restart knarr"
+        return Refusal(f"this Node has the provider ID {found['otherProviderID']}, which cannot change", hint)
+    if found.get("awaitsCloud"):
+        hint = "install your cloud's controller manager, or see its logs"
+        return Refusal("no cloud controller has initialized this node, so it takes no ordinary pods", hint)
+    return None

@@ -1,0 +1,89 @@
+"""Keeps knarr's load balancer from fighting another one over the status of a Service.
+
+    another controller wrote addresses  -->  they stay
+    it keeps removing knarr's           -->  a condition says so, and knarr tries again after a pause
+    the part is off                     -->  knarr removes its own addresses
+
+MetalLB removes all addresses while it has no pool, or the pool is full.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime
+from typing import Annotated, Final
+
+from knarr.client.errors import ApiError
+from knarr.client.protocol import Object
+from knarr.client.resources import SERVICES
+from knarr.controllers._plans import patch_status
+from knarr.controllers.runtime.declare import ObjectRow, Views
+from knarr.controllers.runtime.objects import split
+from knarr.controllers.runtime.plan import Plan
+from knarr.kits.text.timestamps import format_time, parse_time
+from knarr.network.balancer_status import CONFLICT_CONDITION, other_writer
+
+_ATTEMPTS_MAX: Final = 3
+_PAUSE_SECONDS: Final = 300.0
+
+Reconcile = Callable[[Views, str, datetime], Plan]
+
+
+class BalancerStatus(ObjectRow):
+    type: Annotated[str | None, "spec.type"]
+    balancer: Annotated[str | None, "spec.loadBalancerClass"]
+    managers: Annotated[list[Object] | None, "metadata.managedFields"]
+    ingress: Annotated[list[Object] | None, "status.loadBalancer.ingress"]
+    conditions: Annotated[list[Object] | None, "status.conditions"]
+
+
+def unless_replaced(balance: Reconcile, views: Views, key: str, now: datetime) -> Plan:
+    """The plan of `balance`, if the Service is knarr's to balance."""
+    service, is_off = views[BalancerStatus].get(*split(key)), "load-balancer" in views.settings.get("disable", ())
+    # The times at which knarr gave addresses to a Service without any, since it last changed them in another way.
+    attempts: dict[str, list[datetime]] = views.memory.setdefault("attempts", {})
+    conditions = service.conditions or [] if service else []
+    conflict = next((each for each in conditions if each["type"] == CONFLICT_CONDITION), None)
+    is_balancer = service is not None and service.type == "LoadBalancer" and not service.balancer
+    if service is not None and conflict is not None:
+        attempts.pop(key, None)
+        left = _PAUSE_SECONDS - (now - parse_time(conflict["lastTransitionTime"])).total_seconds()
+        if is_balancer and not is_off and not service.ingress and left > 0:
+            return Plan(requeue_after=left)
+        return _status_plan(service, conditions=[each for each in conditions if each is not conflict] or None)
+    if service is None or not is_balancer:
+        attempts.pop(key, None)
+        return Plan() if is_off else balance(views, key, now)
+    if other_writer(service.ingress, service.managers):
+        return Plan()
+    if is_off:
+        return _status_plan(service, loadBalancer={"ingress": None}) if service.ingress else Plan()
+    recent = [each for each in attempts.get(key, ()) if (now - each).total_seconds() < _PAUSE_SECONDS]
+    if len(recent) >= _ATTEMPTS_MAX and not service.ingress:
+        return _status_plan(service, conditions=[*conditions, _conflict_condition(now)])
+
+    def count_attempt(error: ApiError | None) -> None:
+        if error is None:
+            attempts[key] = [] if service.ingress else [*recent, now]
+        if executed is not None:
+            executed(error)
+
+    plan = balance(views, key, now)
+    executed = plan.executed
+    if any(write.subresource == "status" for write in plan.writes):
+        plan.executed = count_attempt
+    return plan
+
+
+def _conflict_condition(now: datetime) -> Object:
+    return {
+        "type": CONFLICT_CONDITION,
+        "status": "True",
+        "reason": "AddressesRemoved",
+        "message": "Another controller keeps removing the addresses of the built-in load balancer",
+        "lastTransitionTime": format_time(now),
+    }
+
+
+def _status_plan(service: BalancerStatus, **status: object) -> Plan:
+    return Plan([patch_status(SERVICES, service, {"status": status}, revision=service.revision)])
