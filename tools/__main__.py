@@ -15,6 +15,7 @@ GENERATORS = {
     "policy": ("tools.gen_policy", "the bootstrap roles and bindings, from Kubernetes' Go sources"),
     "cri": ("tools.gen_cri", "the messages of the container runtime interface, from proto/"),
     "csi": ("tools.gen_csi", "the messages of CSI drivers and their registration"),
+    "devices": ("tools.gen_devices", "the messages of device plugins and of the pod-resources socket"),
     "containerd": ("tools.gen_containerd", "the client of containerd's API, from proto/containerd/"),
     "natives": ("tools.gen_natives", "the list of the kinds' Rust files"),
     "names": ("tools.gen_names", "what Kubernetes' tables say of each kind: names, scope, verbs, columns"),

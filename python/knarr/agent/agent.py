@@ -15,6 +15,7 @@ from knarr.kits.tasks import TaskFailure
 from .companion import Companion as Companion
 from .companion import CompanionTask as CompanionTask
 from .config import AgentConfig, instance_id
+from .devices.sockets import KubeletSocket, SocketName
 from .host import kubelet_directories
 from .node import shutdown
 from .node.status import STATUS_TASK
@@ -60,6 +61,9 @@ class Agent:
             supervise("log-shipping", parts.logs.ship)
         supervise("service-watch", parts.service_watch.run, critical=True)
         await self._wait_for("the API server to register the node", parts.registration)
+        if parts.runtime_monitor is not None:
+            supervise("runtime-monitor", parts.runtime_monitor.run)
+            await parts.runtime_monitor.checked.wait(SLOW_SECONDS)  # A broken node must not begin as Ready.
         await self._wait_for("the API server to accept the node's status", node.report_first_status())
         supervise("node-lease", partial(node.heartbeat.run, self._connection))
         supervise(STATUS_TASK, node.run_status, critical=True)
@@ -74,12 +78,14 @@ class Agent:
             supervise("csi-drivers", parts.csi.run_registration)
             supervise("local-volumes", parts.volume_report.run)
             supervise("volumes-in-use", parts.csi.run_reports)
+        self._serve_socket("device-plugins")
         supervise("pod-watch", parts.pod_watch.run, critical=True)
         await self._wait_for("the API server to list the node's pods", parts.pod_watch.synced.wait())
         if parts.network is not None:
             supervise("network", parts.network.run, critical=True)
         await parts.pods.remove_orphans()
         self.synced.set()
+        self._serve_socket("pod-resources")
         supervise("container-list", parts.pleg.run_lists, critical=True)
         supervise("finished-pods", parts.pods.retire_finished)
         if parts.qos is not None and parts.shared.pid_shares is not None:
@@ -107,6 +113,11 @@ class Agent:
         await shutdown.stop_pods(lambda: list(parts.workers.values()))
         if parts.pods.unclaimed_records:
             await shutdown.stop_containers(parts.runtime, instance_id(self.config))
+
+    def _serve_socket(self, name: SocketName) -> None:
+        if (devices := self.parts.shared.devices) is not None:
+            root = kubelet_directories.root(self.config)
+            self._supervise(name, KubeletSocket(name, root, self.config.pods_dir.parent, devices).run)
 
     def _supervise(self, name: str, run: Callable[[], Awaitable[object]], critical: bool = False) -> None:
         """Run a task and restart it on failure. The node is NotReady while a critical task fails."""

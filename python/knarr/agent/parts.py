@@ -208,6 +208,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
             await images.run()
 
     device_plugins.listeners.append(node.request_update)
+    csi.add_plugin_type("DevicePlugin", device_plugins.serve_discovered)
     devices = DeviceManager(device_plugins, config.pods_dir, table.active_pods, table.objects_changed)
     user_namespaces = UserNamespaces(config, runtime)
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..host.files import read_or_empty
+from ..runtime import RuntimeInfo
 
 DECLARED_FEATURES = (
     "InPlacePodLevelResourcesVerticalScaling",
@@ -18,6 +19,16 @@ DECLARED_FEATURES = (
 def is_in_user_namespace() -> bool:
     """The host's own namespace maps all user ids. A kernel without user namespaces lacks the file."""
     return read_or_empty("/proc/self/uid_map").split() not in ([], ["0", "0", "4294967295"])
+
+
+def runtime_handlers(info: RuntimeInfo) -> list[dict[str, Any]]:
+    return [
+        {
+            "name": name,
+            "features": {"recursiveReadOnlyMounts": each.recursive_readonly, "userNamespaces": each.user_namespaces},
+        }
+        for name, each in sorted(info.handler_features.items())
+    ]
 
 
 def without_features(status: Mapping[str, Any]) -> dict[str, Any]:

@@ -106,7 +106,7 @@ class ContainerStarter:
     async def _with_user_namespace(self, pod: Mapping[str, Any], sandbox: Sandbox, spec: SandboxSpec) -> SandboxSpec:
         if self._user_namespaces is None or not has_user_namespace(pod):
             return spec
-        spec = await self._user_namespaces.assign(replace(spec, runtime_handler=sandbox.runtime_handler))
+        spec = await self._user_namespaces.assign(spec)
         if not self._user_namespaces.is_assigned(sandbox):
             await self._runtime.stop_sandbox(sandbox.id)
             raise ConfigError("the sandbox is not in the pod's user namespace, and will be replaced")
@@ -129,6 +129,7 @@ class ContainerStarter:
         """
         # Recompute `security`: a privileged ephemeral container starts only if the sandbox request is privileged.
         sandbox_request = replace(self.sandbox_request(pod, facts, sandbox.attempt), security=sandbox_security(pod))
+        sandbox_request = replace(sandbox_request, runtime_handler=sandbox.runtime_handler)
         try:
             names = dict.fromkeys(each.get("name", "") for each in pod["spec"].get("imagePullSecrets") or ())
             secrets = [facts.sources.secrets.get(each) for each in names]

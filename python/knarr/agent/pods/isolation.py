@@ -1,5 +1,4 @@
-"""Isolation that not every node can give: user namespaces, AppArmor, SELinux, recursive read-only mounts and strict
-supplemental groups.
+"""What not every node can give: AppArmor, SELinux, recursive read-only mounts, strict supplemental groups and CDI.
 
 Runtimes ignore what they do not know, so the agent checks first, and the container waits with the reason. Source:
 pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.
@@ -15,7 +14,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from ..runtime import ContainerSpec, Runtime, SELinuxLabel
+from ..runtime import ContainerSpec, HandlerFeatures, Runtime, SELinuxLabel
 from .env import ConfigError
 
 RECURSIVE_MOUNTS = "knarr.dev/recursive-read-only"
@@ -35,20 +34,25 @@ class IsolationSupport:
     runtime_selinux: bool = False
     recursive_readonly: bool = False
     strict_groups: bool = False
+    cdi: bool = False
     masked_paths: tuple[str, ...] = ()  # paths that exist only on some hosts
 
 
-async def detect_support(runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec) -> IsolationSupport:
+async def detect_support(
+    runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec, handler: str
+) -> IsolationSupport:
     """Detect the node's features, asking the runtime only if the container needs that. Raises RuntimeCallError."""
     host = _host_support()
     recursive = any(mount.get("recursiveReadOnly") for mount in container.get("volumeMounts") or ())
-    if not (host.host_selinux or recursive or spec.security.supplemental_groups_strict):
+    if not (host.host_selinux or recursive or spec.security.supplemental_groups_strict or spec.cdi_devices):
         return host
     info = await runtime.info()
+    features = info.handler_features.get(handler, HandlerFeatures()) if handler else info
     return replace(
         host,
         runtime_selinux=host.host_selinux and info.selinux,
-        recursive_readonly=info.recursive_readonly,
+        recursive_readonly=features.recursive_readonly,
+        cdi=info.cdi,
         strict_groups=info.strict_groups,
     )
 
@@ -71,8 +75,13 @@ def enforce(
 ) -> ContainerSpec:
     """Adapt the spec to this node's features. `spec.mounts` must begin with the container's volumeMounts. Raises
     ConfigError if the container would be less isolated than the pod requires."""
-    if pod["spec"].get("hostUsers") is False:
-        raise ConfigError("hostUsers: false is not supported: this node cannot run pods in a user namespace")
+    if pod["spec"].get("hostUsers") is False and not spec.namespaces.host_ids:
+        raise ConfigError("Cannot enforce hostUsers: false: the pod has no user namespace")
+    if spec.cdi_devices and not support.cdi:
+        raise ConfigError(
+            f"the device {spec.cdi_devices[0]} needs CDI, which the container runtime lacks or has disabled: "
+            "use containerd 2 or Docker 28, or configure the device plugin without CDI"
+        )
     if spec.security.apparmor not in ("", "Unconfined") and not support.apparmor:
         raise ConfigError("Cannot enforce AppArmor: AppArmor is not enabled on the host")
     if spec.security.supplemental_groups_strict and not support.strict_groups:
@@ -80,9 +89,12 @@ def enforce(
     if spec.security.selinux is not None:
         _check_selinux(spec.security.selinux, support)
     mounts = [replace(m, selinux_relabel=m.selinux_relabel and support.runtime_selinux) for m in spec.mounts]
+    images = {volume["name"] for volume in pod["spec"].get("volumes") or () if "image" in volume}
     recursive = []
     for index, mount in enumerate(container.get("volumeMounts") or ()):
-        if _is_recursive_readonly(pod, mount, support):
+        if mount["name"] in images:  # The kernel cannot map the ids of an overlay mount.
+            mounts[index] = replace(mounts[index], idmapped=False)
+        if _is_recursive_readonly(mount, support):
             mounts[index] = replace(mounts[index], recursive_readonly=True)
             recursive.append(mount["mountPath"])
     annotations = {RECURSIVE_MOUNTS: json.dumps(recursive)} if recursive else {}
@@ -101,9 +113,8 @@ def _check_selinux(label: SELinuxLabel, support: IsolationSupport) -> None:
         raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled on the host")
 
 
-def _is_recursive_readonly(pod: Mapping[str, Any], mount: Mapping[str, Any], support: IsolationSupport) -> bool:
-    # Assume no support with a RuntimeClass, because only the default handler's features are known.
-    possible = support.recursive_readonly and not pod["spec"].get("runtimeClassName")
+def _is_recursive_readonly(mount: Mapping[str, Any], support: IsolationSupport) -> bool:
+    possible = support.recursive_readonly
     mode = mount.get("recursiveReadOnly")
     if mode == "Enabled" and not possible:
         raise ConfigError(

@@ -66,16 +66,24 @@ class PodManager:
     async def read_runtime(self) -> None:
         """Find the sandboxes and containers that were there before the agent started."""
         self.unclaimed_records = await self._shared.pleg.snapshot()
+        records = self.unclaimed_records.values()
+        if self._shared.devices is not None:
+            await self._shared.devices.restore([container for each in records for container in each.containers])
+        if self._shared.user_namespaces is not None:
+            self._shared.user_namespaces.restore(sandbox for each in records for sandbox in each.sandboxes)
 
     async def remove_orphans(self) -> None:
         """Remove what is left of the pods that were deleted while no agent ran."""
-        for uid in self.unclaimed_records.keys() - self._table.retrying.keys():
+        in_runtime = set(self.unclaimed_records)
+        for uid in in_runtime - self._table.retrying.keys():
             del self.unclaimed_records[uid]
             self._orphans.remove_if_unknown(uid)
         for uid in pods_on_disk(self._config):
             if uid in self._table.parked:
                 self._parked_with_leftovers.add(uid)
             elif self._orphans.is_orphan(uid):
+                if uid not in in_runtime:
+                    self._shared.pod_stopped(uid)
                 await self._orphans.remove_files(uid)
 
     async def remove_dead(self) -> None:

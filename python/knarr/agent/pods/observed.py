@@ -106,6 +106,11 @@ def reported_statuses(status: Mapping[str, Any]) -> list[dict[str, Any]]:
     return [*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ())]
 
 
+def has_run(pod: Mapping[str, Any]) -> bool:
+    """Whether the pod's status shows that one of its containers was ever created."""
+    return any(each.get("containerID") or each.get("lastState") for each in reported_statuses(pod.get("status") or {}))
+
+
 def log_name(pod: Mapping[str, Any]) -> str:
     """Format the pod as kubelet's messages do."""
     return "{name}_{namespace}({uid})".format_map(pod["metadata"])

@@ -317,6 +317,8 @@ class PodWorker(PodActions):
             self._status = {**self._status, "phase": phase, "reason": limits.REASON, "message": self._beyond_limit}
         else:
             self._status = pod_status(pod, observed, self._shared.host, now)
+            if self._shared.devices is not None:
+                self._shared.devices.add_health(pod, self._status)
             _count_terminations(pod["status"], self._status)
         self.pod = {**self.pod, "status": self._status}
         if self._pending_since is not None and self._status.get("phase") == "Running":

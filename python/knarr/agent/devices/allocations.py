@@ -1,0 +1,87 @@
+"""The devices of containers as values, and how they change a container's request. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from knarr.kits.text.quantity import resource_amount, whole_value
+
+from ..pods.resources import init_and_main_containers, is_sidecar
+from ..runtime import ContainerSpec, Device, Mount
+
+ANNOTATION = "knarr.dev/devices"
+"""An annotation of containers in the runtime: their device ids by resource, in JSON. Pods cannot set it."""
+
+
+@dataclass(frozen=True)
+class DeviceState:
+    is_healthy: bool
+    numa_nodes: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True)
+class ContainerEdits:
+    """A plugin's response to Allocate."""
+
+    env: Mapping[str, str] = field(default_factory=dict)
+    annotations: Mapping[str, str] = field(default_factory=dict)
+    mounts: tuple[Mount, ...] = ()
+    devices: tuple[Device, ...] = ()
+    cdi_devices: tuple[str, ...] = ()
+    needs_pre_start: bool = False
+
+
+@dataclass(frozen=True)
+class Allocation:
+    """The devices of one resource in one container."""
+
+    ids: tuple[str, ...]
+    edits: ContainerEdits | None = None  # None until the plugin has responded, and again after a reboot
+
+
+PodAllocations = dict[str, dict[str, Allocation]]
+"""By resource, and then by container."""
+
+
+def requested_counts(pod: Mapping[str, Any], resource: str) -> dict[str, int]:
+    """How many devices each container needs, in the order in which they start."""
+    limits = ((c["name"], (c.get("resources") or {}).get("limits") or {}) for c in init_and_main_containers(pod))
+    return {name: count for name, amounts in limits if (count := whole_value(resource_amount(amounts, resource)))}
+
+
+def device_ids(allocations: Collection[Allocation]) -> set[str]:
+    return {device for allocation in allocations for device in allocation.ids}
+
+
+def reusable_ids(pod: Mapping[str, Any], container: str, allocated: Mapping[str, Allocation]) -> set[str]:
+    """The pod's devices that no other container uses while this one runs."""
+    names = [each["name"] for each in init_and_main_containers(pod)]
+    exiting = {each["name"] for each in pod["spec"].get("initContainers") or () if not is_sidecar(each)}
+    position = names.index(container)
+    concurrent = {*names[:position]} - exiting | {*(() if container in exiting else names[position:])}
+    return device_ids(allocated.values()) - device_ids([allocated[name] for name in concurrent & allocated.keys()])
+
+
+def variables(allocations: Mapping[str, Allocation]) -> dict[str, str]:
+    return {name: value for each in allocations.values() if each.edits for name, value in each.edits.env.items()}
+
+
+def with_devices(spec: ContainerSpec, allocations: Mapping[str, Allocation]) -> ContainerSpec:
+    """Add all but the variables of a container's allocations, given by resource. Its own settings have priority."""
+    if not allocations:
+        return spec
+    edits = [each.edits for each in allocations.values() if each.edits]
+    own_paths = {mount.container_path for mount in spec.mounts}
+    mounts = {m.container_path: m for each in edits for m in each.mounts if m.container_path not in own_paths}
+    annotations = {name: value for each in edits for name, value in each.annotations.items()}
+    annotations[ANNOTATION] = json.dumps({resource: each.ids for resource, each in allocations.items()})
+    return replace(
+        spec,
+        mounts=(*spec.mounts, *mounts.values()),
+        plugin_devices=tuple({d.container_path: d for each in edits for d in each.devices}.values()),
+        cdi_devices=tuple(dict.fromkeys(name for each in edits for name in each.cdi_devices)),
+        annotations={**annotations, **spec.annotations},
+    )

@@ -1,0 +1,73 @@
+"""Gives each pod with a user namespace a range of the host's ids.
+
+A label of the sandbox is the only record, so the range lasts exactly as long as something can use it. No file depends
+on the range, because volumes are idmapped mounts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
+from typing import Any
+
+from ..config import AgentConfig
+from ..pods.podspec import HOST_IDS_LABEL
+from ..runtime import HandlerFeatures, Runtime, RuntimeCallError, Sandbox, SandboxSpec
+from .id_ranges import IDS_PER_POD, VALID_IDS, first_free, overlap, read_host_ranges
+from .traversal import Traversal
+
+
+def has_user_namespace(pod: Mapping[str, Any]) -> bool:
+    return pod["spec"].get("hostUsers") is False
+
+
+class UserNamespaces:
+    def __init__(self, config: AgentConfig, runtime: Runtime) -> None:
+        self._runtime, self._pods_dir = runtime, config.pods_dir
+        self._traversal = None if config.cri_endpoint else Traversal(config.data_dir, config.logs_dir)
+        self._ranges: dict[str, range] = {}  # by the pod's uid
+        self._choosing = asyncio.Lock()
+
+    def restore(self, sandboxes: Iterable[Sandbox]) -> None:
+        """Find the ranges of earlier agents. A pod that has finished has no directory, and no range."""
+        for sandbox in sorted(sandboxes, key=lambda each: (each.ready, each.created_at), reverse=True):
+            ids = _recorded_range(sandbox)
+            is_used = ids and (sandbox.ready or (self._pods_dir / sandbox.uid).exists())
+            if is_used and not any(overlap(ids, other) for other in self._ranges.values()):
+                self._ranges.setdefault(sandbox.uid, ids)
+
+    def release(self, uid: str) -> None:
+        self._ranges.pop(uid, None)
+
+    async def assign(self, spec: SandboxSpec) -> SandboxSpec:
+        """Add the pod's range to a request, and choose one if it has none. Raises RuntimeCallError."""
+        info, handler = await self._runtime.info(), spec.runtime_handler
+        if not info.handler_features.get(handler, HandlerFeatures()).user_namespaces:
+            subject = f'RuntimeClass handler "{handler}"' if handler else "runtime"
+            raise RuntimeCallError(
+                f"can't set `spec.hostUsers: false`, {subject} does not support user namespaces: "
+                f"they need containerd 2 with runc 1.2, and this node has {info.name} {info.version}"
+            )
+        async with self._choosing:
+            if spec.uid not in self._ranges:
+                pools, taken = await asyncio.to_thread(read_host_ranges)
+                self._ranges[spec.uid] = first_free(pools, [*taken, *self._ranges.values()])
+        ids = self._ranges[spec.uid]
+        labels = {**spec.labels, HOST_IDS_LABEL: str(ids.start)}
+        return replace(spec, labels=labels, namespaces=replace(spec.namespaces, host_ids=ids))
+
+    def is_assigned(self, sandbox: Sandbox) -> bool:
+        """Whether the sandbox has its pod's range. One from release 0.3 has no user namespace."""
+        return self._ranges.get(sandbox.uid) == _recorded_range(sandbox)
+
+    def starting(self, spec: SandboxSpec) -> AbstractContextManager[None]:
+        """The context in which to start a sandbox, or one of its containers. Raises RuntimeCallError."""
+        ids = spec.namespaces.host_ids
+        return self._traversal.allowed_for(ids.start) if ids and self._traversal else nullcontext()
+
+
+def _recorded_range(sandbox: Sandbox) -> range:
+    text = sandbox.labels.get(HOST_IDS_LABEL, "")
+    return range(int(text), int(text) + IDS_PER_POD) if text.isdecimal() and int(text) in VALID_IDS else range(0)
