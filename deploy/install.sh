@@ -16,6 +16,8 @@ cd "$caller"
 VENV=/opt/knarr/venv
 DOWNLOADED_PYTHON=/opt/knarr/cpython
 COMMAND=/usr/local/bin/knarr
+# On RHEL and its rebuilds, sudo does not search /usr/local/bin.
+SUDO_COMMAND=/usr/bin/knarr
 UNIT=/usr/local/lib/systemd/system/knarr.service
 
 deb_is_installed() { [ -e /usr/lib/knarr/pyvenv.cfg ]; }
@@ -57,8 +59,10 @@ install_wheel() {
         fail "pip could not install $package" "its dependencies come from PyPI, or from PIP_INDEX_URL or PIP_FIND_LINKS"
     # A mirror may lack it, and most hosts do not need it.
     pip_install "${1}[s3]" || say "warning: backups to S3 will not work, because pip could not install obstore"
+    pip_install "${1}[acme]" || say "warning: certificates by ACME will not work, because pip could not install acme"
     mkdir -p "${COMMAND%/*}" "${UNIT%/*}"
     ln -sf $VENV/bin/knarr $COMMAND
+    [ -e $SUDO_COMMAND ] || ln -sf $COMMAND $SUDO_COMMAND || say "warning: sudo may need the full path, $COMMAND"
     sed "s|/usr/bin/knarr|$COMMAND|g" $VENV/lib/python*/site-packages/knarr/cluster/knarr.service >$UNIT
     reload_units
     restart_upgraded $VENV
@@ -71,6 +75,7 @@ uninstall() {
         dpkg --purge knarr >&2
     elif wheel_is_installed; then
         stop_clusters $VENV
+        [ "$(readlink $SUDO_COMMAND)" != $COMMAND ] || rm $SUDO_COMMAND
         rm -rf $VENV $DOWNLOADED_PYTHON $UNIT $COMMAND
         rmdir --ignore-fail-on-non-empty "${VENV%/*}"
         reload_units

@@ -47,6 +47,7 @@ class Paths:
     controllers_metrics = _Entry("run/controllers.sock")  # The server reads the controllers' metrics here.
     renewal_failures = _Entry("run/renewal-failures")  # The number of failed certificate renewals.
     node_netns = _Entry("run/netns")  # The inode of the node's network namespace.
+    manifest_state = _Entry("run/manifests.json")  # The outcome for each file of the manifests directory.
     refusals = _Entry("run/refusals.json")  # Why roles cannot start, for `knarr status`.
     unit_failure = _Entry("run/failure.json")  # Why the systemd unit's supervisor last failed.
 

@@ -49,10 +49,10 @@ def syntax_trees(data: bytes) -> list[YamlNode]:
         before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())
         if space:
             raise FileError(before.count(b"\n") + 1, "a no-break space follows the colon: type a plain one") from None
-        raise _to_file_error(error) from None
+        raise to_file_error(error) from None
 
 
-def _to_file_error(error: ValueError) -> FileError:
+def to_file_error(error: ValueError) -> FileError:
     parts = re.fullmatch(r"(?:yaml: )?(?:line (\d+): )?(.*)", str(error), re.DOTALL)
     assert parts is not None
     return FileError(int(parts[1] or 1), parts[2])
@@ -75,7 +75,7 @@ class ValueBuilder:
         try:
             return self._build_value(root)
         except YamlError as error:
-            raise _to_file_error(error) from None
+            raise to_file_error(error) from None
         except RecursionError:
             raise FileError(root.line, "this is nested too deeply") from None
 

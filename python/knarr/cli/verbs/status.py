@@ -17,6 +17,7 @@ from knarr.cluster.status import (
     address_status,
     audit_status,
     backup_status,
+    counts,
     host_status,
     ingress_status,
     login_status,
@@ -30,8 +31,9 @@ from knarr.cluster.status import (
 @options.data_dir
 @options.json_output
 def command(data_dir: str | None, output: str | None) -> None:
-    """Show processes, memory, addresses, masters and health. If something is down or failing, the exit code is 1, and a
-    hint says what to do."""
+    """Show health, version, processes, masters, nodes and pods.
+
+    If something is down or failing, the exit code is 1, and a hint says what to do."""
     found = host_status.status(load(data_dir))
     click.echo(json.dumps(found, indent=1) if output == "json" else format_status(found))
     problem = host_status.problem(found)
@@ -64,6 +66,7 @@ def format_status(found: dict[str, Any]) -> str:
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
         *parts_status.lines(found["parts"]),
+        *counts.lines(found["counts"], found["role"]),
         *pod_range_lines(found),
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),
         *(f"certificate {name} expires {ends[:10]}" for ends, name in first_expiry(found)),

@@ -38,6 +38,13 @@ def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], 
     return finish(run())
 
 
+def admin_connection(config: Config) -> Connection:
+    """A long-lived connection to this master's server, which follows renewals of the certificate. Raises OSError."""
+    pki = config.paths.pki
+    files = str(pki / "admin.crt"), str(pki / "admin.key")
+    return Connection((config.server_url,), (pki / "ca.crt").read_bytes(), files=files)
+
+
 def no_response_message(url: str, cause: Exception) -> str:
     return f"{url} does not respond: {str(cause).removeprefix(f'{url}: ')}"
 

@@ -1,0 +1,66 @@
+"""knarr ingress: installs and removes the ingress controller."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from knarr.cli import options
+from knarr.cluster.config import load
+from knarr.cluster.ingress.settings import IMAGE
+
+
+@click.group()
+def command() -> None:
+    """Serve Ingresses and Gateways on ports 80 and 443."""
+
+
+@command.command()
+@options.data_dir
+@click.option("--acme-email", metavar="ADDRESS", help="Get certificates by ACME. This accepts the server's terms.")
+@click.option("--acme-server", metavar="URL", help="The ACME server's directory.  [default: Let's Encrypt]")
+@click.option("--acme-ca", metavar="FILE", help="The CA of that server's certificate.  [default: the public CAs]")
+@click.option("--address", metavar="ADDRESS", help="Use this address of load-balancer-pool.  [default: any]")
+@click.option("--node-selector", metavar="KEY=VALUE,...", help="Run only on nodes with these labels.  [default: all]")
+@click.option("--image", metavar="IMAGE", help=f"Traefik's image.  [default: {IMAGE}]")
+@click.option("--gateway-api/--no-gateway-api", default=None, help="Serve Gateways too.  [default: on]")
+@click.option("--gateway-crds", metavar="PATH", help="A file or directory with their CRDs.  [default: download them]")
+@click.option(
+    "--timeout",
+    type=click.IntRange(0),
+    default=300,
+    metavar="SECONDS",
+    help="How long to wait until it serves; 0 does not wait.  [default: 300]",
+)
+def enable(
+    data_dir: str | None, gateway_api: bool | None, gateway_crds: str | None, timeout: int, **flags: str | None
+) -> None:
+    """Install or update Traefik. An option keeps its last value unless it is given; `none` resets it."""
+    from knarr.cluster.ingress import install
+    from knarr.cluster.ingress.options import parse_options
+    from knarr.cluster.status import ingress_status
+
+    if gateway_crds and gateway_api is False:
+        raise click.UsageError("--gateway-crds contradicts --no-gateway-api")
+    changes = parse_options(flags)
+    if gateway_crds or gateway_api is not None:
+        changes["gateway_api"] = gateway_api is not False
+    config = load(data_dir)
+    settings = install.enable(config, changes, Path(gateway_crds) if gateway_crds else None, click.echo)
+    if not timeout:
+        click.echo("ingress is enabled; `knarr status` shows when it serves")
+        return
+    click.echo("\n".join(ingress_status.lines(install.wait_until_serving(config, settings, timeout, click.echo))))
+    tls = ",tls=web-tls' --annotation kubernetes.io/tls-acme=true" if settings.acme_email else "'"
+    click.echo(f"next        knarr create ingress web --class traefik --rule 'HOST/*=SERVICE:PORT{tls}")
+
+
+@command.command()
+@options.data_dir
+def disable(data_dir: str | None) -> None:
+    """Remove Traefik. CRDs, routes, certificates and the options stay."""
+    from knarr.cluster.ingress import install
+
+    was_enabled = install.disable(load(data_dir))
+    click.echo("ingress is disabled; CRDs, routes and certificates stay" if was_enabled else "ingress is not enabled")

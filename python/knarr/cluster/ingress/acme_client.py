@@ -1,0 +1,89 @@
+"""Talks to an ACME server through the library `acme`.
+
+As a program, it reads an order as JSON from standard input, and prints the certificate or an error. So the
+controllers' process never loads the library, and can cancel an order.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+import josepy
+from acme import challenges, client, crypto_util, errors, messages
+
+from knarr.cluster.ingress.settings import LETS_ENCRYPT, IngressSettings
+from knarr.cluster.refusal import Refusal
+from knarr.kits.crypto.certificates import make_key, pem_of_key
+
+REQUEST_SECONDS_MAX: Final = 30
+
+
+def thumbprint_of(account_key: str) -> str:
+    return josepy.encode_b64jose(josepy.JWK.load(account_key.encode()).thumbprint())
+
+
+def register(settings: IngressSettings, account_key: str) -> None:
+    """Create the account unless it exists. Raises Refusal."""
+    with _session(settings, account_key):
+        pass
+
+
+def order_certificate(settings: IngressSettings, account_key: str, hosts: list[str]) -> dict[str, str]:
+    """Get a certificate for a new key, as the data of a Secret. Traefik answers the challenges. Raises Refusal."""
+    key = pem_of_key(make_key())
+    with _session(settings, account_key) as session:
+        order = session.new_order(crypto_util.make_csr(key, hosts))
+        for authorization in order.authorizations:
+            for each in authorization.body.challenges:
+                if isinstance(each.chall, challenges.HTTP01) and each.status == messages.STATUS_PENDING:
+                    session.answer_challenge(each, each.response(session.net.key))
+        return {"tls.crt": session.poll_and_finalize(order).fullchain_pem, "tls.key": key.decode()}
+
+
+@contextmanager
+def _session(settings: IngressSettings, account_key: str) -> Iterator[client.ClientV2]:
+    url = settings.acme_server or LETS_ENCRYPT
+    try:
+        with tempfile.TemporaryFile(buffering=0) as ca_file:
+            ca_file.write(settings.acme_ca.encode())
+            verify: Any = f"/proc/self/fd/{ca_file.fileno()}" if settings.acme_ca else True
+            key = josepy.JWK.load(account_key.encode())
+            network = client.ClientNetwork(key, None, josepy.ES256, verify, "knarr", REQUEST_SECONDS_MAX)
+            session = client.ClientV2(client.ClientV2.get_directory(url, network), network)
+            account = messages.NewRegistration.from_data(email=settings.acme_email, terms_of_service_agreed=True)
+            try:
+                session.new_account(account)
+            except errors.ConflictError as existing:
+                network.account = messages.RegistrationResource(uri=existing.location, body=messages.Registration())
+            yield session
+    except (errors.Error, josepy.Error, OSError, ValueError, KeyError) as error:
+        hint = "check --acme-server, --acme-ca and --acme-email, or switch ACME off with --acme-email none"
+        raise Refusal(f"{url}: {_describe(error)}", hint) from None
+
+
+def _describe(error: Exception) -> str:
+    if isinstance(error, errors.ValidationError):
+        return "; ".join(
+            f"{failed.body.identifier.value} must lead to port 80 of this cluster: {each.error.detail}"
+            for failed in error.failed_authzrs
+            for each in failed.body.challenges
+            if each.error
+        )
+    return str(error.error if isinstance(error, errors.IssuanceError) else error) or type(error).__name__
+
+
+def main() -> None:
+    order = json.load(sys.stdin)
+    try:
+        print(json.dumps(order_certificate(IngressSettings(**order["settings"]), order["account"], order["hosts"])))
+    except Refusal as refusal:
+        sys.exit(" ".join(refusal.message.split()))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,145 @@
+"""`knarr ingress enable` and `disable`. Both can be repeated after an interruption."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from knarr.client.errors import NotFound
+from knarr.client.http import HttpClient
+from knarr.client.resources import DAEMON_SETS, INGRESS_CLASSES, INGRESSES, SECRETS
+from knarr.cluster.api import admin_client
+from knarr.cluster.config import Config
+from knarr.cluster.ingress import gateway_crds, health, issuer, neighbours, objects
+from knarr.cluster.ingress import settings as names
+from knarr.cluster.ingress.settings import MANAGER, NAME, NAMESPACE, IngressSettings, is_own, own_object
+from knarr.cluster.manifests.apply import apply_files, served_resources
+from knarr.cluster.manifests.reader import Manifest
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import Say, wait_until
+from knarr.kits.crypto.certificates import make_key, pem_of_key
+from knarr.kits.deadline import Deadline
+from knarr.kits.objects import Object
+from knarr.network.virtual.pool import parse_pool
+
+T = TypeVar("T")
+_KEPT_KINDS: Final = ("Namespace",)  # It has the settings and the ACME account.
+
+
+def enable(config: Config, changes: Mapping[str, Any], crds: Path | None, say: Say) -> IngressSettings:
+    """Install or update Traefik. Settings that are not in `changes` keep their values. Raises Refusal."""
+    return _as_administrator(config, "cannot enable ingress", lambda api: _enable(api, config, changes, crds, say))
+
+
+def disable(config: Config) -> bool:
+    """Remove Traefik. Returns whether it was enabled. Raises Refusal."""
+    return _as_administrator(config, "cannot disable ingress", _disable)
+
+
+def wait_until_serving(config: Config, settings: IngressSettings, seconds: float, say: Say) -> dict[str, Any]:
+    """Returns the result of `health.inspect`. Raises Refusal."""
+    found: dict[str, Any] = {}
+
+    def problem() -> str:
+        with admin_client.translate_api_errors("cannot read Traefik's state"):
+            found.update(admin_client.send_to_master(config, lambda client: health.inspect(client, settings)))
+        return str(found["problem"])
+
+    try:
+        wait_until("ingress", problem, Deadline(seconds), "", say)
+    except Refusal as refusal:
+        raise Refusal(refusal.message, refusal.hint or f"it stays enabled; {found['hint']}") from None
+    return found
+
+
+def _as_administrator(config: Config, failure: str, work: Callable[[HttpClient], Awaitable[T]]) -> T:
+    async def run() -> T:
+        async with HttpClient(admin_client.admin_connection(config), user_agent=MANAGER) as client:
+            return await work(client)
+
+    admin_client.require_master(config)
+    with admin_client.translate_api_errors(failure):
+        return asyncio.run(run())
+
+
+async def _enable(
+    client: HttpClient, config: Config, changes: Mapping[str, Any], crd_source: Path | None, say: Say
+) -> IngressSettings:
+    stored = await health.load_settings(client)
+    settings = replace(stored, enabled=True, **changes)
+    if not settings.acme_email and (changes.get("acme_server") or changes.get("acme_ca")):
+        raise Refusal("--acme-server and --acme-ca have no effect without --acme-email", "add --acme-email")
+    if changes.get("address") and "load-balancer" not in config.disabled:
+        _check_address(config, settings.address)
+    scope = await neighbours.choose_scope(client, config, settings, say)
+    crds = gateway_crds.crds_to_install(await served_resources(client), crd_source) if settings.gateway_api else []
+    account, thumbprint = await _acme_account(client, stored, settings) if settings.acme_email else ([], "")
+    if crds:
+        await _apply(client, crds)
+        say(f"installed {len(crds)} CRDs of the Gateway API")
+    # The settings come first, so that `status` and `disable` know of a partial installation.
+    wanted = [*account, settings.to_config_map(), *objects.traefik_objects(settings, scope, thumbprint)]
+    await _apply(client, map(Manifest, wanted))
+    if not settings.gateway_api:
+        await _delete(client, [each for each in objects.base_objects() if each["kind"] == "GatewayClass"])
+    return settings
+
+
+def _check_address(config: Config, address: str) -> None:
+    if address not in parse_pool(config.load_balancer_pool):
+        raise Refusal(f"--address {address} is not in the pool", "add it to the setting load-balancer-pool")
+
+
+async def _acme_account(
+    client: HttpClient, stored: IngressSettings, settings: IngressSettings
+) -> tuple[list[Object], str]:
+    """The account's Secret and thumbprint. New ACME settings are tried at once, so that a mistake shows here."""
+    issuer.require_acme_library()
+    from knarr.cluster.ingress import acme_client  # needs that optional library
+
+    known = issuer.account_key_of(await health.find(client, SECRETS, names.ACCOUNT_SECRET) or {})
+    key = known or pem_of_key(make_key()).decode()
+    thumbprint = acme_client.thumbprint_of(key)
+    if not known or stored.acme_options != settings.acme_options:
+        acme_client.register(settings, key)
+    return [own_object("Secret", names.ACCOUNT_SECRET, stringData={"key": key})], thumbprint
+
+
+async def _apply(client: HttpClient, manifests: Iterable[Manifest]) -> None:
+    for error in (await apply_files(client, [list(manifests)], MANAGER)).values():
+        raise Refusal(error.problem, "remove the cause, and run `knarr ingress enable` again")
+
+
+async def _disable(client: HttpClient) -> bool:
+    settings, own_class = await health.load_settings(client), await health.find(client, INGRESS_CLASSES, NAME)
+    doomed = [each for each in reversed(objects.base_objects()) if each["kind"] not in _KEPT_KINDS]
+    existed = settings.enabled or await health.find(client, DAEMON_SETS, NAME) is not None
+    await _delete(client, [each for each in doomed if each["kind"] != "IngressClass"])
+    if own_class and is_own(own_class):
+        await _clear_addresses(client, (NAME, "") if health.is_default_class(own_class) else (NAME,))
+        await _delete(client, [own_class])
+    if settings.enabled:
+        await _apply(client, [Manifest(replace(settings, enabled=False).to_config_map())])
+    return existed
+
+
+async def _delete(client: HttpClient, doomed: Iterable[Object]) -> None:
+    resources = await served_resources(client)
+    for each in doomed:
+        resource, name = resources.get((each["apiVersion"], each["kind"])), each["metadata"]["name"]
+        if resource and (found := await health.find(client, resource, name)) and is_own(found):
+            with suppress(NotFound):
+                await client.delete(resource, name, NAMESPACE, propagation="Background")
+
+
+async def _clear_addresses(client: HttpClient, classes: tuple[str, ...]) -> None:
+    """Traefik leaves its addresses in the status of Ingresses, which would then look as if they were served."""
+    async for ingress in neighbours.list_all(client, INGRESSES):
+        if names.class_of(ingress) in classes and health.addresses_of(ingress):
+            metadata, patch = ingress["metadata"], {"status": {"loadBalancer": {"ingress": None}}}
+            with suppress(NotFound):
+                await client.patch(INGRESSES, metadata["name"], patch, metadata["namespace"], subresource="status")

@@ -1,0 +1,262 @@
+"""Gets and renews certificates by ACME, and stores them in the Secrets that Ingresses and Gateways name.
+
+It runs on the leading master. Every Traefik pod reads those Secrets, so no certificate depends on one host. Each
+namespace has its own worker and its own budget of orders, so a tenant cannot hold up the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import logging
+import sys
+import time
+from collections import deque
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from functools import partial
+from importlib.util import find_spec
+from typing import Final
+
+from knarr.client.errors import ApiError, NotFound
+from knarr.client.events import Event, Recorder
+from knarr.client.http import HttpClient
+from knarr.client.informer import Informer, VersionSink
+from knarr.client.protocol import Object, Resource
+from knarr.client.resources import CONFIG_MAPS, DAEMON_SETS, INGRESS_CLASSES, INGRESSES, SECRETS
+from knarr.cluster.ingress import certificates, health
+from knarr.cluster.ingress import settings as names
+from knarr.cluster.ingress.settings import MANAGER, NAME, NAMESPACE, IngressSettings, is_own, own_object
+from knarr.cluster.refusal import Refusal
+from knarr.controllers.runtime.plan import reference
+from knarr.kits.tasks import Backoff, Latch, TaskSet
+
+HOUR: Final = 3600.0
+ORDERS_AT_ONCE: Final = 4
+ORDERS_PER_HOUR: Final = 20  # for one namespace
+ORDER_SECONDS_MAX: Final = 180
+RETRY_SECONDS_FIRST: Final = 120.0  # Doubling this gives five attempts in the first hour.
+LOCAL_RETRY_SECONDS: Final = 30.0  # after a failure that has cost the ACME server nothing
+PAUSE_SECONDS: Final = 2.0  # between two rounds of a worker
+ROLLOUT_SECONDS_MAX: Final = 120
+FAILURES_LISTED_MAX: Final = 20
+MESSAGE_CHARACTERS_MAX: Final = 800
+log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class _Certificate:
+    hosts: set[str]
+    check_at: float = 0.0  # monotonic, like order_at
+    order_at: float = 0.0
+    backoff: Backoff = field(default_factory=lambda: Backoff(RETRY_SECONDS_FIRST, HOUR))
+    unsaved: dict[str, str] | None = None  # It was issued, but its Secret has not been written yet.
+    error: str = ""
+
+
+@dataclass(slots=True)
+class _Namespace:
+    name: str
+    routes: dict[tuple[str, str], tuple[Object, dict[str, set[str]]]] = field(default_factory=dict)
+    """By kind and name: a reference for Events, and the wanted hosts by Secret."""
+    certificates: dict[str, _Certificate] = field(default_factory=dict)
+    order_times: deque[float] = field(default_factory=lambda: deque(maxlen=ORDERS_PER_HOUR))
+    changed: Latch = field(default_factory=Latch)
+
+
+class Issuer:
+    def __init__(self, client: HttpClient, settings: IngressSettings) -> None:
+        self._client, self._settings = client, settings
+        self._server = settings.acme_server or names.LETS_ENCRYPT
+        self._namespaces: dict[str, _Namespace] = {}
+        self._tasks = TaskSet("acme")
+        self._recorder = Recorder(client, MANAGER)
+        self._slots = asyncio.Semaphore(ORDERS_AT_ONCE)
+        self._failures_changed = Latch()
+        self._serves_classless = False
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        await self._wait_for_rollout()
+        self._serves_classless = health.is_default_class(await self._client.get(INGRESS_CLASSES, NAME))
+        try:
+            for resource in (INGRESSES, names.GATEWAYS) if self._settings.gateway_api else (INGRESSES,):
+                sink = VersionSink(partial(self._on_route, resource))
+                self._tasks.supervise(resource.plural, Informer(self._client, resource, sink, paced=True).run)
+            sink, selector = VersionSink(self._on_secret), f"{names.MANAGED_BY}={MANAGER}"
+            secrets = Informer(self._client, SECRETS, sink, label_selector=selector, paced=True)
+            self._tasks.supervise("secrets", secrets.run)
+            self._tasks.supervise("events", self._recorder.run)
+            await self._tasks.supervise("failures", self._publish_failures)
+        finally:
+            await self._tasks.close()
+
+    async def _wait_for_rollout(self) -> None:
+        """An old pod may not answer challenges. But one stuck pod must not stop renewals, so the wait is limited."""
+        deadline = time.monotonic() + ROLLOUT_SECONDS_MAX
+        while time.monotonic() < deadline:
+            await asyncio.sleep(PAUSE_SECONDS)
+            daemon_set = await health.find(self._client, DAEMON_SETS, NAME)
+            if daemon_set and not health.rollout_problem(daemon_set):
+                return
+
+    def _on_route(self, resource: Resource, key: tuple[str, str], route: Object | None) -> None:
+        wanted = certificates.requested_hosts(route, self._serves_classless) if route else {}
+        space = self._namespaces.get(key[0])
+        if route and wanted:
+            if space is None:
+                space = self._namespaces[key[0]] = _Namespace(key[0])
+                self._tasks.supervise(f"certificates of {space.name}", partial(self._work, space))
+            space.routes[resource.kind, key[1]] = reference(resource, *key, route["metadata"]["uid"]), wanted
+            space.changed.set()
+        elif space and space.routes.pop((resource.kind, key[1]), None):
+            space.changed.set()
+
+    def _on_secret(self, key: tuple[str, str], _secret: Object | None) -> None:
+        if (space := self._namespaces.get(key[0])) and (certificate := space.certificates.get(key[1])):
+            certificate.check_at = 0
+            space.changed.set()
+
+    async def _work(self, space: _Namespace) -> None:
+        """Keep the certificates of one namespace current. Ends an hour after its last route is gone."""
+        while True:
+            await asyncio.sleep(PAUSE_SECONDS)
+            space.changed.clear()
+            owners = self._update_wanted(space)
+            # Those that fail go last, so that they do not use up the budget of renewals.
+            for name, certificate in sorted(space.certificates.items(), key=lambda item: item[1].order_at):
+                if certificate.check_at <= time.monotonic():
+                    await self._check(space, name, certificate, owners[name])
+            self._failures_changed.set()
+            delay = min((each.check_at - time.monotonic() for each in space.certificates.values()), default=HOUR)
+            if not await space.changed.wait(delay) and not space.routes and not space.certificates:
+                del self._namespaces[space.name]
+                return
+
+    def _update_wanted(self, space: _Namespace) -> dict[str, Object]:
+        """Combine the routes' requests. Returns the route that gets the Events of each Secret."""
+        hosts: dict[str, set[str]] = {}
+        owners: dict[str, Object] = {}
+        excess = None
+        for route, wanted in space.routes.values():
+            for name, own in wanted.items():
+                if name not in hosts and len(hosts) >= certificates.SECRETS_MAX:
+                    excess = route
+                    break
+                if len(hosts.setdefault(name, set())) <= certificates.HOSTS_MAX:
+                    hosts[name] |= own
+                owners[name] = route
+        if excess:
+            text = f"a namespace can have at most {certificates.SECRETS_MAX} certificates"
+            self._recorder.record(Event(excess, "CertificateFailed", text, "Warning"))
+        kept = {name: each for name, each in space.certificates.items() if each.hosts == hosts.get(name)}
+        space.certificates = {name: kept.get(name) or _Certificate(own) for name, own in hosts.items()}
+        return owners
+
+    async def _check(self, space: _Namespace, name: str, certificate: _Certificate, route: Object) -> None:
+        certificate.check_at = time.monotonic() + HOUR  # at the latest, because the wall clock may jump
+        try:
+            if await self._renew_if_due(space, name, certificate):
+                text = f"Secret {name} has a new certificate for {', '.join(sorted(certificate.hosts))}"
+                self._recorder.record(Event(route, "CertificateIssued", text))
+                log.info("certificate issued", extra={"namespace": space.name, "secret": name})
+            certificate.error = ""
+        except (ApiError, Refusal) as error:
+            certificate.check_at = max(certificate.order_at, time.monotonic() + LOCAL_RETRY_SECONDS)
+            certificate.error = error.message[:MESSAGE_CHARACTERS_MAX]
+            text = f"Secret {name}: {certificate.error}" if name else certificate.error
+            self._recorder.record(Event(route, "CertificateFailed", text, "Warning"))
+
+    async def _renew_if_due(self, space: _Namespace, name: str, certificate: _Certificate) -> bool:
+        """Returns whether it has stored a new certificate. Raises ApiError, Refusal."""
+        if why := certificates.why_impossible(name, certificate.hosts):
+            raise Refusal(why)
+        secret = own_object("Secret", name, space.name, type="kubernetes.io/tls")
+        with suppress(NotFound):
+            secret = await self._client.get(SECRETS, name, space.name)
+        if not is_own(secret):
+            raise Refusal("knarr has not created this Secret, and will not overwrite it; delete it or name another")
+        if (remaining := certificates.renewal_time(secret, certificate.hosts, self._server) - time.time()) > 0:
+            certificate.check_at, certificate.unsaved = min(certificate.check_at, time.monotonic() + remaining), None
+            return False
+        secret["metadata"].setdefault("annotations", {})[certificates.SERVER_ANNOTATION] = self._server
+        if certificate.unsaved is None:
+            await self._write(secret, {"tls.crt": "", "tls.key": ""}, dryRun="All")  # a quota must not waste an order
+            certificate.unsaved = await self._order(space, certificate)
+        await self._write(secret, certificate.unsaved)
+        certificate.unsaved = None
+        return True
+
+    async def _write(self, secret: Object, data: dict[str, str], **query: str) -> None:
+        metadata = secret["metadata"]
+        method, name = ("PUT", metadata["name"]) if "uid" in metadata else ("POST", "")
+        await self._client.call(method, SECRETS.path(metadata["namespace"], name), query, secret | {"stringData": data})
+
+    async def _order(self, space: _Namespace, certificate: _Certificate) -> dict[str, str]:
+        if time.monotonic() < certificate.order_at:
+            raise Refusal(certificate.error or "the last order has failed")
+        if len(space.order_times) == ORDERS_PER_HOUR and time.monotonic() - space.order_times[0] < HOUR:
+            raise Refusal(f"waiting, because this namespace has made {ORDERS_PER_HOUR} orders within an hour")
+        require_acme_library()
+        account = account_key_of(await self._client.get(SECRETS, names.ACCOUNT_SECRET, NAMESPACE))
+        space.order_times.append(time.monotonic())
+        try:
+            async with self._slots:
+                data = await run_order(self._settings, account, sorted(certificate.hosts))
+        except Refusal:
+            certificate.order_at = time.monotonic() + certificate.backoff.next()
+            raise
+        certificate.backoff.reset()
+        certificate.order_at = 0
+        return data
+
+    async def _publish_failures(self) -> None:
+        published = None
+        while True:
+            failures = [
+                f"{space.name}/{name}: {each.error}"
+                for space in self._namespaces.values()
+                for name, each in space.certificates.items()
+                if each.error
+            ][:FAILURES_LISTED_MAX]
+            if failures != published:
+                body = own_object("ConfigMap", names.FAILURES, data={"failures": "\n".join(failures)})
+                await self._client.apply(
+                    CONFIG_MAPS, names.FAILURES, body, NAMESPACE, field_manager=MANAGER, force=True
+                )
+                published = failures
+            await asyncio.sleep(PAUSE_SECONDS)
+            await self._failures_changed.wait()
+
+
+def require_acme_library() -> None:
+    if find_spec("acme") is None:
+        hint = f"run `{sys.executable} -m pip install acme` on every master"
+        raise Refusal("ACME needs the Python package acme on every master", hint)
+
+
+def account_key_of(secret: Object) -> str:
+    return base64.b64decode((secret.get("data") or {}).get("key", "")).decode(errors="replace")
+
+
+async def run_order(settings: IngressSettings, account_key: str, hosts: list[str]) -> dict[str, str]:
+    """Run acme_client.py, and return the data for a Secret. Raises Refusal."""
+    order = json.dumps({"settings": asdict(settings), "account": account_key, "hosts": hosts}).encode()
+    pipe = asyncio.subprocess.PIPE
+    child = await asyncio.create_subprocess_exec(
+        sys.executable, "-P", "-m", f"{__package__}.acme_client", stdin=pipe, stdout=pipe, stderr=pipe
+    )
+    try:
+        async with asyncio.timeout(ORDER_SECONDS_MAX):
+            output, error = await child.communicate(order)
+    except TimeoutError:
+        raise Refusal(f"the order did not finish in {ORDER_SECONDS_MAX} s") from None
+    finally:
+        if child.returncode is None:
+            child.kill()
+            await child.wait()
+    if child.returncode:
+        raise Refusal(error.decode(errors="replace").strip().rpartition("\n")[2] or "the order's process was killed")
+    data: dict[str, str] = json.loads(output)
+    return data

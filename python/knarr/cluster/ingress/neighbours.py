@@ -1,0 +1,76 @@
+"""Finds what other ingress controllers and programs already use, so that Traefik takes nothing from them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Final
+
+from knarr.client.protocol import Client, Object, Resource
+from knarr.client.resources import INGRESS_CLASSES, INGRESSES, NODES, SERVICES
+from knarr.cluster.config import Config
+from knarr.cluster.ingress.health import addresses_of, find, is_default_class
+from knarr.cluster.ingress.objects import NODE_ADDRESSES, Scope
+from knarr.cluster.ingress.settings import GATEWAY_CLASSES, NAME, IngressSettings, class_of, is_own
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import Say
+
+PORTS: Final = (80, 443)
+
+
+async def choose_scope(client: Client, config: Config, settings: IngressSettings, say: Say) -> Scope:
+    """Raises Refusal if Traefik cannot run beside what is there."""
+    for resource in (INGRESS_CLASSES, GATEWAY_CLASSES) if settings.gateway_api else (INGRESS_CLASSES,):
+        if (found := await find(client, resource, NAME)) and not is_own(found):
+            raise Refusal(f"the {resource.kind} {NAME} belongs to another installation", "use that one, or remove it")
+    service = await find(client, SERVICES, NAME)
+    has_ports = service and addresses_of(service) and NODE_ADDRESSES in service["metadata"].get("annotations", {})
+    conflict = "" if has_ports or "load-balancer" in config.disabled else await _port_conflict(client)
+    if conflict and not config.load_balancer_pool:
+        raise Refusal(conflict, "free the port, or set load-balancer-pool, so that Traefik gets an address of its own")
+    if conflict:
+        say(f"{conflict}, so Traefik serves only on its virtual address")
+    if rival := await _other_controller(client):
+        say(f"{rival}, so Traefik serves only Ingresses with `ingressClassName: {NAME}`")
+    return Scope(is_default_class=not rival, uses_node_addresses=not conflict)
+
+
+async def _other_controller(client: Client) -> str:
+    """A sign that Ingresses without a class are another controller's; "" if there is none."""
+    classes = (await client.list(INGRESS_CLASSES))["items"]
+    own = next(filter(is_own, classes), None)
+    is_default = own is not None and is_default_class(own)
+    for each in classes:
+        is_traefik = each["spec"].get("controller", "").startswith("traefik.io/")
+        if not is_own(each) and (not is_default or is_default_class(each) or is_traefik):
+            return f"the IngressClass {each['metadata']['name']} exists"
+    if not is_default:
+        async for ingress in list_all(client, INGRESSES):
+            if not class_of(ingress) and addresses_of(ingress):
+                return "another controller serves the Ingress {namespace}/{name}".format_map(ingress["metadata"])
+    return ""
+
+
+async def _port_conflict(client: Client) -> str:
+    node_addresses = set()
+    async for node in list_all(client, NODES):
+        node_addresses |= {each["address"] for each in node.get("status", {}).get("addresses") or ()}
+        listening = node["metadata"].get("annotations", {}).get("knarr.dev/listening", "").split(",")
+        if taken := [port for port in PORTS if f"TCP/{port}" in listening]:
+            return f"port {taken[0]} is taken on node {node['metadata']['name']}"
+    async for service in list_all(client, SERVICES):
+        if not is_own(service) and node_addresses.intersection(addresses_of(service)):
+            for each in service["spec"].get("ports") or ():
+                if each["port"] in PORTS and each["protocol"] == "TCP":
+                    return "port {} is taken by Service {namespace}/{name}".format(each["port"], **service["metadata"])
+    return ""
+
+
+async def list_all(client: Client, resource: Resource) -> AsyncIterator[Object]:
+    params = {"limit": "500"}
+    while True:
+        page = await client.list(resource, params=params)
+        for item in page["items"]:
+            yield item
+        if not page["metadata"].get("continue"):
+            return
+        params["continue"] = page["metadata"]["continue"]

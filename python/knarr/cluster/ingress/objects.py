@@ -1,0 +1,83 @@
+"""Traefik's objects for a set of options: traefik.yaml, plus what depends on them."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Final
+
+from knarr.cluster.ingress.health import DEFAULT_CLASS
+from knarr.cluster.ingress.settings import IMAGE, MANAGED_BY, MANAGER, NAME, NAMESPACE, IngressSettings
+from knarr.files.documents import documents
+from knarr.kits.objects import Object
+from knarr.kits.package_files import package_file
+from knarr.kits.system.paths import short_id
+
+NODE_ADDRESSES: Final = "knarr.dev/node-addresses"
+_PRIORITY_MAX: Final = 2**63 - 1001  # the highest that Traefik allows a router
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """What Traefik may take without harming another program."""
+
+    is_default_class: bool = True
+    uses_node_addresses: bool = True
+
+
+def base_objects() -> list[Object]:
+    found: list[Object] = list(documents(package_file("cluster/ingress/traefik.yaml").read_bytes()))
+    for each in found:
+        each["metadata"].setdefault("labels", {})[MANAGED_BY] = MANAGER
+    return found
+
+
+def traefik_objects(settings: IngressSettings, scope: Scope, thumbprint: str) -> list[Object]:
+    """thumbprint: that of the ACME account's key; empty if ACME is off."""
+    found = [each for each in base_objects() if settings.gateway_api or each["kind"] != "GatewayClass"]
+    by_kind = {each["kind"]: each for each in found if each["metadata"]["name"] == NAME}
+    if scope.is_default_class:
+        by_kind["IngressClass"]["metadata"]["annotations"] = {DEFAULT_CLASS: "true"}
+    if scope.uses_node_addresses:
+        by_kind["Service"]["metadata"]["annotations"] = {NODE_ADDRESSES: "true"}
+    if settings.address:
+        by_kind["Service"]["spec"]["loadBalancerIP"] = settings.address
+    template = by_kind["DaemonSet"]["spec"]["template"]
+    (container,) = template["spec"]["containers"]
+    container["image"] = settings.image or IMAGE
+    container["args"] += _provider_arguments(settings, scope)
+    if thumbprint:
+        by_kind["ConfigMap"]["data"]["acme.yaml"] = json.dumps(_challenge_route(thumbprint), indent=1)
+        container["args"].append("--experimental.localplugins.challenge.modulename=knarr.dev/challenge")
+        container["args"].append("--experimental.abortonpluginfailure=true")
+    if settings.node_selector:
+        template["spec"]["nodeSelector"] = settings.node_selector
+    # Traefik reads its files once, so a change must replace the pods.
+    files = json.dumps([each["data"] for each in found if each["kind"] == "ConfigMap"])
+    template["metadata"]["annotations"] = {"knarr.dev/files": short_id(files)}
+    return found
+
+
+def _provider_arguments(settings: IngressSettings, scope: Scope) -> list[str]:
+    options = [f"kubernetesingress.ingressendpoint.publishedservice={NAMESPACE}/{NAME}"]
+    if not scope.is_default_class:  # Without this, it also serves Ingresses that have no class.
+        options.append(f"kubernetesingress.ingressclass={NAME}")
+    if settings.gateway_api:
+        options += [
+            f"kubernetesgateway.labelselector={MANAGED_BY}={MANAGER}",
+            f"kubernetesgateway.statusaddress.service.namespace={NAMESPACE}",
+            f"kubernetesgateway.statusaddress.service.name={NAME}",
+        ]
+    return [f"--providers.{each}" for each in options]
+
+
+def _challenge_route(thumbprint: str) -> Object:
+    router = {
+        "entryPoints": ["web"],
+        "rule": "PathRegexp(`^/[.]well-known/acme-challenge/[-_A-Za-z0-9]+$`)",
+        "priority": _PRIORITY_MAX,
+        "middlewares": ["challenge"],
+        "service": "noop@internal",
+    }
+    middleware = {"plugin": {"challenge": {"thumbprint": thumbprint}}}
+    return {"http": {"routers": {"challenge": router}, "middlewares": {"challenge": middleware}}}

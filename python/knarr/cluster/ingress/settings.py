@@ -1,0 +1,68 @@
+"""The options of `knarr ingress enable`. They are kept in a ConfigMap, so every master has the same."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field, fields
+from typing import Final
+
+from knarr.client.protocol import Object, Resource
+from knarr.cluster.refusal import Refusal
+
+NAMESPACE: Final = "knarr-ingress"
+NAME: Final = "traefik"  # of the DaemonSet, the Service, and both classes
+SETTINGS: Final = "settings"
+ACCOUNT_SECRET: Final = "acme-account"
+FAILURES: Final = "acme-failures"  # A ConfigMap for `knarr status`.
+MANAGER: Final = "knarr-ingress"
+MANAGED_BY: Final = "app.kubernetes.io/managed-by"
+IMAGE: Final = "docker.io/library/traefik:v3.7.1"
+LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
+GATEWAYS: Final = Resource("gateway.networking.k8s.io", "v1", "gateways", "Gateway")
+GATEWAY_CLASSES: Final = Resource(GATEWAYS.group, "v1", "gatewayclasses", "GatewayClass", namespaced=False)
+
+
+@dataclass(frozen=True, slots=True)
+class IngressSettings:
+    enabled: bool = False
+    image: str = ""  # Empty for IMAGE, which changes with knarr's releases.
+    node_selector: dict[str, str] = field(default_factory=dict)
+    address: str = ""  # An address of the pool; empty for any.
+    gateway_api: bool = True
+    acme_email: str = ""  # Empty if ACME is off.
+    acme_server: str = ""
+    acme_ca: str = ""  # PEM
+
+    @classmethod
+    def parse(cls, config_map: Object | None) -> IngressSettings:
+        """Raises Refusal if the ConfigMap is damaged."""
+        try:
+            stored = dict(json.loads(((config_map or {}).get("data") or {}).get(SETTINGS, "{}")))
+        except (ValueError, TypeError):
+            hint = "delete it, and run `knarr ingress enable` with all options"
+            raise Refusal(f"the ConfigMap {NAMESPACE}/{SETTINGS} is damaged", hint) from None
+        return cls(**{each.name: stored[each.name] for each in fields(cls) if each.name in stored})
+
+    @property
+    def acme_options(self) -> tuple[str, str, str]:
+        return self.acme_email, self.acme_server, self.acme_ca
+
+    def to_config_map(self) -> Object:
+        return own_object("ConfigMap", SETTINGS, data={SETTINGS: json.dumps(asdict(self), indent=1)})
+
+
+def own_object(kind: str, name: str, namespace: str = NAMESPACE, **content: object) -> Object:
+    """An object of the core group, with the label that marks it as knarr's."""
+    metadata = {"name": name, "namespace": namespace, "labels": {MANAGED_BY: MANAGER}}
+    return {"apiVersion": "v1", "kind": kind, "metadata": metadata, **content}
+
+
+def class_of(route: Object) -> str:
+    """The class that an Ingress or a Gateway names; "" if it names none."""
+    spec, annotations = route.get("spec") or {}, route["metadata"].get("annotations") or {}
+    named = spec.get("ingressClassName") or spec.get("gatewayClassName")
+    return str(named or annotations.get("kubernetes.io/ingress.class", ""))
+
+
+def is_own(found: Object) -> bool:
+    return (found["metadata"].get("labels") or {}).get(MANAGED_BY) == MANAGER

@@ -1,0 +1,1 @@
+"""The manifests directory of a master. Start reading at follower.py."""

@@ -1,0 +1,78 @@
+"""Finds and reads the files of the manifests directory."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from knarr.files.documents import SUFFIXES
+
+FILE_BYTES_MAX: Final = 32 << 20
+_IGNORED_PREFIXES: Final = (".", "#", "~")  # hidden files, and the locks and copies of editors and rsync
+
+
+def scan(root: Path) -> dict[str, str]:
+    """The stamp of each manifest, by relative path. A directory that cannot be listed is included like a file."""
+    stamps: dict[str, str] = {}
+    visited = set()
+
+    def add(path: str) -> None:
+        stamps[os.path.relpath(path, root)] = stamp_of(Path(path))
+
+    def on_error(error: OSError) -> None:
+        if not isinstance(error, FileNotFoundError):
+            add(error.filename)
+
+    for parent, directories, names in os.walk(root, onerror=on_error, followlinks=True):
+        if (real := os.path.realpath(parent)) in visited:
+            directories.clear()
+            continue
+        visited.add(real)
+        directories[:] = sorted(each for each in directories if not each.startswith(_IGNORED_PREFIXES))
+        for name in names:
+            if name.lower().endswith(SUFFIXES) and not name.startswith(_IGNORED_PREFIXES):
+                add(os.path.join(parent, name))
+    return dict(sorted(stamps.items()))
+
+
+def stamp_of(path: Path) -> str:
+    """A text that changes when the file is written, replaced or touched. chmod and backups leave it alone."""
+    try:
+        found = path.stat()
+    except OSError as error:
+        return str(error.strerror)
+    return f"{found.st_ino}:{found.st_size}:{found.st_mtime_ns}"
+
+
+def open_for_writing(paths: Iterable[Path]) -> set[Path]:
+    """Those of the files that a process has open for writing, such as a stalled download."""
+    written = set()
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError), os.scandir(f"/proc/{pid}/fd") as links:
+            for link in links:
+                with suppress(OSError):
+                    target = os.readlink(link)
+                    if target.startswith("/") and link.stat(follow_symlinks=False).st_mode & stat.S_IWUSR:
+                        written.add(target)
+    return {path for path in paths if os.path.realpath(path) in written}
+
+
+def read_file(root: Path, name: str) -> bytes:
+    """Raises OSError or ValueError."""
+    path = root / name
+    with open(path, "rb", opener=lambda file, flags: os.open(file, flags | os.O_NONBLOCK)) as file:
+        if path == root:
+            raise ValueError("it is not a directory")
+        if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+            raise ValueError("it is not a regular file")
+        for each in (path, *(root / parent for parent in Path(name).parents)):
+            if each.stat().st_mode & stat.S_IWOTH:
+                raise ValueError(f"every user may write to {each}; run `chmod o-w` on it")
+        data = file.read(FILE_BYTES_MAX + 1)
+    if len(data) > FILE_BYTES_MAX:
+        raise ValueError(f"it is larger than {FILE_BYTES_MAX >> 20} MiB")
+    return data

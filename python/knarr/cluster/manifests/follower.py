@@ -1,0 +1,166 @@
+"""Applies a master's manifests directory at the start and when it changes. It never deletes an object.
+
+    new stamp --> unchanged for one poll, and not open for writing --> read --> offered (records.py) --> applied
+
+A step that fails is repeated with a back-off, and whenever another file changes. Objects that were applied are not
+applied again until their file changes. `knarr status` reads the outcome from a file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import time
+from collections import defaultdict
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from knarr.client.errors import ApiError
+from knarr.client.http import HttpClient
+from knarr.cluster.manifests import directory, records
+from knarr.cluster.manifests.apply import apply_files
+from knarr.cluster.manifests.reader import Manifest, read_manifests
+from knarr.cluster.paths import write_private
+from knarr.files.own_files import FileError
+from knarr.kits.tasks import Backoff
+
+POLL_SECONDS: Final = 2.0
+RETRY_SECONDS_MAX: Final = 60.0
+FIELD_MANAGER: Final = "knarr-manifests"  # One for all files and masters, so that an object can move between them.
+log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class _File:
+    stamp: str
+    is_edited: bool  # It has changed while this master ran, and has not been offered since.
+    digest: str = ""  # Empty until it has been read.
+    object_digests: dict[tuple[str, ...], str] = field(default_factory=dict)
+    pending: list[Manifest] = field(default_factory=list)
+    errors: list[FileError] = field(default_factory=list)  # Line 0 stands for the whole file.
+
+
+class DirectoryFollower:
+    def __init__(self, client: HttpClient, root: Path, master: str, state_file: Path) -> None:
+        self._client, self._root, self._master, self._state_file = client, root, master, state_file
+        self._first_stamps: dict[str, str] | None = None
+        self._last_stamps: dict[str, str] = {}
+        self._files: dict[str, _File] = {}
+        self._backoff = Backoff(POLL_SECONDS, RETRY_SECONDS_MAX)
+        self._retry_at = 0.0
+        self._saved = b""
+
+    async def run(self) -> None:
+        while True:
+            await self.poll(time.monotonic())
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def poll(self, now: float) -> None:
+        """Look at the directory once, and apply what is due."""
+        stamps = await asyncio.to_thread(directory.scan, self._root)
+        if self._note_changes(stamps):
+            self._backoff.reset()
+            self._retry_at = now
+        due = {name: file for name, file in sorted(self._files.items()) if file.pending or not file.digest}
+        if due and now >= self._retry_at:
+            await self._process(due)
+            self._retry_at = now + self._backoff.next()
+        self._save()
+
+    def _note_changes(self, stamps: dict[str, str]) -> bool:
+        if self._first_stamps is None:
+            self._first_stamps = stamps
+        before = self._files
+        self._files = {name: file for name, file in before.items() if stamps.get(name) == file.stamp}
+        has_changed = len(self._files) != len(before)
+        for name, stamp in stamps.items():
+            if name not in self._files and self._last_stamps.get(name) == stamp:
+                self._files[name] = _File(stamp, is_edited=self._first_stamps.get(name) != stamp)
+                has_changed = True
+        self._last_stamps = stamps
+        return has_changed
+
+    async def _process(self, due: dict[str, _File]) -> None:
+        known = {(name, str(error)) for name, file in due.items() for error in file.errors}
+        for file in due.values():
+            file.errors = []
+        if unread := {name: file for name, file in due.items() if not file.digest}:
+            await asyncio.to_thread(self._read, unread)
+        in_force = {name: file for name, file in due.items() if file.pending and await self._offer(name, file)}
+        if in_force:
+            await self._apply(in_force)
+        for name, file in due.items():
+            if not file.errors:
+                log.info("manifest applied", extra={"file": name, "objects": len(file.object_digests)})
+            for error in file.errors:
+                if (name, str(error)) not in known:  # The message may quote a Secret, and logs may be shipped.
+                    log.warning("manifest not applied: see `knarr status`", extra={"file": name, "line": error.line})
+
+    def _read(self, files: dict[str, _File]) -> None:
+        unfinished = directory.open_for_writing(self._root / name for name in files)
+        for name, file in files.items():
+            try:
+                data = directory.read_file(self._root, name)
+                if self._root / name in unfinished or directory.stamp_of(self._root / name) != file.stamp:
+                    raise ValueError("a program is still writing it")
+                file.pending = read_manifests(data)
+            except FileError as error:
+                file.errors = [error]
+            except (OSError, ValueError, RecursionError) as error:
+                file.errors = [FileError(0, getattr(error, "strerror", None) or str(error))]
+            else:
+                file.object_digests = {each.key: records.digest_of([each.body]) for each in file.pending}
+                file.digest = records.digest_of(each.body for each in file.pending)
+
+    async def _offer(self, name: str, file: _File) -> bool:
+        """Offer this copy to the cluster. Returns whether it is in force."""
+        try:
+            record = await records.offer(self._client, name, file.digest, self._master, file.is_edited)
+        except ApiError as error:
+            file.errors = [FileError(0, f"cannot record it in the cluster: {error.message}")]
+            return False
+        file.is_edited = False
+        if record.digest != file.digest:
+            file.errors = [FileError(0, record.conflict)]
+        return not file.errors
+
+    async def _apply(self, files: dict[str, _File]) -> None:
+        errors = self._contradictions(files)
+        batches = [[each for each in file.pending if each not in errors] for file in files.values()]
+        try:
+            errors |= await apply_files(self._client, batches, FIELD_MANAGER)
+        except ApiError as error:
+            errors |= {each: each.error(error.message) for batch in batches for each in batch}
+        for file in files.values():
+            file.pending = [each for each in file.pending if each in errors]
+            file.errors = [errors[each] for each in file.pending]
+
+    def _contradictions(self, files: dict[str, _File]) -> dict[Manifest, FileError]:
+        """The pending objects that have another, different definition. Neither one may win by its file's name."""
+        definitions = defaultdict(list)
+        for name, file in self._files.items():
+            for key, digest in file.object_digests.items():
+                definitions[key].append((name, digest))
+        errors = {}
+        for each in (manifest for file in files.values() for manifest in file.pending):
+            own = records.digest_of([each.body])
+            if others := [name for name, digest in definitions[each.key] if digest != own]:
+                errors[each] = each.error(f"{others[0]} has a different definition of it; keep only one")
+        return errors
+
+    def _save(self) -> None:
+        state = {
+            name: {
+                "stamp": file.stamp,
+                "digest": file.digest,
+                "objects": len(file.object_digests),
+                "errors": [{"line": each.line, "message": each.problem} for each in file.errors],
+            }
+            for name, file in self._files.items()
+        }
+        data = json.dumps(state).encode()
+        if data != self._saved or not self._state_file.exists():
+            write_private(self._state_file, data)
+            self._saved = data

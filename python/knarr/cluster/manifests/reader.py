@@ -1,0 +1,146 @@
+"""Reads a manifest into objects that know their lines, so that the server's errors can name a line too."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from knarr.client.errors import ApiError
+from knarr.codec import YamlError, YamlNode
+from knarr.files.documents import documents, flatten_lists, to_utf8
+from knarr.files.own_files import FileError, syntax_trees, to_file_error
+from knarr.kits.objects import Object
+
+# The output of `get -o yaml` has these fields. The server would take them as preconditions, or reject them.
+_SERVER_FIELDS: Final = ("uid", "resourceVersion", "managedFields", "creationTimestamp", "generation")
+_FIELD_IN_MESSAGE: Final = re.compile(r'unknown field "([^"]+)"|\s\.(\S+): |struct field \w*\.(\S+)')
+_STEP: Final = re.compile(r"\[([^\]]*)\]|([^.\[]+)")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Manifest:
+    """One object of a file."""
+
+    body: Object
+    line: int = 1
+    node: YamlNode | None = None
+
+    @property
+    def kind(self) -> str:
+        return str(self.body["kind"])
+
+    @property
+    def name(self) -> str:
+        return str(self.body["metadata"]["name"])
+
+    @property
+    def namespace(self) -> str:
+        return self.body["metadata"].get("namespace") or "default"
+
+    @property
+    def key(self) -> tuple[str, str, str, str]:
+        return self.body["apiVersion"].rpartition("/")[0], self.kind, self.namespace, self.name
+
+    def error(self, problem: str, field: str = "") -> FileError:
+        """An error at the line of a field, such as `spec.ports[0].port`."""
+        line = self.node.line_of(list(_steps_to(field, self.body))) if self.node and field else self.line
+        return FileError(line, f"{self.kind} {self.name}: {' '.join(problem.split())}")
+
+    def rejection(self, error: ApiError) -> FileError:
+        """The server's error, at the first field that it names."""
+        fields = [cause["field"] for cause in error.causes() if cause.get("field") not in (None, "", "patch")]
+        fields += ["".join(groups) for groups in _FIELD_IN_MESSAGE.findall(error.message)]
+        if error.code == 404:
+            fields.append("metadata.namespace")
+        return self.error(error.message, fields[0] if fields else "")
+
+
+def _steps_to(field: str, value: Any) -> Iterator[str | int]:
+    """The keys and indexes that lead to a field, as far as it exists. Items are `[0]` or `[name="web"]`."""
+    key = ""
+    for bracketed, name in _STEP.findall(field):
+        step: Any
+        if isinstance(value, dict):
+            step = key = f"{key}.{bracketed or name}" if key else bracketed or name
+            if key not in value:  # the key may contain dots
+                continue
+        elif isinstance(value, list):
+            step = next((index for index, item in enumerate(value) if _is_item(bracketed, index, item)), None)
+            if step is None:
+                return
+        else:
+            return
+        yield step
+        value, key = value[step], ""
+
+
+def _is_item(selector: str, index: int, item: Any) -> bool:
+    if "=" not in selector or not isinstance(item, dict):
+        return selector == str(index)
+    pairs = (each.partition("=") for each in selector.split(","))
+    return all(str(item[key]) == value.strip('"') for key, _, value in pairs if key in item)
+
+
+def read_manifests(data: bytes) -> list[Manifest]:
+    """All objects of a file. Raises FileError if any of them is malformed."""
+    try:
+        values = [each for each in documents(data) if each is not None]
+    except YamlError as error:
+        if not to_utf8(data).lstrip().startswith(b"{"):
+            syntax_trees(data)  # explains some mistakes better
+        raise to_file_error(error) from None
+    roots = _syntax_trees_of(data)
+    found = []
+    for index, value in enumerate(values):
+        root = roots[index] if len(roots) == len(values) else None
+        if root is not None:
+            _reject_joined_documents(root)
+        items = list(flatten_lists(value))
+        for item, node in zip(items, [root] if items == [value] else _item_nodes(root, len(items)), strict=True):
+            found.append(_checked(item, node))
+    return found
+
+
+def _syntax_trees_of(data: bytes) -> list[YamlNode]:
+    """The syntax trees, also of text that kubectl reads although it is not YAML. Empty if there are none."""
+    text = to_utf8(data).decode(errors="replace").replace("\N{BYTE ORDER MARK}", "")
+    if text.lstrip().startswith("{"):
+        text = re.sub(r"(?m)^\{", "--- {", text)
+    try:
+        return syntax_trees(text.encode())
+    except FileError:
+        return []
+
+
+def _item_nodes(root: YamlNode | None, count: int) -> list[YamlNode | None]:
+    nodes = [item for key, value in root.entries if key.text == "items" for item in value.items] if root else []
+    return [*nodes] if len(nodes) == count else [root] * count
+
+
+def _reject_joined_documents(root: YamlNode) -> None:
+    """Without `---`, the second object would silently replace the first."""
+    seen = set()
+    for key, _ in root.entries if root.kind == "mapping" else ():
+        if key.text in seen and key.text != "<<":
+            raise FileError(key.line, f"{key.text} is given twice; separate objects with a line `---`")
+        seen.add(key.text)
+
+
+def _checked(body: Any, node: YamlNode | None) -> Manifest:
+    line = node.line if node else 1
+    if not isinstance(body, dict):
+        raise FileError(line, "expected an object with apiVersion, kind and metadata")
+    metadata = body["metadata"] if isinstance(body.get("metadata"), dict) else {}
+    for field, value in (
+        ("apiVersion", body.get("apiVersion")),
+        ("kind", body.get("kind")),
+        ("metadata.name", metadata.get("name")),
+        ("metadata.namespace", "default" if metadata.get("namespace") in (None, "") else metadata["namespace"]),
+    ):
+        if not isinstance(value, str) or not value:
+            problem = "is missing" if value in (None, "") else "must be a string; put it in quotes"
+            raise FileError(node.line_of(field.split(".")) if node else line, f"{field} {problem}")
+    metadata = {key: value for key, value in metadata.items() if key not in _SERVER_FIELDS}
+    return Manifest(body | {"metadata": metadata}, line, node)

@@ -1,0 +1,70 @@
+"""This master's manifests directory in `knarr status`."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any, Final
+
+from knarr.client.resources import SECRETS
+from knarr.cluster.api.admin_client import get
+from knarr.cluster.config import Config
+from knarr.cluster.manifests import directory, records
+from knarr.cluster.refusal import Refusal
+from knarr.kits.log_format import escape_unprintable
+
+ERRORS_SHOWN_MAX: Final = 5  # for each file
+
+
+def status(config: Config, is_ready: bool) -> dict[str, Any]:
+    """Each file that is in the directory now, with the outcome for its current content."""
+    if not config.manifests_dir:
+        return {}
+    root = Path(config.manifests_dir)
+    try:
+        state = json.loads(config.paths.manifest_state.read_bytes())
+    except (OSError, ValueError):
+        state = {}
+    in_force = _records(config) if is_ready else {}
+    files = []
+    for name, stamp in directory.scan(root).items():
+        known, record = state.get(name, {}), in_force.get(records.record_name(name))
+        is_pending = known.get("stamp") != stamp
+        errors = [] if is_pending else known["errors"]
+        if not is_pending and not errors and known["objects"] and record and record.digest != known["digest"]:
+            errors = [{"line": 0, "message": record.conflict}]
+        files.append({"path": str(root / name), "pending": is_pending, "errors": errors})
+    return {"directory": str(root), "exists": root.exists(), "files": files}
+
+
+def _records(config: Config) -> dict[str, records.Record]:
+    body = get(config, f"{SECRETS.path(records.NAMESPACE)}?fieldSelector=type%3D{records.SECRET_TYPE}")
+    return {each["metadata"]["name"]: records.parse_record(each) for each in json.loads(body or b"{}").get("items", ())}
+
+
+def lines(found: dict[str, Any]) -> list[str]:
+    if not found:
+        return []
+    applied = sum(not (each["pending"] or each["errors"]) for each in found["files"])
+    summary = f"{applied} of {len(found['files'])} files applied" if found["exists"] else "does not exist"
+    return [f"manifests   {found['directory']} ({summary})", *(f"            {each}" for each in _errors(found))]
+
+
+def _errors(found: dict[str, Any]) -> list[str]:
+    texts = []
+    for file in found.get("files", ()):
+        for each in file["errors"][:ERRORS_SHOWN_MAX]:
+            place = f"{file['path']}, line {each['line']}" if each["line"] else file["path"]
+            texts.append(f"{place}: {each['message']}")
+        if (hidden := len(file["errors"]) - ERRORS_SHOWN_MAX) > 0:
+            texts.append(f"{file['path']}: {hidden} more in `knarr status -o json`")
+    return list(map(escape_unprintable, texts))
+
+
+def problem(found: dict[str, Any]) -> Refusal | None:
+    if errors := _errors(found):
+        return Refusal(errors[0], "knarr tries again when you save the file; the other files do not wait for it")
+    for each in found.get("files", ()):
+        if each["pending"]:
+            return Refusal(f"{escape_unprintable(each['path'])} is not applied yet", "wait a few seconds")
+    return None
