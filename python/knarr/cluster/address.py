@@ -12,6 +12,8 @@ import struct
 from collections.abc import Iterable
 from contextlib import suppress
 
+from knarr.network.linux.addresses import virtual_addresses
+
 DEFAULT_ROUTE_PROBES = ("192.0.2.1", "2001:db8::1")  # Only a default route leads to these reserved addresses.
 # Matches the links of knarr, of other container networks and of virtual machines on this host.
 LOCAL_LINKS = re.compile(r"lo|br-[0-9a-f]{12}|(knarr|cni|docker|podman|virbr|lx[cd]br|flannel|cilium|kube-|weave).*")
@@ -31,7 +33,8 @@ def routed_address(hosts: Iterable[str] = DEFAULT_ROUTE_PROBES) -> str | None:
     route."""
     for host in hosts:
         with suppress(OSError, UnicodeError):
-            return source_address(host)
+            if not is_virtual(found := source_address(host)):
+                return found
     return None
 
 
@@ -61,13 +64,21 @@ def is_loopback(address: str) -> bool:
 
 
 def is_local(address: str) -> bool:
-    """Whether this host has the address."""
+    """Whether this host has the address as its own."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.bind((address, 0))
     except OSError as cause:
         return cause.errno != errno.EADDRNOTAVAIL
-    return True
+    return not is_virtual(address)
+
+
+def is_virtual(address: str) -> bool:
+    """Whether this host only holds the address for the cluster."""
+    try:
+        return address in virtual_addresses()
+    except OSError:  # A sandbox may forbid netlink, and then has no such addresses.
+        return False
 
 
 def bracket_ipv6(address: str) -> str:

@@ -59,6 +59,7 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
             return RequestedSettings(directory, without_repeated(given, saved, say), {})
         path = last_path
     file = read_default_config_file(directory) if path is None else config_file.read(path)
+    config_file.check_new_paths(file, given, saved)
     used, origins, overridden = {}, {}, []
     for name, value in file.values.items():
         where, entry = f"{file.path}, line {file.lines[name]}", f"{name}={json.dumps(value)}"

@@ -355,7 +355,7 @@ def base(cluster_cidr: str) -> list[str]:
 
     A pod's packet that conntrack finds invalid is dropped: it would skip NAT, and its receiver would reset the
     connection. Ports in `host_owned` get a no-op DNAT, which shields them from hostPort rules, because only the
-    first NAT of a connection counts.
+    first NAT of a connection counts. The same shields a virtual address, which leads only to its Service or the API.
     """
     service, node = SERVICE, NODE_PORT
     target = "ip daddr . th dport"
@@ -376,7 +376,13 @@ table ip {TABLE} {{
     set refused_node_ports {{ typeof {node}; }}
     set hairpin {{ type ipv4_addr . ipv4_addr; }}
     set host_owned {{ typeof {service}; }}
+    set virtual {{ type ipv4_addr; }}
 {LOOPBACK_GUARD}
+    chain to_virtual {{ {service} vmap @services; dnat to ip daddr; }}
+    chain virtual_prerouting {{ type nat hook prerouting priority -110; ip daddr @virtual goto to_virtual; }}
+    chain virtual_output {{ type nat hook output priority -110; ip daddr @virtual goto to_virtual; }}
+    chain virtual_ports {{ {service} @host_owned accept; meta l4proto != icmp reject; }}
+    chain virtual_input {{ type filter hook input priority -6; ip daddr @virtual ct state new goto virtual_ports; }}
     chain host_prerouting {{ type nat hook prerouting priority -105; {service} @host_owned dnat to ip daddr; }}
     chain host_output {{ type nat hook output priority -105; {service} @host_owned dnat to ip daddr; }}
     chain pick {{ dnat ip to {service} . {NUMBER} map @endpoints; }}

@@ -18,6 +18,7 @@ from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.connection_shares import ConnectionShares
 from knarr.network.host_ports import HostPorts
 from knarr.network.linux import kernel
+from knarr.network.linux.addresses import remove_virtual, virtual_addresses
 from knarr.network.linux.listeners import Socket
 from knarr.network.pod_routes import pod_ranges
 from knarr.network.pod_routes.link_monitor import LinkMonitor
@@ -31,6 +32,7 @@ from knarr.network.service_proxy.proxy import Proxy
 from knarr.network.service_proxy.service_routes import ServiceRoutes
 from knarr.network.services import Key
 from knarr.network.values import Warn
+from knarr.network.virtual.pool import VirtualConfig
 from knarr.network.watches import RecordEvent, Watch
 
 __all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
@@ -54,6 +56,7 @@ class NetworkConfig:
     dns_stub_domains: dns.StubDomains = field(default_factory=dict)
     cluster_ports: tuple[int, ...] = ()
     cluster_servers: tuple[tuple[str, int], ...] = ()
+    virtual_addresses: VirtualConfig | None = None
     disabled: frozenset[str] = frozenset()  # the built-in parts that are off
 
 
@@ -96,6 +99,9 @@ class NodeNetwork:
             enabled="service-proxy" not in config.disabled,
             on_synced=self._follow_dns_service,
         )
+        self._own_node = own_node
+        if virtual := config.virtual_addresses:
+            self._proxy.state.reserve_virtual(Socket(virtual.api_address, "tcp", virtual.api_port), virtual.pool)
         self._routes = PodRoutes(
             client,
             record,
@@ -138,6 +144,7 @@ class NodeNetwork:
 
     async def run(self) -> None:
         """Run until cancelled. The kernel's state stays in place, so that connections survive a restart."""
+        self._remove_former_addresses()
         own_network = self._config.own_network
         builtin = own_network and "pod-network" not in self._config.disabled
         async with asyncio.TaskGroup() as tasks:
@@ -155,6 +162,11 @@ class NodeNetwork:
             hint = "check the output of `iptables -S`"
             start("firewall", partial(reconcile, self._open_firewall, hint, self._firewall_due))
             start("service-proxy", self._run_proxy)
+            if (virtual := self._config.virtual_addresses) and virtual.pool:
+                from knarr.network.virtual.node_task import PoolMember
+
+                member = PoolMember(self._config.node_name, virtual, self._proxy, self._own_node)
+                start("virtual-addresses", member.run, critical=False)
             start("network-policies", self._enforcer.run)
             start("connection-shares", self._connections.run, critical=False)
             if self._dns is not None:
@@ -168,6 +180,11 @@ class NodeNetwork:
                 start("pod-bridge", partial(reconcile, self._repair_bridge, "check the output of `ip address`"))
                 hint = "install iptables and the CNI plugins; if a table is incompatible, see docs/networking.md"
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
+
+    def _remove_former_addresses(self) -> None:
+        """Remove what the previous process left of another pool, before the rules that guard it go."""
+        virtual = self._config.virtual_addresses
+        remove_virtual(virtual_addresses().difference((virtual.api_address, *virtual.pool) if virtual else ()))
 
     async def secure_pod(self, uid: str, new: bool = False) -> None:
         """Wait until the policies for the pod's sandbox are enforced. new: the pod has had no container yet. Raises

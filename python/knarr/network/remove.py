@@ -8,6 +8,7 @@ from contextlib import closing
 from knarr.network import firewall
 from knarr.network.connection_shares import ConnectionTable
 from knarr.network.dns import DnsTable
+from knarr.network.linux.addresses import remove_virtual
 from knarr.network.linux.links import LINK, ip
 from knarr.network.nft import Nft, PolicyTable, ServiceTable
 from knarr.network.pod_routes import routing
@@ -16,6 +17,7 @@ from knarr.network.policy.port_guard import PortGuardTable
 
 def remove_network() -> None:
     """Delete tables, routes and links of this network namespace. Idempotent. Raises OSError, NftError."""
+    remove_virtual()
     with closing(Nft()) as nft:
         for table in (ServiceTable, PolicyTable, PortGuardTable, DnsTable, ConnectionTable):
             nft.remove(f"{table.family} {table.name}")

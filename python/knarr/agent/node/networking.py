@@ -44,6 +44,7 @@ class Networking:
             api_address=config.api_address,
             dns_stub_domains=config.dns_stub_domains,
             cluster_ports=(config.port, *config.cluster_ports),
+            virtual_addresses=config.virtual_addresses,
             cluster_servers=config.cluster_servers,
             disabled=config.disabled,
         )

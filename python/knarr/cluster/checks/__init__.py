@@ -32,6 +32,7 @@ def select_checks(config: Config, starting: bool) -> dict[str, Check]:
     always: dict[str, Check] = {
         "system": kernel.check_system,
         "address": network.check_node_address,
+        **({"virtual": network.check_virtual_addresses} if config.has_virtual_addresses else {}),
         "resolver": network.check_resolver,
         "proxy": network.check_proxy,
         "ports": ports.check_role_ports,
@@ -40,11 +41,13 @@ def select_checks(config: Config, starting: bool) -> dict[str, Check]:
         return always
     if os.geteuid() != 0:
         return {"user": check_root, **always, "cgroups": kernel.check_cgroups}
-    from knarr.cluster.checks import firewall, programs  # a hollow cluster starts faster without them
+    from knarr.cluster.checks import firewall, pod_start, programs  # a hollow cluster starts faster without them
 
     return {
         **always,
         "runtime": programs.check_runtime,
+        "runc": pod_start.check_runc,
+        **({} if starting else {"runtime-files": pod_start.check_files, "pod-start": pod_start.check_last_trial}),
         "programs": programs.check_tools,
         "cni": programs.check_cni,
         "modules": kernel.check_modules,
@@ -88,4 +91,4 @@ def require_checks_pass(config: Config, say: Callable[[str], None]) -> None:
         elif result.status != "ok":
             say(f"warning: {result.message}\n  fix: {result.fix}")
     if errors:
-        raise Refusal("; ".join(each.message for each in errors), "; ".join(dict.fromkeys(each.fix for each in errors)))
+        raise Refusal("\n".join(each.message for each in errors), "\n".join(each.fix for each in errors))

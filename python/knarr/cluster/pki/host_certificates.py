@@ -69,6 +69,7 @@ def master_certificate_specs(config: Config) -> list[CertificateSpec]:
         "127.0.0.1",
         config.service_address(1),
         *config.tls_san,
+        *([config.api_address] if config.api_address else []),
         *([config.control_plane_endpoint.rpartition(":")[0]] if config.control_plane_endpoint else []),
     )
     host_specs = [

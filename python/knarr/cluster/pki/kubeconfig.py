@@ -24,12 +24,13 @@ def write_all(config: Config) -> None:
 
 
 def write_admin(config: Config) -> None:
-    """The administrator's kubeconfig on this host. With a single master it contains that master's address, otherwise
-    this host's forwarder."""
+    """The administrator's kubeconfig on this host. It contains the virtual address, else that of the only master,
+    else this host's forwarder."""
     several = len(known_addresses(config)) > 1
-    write_standalone_kubeconfig(
-        config, config.paths.admin_kubeconfig, forwarder_lines(config) if several else f"server: {config.server_url}"
-    )
+    server = forwarder_lines(config) if several else f"server: {config.server_url}"
+    if config.api_address:
+        server = f"server: https://{config.api_address}:{config.port}"
+    write_standalone_kubeconfig(config, config.paths.admin_kubeconfig, server)
 
 
 def forwarder_lines(config: Config) -> str:

@@ -10,12 +10,13 @@ On a master, each process leaves the serial that it has loaded in `run`, for the
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from knarr.cluster.config import Config, write_private
+from knarr.cluster.config import Config, saved_settings, write_private
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.pki.rotation_state import NAMESPACE, SECRET
@@ -58,7 +59,9 @@ def apply_rotation_document(config: Config, document: str) -> None:
             log.warning("ignoring the Secret", extra={"secret": f"{NAMESPACE}/{SECRET}", "error": str(error)})
         except keyring.MissedKeyError as error:
             raise MissedRotation(str(error), JOIN_AS_MASTER) from None
-        host_certificates.ensure(config)
+        # The API's address may have changed since this process started.
+        api_address = saved_settings(config.data_dir).get("api_address", config.api_address)
+        host_certificates.ensure(replace(config, api_address=api_address))
 
 
 def _has_lower_serial(document: str, other: str) -> bool:

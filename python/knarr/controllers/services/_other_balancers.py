@@ -70,9 +70,15 @@ def unless_replaced(balance: Reconcile, views: Views, key: str, now: datetime) -
 
     plan = balance(views, key, now)
     executed = plan.executed
-    if any(write.subresource == "status" for write in plan.writes):
+    if any(
+        write.subresource == "status" and (service.ingress or _gives_addresses(write.body)) for write in plan.writes
+    ):
         plan.executed = count_attempt
     return plan
+
+
+def _gives_addresses(patch: Object) -> bool:
+    return bool(patch["status"]["loadBalancer"]["ingress"])
 
 
 def _conflict_condition(now: datetime) -> Object:

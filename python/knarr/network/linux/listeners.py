@@ -1,11 +1,10 @@
 """The addresses of this host, and the ports that its programs listen on, in the current thread's network namespace.
 
-Source: proc_net_tcp, rtnetlink(7).
+Source: proc_net_tcp.
 """
 
 from __future__ import annotations
 
-import socket
 import struct
 from contextlib import suppress
 from ipaddress import IPv6Address, ip_address
@@ -13,15 +12,13 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
-from knarr.network.linux import netlink
+from knarr.network.linux.addresses import list_addresses
 
 TABLES = Path("/proc/thread-self/net")
 READ_BYTES = 256
 """Reads are small, because the kernel scans its connection table until it has filled the buffer."""
 LISTENING = {"tcp": "0A", "udp": "07"}
 """The socket state of listeners: TCP_LISTEN for TCP, and bound but unconnected for UDP."""
-GET_ADDRESSES, LOCAL_ADDRESS = 22, 2  # RTM_GETADDR, IFA_LOCAL
-ADDRESS_HEADER = struct.Struct("=B7x")
 
 
 class Socket(NamedTuple):
@@ -75,11 +72,5 @@ def _read_socket_table(protocol: str, table: str) -> str:
 
 
 def local_addresses() -> set[str]:
-    """The IPv4 addresses of all links. Raises OSError."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
-        return {
-            socket.inet_ntoa(value)
-            for _, body in netlink.exchange(kernel, GET_ADDRESSES, netlink.DUMP, ADDRESS_HEADER.pack(socket.AF_INET))
-            for kind, value in netlink.parse_attributes(body[ADDRESS_HEADER.size :])
-            if kind == LOCAL_ADDRESS
-        }
+    """The host's own IPv4 addresses, without the virtual ones. Raises OSError."""
+    return {each.address for each in list_addresses() if not each.is_virtual}

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from functools import cached_property
 
 from knarr.network.linux import netlink
+from knarr.network.linux.addresses import is_refresh
 from knarr.network.pod_routes import rtnetlink
 
 QUEUE_BYTES = 64 << 10
@@ -26,7 +27,8 @@ class LinkMonitor:
 
     def check_if_changed(self, check: Callable[[], None], desired: object = None) -> None:
         """Call `check`, unless it has succeeded for the same `desired`, and the kernel has announced nothing since."""
-        if netlink.read_notifications(self._announcements) != [] or self._checked != (desired,):
+        announced = netlink.read_notifications(self._announcements)
+        if announced is None or not all(is_refresh(*each) for each in announced) or self._checked != (desired,):
             self._checked = None
             check()
             self._checked = (desired,)

@@ -114,6 +114,8 @@ class PortOwners:
                 return CLUSTER
             # The listener on a health check port is the proxy itself.
             return "" if port == service.health_port else self._public_ports.get((protocol, port), "")
+        if address == service.virtual:
+            return ""
         anywhere = Socket("", protocol, port)
         if rank == ASSIGNED and not service.balanced and address not in self._node_addresses:
             # Ignore wildcard listeners such as sshd: kube-vip and the like add the Service's own address to a link.

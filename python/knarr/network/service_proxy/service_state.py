@@ -6,7 +6,7 @@ import logging
 import sys
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 from typing import Protocol
 
@@ -118,6 +118,8 @@ class ServiceState:
 
     def put_service(self, item: Object, warn: Warn) -> None:
         service = parse_service(item, warn)
+        if service.virtual and service.virtual not in self._pool:  # Another controller may have replaced the address.
+            service = replace(service, virtual="")
         if self.services.get(key := service.key) == service:
             return
         self._replace_service(key, service)
@@ -247,7 +249,7 @@ class ServiceState:
         self._set_health_check(key, service.health_port if is_checked else 0, backends, warn)
         if any(each in self.answered_here and not self.dns_replacement(each) for each in service.cluster_addresses):
             return Elements()
-        if self.node in service.candidates and service.virtual in self._pool:
+        if self.node in service.candidates and service.virtual:
             self.candidacies[key] = service.virtual, service.candidates
         if self._lost_nodes:
             backends = backends.avoiding(self._lost_nodes)

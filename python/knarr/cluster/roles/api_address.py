@@ -1,0 +1,80 @@
+"""Lets this master's server hold the API's virtual address. A cluster without one loads none of the code for that."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from typing import TYPE_CHECKING
+
+from knarr.apiserver import ApiServer
+from knarr.cluster.api import masters
+from knarr.cluster.config import Config, load
+from knarr.cluster.pki.prepare import ensure_certificates, lock_directory
+from knarr.cluster.refusal import Refusal
+
+if TYPE_CHECKING:
+    from knarr.network.virtual.announcer import Announcer
+
+log = logging.getLogger(__name__)
+
+START_SECONDS_MAX = 10.0
+
+
+class ApiAddress:
+    """Follows the setting `api-address` while the server runs."""
+
+    def __init__(self, config: Config, server: ApiServer) -> None:
+        self._config, self._server = config, server
+        self._announcer: Announcer | None = None
+        self._listening: set[str] = set()
+        self._held = threading.Event()
+
+    def start(self) -> None:
+        """Become a candidate. The only master waits for the address, because its kubeconfig names it."""
+        config = self._config
+        if not config.api_address:
+            return
+        from knarr.client import Connection
+        from knarr.network.virtual.announcer import Announcer
+        from knarr.network.virtual.leases import MasterLeases
+
+        def open_leases() -> MasterLeases:
+            ca, certificate, key = (config.paths.pki / name for name in ("ca.crt", "admin.crt", "admin.key"))
+            trusted, files = ca.read_bytes(), (str(certificate), str(key))
+            own = Connection((config.server_url,), trusted, files=files, ca_file=(str(ca), trusted))
+            return MasterLeases(config.node_name, own)
+
+        self._announcer = Announcer(config.node_name, (config.api_address,), open_leases, on_added=self._listen)
+        self._announcer.start()
+        if masters.known_addresses(config) == [masters.own_address(config)]:
+            self._held.wait(START_SECONDS_MAX)
+
+    def follow(self) -> None:
+        """Apply a changed setting, first to the certificate and the kubeconfigs."""
+        if self._server.settings.get("api_address", "") == self._config.api_address:
+            return
+        try:
+            with lock_directory(self._config.paths.data_dir):
+                config = load(self._config.data_dir)
+                ensure_certificates(config)
+            self._server.gateway.reload_certificates()
+        except (OSError, ValueError, Refusal) as error:
+            log.warning("could not issue a certificate for the API's address", extra={"error": str(error)})
+            return
+        self.stop()
+        self._config = config
+        self.start()
+
+    def stop(self) -> None:
+        """Hand the address over. The server must still run."""
+        if self._announcer is not None:
+            self._announcer.stop()
+            self._announcer = None
+
+    def _listen(self) -> None:
+        """A socket can be bound only while the host has the address, but stays bound when it is gone."""
+        address, pki = self._config.api_address, self._config.paths.pki
+        if address not in self._listening:
+            self._server.gateway.serve(address, self._config.port, pki / "apiserver.crt", pki / "apiserver.key")
+            self._listening.add(address)
+        self._held.set()

@@ -1,0 +1,99 @@
+"""Validates `api-address` and `load-balancer-pool`."""
+
+from __future__ import annotations
+
+import os
+import select
+import time
+from collections.abc import Callable, Collection
+from contextlib import closing
+from ipaddress import IPv4Address, ip_network
+
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.declarations import Config
+from knarr.network.linux.addresses import list_addresses
+from knarr.network.virtual import arp
+from knarr.network.virtual.pool import parse_pool
+
+API, POOL = "--api-address", "--load-balancer-pool"
+FREE_HINT = "use free addresses of the hosts' subnet, outside the range of DHCP"
+PROBES, PROBE_SECONDS = 3, 0.15
+
+
+def addresses_by_flag(config: Config) -> dict[str, tuple[str, ...]]:
+    """The addresses of each setting that is in use. Raises Refusal."""
+    try:
+        api = (str(IPv4Address(config.api_address)),) if config.api_address else ()
+    except ValueError:
+        raise Refusal(f"{API} {config.api_address!r} is not an IPv4 address", "use one such as 192.168.1.200") from None
+    try:
+        pool = parse_pool(config.load_balancer_pool)
+    except ValueError as error:
+        raise Refusal(f"{POOL} {error}", "use a range such as 192.168.1.201-192.168.1.220") from None
+    return {flag: found for flag, found in ((API, api), (POOL, pool)) if found}
+
+
+def check(config: Config) -> None:
+    """Raises Refusal for values that are wrong on any host."""
+    ranges = {"--cluster-cidr": ip_network(config.cluster_cidr), "--service-cidr": ip_network(config.service_cidr)}
+    for flag, addresses in addresses_by_flag(config).items():
+        if flag == POOL and config.api_address in addresses:
+            raise Refusal(f"{POOL} contains {API} {config.api_address}", "leave that address out of the pool")
+        for each in map(IPv4Address, addresses):
+            if each.is_loopback or each.is_multicast or each.is_unspecified or each.is_reserved or each.is_link_local:
+                raise Refusal(f"{flag} {each} is a reserved address", FREE_HINT)
+            for other, network in ranges.items():
+                if each in network:
+                    raise Refusal(f"{flag} {each} is in {other} {network}", FREE_HINT)
+
+
+def check_host(config: Config, flags: Collection[str] = (API, POOL)) -> None:
+    """Raises Refusal if this host cannot work with these settings."""
+    own = {config.node_ip, *(each.address for each in list_addresses() if not each.is_virtual)}
+    for flag, addresses in addresses_by_flag(config).items():
+        if flag in flags and (taken := own.intersection(addresses)):
+            raise Refusal(f"{flag} {min(taken)} is this host's own address", FREE_HINT)
+    if API not in flags or not config.api_address or not config.master:
+        return
+    if os.geteuid() != 0:
+        raise Refusal(f"{API} needs root", "run it with sudo")
+    host, _, port = config.join.rpartition(":")
+    if host == config.api_address and port != str(config.port):
+        raise Refusal(f"--port {config.port} differs from that of the other masters at {host}", "leave it out")
+
+
+def check_changes(config: Config, before: Config | None, warn: Callable[[str], None] | None) -> None:
+    """Raises Refusal if new addresses are outside this host's subnets, or in use. With `warn`, being in use is only a
+    warning: another master may have got the same setting first."""
+    is_changed = not before or (config.load_balancer_pool, config.disable) != (
+        before.load_balancer_pool,
+        before.disable,
+    )
+    if is_changed and config.load_balancer_pool and (off := {"load-balancer", "service-proxy"} & set(config.disable)):
+        raise Refusal(f"{POOL} needs the part {min(off)}, which --disable names", f"use {POOL} none, or keep that part")
+    earlier = {each for addresses in addresses_by_flag(before).values() for each in addresses} if before else set()
+    for flag, addresses in addresses_by_flag(config).items():
+        if not (new := set(addresses) - earlier):
+            continue
+        check_host(config, (flag,))
+        link = arp.find_link(addresses)
+        if link is None and not (flag == POOL and config.control_plane_only):
+            span = "-".join(dict.fromkeys((addresses[0], addresses[-1])))
+            raise Refusal(f"{flag} {span} is not within the subnet of a connected Ethernet link", FREE_HINT)
+        if link is not None and os.geteuid() == 0 and (user := _find_user(link, new)):
+            message = f"{flag} {user.sender} is in use by the host with the hardware address {user.hardware.hex(':')}"
+            if warn is None:
+                raise Refusal(message, FREE_HINT)
+            warn(f"warning: {message}")
+
+
+def _find_user(link: arp.Link, addresses: set[str]) -> arp.Packet | None:
+    with closing(arp.ArpSocket(link)) as port:
+        for _ in range(PROBES):
+            for address in addresses:
+                port.send(arp.NO_ADDRESS, address)
+            end = time.monotonic() + PROBE_SECONDS
+            while (left := end - time.monotonic()) > 0 and select.select([port], [], [], left)[0]:
+                if answer := next((each for each in port.receive() if each.sender in addresses), None):
+                    return answer
+    return None

@@ -1,0 +1,94 @@
+"""The virtual addresses and their holders, for `knarr status`."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any
+
+from knarr.client.resources import LEASES, SERVICES
+from knarr.cluster.api import admin_client
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.network.linux.addresses import virtual_addresses
+from knarr.network.virtual.election import OVERLAP_SECONDS, RENEW_SECONDS
+from knarr.network.virtual.pool import NO_ENDPOINTS, find_condition, parse_assignment
+from knarr.network.virtual.record import API_LABEL, API_NAMESPACE, API_PREFIX, NODE_NAMESPACE, Record, parse_record
+
+API = "the API"
+Entry = dict[str, Any]
+
+
+def status(config: Config, is_ready: bool) -> list[Entry]:
+    """All addresses in use. A node, or a master without the API, knows only those that it holds."""
+    if not config.has_virtual_addresses:
+        return []
+    if not (config.master and is_ready):
+        held = ((each, API if each == config.api_address else "a Service") for each in sorted(virtual_addresses()))
+        return [_entry(address, user, []) | {"holder": config.node_name} for address, user in held]
+    entries = []
+    if config.api_address:
+        leases = _read(config, f"{LEASES.path(API_NAMESPACE)}?labelSelector={API_LABEL}").get("items", [])
+        names = [each["metadata"]["name"].removeprefix(API_PREFIX) for each in leases]
+        entries.append(_entry(config.api_address, API, names))
+    if config.load_balancer_pool and "load-balancer" not in config.disable:
+        for service in _read(config, f"{SERVICES.path()}?fieldSelector=spec.type%3DLoadBalancer").get("items", []):
+            address, nodes = parse_assignment(service)
+            if condition := find_condition(service.get("status", {}).get("conditions")):
+                entry = _entry(address, "Service {namespace}/{name}".format_map(service["metadata"]), list(nodes))
+                # What a tenant can cause is no fault of the cluster.
+                is_idle = not address or condition["message"] == NO_ENDPOINTS
+                entries.append(entry | ({"waiting": condition["message"]} if is_idle else {}))
+    _find_holders(config, entries)
+    return entries
+
+
+def _entry(address: str, user: str, candidates: list[str]) -> Entry:
+    return {"address": address, "for": user, "holder": "", "candidates": candidates}
+
+
+def _read(config: Config, path: str) -> dict[str, Any]:
+    return dict(json.loads(admin_client.get(config, path) or b"{}"))
+
+
+def _lease_path(entry: Entry, name: str) -> str:
+    return LEASES.path(API_NAMESPACE, API_PREFIX + name) if entry["for"] == API else LEASES.path(NODE_NAMESPACE, name)
+
+
+def _find_holders(config: Config, entries: list[Entry]) -> None:
+    """Only a Lease that changes counts, because that of a dead host still has its claims."""
+    first: dict[str, Record] = {}
+    for attempt in range(int(OVERLAP_SECONDS / RENEW_SECONDS)):
+        unknown = [each for each in entries if not each["holder"] and "conflict" not in each]
+        if not (paths := {_lease_path(each, name) for each in unknown for name in each["candidates"]}):
+            return
+        time.sleep(RENEW_SECONDS if attempt else 0)
+        records = {path: parse_record(_read(config, path)) or Record() for path in paths}
+        first = records | first
+        for entry in unknown:
+            for name in entry["candidates"]:
+                record = records[path := _lease_path(entry, name)]
+                if record.nonce != first[path].nonce:
+                    if record.holds(entry["address"]):
+                        entry["holder"] = name
+                    if rival := record.conflicts.get(entry["address"]):
+                        entry["conflict"] = rival
+
+
+def lines(entries: list[Entry]) -> list[str]:
+    def state(entry: Entry) -> str:
+        return f"held by {entry['holder']}" if entry["holder"] else entry.get("waiting", "no holder")
+
+    return [f"address     {each['address'] or 'none'} for {each['for']} ({state(each)})" for each in entries]
+
+
+def problem(entries: list[Entry]) -> Refusal | None:
+    for each in entries:
+        what, flag = "{address}, the address of {for}".format_map(each), "--load-balancer-pool"
+        flag, hosts, log = ("--api-address", "master", "server") if each["for"] == API else (flag, "node", "agent")
+        if "conflict" in each:
+            message = f"the host with the hardware address {each['conflict']} uses {what}"
+            return Refusal(message, f"give that host another address, or change {flag}")
+        if not each["holder"] and "waiting" not in each:
+            return Refusal(f"no host holds {what}", f"a {hosts} in its subnet must be working; see its {log}.log")
+    return None

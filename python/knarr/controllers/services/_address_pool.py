@@ -1,0 +1,137 @@
+"""Gives LoadBalancer Services addresses from the pool, and chooses the nodes that may hold each.
+
+The statuses of the Services are the only record of the allocation, because their owners cannot write those.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Collection, Mapping
+from datetime import datetime
+from functools import lru_cache
+from ipaddress import IPv4Address, IPv4Network
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.controllers.runtime.declare import ObjectRow
+from knarr.kits.text.timestamps import format_time
+from knarr.network.virtual.pool import CANDIDATES_PREFIX, CONDITION, NO_ENDPOINTS, SUBNET_ANNOTATION, find_condition
+
+CANDIDATES_MAX: Final = 3
+_CONTROL_PLANE: Final = "node-role.kubernetes.io/control-plane"
+_POOL_ONLY, _PREDATES_POOL = "PoolAddress", "PoolAndNodeAddresses"
+_RESERVED_SECONDS: Final = 120.0
+"""An address is reserved until its status shows, or for this long if the write has failed."""
+
+
+class PoolService(ObjectRow):
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    address: Annotated[str | None, "spec.loadBalancerIP"]
+    ingress: Annotated[list[dict[str, Any]] | None, "status.loadBalancer.ingress"]
+    conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
+    node_addresses: Annotated[str | None, "metadata.annotations['knarr.dev/node-addresses']"]
+
+    @property
+    def virtual(self) -> str:
+        """Its address from the pool, or ""."""
+        is_assigned = find_condition(self.conditions).get("status") == "True"
+        return str(self.ingress[0].get("ip", "")) if is_assigned and self.ingress else ""
+
+    @property
+    def predates_pool(self) -> bool:
+        condition = find_condition(self.conditions)
+        return condition["reason"] == _PREDATES_POOL if condition else bool(self.ingress)
+
+    def uses_nodes(self, pool: Collection[str]) -> bool:
+        """Whether it gets the nodes' addresses. An older Service keeps them, because its clients know no other."""
+        return not pool or {"true": True, "false": False}.get(self.node_addresses or "", self.predates_pool)
+
+
+class PoolNode(ObjectRow):
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    labels: Annotated[dict[str, str] | None, "metadata.labels"]
+    addresses: Annotated[list[dict[str, str]] | None, "status.addresses"]
+    subnet: Annotated[str | None, f"metadata.annotations['{SUBNET_ANNOTATION}']"]
+
+
+class Allocation(NamedTuple):
+    address: str = ""
+    problem: str = ""
+
+
+Reservations = dict[str, tuple[str, datetime]]
+"""The uid and the time of each address whose status is being written."""
+
+
+def allocate(
+    service: PoolService,
+    pool: tuple[str, ...],
+    services: Collection[PoolService],
+    nodes: Collection[PoolNode],
+    reserved: Reservations,
+    now: datetime,
+) -> Allocation:
+    """The address of a Service. It keeps its present one until it can have the one that it asks for."""
+    shown = {each.uid: each.virtual for each in services}
+    for address, (uid, since) in list(reserved.items()):
+        if shown.get(uid, address) == address or (now - since).total_seconds() > _RESERVED_SECONDS:
+            del reserved[address]
+    others = [each for each in services if each.uid != service.uid]
+    present = service.virtual if service.virtual in pool else ""
+    if any(shown[each.uid] == present and _age(each) < _age(service) for each in others):
+        present = ""
+    if present and service.address in (None, "", present):
+        return Allocation(present)
+    taken = {entry.get("ip") for each in others for entry in each.ingress or ()}
+    taken.update(address for address, (uid, _) in reserved.items() if uid != service.uid)
+    taken.update(each.get("address") for node in nodes for each in node.addresses or ())
+    if service.address and service.address not in pool:
+        return Allocation(present, f"{service.address} is not in the pool of addresses")
+    if service.address and service.address in taken:
+        return Allocation(present, f"{service.address} is in use")
+    taken.update(each.address for each in others if not shown[each.uid])
+    if not (chosen := service.address or next((each for each in pool if each not in taken), "")):
+        return Allocation("", f"all {len(pool)} addresses of the pool are in use")
+    for address in [address for address, (uid, _) in reserved.items() if uid == service.uid]:
+        del reserved[address]
+    reserved[chosen] = service.uid, now
+    return Allocation(chosen)
+
+
+def _age(row: PoolService | PoolNode) -> tuple[str, str, str]:
+    return row.created or "", row.namespace, row.name
+
+
+@lru_cache(maxsize=64)
+def is_in_subnet(address: str, subnet: str | None) -> bool:
+    try:
+        return IPv4Address(address) in IPv4Network(subnet)
+    except ValueError:
+        return False
+
+
+def choose_candidates(nodes: Collection[PoolNode]) -> list[str]:
+    """The oldest nodes, so that Services share them and new nodes change nothing. Masters are left out if two other
+    nodes remain: an address outlives the API only while all its candidates are up."""
+    workers = [each for each in nodes if _CONTROL_PLANE not in (each.labels or {})]
+    return [each.name for each in heapq.nsmallest(CANDIDATES_MAX, workers if len(workers) > 1 else nodes, key=_age)]
+
+
+def new_condition(service: PoolService, allocation: Allocation, candidates: list[str], now: datetime) -> Object:
+    before, status = find_condition(service.conditions), str(bool(allocation.address))
+    is_served = allocation.address and candidates
+    return {
+        "type": CONDITION,
+        "status": status,
+        "reason": _PREDATES_POOL if service.predates_pool else _POOL_ONLY,
+        "message": CANDIDATES_PREFIX + ", ".join(candidates) if is_served else allocation.problem or NO_ENDPOINTS,
+        "lastTransitionTime": before["lastTransitionTime"] if before.get("status") == status else format_time(now),
+    }
+
+
+def conditions_patch(service: PoolService, condition: Mapping[str, Any]) -> Object:
+    """The part of a status patch that sets the pool's condition, or removes it if `condition` is empty."""
+    if condition == find_condition(service.conditions):
+        return {}
+    others = [each for each in service.conditions or () if each.get("type") != CONDITION]
+    return {"conditions": [*others, *([condition] if condition else [])] or None}

@@ -1,0 +1,1 @@
+"""Virtual addresses, which move between hosts (docs/virtual-addresses.md). Start reading at `election.py`."""

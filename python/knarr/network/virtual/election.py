@@ -1,0 +1,224 @@
+"""Decides which virtual addresses this host answers for. It is pure: the caller passes the time, Leases and ARP.
+
+Each candidate renews one Lease for all its addresses, and then reads those of the other candidates.
+
+            no live host claims it, and            the claim is stored, and a candidate
+            this is the first live candidate       just held it, or nobody answers probes
+    STANDBY ------------------------------> CLAIMED -----------------------------------> HELD
+       ^                                                                                 |  |
+       |<------ a higher term; or no renewal, and a rival answers or a standby does not -'  |
+       '<------ LEAVING: answers until its successor does <------- no longer a candidate ---'
+
+A Lease has expired when this host has seen no change in it for a while, so clocks need not agree.
+
+An outage of the API must not take down a site. So a holder that cannot renew may keep an address while all standbys
+answer ARP: it would hear any of them take over.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from knarr.network.virtual.record import Record
+
+RENEW_SECONDS: Final = 0.5
+EXPIRY_SECONDS: Final = 2.9
+OBSERVED_SECONDS: Final = 1.5
+"""The API must have worked for this part of the expiry, or all Leases would expire when the masters elect a leader."""
+OVERDUE_SECONDS: Final = 1.5
+"""After this time without a renewal, a holder looks out for a successor."""
+HOLD_SECONDS: Final = 4.0
+"""How long a holder answers without a renewal. That outlasts an election of the masters."""
+LIFETIME_SECONDS: Final = 3
+"""After this time, the kernel removes the address of a process that is frozen or dead."""
+LEAVE_SECONDS: Final = 2.0
+PROBE_SECONDS: Final = 0.9
+OVERLAP_SECONDS: Final = 5.0
+"""How long the previous holder may still answer. A new one keeps announcing for that time."""
+ANNOUNCE_SECONDS: Final = 10.0
+LOST_SECONDS: Final = 30.0
+"""How long a lost host is remembered after it ceases to be a candidate. By then its endpoints are not ready."""
+
+
+@dataclass
+class _Peer:
+    record: Record
+    changed_after: float
+    observed_seconds: float = 0.0
+    is_live: bool = True
+
+
+@dataclass
+class _Claim:
+    term: int
+    silent_since: float = math.inf  # since when probes have had no answer; infinite until the claim is stored
+    held_since: float | None = None
+    announce_at: float = 0.0
+    rival: str = ""
+    rival_at: float = -math.inf
+
+
+@dataclass
+class Actions:
+    """What to do on the link now."""
+
+    lifetimes: dict[str, int] = field(default_factory=dict)  # all addresses to have, with their seconds
+    announce: list[str] = field(default_factory=list)
+    demand: list[str] = field(default_factory=list)  # probe these, and tell a former holder to let go
+    probe: list[str] = field(default_factory=list)
+    ping: set[str] = field(default_factory=set)  # the standbys' own addresses
+
+
+class Election:
+    """One host's part in the election. outlives_api: whether its addresses are of use while the API is down."""
+
+    def __init__(self, name: str, outlives_api: bool) -> None:
+        self._name, self._outlives_api = name, outlives_api
+        self._candidates: Mapping[str, Sequence[str]] = {}
+        self._peers: dict[str, _Peer] = {}
+        self._claims: dict[str, _Claim] = {}
+        self._leaving_until: dict[str, float] = {}
+        self._peer_held_at: dict[str, float] = {}
+        self._heard_at: dict[str, float] = {}
+        self._lost_at: dict[str, float] = {}
+        self._renewed_at = -math.inf
+
+    @property
+    def lost(self) -> frozenset[str]:
+        """The other candidates that have stopped, or whose Lease has expired."""
+        return frozenset(self._lost_at)
+
+    def set_candidates(self, candidates: Mapping[str, Sequence[str]], now: float) -> None:
+        """Set the addresses that this host can hold, each with all its candidates in the order of preference."""
+        self._candidates = candidates
+        self._peer_held_at = {each: at for each, at in self._peer_held_at.items() if each in candidates}
+        for address in self._claims.keys() - candidates.keys():
+            if self._claims.pop(address).held_since is not None:
+                self._leaving_until[address] = now + LEAVE_SECONDS
+
+    def adopt(self, addresses: Iterable[str], now: float) -> None:
+        """Keep the addresses of this host's previous process until they have a holder."""
+        self._leaving_until |= dict.fromkeys(addresses, now + LEAVE_SECONDS)
+
+    def record(self, nonce: str, host: str, stopped: bool = False) -> Record:
+        """The content of the next renewal."""
+        claims = self._claims.items()
+        return Record(
+            nonce,
+            host,
+            frozenset(self._candidates.keys() - self._claims.keys()),
+            {address: claim.term for address, claim in claims},
+            frozenset(address for address, claim in claims if claim.held_since is None),
+            {address: claim.rival for address, claim in claims if claim.rival},
+            stopped,
+        )
+
+    def on_renewed(self, stored: Record, peers: Mapping[str, Record], now: float) -> None:
+        """Process a successful renewal, and the other candidates' records that were read after it."""
+        self._observe(peers, now)
+        self._renewed_at = now
+        for address in self._candidates:
+            self._elect(address, stored, now)
+
+    def _observe(self, records: Mapping[str, Record], now: float) -> None:
+        known, self._peers = self._peers, {}
+        for name, record in records.items():
+            peer = known.get(name)
+            if peer is None or peer.record.nonce != record.nonce:
+                peer = _Peer(record, now if peer is None else self._renewed_at)
+            else:
+                peer.observed_seconds += min(now - self._renewed_at, RENEW_SECONDS)
+            has_expired = now - peer.changed_after >= EXPIRY_SECONDS and peer.observed_seconds >= OBSERVED_SECONDS
+            peer.is_live = not has_expired and not record.stopped
+            self._peers[name] = peer
+            self._lost_at[name] = -math.inf if peer.is_live else now
+        self._lost_at = {name: at for name, at in self._lost_at.items() if now - at < LOST_SECONDS}
+        self._heard_at = {record.host: now for record in records.values()}
+
+    def _elect(self, address: str, stored: Record, now: float) -> None:
+        names = self._candidates[address]
+        peers = {name: self._peers[name] for name in names if name in self._peers}
+        live = {name: peer.record for name, peer in peers.items() if peer.is_live}
+        rivals = [(record.claims[address], name) for name, record in live.items() if address in record.claims]
+        if any(record.holds(address) for record in live.values()):
+            self._peer_held_at[address] = now
+        claim = self._claims.get(address)
+        if claim is None:
+            able = (name for name in names if name == self._name or (name in live and address in live[name].standby))
+            if not rivals and next(able, None) == self._name:
+                terms = (peer.record.claims.get(address, 0) for peer in peers.values())
+                self._claims[address] = _Claim(max(terms, default=0) + 1)
+        elif rivals and max(rivals) > (claim.term, self._name):
+            del self._claims[address]
+        elif claim.held_since is None and stored.claims.get(address) == claim.term:
+            claim.silent_since = min(claim.silent_since, now)
+            was_held = now - self._peer_held_at.get(address, -math.inf) < OVERLAP_SECONDS
+            if was_held or address in self._leaving_until or now - claim.silent_since >= PROBE_SECONDS:
+                self._leaving_until.pop(address, None)
+                claim.held_since, claim.rival = now, ""
+
+    def on_answer(self, address: str, hardware: str, now: float) -> None:
+        """Process an ARP packet that another host sent from this address."""
+        if address in self._heard_at:
+            self._heard_at[address] = now
+        self.on_demand(address, now)
+        if (claim := self._claims.get(address)) is None:
+            return
+        claim.silent_since = max(claim.silent_since, now)
+        if claim.held_since is None or now - claim.held_since > OVERLAP_SECONDS:
+            if not claim.rival:
+                claim.announce_at = now
+            claim.rival, claim.rival_at = hardware, now
+
+    def on_demand(self, address: str, now: float) -> None:
+        """Let another host have the address, unless this one has a current Lease for it."""
+        self._leaving_until.pop(address, None)
+        if now - self._renewed_at > OVERDUE_SECONDS:
+            self._claims.pop(address, None)
+
+    def answers_for(self, address: str) -> bool:
+        claim = self._claims.get(address)
+        return address in self._leaving_until or (claim is not None and claim.held_since is not None)
+
+    def is_wanted(self, address: str, now: float) -> bool:
+        """Whether another host may be about to take this address."""
+        return now - self._renewed_at > OVERDUE_SECONDS or bool(self._standbys(address, self._peers))
+
+    def _standbys(self, address: str, names: Iterable[str]) -> list[str]:
+        records = (peer.record for name in names if (peer := self._peers.get(name)) and peer.is_live)
+        return [each.host for each in records if each.host and (address in each.standby or address in each.claims)]
+
+    def step(self, now: float) -> Actions:
+        """Return what is due. Call it after each change, and at least every `RENEW_SECONDS`."""
+        self._leaving_until = {address: end for address, end in self._leaving_until.items() if now < end}
+        actions = Actions(dict.fromkeys(self._leaving_until, LIFETIME_SECONDS))
+        is_overdue = now - self._renewed_at > OVERDUE_SECONDS
+        for address, claim in list(self._claims.items()):
+            if claim.held_since is None:
+                if is_overdue:
+                    claim.silent_since = math.inf
+                elif claim.silent_since <= now:
+                    actions.demand.append(address)
+                continue
+            confirmed_at = self._renewed_at
+            if is_overdue and self._outlives_api:
+                standbys = self._standbys(address, self._candidates[address])
+                confirmed_at = min((self._heard_at[host] for host in standbys), default=now)
+                actions.ping.update(standbys)
+            if (seconds := confirmed_at + HOLD_SECONDS - now) <= 0:
+                del self._claims[address]
+                continue
+            actions.lifetimes[address] = min(math.ceil(seconds), LIFETIME_SECONDS)
+            if now - claim.rival_at > ANNOUNCE_SECONDS + OVERLAP_SECONDS:
+                claim.rival = ""
+            if is_overdue:
+                actions.probe.append(address)
+            elif now >= claim.announce_at:
+                actions.announce.append(address)
+                if now - claim.held_since > OVERLAP_SECONDS:
+                    actions.probe.append(address)
+                    claim.announce_at = now + ANNOUNCE_SECONDS
+        return actions

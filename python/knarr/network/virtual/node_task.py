@@ -1,0 +1,87 @@
+"""A node's part in the pool: it reports that it is in the subnet, and runs an `Announcer` while it is a candidate."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from knarr.client import ApiError, HttpClient, load_kubeconfig
+from knarr.client.resources import NODES
+from knarr.kits.tasks import report_failure, report_healthy
+from knarr.network.reconcile import CHECK_SECONDS
+from knarr.network.service_proxy.proxy import Proxy
+from knarr.network.virtual.announcer import Announcer, Candidates
+from knarr.network.virtual.arp import find_link
+from knarr.network.virtual.leases import USER_AGENT, NodeLeases
+from knarr.network.virtual.pool import SUBNET_ANNOTATION, VirtualConfig
+
+
+class PoolMember:
+    """own_node: returns this node's Node object."""
+
+    def __init__(
+        self, name: str, config: VirtualConfig, proxy: Proxy, own_node: Callable[[], Mapping[str, Any]]
+    ) -> None:
+        self._name, self._config, self._proxy, self._own_node = name, config, proxy, own_node
+        self._candidates: Candidates = {}
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._report_subnet())
+            while True:
+                if await self._wait_for_candidacy():
+                    await self._announce()
+
+    async def _wait_for_candidacy(self) -> bool:
+        """Wait for the proxy's next round, so that an address is never held without its rules."""
+        await self._proxy.applied.wait()
+        self._candidates = dict(self._proxy.state.candidacies.values())
+        return bool(self._candidates)
+
+    async def _announce(self) -> None:
+        loop = asyncio.get_running_loop()
+        announcer = Announcer(
+            self._name,
+            self._config.pool,
+            self._open_leases,
+            lambda: self._candidates,
+            on_lost=lambda names: loop.call_soon_threadsafe(self._set_lost, names),
+        )
+        announcer.start()
+        is_exiting = True
+        try:
+            while await self._wait_for_candidacy() or announcer.has_addresses:
+                if problem := announcer.problem:
+                    report_failure(problem)
+                else:
+                    report_healthy()
+            is_exiting = False
+        finally:
+            await asyncio.shield(asyncio.to_thread(announcer.stop, is_exiting))
+            self._set_lost(frozenset())
+            report_healthy()
+
+    def _open_leases(self) -> NodeLeases:
+        config = self._config
+        node, proxy = load_kubeconfig(config.node_kubeconfig), load_kubeconfig(config.proxy_kubeconfig)
+        return NodeLeases(self._name, node, proxy, config.masters)
+
+    def _set_lost(self, names: frozenset[str]) -> None:
+        self._proxy.state.set_lost_nodes(names)
+        self._proxy.changed.set()
+
+    async def _report_subnet(self) -> None:
+        while True:
+            link = find_link(self._config.pool)
+            subnet = str(link.subnet) if link else None
+            if subnet != (self._own_node().get("metadata", {}).get("annotations") or {}).get(SUBNET_ANNOTATION):
+                patch = {"metadata": {"annotations": {SUBNET_ANNOTATION: subnet}}}
+                try:
+                    async with HttpClient(load_kubeconfig(self._config.node_kubeconfig), user_agent=USER_AGENT) as http:
+                        await http.patch(NODES, self._name, patch)
+                    report_healthy()
+                except ApiError as error:
+                    report_failure(f"could not report the subnet of the pool: {error}")
+            await asyncio.sleep(CHECK_SECONDS)

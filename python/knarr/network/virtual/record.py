@@ -1,0 +1,51 @@
+"""What a host says about its virtual addresses, in an annotation of its own Lease."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from ipaddress import IPv4Address
+from typing import Any, Final
+
+ANNOTATION: Final = "knarr.dev/virtual-addresses"
+NODE_NAMESPACE: Final = "kube-node-lease"
+API_NAMESPACE: Final = "kube-system"
+API_LABEL: Final = "knarr.dev/api-address"
+API_PREFIX: Final = "knarr-api-address-"
+
+
+@dataclass(frozen=True)
+class Record:
+    """The content of one renewal."""
+
+    nonce: str = ""  # differs in each renewal
+    host: str = ""  # the host's own address in the subnet; "" if it has none
+    standby: frozenset[str] = frozenset()  # the addresses that it could take
+    claims: Mapping[str, int] = field(default_factory=dict)  # the term of each claimed address
+    pending: frozenset[str] = frozenset()  # the claimed addresses that it does not answer for yet
+    conflicts: Mapping[str, str] = field(default_factory=dict)  # the hardware address of another user, by address
+    stopped: bool = False
+
+    def holds(self, address: str) -> bool:
+        return address in self.claims and address not in self.pending
+
+    def encode(self) -> str:
+        return json.dumps(vars(self), default=sorted, separators=(",", ":"))
+
+
+def parse_record(lease: Mapping[str, Any]) -> Record | None:
+    """The record in a Lease; None if it is missing or malformed."""
+    try:
+        fields = json.loads(lease["metadata"]["annotations"][ANNOTATION])
+        return Record(
+            str(fields["nonce"]),
+            str(IPv4Address(fields["host"])) if fields["host"] else "",
+            frozenset(fields["standby"]),
+            {address: int(term) for address, term in fields["claims"].items()},
+            frozenset(fields["pending"]),
+            dict(fields["conflicts"]),
+            bool(fields["stopped"]),
+        )
+    except (KeyError, TypeError, ValueError, AttributeError, OverflowError, RecursionError):
+        return None

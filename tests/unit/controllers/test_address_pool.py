@@ -1,0 +1,106 @@
+"""Goal: each LoadBalancer Service gets one address of the pool and keeps it, and few nodes may hold that. Method: the
+controller over plain dicts."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
+from knarr.cluster.config import resolve_config
+from knarr.cluster.refusal import Refusal
+from knarr.controllers.services.service_lb import CONTROLLER
+from knarr.network.virtual.pool import SUBNET_ANNOTATION, parse_assignment
+
+from tests.unit.controllers.support import World
+from tests.unit.controllers.test_service_lb import addresses, node, service
+
+POOL = "10.0.0.201-10.0.0.202"
+
+
+def world(*pool: str, nodes: str = "a") -> World:
+    made = World(CONTROLLER, settings={"load_balancer_pool": pool})
+    for number, name in enumerate(nodes, 1):
+        each = node(name, f"10.0.0.{number}")
+        each["metadata"]["annotations"][SUBNET_ANNOTATION] = "10.0.0.0/24"
+        made.put(NODES, each)
+    return made
+
+
+def add(made: World, name: str, **spec: Any) -> list[str]:
+    made.put(SERVICES, made.objects.get((SERVICES, "d", name), service(name)) | {"spec": service(name, **spec)["spec"]})
+    made.settle()
+    return addresses(made, name)
+
+
+def restarted(made: World, *pool: str) -> World:
+    after = world(*pool)
+    for (resource, _, _), each in made.objects.items():
+        after.put(resource, each)
+    after.settle()
+    return after
+
+
+def test_services_on_one_port_get_different_addresses_until_the_pool_is_empty() -> None:
+    made = world(POOL)
+    assert [add(made, name, port=22) for name in "xyz"] == [["10.0.0.201"], ["10.0.0.202"], []]
+    assert "all 2 addresses of the pool are in use" in made.events[-1][1]
+    assert add(made, "x", type="ClusterIP") == [] and not made.objects[SERVICES, "d", "x"]["status"].get("conditions")
+    made = restarted(made, POOL)
+    assert [addresses(made, name) for name in "yz"] == [["10.0.0.202"], ["10.0.0.201"]]
+
+
+def test_an_address_is_not_given_again_while_its_status_is_being_written() -> None:
+    made = world(POOL)
+    for name in "xy":
+        made.put(SERVICES, service(name))
+    plans: list[Any] = [CONTROLLER.reconcile(made.views["service-lb"], f"d/{name}", made.now) for name in "xy"]
+    assert [parse_assignment(plan.writes[0].body)[0] for plan in plans] == ["10.0.0.201", "10.0.0.202"]
+
+
+@pytest.mark.parametrize("wanted", ["10.0.0.202", "10.0.0.1", "10.0.0.200", "nonsense"])
+def test_a_service_cannot_take_an_address_that_is_not_free_in_the_pool(wanted: str) -> None:
+    made = world(POOL, "10.0.0.1")
+    assert add(made, "older") == ["10.0.0.201"]
+    assert add(made, "owner", loadBalancerIP="10.0.0.202") == ["10.0.0.202"]
+    assert add(made, "new", loadBalancerIP=wanted) == []
+    assert add(made, "older", loadBalancerIP=wanted) == ["10.0.0.201"] and wanted in made.events[-1][1]
+
+
+def test_an_existing_service_keeps_the_nodes_addresses_through_changes_of_the_pool() -> None:
+    made = world()
+    assert add(made, "web") == ["10.0.0.1"]
+    for pool, virtual in (([POOL], [201]), (["10.0.0.192/28"], [201]), (["10.0.0.9"], [9]), ([], [])):
+        made = restarted(made, *pool)
+        assert addresses(made, "web") == [f"10.0.0.{number}" for number in (*virtual, 1)]
+    assert not made.objects[SERVICES, "d", "web"]["status"].get("conditions")
+
+
+def test_three_nodes_of_the_subnet_are_candidates_and_with_the_policy_local_only_those_with_a_pod() -> None:
+    made = world(POOL, nodes="bcdef")
+    made.put(NODES, node("a", "10.1.0.1"))
+    metadata = {"name": "s", "namespace": "d", "labels": {"kubernetes.io/service-name": "local"}}
+    made.put(ENDPOINT_SLICES, {"metadata": metadata, "endpoints": [{"nodeName": "a"}, {"nodeName": "f"}]})
+    add(made, "web")
+    add(made, "local", externalTrafficPolicy="Local")
+    found = [parse_assignment(made.objects[SERVICES, "d", name])[1] for name in ("web", "local")]
+    assert found == [("b", "c", "d"), ("f",)]
+
+
+@pytest.mark.parametrize(
+    ("api", "pool", "message"),
+    [
+        ("10.0.0.200/24", POOL, "not an IPv4 address"),
+        ("10.0.0.201", POOL, "contains --api-address"),
+        ("10.96.0.7", POOL, "is in --service-cidr"),
+        ("", "10.244.0.0/28", "is in --cluster-cidr"),
+        ("", "10.0.0.9-10.0.0.1", "ends before"),
+        ("", "10.0.0.1-9", "not an IPv4 address"),
+        ("", "0.0.0.0/0", "more than 512"),
+        ("", "224.0.0.1", "reserved"),
+    ],
+)
+def test_wrong_settings_are_refused(tmp_path: Path, api: str, pool: str, message: str) -> None:
+    with pytest.raises(Refusal, match=message):
+        resolve_config(str(tmp_path), {"node_ip": "10.0.0.1", "api_address": api, "load_balancer_pool": (pool,)})
