@@ -1,11 +1,12 @@
 #!/bin/sh
 # Runs one of the tests that take too long for tests/run.sh. It first installs and builds what the test needs.
 # usage: sh tests/manual.sh NAME [ARGUMENT ...]      docs/testing.md says what each does, and which need root
-#   backups, csi, dashboard, encryption, keys, login, odd, runtimes, vm      the arguments are pytest's
+#   addons, backups, csi, dashboard, encryption, ingress, keys, login, odd, runtimes, vm      the arguments are pytest's
 #   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
 #   helm, metrics_server, monitoring                                         no arguments
-#   controllers [SCENARIO ...], manifests [COUNT | --record]
-#   authorization, clients, conformance, drill, fuzz, histories, kubelet, packages, record, scheduler, services, upgrade
+#   devices, user_namespaces                                                 no arguments
+#   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
+#   authorization, clients, conformance, drill, fuzz, histories, kubelet, packages, record, scheduler, services, suites, upgrade
 #                                                                            NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
@@ -27,6 +28,16 @@ use_containers() {
     node_packages
     use_cluster
 }
+use_containerd_2() {
+    use_containers
+    if ! containerd --version | grep -Eq ' v?2\.'; then
+        . tests/manual/runtimes/fetch.sh
+        [ -d "$runtimes" ] || fetch_runtimes
+        PATH=$runtimes/usr/bin:$PATH
+    fi
+    runc=$(program_path runc)
+    PATH=$(dirname "$runc"):$PATH
+}
 run_module() {
     use_cluster
     python -m "$@"
@@ -39,6 +50,12 @@ test_helm() { run_module tests.manual.helm.run; }
 test_histories() { run_module tests.peers.oracle.histories "$@"; }
 test_manifests() { run_module tests.peers.differential.manifests "$@"; }
 test_scheduler() { run_module tests.peers.oracle.scheduler "$@"; }
+
+test_addons() {
+    use_containers
+    get_programs cloud-controller metallb-controller metallb-speaker
+    offline $PYTEST "$@"
+}
 
 test_backups() {
     use_containers
@@ -61,6 +78,15 @@ test_dashboard() {
     $PYTEST "$@"
 }
 
+test_devices() {
+    use_containerd_2
+    KUBELET=${KUBELET:-$(program_path kubelet)}
+    DEVICE_PLUGIN=$(program_path sample-device-plugin)
+    POD_RESOURCES=$(program_path pod-resources)
+    export KUBELET DEVICE_PLUGIN POD_RESOURCES
+    python -m tests.peers.devices.run
+}
+
 test_drill() {
     use_containers
     python -m tests.chaos.drill "$@"
@@ -70,6 +96,23 @@ test_encryption() {
     use_cluster
     use_etcd
     $PYTEST "$@"
+}
+
+use_traefik() {
+    use_containers
+    python -c 'from tests.support import ingress; ingress.traefik_image(); ingress.module_proxy()'
+}
+
+test_gateway() {
+    use_traefik
+    get_programs gateway.test echo-basic
+    offline python -m tests.manual.gateway.run "$@"
+}
+
+test_ingress() {
+    use_traefik
+    install_packages pebble=pebble openssl=openssl curl=curl
+    offline $PYTEST -x "$@"
 }
 
 test_keys() {
@@ -122,6 +165,20 @@ test_odd() {
 test_services() {
     use_containers
     python -m tests.peers.services.run "$@"
+}
+
+test_suites() {
+    use_containers
+    python -m tests.peers.suites.run "$@"
+}
+
+test_user_namespaces() {
+    use_containerd_2
+    DEVICE_PLUGIN=$(program_path sample-device-plugin)
+    export DEVICE_PLUGIN
+    # The plugin creates its devices in /tmp.
+    unshare --mount --net sh tests/manual/csi/isolate.sh shared unshare --mount --propagation private \
+        sh -c 'mount -t tmpfs tmpfs /tmp && mount --make-rshared / && exec "$@"' sh $PYTEST -x "$@"
 }
 
 test_why() {

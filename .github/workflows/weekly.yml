@@ -20,6 +20,7 @@ jobs:
         test:
           - conformance
           - upgrade
+          - devices
           - drill
           - authorization
           - backups
@@ -36,10 +37,14 @@ jobs:
           - login
           - manifests
           - metrics_server
+          - addons
+          - gateway
+          - ingress
           - monitoring
           - odd
           - scheduler
           - services
+          - user_namespaces
           - vm
           - why knarr
           - why kubernetes

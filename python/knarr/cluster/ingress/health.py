@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Client, Object, Resource
-from knarr.client.resources import CONFIG_MAPS, DAEMON_SETS, PODS, SERVICES
-from knarr.cluster.ingress.settings import FAILURES, NAME, NAMESPACE, SETTINGS, IngressSettings
+from knarr.client.resources import CONFIG_MAPS, DAEMON_SETS, INGRESS_CLASSES, PODS, SERVICES
+from knarr.cluster.ingress.settings import FAILURES, GATEWAY_CLASSES, NAME, NAMESPACE, SETTINGS, IngressSettings
 
 DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
 GATEWAY_ADDRESSES_MAX: Final = 16  # The CRD's limit for a Gateway's status.
@@ -38,8 +38,11 @@ async def inspect(client: Client, settings: IngressSettings) -> dict[str, Any]:
     """The addresses, the count of ready pods, warnings, and a problem with its hint. Raises ApiError."""
     daemon_set, service = await find(client, DAEMON_SETS, NAME), await find(client, SERVICES, NAME)
     addresses, problem, hint = addresses_of(service), "", ""
-    if daemon_set is None or service is None:
-        problem, hint = "Traefik's DaemonSet or Service is missing", "run `knarr ingress enable` again"
+    classes = (INGRESS_CLASSES, GATEWAY_CLASSES) if settings.gateway_api else (INGRESS_CLASSES,)
+    parts = {DAEMON_SETS: daemon_set, SERVICES: service} | {each: await find(client, each, NAME) for each in classes}
+    missing = [resource.kind for resource, found in parts.items() if found is None]
+    if daemon_set is None or missing:
+        problem, hint = f"the {missing[0]} {NAME} is missing", "run `knarr ingress enable` again"
     elif problem := rollout_problem(daemon_set):
         problem += await _waiting_reason(client)
         hint = f"see `knarr why -n {NAMESPACE} daemonset/{NAME}`"

@@ -73,7 +73,7 @@ async def _enable(
     settings = replace(stored, enabled=True, **changes)
     if not settings.acme_email and (changes.get("acme_server") or changes.get("acme_ca")):
         raise Refusal("--acme-server and --acme-ca have no effect without --acme-email", "add --acme-email")
-    if changes.get("address") and "load-balancer" not in config.disabled:
+    if changes.get("address") and "load-balancer" not in config.disable:
         _check_address(config, settings.address)
     scope = await neighbours.choose_scope(client, config, settings, say)
     crds = gateway_crds.crds_to_install(await served_resources(client), crd_source) if settings.gateway_api else []

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from typing import Final
 
+from knarr.client.errors import NotFound
 from knarr.client.protocol import Client, Object, Resource
-from knarr.client.resources import INGRESS_CLASSES, INGRESSES, NODES, SERVICES
+from knarr.client.resources import DAEMON_SETS, INGRESS_CLASSES, INGRESSES, NODES, SERVICES
 from knarr.cluster.config import Config
 from knarr.cluster.ingress.health import addresses_of, find, is_default_class
-from knarr.cluster.ingress.objects import NODE_ADDRESSES, Scope
+from knarr.cluster.ingress.objects import NODE_ADDRESSES, OWN_GATEWAY_CLASSES, Scope
 from knarr.cluster.ingress.settings import GATEWAY_CLASSES, NAME, IngressSettings, class_of, is_own
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
@@ -24,14 +26,34 @@ async def choose_scope(client: Client, config: Config, settings: IngressSettings
             raise Refusal(f"the {resource.kind} {NAME} belongs to another installation", "use that one, or remove it")
     service = await find(client, SERVICES, NAME)
     has_ports = service and addresses_of(service) and NODE_ADDRESSES in service["metadata"].get("annotations", {})
-    conflict = "" if has_ports or "load-balancer" in config.disabled else await _port_conflict(client)
+    conflict = "" if has_ports or "load-balancer" in config.disable else await _port_conflict(client)
     if conflict and not config.load_balancer_pool:
         raise Refusal(conflict, "free the port, or set load-balancer-pool, so that Traefik gets an address of its own")
     if conflict:
         say(f"{conflict}, so Traefik serves only on its virtual address")
     if rival := await _other_controller(client):
         say(f"{rival}, so Traefik serves only Ingresses with `ingressClassName: {NAME}`")
-    return Scope(is_default_class=not rival, uses_node_addresses=not conflict)
+    if twin := await _other_traefik(client) if settings.gateway_api else "":
+        say(f"{twin} may be another Traefik's, so this one serves only Gateways with `gatewayClassName: {NAME}`")
+    return Scope(is_default_class=not rival, uses_node_addresses=not conflict, serves_all_gateway_classes=not twin)
+
+
+async def _other_traefik(client: Client) -> str:
+    """A class of another installation of Traefik, or "". GatewayClasses that this one already serves do not count."""
+    daemon_set = await find(client, DAEMON_SETS, NAME) if await find(client, GATEWAY_CLASSES, NAME) else None
+    arguments = daemon_set["spec"]["template"]["spec"]["containers"][0].get("args") if daemon_set else None
+    serves_all = arguments and OWN_GATEWAY_CLASSES not in arguments
+    for resource in (INGRESS_CLASSES,) if serves_all else (INGRESS_CLASSES, GATEWAY_CLASSES):
+        with suppress(NotFound):
+            for each in (await client.list(resource))["items"]:
+                if _names_traefik(each) and not is_own(each):
+                    return f"the {resource.kind} {each['metadata']['name']}"
+    return ""
+
+
+def _names_traefik(route_class: Object) -> bool:
+    spec = route_class["spec"]
+    return str(spec.get("controller") or spec.get("controllerName")).startswith("traefik.io/")
 
 
 async def _other_controller(client: Client) -> str:
@@ -40,8 +62,7 @@ async def _other_controller(client: Client) -> str:
     own = next(filter(is_own, classes), None)
     is_default = own is not None and is_default_class(own)
     for each in classes:
-        is_traefik = each["spec"].get("controller", "").startswith("traefik.io/")
-        if not is_own(each) and (not is_default or is_default_class(each) or is_traefik):
+        if not is_own(each) and (not is_default or is_default_class(each) or _names_traefik(each)):
             return f"the IngressClass {each['metadata']['name']} exists"
     if not is_default:
         async for ingress in list_all(client, INGRESSES):

@@ -14,6 +14,7 @@ from knarr.kits.package_files import package_file
 from knarr.kits.system.paths import short_id
 
 NODE_ADDRESSES: Final = "knarr.dev/node-addresses"
+OWN_GATEWAY_CLASSES: Final = f"--providers.kubernetesgateway.labelselector={MANAGED_BY}={MANAGER}"
 _PRIORITY_MAX: Final = 2**63 - 1001  # the highest that Traefik allows a router
 
 
@@ -23,6 +24,7 @@ class Scope:
 
     is_default_class: bool = True
     uses_node_addresses: bool = True
+    serves_all_gateway_classes: bool = True  # that name Traefik as their controller
 
 
 def base_objects() -> list[Object]:
@@ -64,11 +66,11 @@ def _provider_arguments(settings: IngressSettings, scope: Scope) -> list[str]:
         options.append(f"kubernetesingress.ingressclass={NAME}")
     if settings.gateway_api:
         options += [
-            f"kubernetesgateway.labelselector={MANAGED_BY}={MANAGER}",
             f"kubernetesgateway.statusaddress.service.namespace={NAMESPACE}",
             f"kubernetesgateway.statusaddress.service.name={NAME}",
         ]
-    return [f"--providers.{each}" for each in options]
+    is_restricted = settings.gateway_api and not scope.serves_all_gateway_classes
+    return [f"--providers.{each}" for each in options] + [OWN_GATEWAY_CLASSES] * is_restricted
 
 
 def _challenge_route(thumbprint: str) -> Object:

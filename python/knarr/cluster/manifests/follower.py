@@ -45,7 +45,7 @@ class _File:
 class DirectoryFollower:
     def __init__(self, client: HttpClient, root: Path, master: str, state_file: Path) -> None:
         self._client, self._root, self._master, self._state_file = client, root, master, state_file
-        self._first_stamps: dict[str, str] | None = None
+        self._known_stamps: dict[str, str] = {}  # also of files that are gone
         self._last_stamps: dict[str, str] = {}
         self._files: dict[str, _File] = {}
         self._backoff = Backoff(POLL_SECONDS, RETRY_SECONDS_MAX)
@@ -70,14 +70,15 @@ class DirectoryFollower:
         self._save()
 
     def _note_changes(self, stamps: dict[str, str]) -> bool:
-        if self._first_stamps is None:
-            self._first_stamps = stamps
+        if not self._known_stamps:  # A directory that is mounted or filled late has not been edited.
+            self._known_stamps = dict(stamps)
         before = self._files
         self._files = {name: file for name, file in before.items() if stamps.get(name) == file.stamp}
         has_changed = len(self._files) != len(before)
         for name, stamp in stamps.items():
             if name not in self._files and self._last_stamps.get(name) == stamp:
-                self._files[name] = _File(stamp, is_edited=self._first_stamps.get(name) != stamp)
+                self._files[name] = _File(stamp, is_edited=self._known_stamps.get(name) != stamp)
+                self._known_stamps[name] = stamp
                 has_changed = True
         self._last_stamps = stamps
         return has_changed

@@ -17,6 +17,12 @@ from knarr.kits.objects import Object
 _SERVER_FIELDS: Final = ("uid", "resourceVersion", "managedFields", "creationTimestamp", "generation")
 _FIELD_IN_MESSAGE: Final = re.compile(r'unknown field "([^"]+)"|\s\.(\S+): |struct field \w*\.(\S+)')
 _STEP: Final = re.compile(r"\[([^\]]*)\]|([^.\[]+)")
+_QUANTITY_MAPS: Final = ("limits", "requests", "hard", "capacity", "default", "defaultRequest", "min", "max")
+_UNNAMED_FIELDS: Final = (
+    ("quantit", _QUANTITY_MAPS, r"[-+]?[\d.]+([numkMGTPE]|[KMGTPE]i|[eE][-+]?\d+)?"),
+    ("base64", ("data", "binaryData"), r"(([A-Za-z0-9+/=]\n?){4})*"),
+)
+"""Common errors that name no field: words of the message, the mappings to search, and the form of a right value."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -52,9 +58,23 @@ class Manifest:
         """The server's error, at the first field that it names."""
         fields = [cause["field"] for cause in error.causes() if cause.get("field") not in (None, "", "patch")]
         fields += ["".join(groups) for groups in _FIELD_IN_MESSAGE.findall(error.message)]
+        for words, parents, form in _UNNAMED_FIELDS:
+            if words in error.message:
+                fields += _malformed_fields(self.body, parents, form)
         if error.code == 404:
             fields.append("metadata.namespace")
         return self.error(error.message, fields[0] if fields else "")
+
+
+def _malformed_fields(value: Any, parents: tuple[str, ...], form: str, field: str = "") -> Iterator[str]:
+    if isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from _malformed_fields(item, parents, form, f"{field}[{index}]")
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            if isinstance(item, str) and field.rpartition(".")[2] in parents and not re.fullmatch(form, item):
+                yield f"{field}.{key}"
+            yield from _malformed_fields(item, parents, form, f"{field}.{key}")
 
 
 def _steps_to(field: str, value: Any) -> Iterator[str | int]:

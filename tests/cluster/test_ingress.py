@@ -1,0 +1,193 @@
+"""`knarr ingress` takes nothing from other controllers, checks what it downloads, keeps ACME certificates current, and
+deletes nothing of the user's.
+
+Method: one hollow master, so Traefik does not run, and pebble accepts challenges unchecked. The tests build on each
+other. tests/manual/ingress has the real proxy.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from click.testing import CliRunner
+from cryptography import x509
+from knarr.cli.verbs.ingress import command
+from knarr.cluster.config import load
+from knarr.cluster.ingress import certificates, gateway_crds
+from knarr.cluster.ingress.objects import OWN_GATEWAY_CLASSES
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.status import ingress_status
+
+from tests.support.clusters import KNARR, Cluster, cluster, eventually, run
+from tests.support.ingress import Pebble, module_proxy, pebble
+
+ADDRESS = "127.0.46.2"
+CLASSES = "/apis/networking.k8s.io/v1/ingressclasses"
+CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+INGRESSES = "/apis/networking.k8s.io/v1/namespaces/default/ingresses"
+SECRETS, SERVICES = "/api/v1/namespaces/default/secrets", "/api/v1/namespaces/default/services"
+DAEMON_SET = "/apis/apps/v1/namespaces/knarr-ingress/daemonsets/traefik"
+
+
+@pytest.fixture(scope="module")
+def master(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with (
+        patch.dict(os.environ, GOPROXY=module_proxy(), no_proxy=ADDRESS),
+        cluster(tmp_path_factory.mktemp("ingress"), ADDRESS) as made,
+    ):
+        yield made
+
+
+@pytest.fixture(scope="module")
+def acme(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
+    with pebble(tmp_path_factory.mktemp("pebble"), ADDRESS) as made:
+        yield made
+
+
+def ingress(master: Cluster, *arguments: str) -> str:
+    done = CliRunner().invoke(command, [*arguments, f"--data-dir={master.data_dir}"], catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    return done.output
+
+
+def create(master: Cluster, path: str, name: str, **content: Any) -> None:
+    code, body = master.http("POST", path, {"metadata": {"name": name}} | content)
+    assert code == 201, body
+
+
+def request_certificate(master: Cluster, name: str, host: str, chosen: str = "traefik") -> None:
+    metadata = {"name": name, "annotations": {"kubernetes.io/tls-acme": "true"}}
+    tls = [{"hosts": [host], "secretName": name}]
+    create(master, INGRESSES, name, metadata=metadata, spec={"ingressClassName": chosen, "tls": tls, "rules": [{}]})
+
+
+def certificate_in(master: Cluster, name: str) -> x509.Certificate:
+    code, secret = master.http("GET", f"{SECRETS}/{name}")
+    assert code == 200, warnings(master)
+    return x509.load_pem_x509_certificate(base64.b64decode(secret["data"]["tls.crt"]))
+
+
+def warnings(master: Cluster) -> list[str]:
+    return sorted(ingress_status.status(load(str(master.data_dir)))["warnings"])
+
+
+def container(master: Cluster) -> Any:
+    return master.http("GET", DAEMON_SET)[1]["spec"]["template"]["spec"]["containers"][0]
+
+
+def assert_refused(master: Cluster, words: str, *flags: str) -> None:
+    with pytest.raises(Refusal, match=words):
+        ingress(master, "enable", *flags)
+    assert master.http("GET", "/api/v1/namespaces/knarr-ingress")[0] == 404 and not master.http("GET", CRDS)[1]["items"]
+
+
+def test_wrong_options_change_nothing(master: Cluster, acme: Pebble, tmp_path: Path) -> None:
+    assert_refused(master, "not valid", "--node-selector=edge")
+    assert_refused(master, "not in the pool", "--address=192.0.2.1")
+    assert_refused(master, "no effect without --acme-email", *acme.flags[1:])
+    assert_refused(master, "CERTIFICATE_VERIFY_FAILED", *acme.flags[:2])
+    assert_refused(master, "has no CRD for BackendTLSPolicy v1", f"--gateway-crds={tmp_path}")
+
+
+def test_crds_with_another_checksum_are_refused(master: Cluster, tmp_path: Path) -> None:
+    module, version = gateway_crds.MODULE, gateway_crds.VERSION
+    with patch.dict(os.environ, GOPROXY=tmp_path.as_uri()):
+        assert_refused(master, "cannot download the Gateway CRDs")
+        (tmp_path / module / "@v").mkdir(parents=True)
+        with zipfile.ZipFile(tmp_path / module / "@v" / f"{version}.zip", "w") as archive:
+            archive.writestr(f"{module}@{version}/config/crd/standard/{gateway_crds.GROUP}_gateways.yaml", "{}")
+        assert_refused(master, "have the checksum")
+
+
+def test_another_controller_keeps_its_ports_and_classes(master: Cluster) -> None:
+    create(master, SERVICES, "nginx", spec={"type": "LoadBalancer", "ports": [{"port": 443}]})
+    eventually(lambda: master.http("GET", f"{SERVICES}/nginx")[1]["status"]["loadBalancer"])
+    assert_refused(master, "port 443 is taken by Service default/nginx")
+    master.http("DELETE", f"{SERVICES}/nginx")
+
+    create(master, CLASSES, "traefik", spec={"controller": "traefik.io/ingress-controller"})
+    assert_refused(master, "belongs to another installation")
+    assert ingress(master, "disable") == "ingress is not enabled\n"
+    assert master.http("DELETE", f"{CLASSES}/traefik")[0] == 200
+
+    create(master, CLASSES, "nginx", spec={"controller": "k8s.io/ingress-nginx"})
+    assert "serves only Ingresses with" in ingress(master, "enable", "--no-gateway-api", "--image=mirror/traefik:3")
+    assert "annotations" not in master.http("GET", f"{CLASSES}/traefik")[1]["metadata"]
+    assert "--providers.kubernetesingress.ingressclass=traefik" in container(master)["args"]
+    master.http("DELETE", f"{CLASSES}/nginx")
+
+
+def test_options_stay_and_only_a_file_replaces_crds(master: Cluster, acme: Pebble, tmp_path: Path) -> None:
+    output = ingress(master, "enable", "--gateway-api", *acme.flags)
+    assert "installed 8 CRDs" in output and f"ports 80 and 443 at {ADDRESS}" in output
+    assert container(master)["image"] == "mirror/traefik:3"
+    assert "installed" not in ingress(master, "enable")
+    (file := tmp_path / "crd.yaml").write_text(master.ok("get", f"crd/gatewayclasses.{gateway_crds.GROUP}", "-oyaml"))
+    assert "installed 1 " in ingress(master, "enable", f"--gateway-crds={file}")
+
+
+def test_a_failing_certificate_is_reported_and_holds_up_no_other(master: Cluster) -> None:
+    create(master, SECRETS, "mine", data={"password": "eA=="})
+    request_certificate(master, "foreign", "foreign.test", chosen="nginx")
+    for name, host in {"blocked": "blocked.test", "mine": "a.test", "wild": "*.a.test", "shop": "shop.test"}.items():
+        request_certificate(master, name, host)
+    eventually(lambda: certificate_in(master, "shop") and len(warnings(master)) == 3, step=1)
+    blocked, mine, wild = warnings(master)
+    assert "forbidden by policy" in blocked and "will not overwrite" in mine and "DNS challenge" in wild
+    assert master.http("GET", f"{SECRETS}/mine")[1]["data"] == {"password": "eA=="}
+    assert master.http("GET", f"{SECRETS}/foreign")[0] == 404
+    assert "CertificateFailed" in master.ok("events", "--for=ingress/blocked")
+    for name in ("blocked", "mine", "wild"):
+        master.http("DELETE", f"{INGRESSES}/{name}")
+    eventually(lambda: not warnings(master), step=1)
+
+
+def test_a_certificate_is_replaced_only_when_it_must_be(master: Cluster, acme: Pebble) -> None:
+    secret, server = master.http("GET", f"{SECRETS}/shop")[1], acme.flags[1].partition("=")[2]
+    end = certificate_in(master, "shop").not_valid_after_utc.timestamp()
+    assert round((end - certificates.renewal_time(secret, ["shop.test"], server)) / 86400) == 30
+    assert certificates.renewal_time(secret, ["shop.test", "new.test"], server) == 0
+    assert certificates.renewal_time(secret | {"data": {"tls.crt": "eA==", "tls.key": "eA=="}}, [], server) == 0
+    master.http("DELETE", f"{SECRETS}/shop")
+    eventually(lambda: certificate_in(master, "shop"), step=1)
+
+
+def test_crds_routes_and_certificates_outlast_disable(master: Cluster) -> None:
+    before = certificate_in(master, "shop")
+    ingress(master, "disable")
+    assert master.http("GET", DAEMON_SET)[0] == 404 and not master.http("GET", CLASSES)[1]["items"]
+    assert len(master.http("GET", CRDS)[1]["items"]) == 8 and master.http("GET", f"{INGRESSES}/shop")[0] == 200
+    assert ingress_status.status(load(str(master.data_dir))) == {}
+    ingress(master, "enable")
+    request_certificate(master, "third", "third.test")
+    eventually(lambda: certificate_in(master, "third"), step=1)
+    assert certificate_in(master, "shop") == before
+    master.http("DELETE", f"{INGRESSES}/third")
+
+
+def test_a_certificate_is_renewed_as_it_ages(master: Cluster, tmp_path: Path) -> None:
+    seen = {certificate_in(master, "shop")}
+    with pebble(tmp_path, ADDRESS, lifetime_seconds=12) as other:
+        ingress(master, "enable", *other.flags)
+        eventually(lambda: seen.add(certificate_in(master, "shop")) or len(seen) == 3, step=1)
+        ingress(master, "enable", "--acme-email=none", "--timeout=0")
+
+
+def test_another_traefik_keeps_its_gateway_classes(master: Cluster) -> None:
+    assert OWN_GATEWAY_CLASSES not in container(master)["args"]
+    create(master, CLASSES, "internal", spec={"controller": "traefik.io/ingress-controller"})
+    assert "serves only Gateways with" in ingress(master, "enable", "--timeout=0")
+    assert OWN_GATEWAY_CLASSES in container(master)["args"]
+
+
+def test_status_fails_while_traefik_cannot_run(master: Cluster) -> None:
+    with pytest.raises(Refusal, match="gave up"):
+        ingress(master, "enable", "--node-selector=edge=true", "--timeout=1")
+    eventually(lambda: "error: no node can run Traefik" in run(KNARR, "status", "--data-dir", master.data_dir).err)
