@@ -176,9 +176,9 @@ test_user_namespaces() {
     use_containerd_2
     DEVICE_PLUGIN=$(program_path sample-device-plugin)
     export DEVICE_PLUGIN
-    # The plugin creates its devices in /tmp.
-    unshare --mount --net sh tests/manual/csi/isolate.sh shared unshare --mount --propagation private \
-        sh -c 'mount -t tmpfs tmpfs /tmp && mount --make-rshared / && exec "$@"' sh $PYTEST -x "$@"
+    # The plugin creates its devices in /tmp. `knarr down` must not see a cluster of the host in the same directory.
+    unshare --mount --net --pid --fork --mount-proc sh -c 'mount -t tmpfs tmpfs /tmp && "$@"' sh \
+        sh tests/manual/csi/isolate.sh shared $PYTEST -x "$@"
 }
 
 test_why() {

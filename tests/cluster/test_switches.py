@@ -123,10 +123,12 @@ def test_parts_yield_to_replacements_clean_up_when_off_and_come_back(tmp_path: P
         assert "metrics.k8s.io" not in [each["name"] for each in send(host, "GET", "/apis")["groups"]]
         assert "the log store is off" in host.http("GET", "/knarr/v1/logs")[1]["message"]
 
-        host.restart("--disable", "none")
+        host.flags, server = ("--disable", "none"), host.pid("server")
+        assert host.up().code == 0
         eventually(lambda: addresses(host, "ours"))
+        assert host.pid("server") == server
         assert addresses(host, "theirs") == ["192.0.2.9"]
-        restored = send(host, "GET", f"{CLASSES}/local-path")
+        restored = eventually(lambda: send(host, "GET", f"{CLASSES}/local-path"))
         assert restored["mountOptions"] == ["noexec"] and not restored["metadata"].get("annotations")
         assert send(host, "GET", METRICS)["items"]
 

@@ -19,7 +19,7 @@ from knarr.cluster.child import run_in_child
 from knarr.cluster.config import Config, load, saved_settings, write_private
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, os_error_refusal
-from knarr.cluster.settings import store_settings
+from knarr.cluster.settings import store_settings, synced
 from knarr.cluster.supervision import failures, notify, systemd
 from knarr.cluster.supervision.processes import (
     ROLES,
@@ -60,6 +60,8 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
         elif config.master:
             say(f"serving on {config.server_url}")
             say(f"kubeconfig is {config.admin_kubeconfig}")
+            if not take_over:  # Under systemd, nobody reads it.
+                say_next_steps(config, say)
         else:
             say(f"node {config.node_name} is {'registered' if 'pod-network' in config.disable else 'Ready'}")
         notify.report_ready()
@@ -77,10 +79,16 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
         raise refusal from None
 
 
+def say_next_steps(config: Config, say: Say) -> None:
+    from knarr.cluster.welcome import next_steps  # A detached supervisor does not need it.
+
+    say("\n".join(next_steps(config)))
+
+
 def kill_supervisor(config: Config) -> None:
     """End a running supervisor, and leave its roles to the next one. Raises Refusal."""
     if (running := supervisor_of(config)) is not None:
-        require_unchanged_settings(config)
+        update_running_settings(config)
         running.signal(signal.SIGKILL)  # on SIGTERM it would also stop the servers
         running.wait(KILL_SECONDS_MAX)
 
@@ -90,7 +98,7 @@ def up_detached(config: Config, say: Say) -> None:
     Restarts nothing if it is already running with these settings."""
     unit = systemd.installed_unit(config.data_dir) if systemd.can_start_here() else None
     while (running := supervisor_of(config)) is not None:
-        require_unchanged_settings(config)
+        update_running_settings(config)
         try:
             await_supervisor(config, say, running)
         except SupervisorEnded:
@@ -184,14 +192,18 @@ def refuse_abandoning_pods(config: Config) -> None:
         )
 
 
-def require_unchanged_settings(config: Config) -> None:
-    """Raises Refusal if `config` differs from the settings of the running cluster."""
-    other = config.differing_flags(load(config.data_dir)) if saved_settings(config.data_dir) else []
-    if other:
+def update_running_settings(config: Config) -> None:
+    """Pass new synced settings to the running master. Raises Refusal if other settings differ, OSError."""
+    running = load(config.data_dir) if saved_settings(config.data_dir) else config
+    # A new value of the other synced settings needs the checks of a start.
+    if other := [flag for flag in config.differing_flags(running) if flag != "--disable"]:
         raise Refusal(
             f"the cluster in {config.data_dir} runs with another {', '.join(other)}",
             "run `knarr down` first; this keeps the data",
         )
+    if config.last_given != running.last_given:
+        synced.save_copy(config)
+        config.save()
 
 
 def supervise_detached(config: Config, writer: int) -> None:

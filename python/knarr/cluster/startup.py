@@ -10,7 +10,7 @@ import dataclasses
 import json
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -72,20 +72,25 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
         elif name in DEFAULTS:
             overridden.append(entry)
     source = {"config_file": file.path, "file_fields": tuple(used), "overridden": tuple(overridden)}
-    return RequestedSettings(directory, without_repeated({**used, **given, **source}, saved, say), origins)
+    is_same_file = file.path == last_path and os.path.isfile(file.path)
+    outdated = synced.changed_since(saved, file.path) - given.keys() if is_same_file else ()
+    return RequestedSettings(directory, without_repeated({**used, **given, **source}, saved, say, outdated), origins)
 
 
-def without_repeated(values: Mapping[str, Any], saved: Mapping[str, Any], say: Say) -> dict[str, Any]:
+def without_repeated(
+    values: Mapping[str, Any], saved: Mapping[str, Any], say: Say, outdated: Collection[str] = ()
+) -> dict[str, Any]:
     """Keep a synced setting only if it is new to this master. An old file or script must not undo a later change."""
     kept, last = dict(values), {each.partition("=")[0]: each for each in saved.get("last_given", ())}
     for name in (each for each in declarations.SYNCED if values.get(each) is not None):
         value = DEFAULTS[name] if values[name] in (OFF, (OFF,)) else values[name]
         current, entry = saved.get(name, DEFAULTS[name]), f"{name}={_comparable(value)}"
         is_node = saved.get("role") == "node"
-        if is_node or last.get(name) == entry:
+        if is_node or name in outdated or last.get(name) == entry:
             del kept[name]
             if _comparable(value) != _comparable(current):
-                why = "only a master can change it" if is_node else "it was changed later; start once with that value"
+                later = "that is the later change. To undo it, run `knarr up` with that value first"
+                why = "only a master can change it" if is_node else later
                 say(f"warning: {flag_of(name)} stays {describe_value(current)}, as in the cluster: {why}")
         elif value == ():
             kept[name] = (OFF,)  # An empty list in the file is a value, unlike an unused flag.

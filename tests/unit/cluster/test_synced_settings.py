@@ -43,6 +43,14 @@ def test_only_an_edit_replaces_the_clusters_value(tmp_path: Path, text: str, exp
     assert start(tmp_path, text).disable == start(tmp_path, text).disable == expected
 
 
+def test_an_edit_that_is_older_than_the_clusters_change_does_not_undo_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    change_elsewhere(start(tmp_path, ""))
+    monkeypatch.setattr(synced.time, "time", lambda: FUTURE_MS / 1000)
+    assert start(tmp_path, "disable: [metrics]").disable == ("dns",)
+
+
 def test_a_node_ignores_its_own_value_with_a_warning(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     change_elsewhere(start(tmp_path, "", role="node", join="127.0.0.1:1"))
     assert start(tmp_path, "disable: [metrics]").disable == ("dns",)

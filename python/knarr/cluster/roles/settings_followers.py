@@ -17,9 +17,8 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from knarr.client.resources import NODES
-from knarr.cluster.config import Config, write_private
+from knarr.cluster.config import Config
 from knarr.cluster.pki.rotation_state import NAMESPACE, SECRET, secret_value
-from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import synced
 from knarr.cluster.settings.declarations import HOST
 from knarr.cluster.settings.validation import check_setting
@@ -51,10 +50,9 @@ def with_changes(config: Config, changes: synced.Changes) -> Config:
 
 def _adopt(config: Config, stored: synced.Changes) -> Config:
     """Apply the store's changes, and keep them for a start without the API. Raises Refusal, OSError."""
-    saved = synced.read_copy(config.paths)
-    config = with_changes(config, synced.merge(saved, stored))
-    if (changes := synced.changes_in(config.shared())) != saved:
-        write_private(config.paths.synced_settings, synced.encode(changes).encode())
+    if changes := synced.merge(synced.read_copy(config.paths), stored):
+        config = with_changes(config, changes)
+        synced.save_copy(config)
     return config
 
 
@@ -82,13 +80,12 @@ class ServerSettingsFollower:
     def exchange(self, publish: bool) -> None:
         try:
             stored, before = self._read(), self._config
-            if publish and synced.merge(stored, synced.changes_in(before.shared())) != stored:
-                self._publish()
-            if stored:
-                self._config = _adopt(before, stored)
+            self._config = _adopt(before, stored)
             if self._config.shared() != before.shared():
                 log.info("the cluster's settings have changed", extra={"flags": self._config.differing_flags(before)})
                 self._on_change(self._config.shared())
+            if publish and synced.merge(stored, synced.changes_in(self._config.shared())) != stored:
+                self._publish()
             self._failure = ""
         except Exception as error:  # noqa: BLE001 - the thread must go on
             if str(error) != self._failure:

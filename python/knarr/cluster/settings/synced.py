@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import os
 import time
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from knarr.cluster.paths import Paths
+from knarr.cluster.paths import Paths, write_private
 from knarr.cluster.settings.declarations import DEFAULTS, SYNCED, Config
 from knarr.kits.system.paths import short_id
 
@@ -79,6 +80,19 @@ def read_copy(paths: Paths) -> Changes:
         return decode(paths.synced_settings.read_bytes())
     except OSError:
         return {}
+
+
+def save_copy(config: Config) -> None:
+    """Add the changes in `config` to this host's copy. Raises OSError."""
+    saved = read_copy(config.paths)
+    if (changes := merge(saved, changes_in(config.shared()))) != saved:
+        write_private(config.paths.synced_settings, encode(changes).encode())
+
+
+def changed_since(saved: Mapping[str, Any], path: str) -> set[str]:
+    """The fields that were changed after the last edit of a file."""
+    edited_ms, now_ms = (os.stat(path).st_ctime + 1) * 1000, time.time() * 1000  # File times may be rounded.
+    return {name for name, change in changes_in(saved).items() if edited_ms < change.time_ms <= now_ms}
 
 
 def current_shared(config: Config) -> dict[str, Any]:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
+from typing import Final
 from urllib.parse import urlencode
+
 from knarr.cluster.api.admin_client import get
+from knarr.cluster.config import Config
 from knarr.kits.objects import Object
 from knarr.network.balancer_status import CONFLICT_CONDITION, other_writer
-from typing import Final
-
-from knarr.cluster.config import Config
 
 ITEMS_MAX: Final = 500  # A status must stay cheap in a large cluster.
 NAMES_MAX: Final = 5
