@@ -116,3 +116,12 @@ async def test_images_are_pulled_and_loaded_without_overlayfs(tmp_path: Path, mo
             assert await runtime.image(pulled) is not None
             unpacked = (tmp_path / "agent/containerd/root").glob("io.containerd.snapshotter.v1.*/snapshots/*")
             assert {path.parents[1].suffix for path in unpacked} == {".native"}
+
+
+@pytest.mark.parametrize("runtime", ["cri", "docker"])
+async def test_a_registry_that_is_its_own_mirror_is_reached_by_plain_http(tmp_path: Path, runtime: str) -> None:
+    with serve_archive(images()) as (address, _):
+        (tmp_path / FILE).write_text(f"{address}: {{mirrors: ['http://{address}']}}\n")
+        async with TestNode(tmp_path, runtime) as node:
+            await node.agent.runtime.pull_image(f"{address}/busybox:1", None, SandboxSpec("p", "default", "uid", 0))
+            assert await node.agent.runtime.image(f"{address}/busybox:1") is not None

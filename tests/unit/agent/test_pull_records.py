@@ -86,7 +86,9 @@ async def test_other_images_are_for_all_pods(node: Node, how: str) -> None:
     if how == "loaded":
         node.loaded = {PRIVATE.id}
     elif how != "present before":
-        node.registries = Mock(login=lambda _: None if how == "anonymous" else {"username": "owner"})
+        node.registries = Mock(
+            mirror_logins=lambda _: [], login=lambda _: None if how == "anonymous" else {"username": "owner"}
+        )
         node.users.add(None)
         node.restart()
         assert await node.starts(policy="IfNotPresent")

@@ -32,8 +32,8 @@ def test_containerd_gets_a_file_for_each_registry(tmp_path: Path) -> None:
     assert own == {"server": "https://a.example:5000", "ca": str(ca), "host": itself}
     hub = tomllib.loads((hosts / "docker.io" / "hosts.toml").read_text())
     first, *others = hub["host"].items()
-    assert hub["server"] == "https://registry-1.docker.io" and first[0] == "https://a.example:5000"
-    assert first[1] == {"capabilities": ["pull", "resolve"], "ca": str(ca), "header": {"Authorization": "Basic dTpw"}}
+    assert "server" not in hub and first[0] == "https://a.example:5000"
+    assert first[1] == {"capabilities": ["pull", "resolve"], "ca": str(ca)}
     exact = {"capabilities": ["pull", "resolve"], "override_path": True}
     assert others == [("http://b.example/v2/cache", exact), ("http://b.example/cache/v2", exact)]
     assert (hosts / "docker.io" / "hosts.toml").stat().st_mode & 0o777 == 0o600
@@ -63,7 +63,7 @@ def test_a_mistake_is_named_and_changes_nothing(text: str, mistake: str, tmp_pat
     os.utime(path, ns=(1, 1))
     with pytest.raises(AgentError, match=mistake):
         known.load()
-    known.refresh()
+    assert "registries.yaml" in known.refresh()
     assert known.login("a") == {"username": "u", "password": ""}
 
 
@@ -90,3 +90,17 @@ def test_a_utf16_file_is_read(tmp_path: Path) -> None:
     known = Registries(path)
     known.load()
     assert [known.login(host) for host in "ab"] == [{"username": name, "password": ""} for name in "uv"]
+
+
+def test_docker_gets_a_renewed_ca_and_a_deleted_copy_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("knarr.agent.images.registries.DOCKER_CERTIFICATES", tmp_path / "certs.d")
+    path, ca, copy = tmp_path / "registries.yaml", tmp_path / "ca.crt", tmp_path / "certs.d/a/knarr.crt"
+    path.write_text(f"a: {{ca: {ca}}}")
+    known = Registries(path, docker=True)
+    for text in ("old", "renewed"):
+        ca.write_text(text)
+        assert not known.refresh() and copy.read_text() == text
+    copy.unlink()
+    assert not known.refresh() and copy.exists()
+    ca.unlink()
+    assert "there is no file" in known.refresh() and copy.exists()

@@ -1,5 +1,6 @@
 """Reads small files that may be missing, such as those in /proc and /sys."""
 
+import os
 from pathlib import Path
 
 
@@ -9,3 +10,12 @@ def read_or_empty(path: Path | str) -> str:
         return Path(path).read_text(errors="replace")
     except OSError:
         return ""
+
+
+def stamp(path: Path | str | None) -> str:
+    """A text that changes when the file is replaced, written or made executable; "" if it is missing."""
+    try:
+        found = os.stat(path or "")
+    except (OSError, ValueError):
+        return ""
+    return f"{found.st_ino}:{found.st_size}:{found.st_mtime_ns}:{found.st_mode}"

@@ -6,6 +6,7 @@ Source: Kubernetes, pkg/kubelet/images/image_manager.go.
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
@@ -19,6 +20,8 @@ from ..runtime import Image, Runtime, RuntimeCallError, SandboxSpec
 from .pull_records import PullRecords
 from .pull_secrets import SecretLogin, TooManyLogins, credentials, registry_of
 from .registries import Registries
+
+log = logging.getLogger(__name__)
 
 BACKOFF_FIRST, BACKOFF_LAST = 10.0, 300.0
 PULLS_MAX, NAMESPACE_PULLS_MAX = 64, 16
@@ -204,8 +207,13 @@ class ImagePuller:
     async def _pull_with_logins(
         self, reference: str, logins: Sequence[SecretLogin], sandbox: SandboxSpec
     ) -> tuple[str, SecretLogin | None]:
-        """Try the pod's logins, then the node's. Returns the image, and the pod's login if one has worked. Raises the
-        error of the last login."""
+        """Try the mirrors' logins, the pod's, and then the node's. Returns the image, and the pod's login if one has
+        worked. Raises the error of the last login."""
+        for login in self._registries.mirror_logins(registry_of(reference)) if self._registries is not None else ():
+            try:
+                return await self._runtime.pull_image(reference, login, sandbox), None
+            except RuntimeCallError as error:
+                log.info("not pulled with a mirror's login", extra={"image": reference, "error": error})
         own = None if self._registries is None else self._registries.login(registry_of(reference))
         for each in logins:
             try:

@@ -7,7 +7,7 @@
     docker.io:
       mirrors: [https://registry.example.com:5000]     asked first, in this order
 
-The file is read again before a pull when it has changed. containerd gets what it needs as files: one `hosts.toml` for
+The file is read again when it or a CA has changed. containerd gets what it needs as files: one `hosts.toml` for
 each registry (containerd's docs/hosts.md). For Docker, `DockerRuntime` asks the mirrors, and the CAs are written where
 Docker looks for them.
 """
@@ -20,7 +20,7 @@ import json
 import logging
 import os
 import re
-import shutil
+import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,9 +29,11 @@ from urllib.parse import urlsplit
 
 from knarr.files.own_files import FileError, LocatedFields, ValueBuilder, syntax_trees
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.text.image_references import server_url
 
 from ..config import AgentConfig
 from ..errors import AgentError
+from ..host.files import stamp
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +41,6 @@ FILE = "registries.yaml"
 DOCKER_CERTIFICATES = Path("/etc/docker/certs.d")
 DOCKER_FILE = "knarr.crt"
 """Docker trusts all files `*.crt` in the folder of a registry."""
-SERVERS = {"docker.io": "registry-1.docker.io"}
 FIELDS = {"ca": str, "username": str, "password": str, "mirrors": list}
 
 
@@ -91,6 +92,8 @@ def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str
         for field, value in fields.items():
             if problem := _field_error(field, value):
                 raise FileError(fields.lines[field], f"{name}: {problem}")
+        if "/" in name and "://" not in name:
+            warn(line, f"{name} matches no registry; write the host without a path")
         if "://" in name:
             warn(line, f"{name} matches no registry; write the host without a scheme")
         if fields.get("password") and not fields.get("username"):
@@ -121,10 +124,9 @@ def _scheme(url: str) -> str:
 def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
     """containerd's configuration of a registry. Without mirrors, it lists the registry itself, because containerd 1.6
     refuses a file without hosts."""
-    registry, server = known[name], f"https://{SERVERS.get(name, name)}"
-    lines = [f"server = {json.dumps(server)}"]
-    if registry.ca:
-        lines.append(f"ca = {json.dumps(registry.ca)}")
+    registry, server = known[name], server_url(name)
+    # Without `server`, containerd reaches the registry as it does without this file: localhost by plain HTTP.
+    lines = [f"server = {json.dumps(server)}", f"ca = {json.dumps(registry.ca)}"] if registry.ca else []
     endpoints = {root: mirror for mirror in registry.mirrors or (server,) for root in _api_roots(mirror)}
     for root, mirror in endpoints.items():
         url, host = urlsplit(mirror), json.dumps(root)
@@ -134,11 +136,16 @@ def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
         own = known.get(url.netloc, Registry())
         if own.ca:
             lines.append(f"  ca = {json.dumps(own.ca)}")
-        # Pass the mirror's login as a header, because containerd sends a pull's login to every host.
-        if own.username and mirror != server:
+        # A pull carries one login. Without a header, containerd would pass over the later mirrors that need one.
+        if url.netloc in _mirrors_with_logins(name, known)[1:]:
             login = base64.b64encode(f"{own.username}:{own.password}".encode()).decode()
             lines += [f"  [host.{host}.header]", f'    Authorization = "Basic {login}"']
     return "\n".join(lines) + "\n"
+
+
+def _mirrors_with_logins(name: str, known: Mapping[str, Registry]) -> list[str]:
+    hosts = dict.fromkeys(urlsplit(mirror).netloc for mirror in known.get(name, Registry()).mirrors)
+    return [host for host in hosts if host != name and known.get(host, Registry()).username]
 
 
 def _api_roots(mirror: str) -> list[str]:
@@ -163,7 +170,8 @@ class Registries:
 
     def __init__(self, path: Path, hosts_dir: Path | None = None, docker: bool = False) -> None:
         self._path, self._hosts_dir, self._docker = path, hosts_dir, docker
-        self._mtime_ns: int | None = None
+        self._stamps: dict[Path, str] = {}
+        self._loading = threading.Lock()
         self._registries: dict[str, Registry] = {}
 
     @staticmethod
@@ -175,29 +183,45 @@ class Registries:
 
     def load(self) -> None:
         """Read the file if it has changed, and write what the runtime needs. Raises AgentError."""
-        changed = self._path.stat().st_mtime_ns if self._path.exists() else 0
-        if changed == self._mtime_ns:
-            return
-        self._registries = read(self._path)
-        self._mtime_ns = changed
-        if self._hosts_dir is not None:
-            shutil.rmtree(self._hosts_dir, ignore_errors=True)
-            for name in self._registries:
-                (self._hosts_dir / name).mkdir(parents=True)
-                write_atomic(self._hosts_dir / name / "hosts.toml", hosts_toml(name, self._registries).encode(), 0o600)
-        if self._docker:
-            remove_docker_certificates()
-            for name, registry in self._registries.items():
-                if registry.ca:
-                    (DOCKER_CERTIFICATES / name).mkdir(parents=True, exist_ok=True)
-                    shutil.copyfile(registry.ca, DOCKER_CERTIFICATES / name / DOCKER_FILE)
+        with self._loading:
+            if self._stamps and all(stamp(path) == known for path, known in self._stamps.items()):
+                return
+            stamps = {self._path: stamp(self._path)}
+            self._registries = read(self._path)
+            stamps |= {Path(each.ca): stamp(each.ca) for each in self._registries.values() if each.ca}
+            self._stamps = stamps | {path: stamp(path) for path in self._write_runtime_files()}
 
-    def refresh(self) -> None:
-        """Like `load`, but an invalid file keeps the previous settings."""
+    def _write_runtime_files(self) -> list[Path]:
+        """Replace the files one by one, so that a concurrent pull never misses its mirrors."""
+        known = {name: each for name, each in self._registries.items() if "/" not in name}
+        wanted: dict[Path, bytes] = {}
+        if self._hosts_dir is not None:
+            names = [name for name, each in known.items() if each.ca or each.mirrors]
+            wanted = {self._hosts_dir / name / "hosts.toml": hosts_toml(name, known).encode() for name in names}
+            _remove_files(set(self._hosts_dir.glob("*/hosts.toml")) - wanted.keys())
+        elif self._docker:
+            authorities = {name: Path(each.ca) for name, each in known.items() if each.ca}
+            wanted = {DOCKER_CERTIFICATES / name / DOCKER_FILE: ca.read_bytes() for name, ca in authorities.items()}
+            _remove_files(set(DOCKER_CERTIFICATES.glob(f"*/{DOCKER_FILE}")) - wanted.keys())
+        for path, data in wanted.items():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            write_atomic(path, data, 0o644 if self._docker else 0o600)
+        return list(wanted)
+
+    def refresh(self) -> str:
+        """Like `load`, but an invalid file keeps the previous settings. Returns the error, or ""."""
         try:
             self.load()
-        except (AgentError, OSError) as error:
-            log.warning("registries not read", extra={"error": error})
+        except AgentError as error:
+            return error.message
+        except OSError as error:
+            return f"{self._path} cannot be applied: {error}"
+        return ""
+
+    def mirror_logins(self, registry: str) -> list[dict[str, str]]:
+        """The logins of a registry's mirrors for knarr's containerd, each bound to its host."""
+        hosts = _mirrors_with_logins(registry, self._registries) if self._hosts_dir is not None else []
+        return [{**(self.login(host) or {}), "server_address": f"https://{host}"} for host in hosts]
 
     def login(self, registry: str) -> dict[str, str] | None:
         return self._registries.get(registry, Registry()).login
@@ -210,8 +234,12 @@ class Registries:
 
 def remove_docker_certificates() -> None:
     """Remove the CAs that `load` has given to Docker."""
-    for path in DOCKER_CERTIFICATES.glob(f"*/{DOCKER_FILE}"):
-        path.unlink()
-        for folder in (path.parent, DOCKER_CERTIFICATES):
+    _remove_files(set(DOCKER_CERTIFICATES.glob(f"*/{DOCKER_FILE}")))
+
+
+def _remove_files(paths: set[Path]) -> None:
+    for path in paths:
+        path.unlink(missing_ok=True)
+        for folder in path.parents[:2]:
             with contextlib.suppress(OSError):  # Another program has files there.
                 folder.rmdir()

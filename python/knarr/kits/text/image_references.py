@@ -17,3 +17,8 @@ _LENGTH_MAX = 1024  # above the longest host, path, tag and digest together
 
 def is_reference(text: str) -> bool:
     return len(text) <= _LENGTH_MAX and _REFERENCE.fullmatch(text) is not None
+
+
+def server_url(registry: str) -> str:
+    """The URL of the host that serves a registry."""
+    return f"https://{'registry-1.docker.io' if registry == 'docker.io' else registry}"
