@@ -56,7 +56,7 @@ def test_settings_of_a_container() -> None:
     assert host["SecurityOpt"] == ["no-new-privileges", "seccomp=unconfined"]
     assert host["GroupAdd"] == ["7"] and host["MaskedPaths"] == ["/m"]
     [mount] = host["Mounts"]
-    assert (mount["ReadOnly"], mount["BindOptions"]) == (True, {"Propagation": "rslave"})
+    assert (mount["ReadOnly"], mount["BindOptions"]) == (True, {"Propagation": "rslave", "ReadOnlyNonRecursive": True})
     assert {name: host[name] for name in convert.limits(spec.limits)} == {
         "Memory": 1 << 20,
         "MemorySwap": 1 << 20,
@@ -145,7 +145,7 @@ def test_apparmor_and_selinux_are_passed_on() -> None:
     spec = replace(SPEC, security=security, mounts=(Mount("/in", "/out", True, selinux_relabel=True),))
     host = convert.container_document("box", spec, BOX, "", HERE)["HostConfig"]
     assert host["SecurityOpt"] == ["apparmor=web", "label=level:s0:c1,c2"]
-    assert (host["Mounts"], host["Binds"]) == ([], ["/out:/in:ro,Z,rprivate"])
+    assert (host["Mounts"], host["Binds"]) == ([], ["/out:/in:ro,Z"])
 
 
 def test_unified_settings_go_only_into_the_cgroup_of_the_container(tmp_path: Path) -> None:

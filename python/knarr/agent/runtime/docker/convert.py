@@ -35,7 +35,8 @@ KIND, FACTS, ANNOTATIONS = "knarr.dev/docker-kind", "knarr.dev/docker-facts", "k
 SANDBOX, CONTAINER = "sandbox", "container"
 OWN_LABELS = (KIND, FACTS, ANNOTATIONS)
 SANDBOX_OOM_SCORE = -998
-PROPAGATION = {"None": "rprivate", "HostToContainer": "rslave", "Bidirectional": "rshared"}
+PROPAGATION = {"None": "", "HostToContainer": "rslave", "Bidirectional": "rshared"}
+"""Docker's default is rprivate. For a source above or within its data root it is rslave, and rprivate is rejected."""
 STATES = {
     "created": ContainerState.CREATED,
     "running": ContainerState.RUNNING,
@@ -75,7 +76,7 @@ class Machine:
 
 def sandbox_document(spec: SandboxSpec, image: str, cgroup_parent: str, machine: Machine) -> Document:
     """Build the request that creates a sandbox. An empty `cgroup_parent` selects Docker's default."""
-    facts = {key: getattr(spec, key) for key in ("name", "namespace", "uid", "attempt")}
+    facts = {key: getattr(spec, key) for key in ("name", "namespace", "uid", "attempt", "runtime_handler")}
     shared = spec.namespaces
     return {
         "Image": image,
@@ -148,7 +149,11 @@ def container_document(
                     "Source": mount.host_path,
                     "Target": mount.container_path,
                     "ReadOnly": mount.readonly,
-                    "BindOptions": {"Propagation": PROPAGATION[mount.propagation]},
+                    # Since API 1.44, submounts are read-only too by default. In Kubernetes they are not.
+                    "BindOptions": {
+                        "Propagation": PROPAGATION[mount.propagation],
+                        "ReadOnlyNonRecursive": mount.readonly,
+                    },
                 }
                 for mount in spec.mounts
                 if not mount.selinux_relabel
@@ -158,6 +163,7 @@ def container_document(
                 {"PathOnHost": d.host_path, "PathInContainer": d.container_path, "CgroupPermissions": d.permissions}
                 for d in spec.all_devices
             ],
+            "DeviceRequests": [{"Driver": "cdi", "DeviceIDs": list(spec.cdi_devices)}] if spec.cdi_devices else None,
             "OomScoreAdj": max(spec.limits.oom_score_adj, machine.oom_score_min),
             "LogConfig": {
                 "Type": "json-file",
@@ -216,7 +222,7 @@ def _bind_with_relabel(mount: Mount) -> str:
     if ":" in mount.host_path + mount.container_path:
         raise RuntimeCallError(f"Docker cannot relabel the mount {mount.container_path}: its paths contain a colon")
     mode = "ro" if mount.readonly else "rw"
-    return f"{mount.host_path}:{mount.container_path}:{mode},Z,{PROPAGATION[mount.propagation]}"
+    return f"{mount.host_path}:{mount.container_path}:{mode},Z,{PROPAGATION[mount.propagation]}".rstrip(",")
 
 
 def metadata_from_labels(labels: Mapping[str, str]) -> Document:
@@ -235,6 +241,7 @@ def sandbox(id_: str, labels: Mapping[str, str], running: bool, created_at: int,
         ready=running,
         created_at=created_at,
         ips=ips,
+        runtime_handler=facts.get("runtime_handler", ""),
         labels=_user_labels(labels),
         annotations=json.loads(labels[ANNOTATIONS]),
     )

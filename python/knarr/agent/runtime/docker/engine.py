@@ -7,7 +7,10 @@ import json
 import os
 import re
 import struct
+import tomllib
 from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
@@ -18,6 +21,7 @@ if TYPE_CHECKING:
     import aiohttp
 
 SOCKET = "unix:///var/run/docker.sock"
+CONTAINERD_CONFIG = Path("/etc/containerd/config.toml")
 API = (1, 41)
 """The API version of this client. Docker supports it since 20.10."""
 CALL_SECONDS = 120.0
@@ -118,7 +122,15 @@ class Engine:
 
     async def flush_images(self) -> None:
         """Make the images that the Engine has unpacked survive a power cut."""
-        await asyncio.to_thread(flush_images, (await self.call("GET", "/info"))["DockerRootDir"])
+        await asyncio.to_thread(flush_images, await self.image_directory())
+
+    async def image_directory(self) -> str:
+        """The directory that holds images and the writable layers of containers."""
+        return image_directory(await self.call("GET", "/info"))
+
+    def forget_version(self) -> None:
+        """Negotiate the API version again, because the Engine was replaced."""
+        self._version = ""
 
     async def tag(self, name: str, new_name: str) -> None:
         """Give an image another name. `new_name` must include a tag."""
@@ -166,7 +178,23 @@ class Engine:
                 raise RuntimeCallError(f"Docker {reported['Version']} is too old: 20.10 or later is needed")
             oldest = _parse_version(reported.get("MinAPIVersion") or "1.12")
             self._version = "/v{}.{}".format(*max(API, oldest))
-        return self._version
+        return "" if path == "/info" else self._version  # Only the newest versions of /info name containerd.
+
+
+def image_directory(info: Mapping[str, Any]) -> str:
+    """With the containerd image store, images are in containerd's root, whatever Docker's `data-root` is."""
+    root: str = info["DockerRootDir"]
+    if ["driver-type", "io.containerd.snapshotter.v1"] not in (info.get("DriverStatus") or ()):
+        return root
+    # If Docker has started containerd itself, the configuration is beside the socket.
+    socket = Path((info.get("Containerd") or {}).get("Address") or "/run/docker/containerd/containerd.sock")
+    configured = None
+    for path in (socket.with_name("containerd.toml"), CONTAINERD_CONFIG):
+        with suppress(OSError, ValueError):
+            configured = tomllib.loads(path.read_text()).get("root")
+            break
+    found = configured or "/var/lib/containerd"
+    return found if os.path.isdir(found) else root
 
 
 class Connection:

@@ -12,6 +12,7 @@ import contextlib
 import json
 import logging
 import os
+import re
 import signal
 import socket
 import time
@@ -54,6 +55,10 @@ Mirrors = Callable[[str], Sequence[tuple[str, Mapping[str, str] | None]]]
 INFO_SECONDS = 30.0
 PULL_STALL_SECONDS = 900.0
 """How long a pull may report no progress."""
+PULL_HINTS = {
+    r"failed to fetch \w+ token.*unknown authority": "add the registry's CA to the host's trust store",
+    "HTTP response to HTTPS client": "add the registry to insecure-registries in /etc/docker/daemon.json",
+}
 OUTPUT_BYTES_MAX = 64 << 10
 """How much is kept of each stream of a probe or hook. The rest is read and discarded."""
 EXIT_CODE_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0)
@@ -77,11 +82,15 @@ class DockerRuntime:
         self._streams = StreamingServer()
         self._releasing = asyncio.Lock()
         self._info: Mapping[str, Any] = {}
+        self._version: object = None
         self._references: dict[str, str] = {}
         self._cpu_samples: dict[str, tuple[int, int]] = {}
 
     async def info(self) -> RuntimeInfo:
         version = await self._engine.call("GET", "/version", timeout_seconds=INFO_SECONDS)
+        if version != self._version:  # An upgraded Engine may no longer accept the API version in use.
+            self._version, self._info = version, {}
+            self._engine.forget_version()
         network = self._plugins.configured()
         return RuntimeInfo(
             "docker",
@@ -89,6 +98,7 @@ class DockerRuntime:
             network_ready=network,
             message="" if network else "cni config uninitialized",
             cgroup_driver=await self._cgroup_driver(),
+            cdi=bool((await self._engine_info()).get("CDISpecDirs")),
             selinux="name=selinux" in ((await self._engine_info()).get("SecurityOptions") or ()),
         )
 
@@ -415,7 +425,13 @@ class DockerRuntime:
     async def _pull(self, reference: str, auth: Mapping[str, str] | None) -> None:
         login = base64.urlsafe_b64encode(json.dumps(dict(auth or {})).encode()).decode()
         query, headers = {"fromImage": reference}, {"X-Registry-Auth": login}
-        await self._engine.complete("/images/create", query, None, headers, PULL_STALL_SECONDS)
+        try:
+            await self._engine.complete("/images/create", query, None, headers, PULL_STALL_SECONDS)
+        except RuntimeCallError as error:
+            for pattern, hint in PULL_HINTS.items():
+                if re.search(pattern, str(error)):
+                    raise RuntimeCallError(f"{error} (hint: {hint}, and restart Docker)") from None
+            raise
 
     async def _pull_from_mirror(self, reference: str) -> bool:
         """Pull by the mirror's name, then retag: Docker itself only mirrors docker.io. Returns whether it worked."""
@@ -423,14 +439,18 @@ class DockerRuntime:
         if "@" in reference:  # Docker cannot give an image a name with a digest
             return False
         for mirror, login in self._mirrors(registry):
+            if mirror == registry:  # Such an entry only tells containerd to use plain HTTP.
+                continue
             mirrored = f"{mirror}/{path}"
+            was_present = await self.image(mirrored) is not None
             try:
                 await self._pull(mirrored, login)
             except RuntimeCallError as error:
                 log.info("not pulled from a mirror", extra={"image": mirrored, "error": error})
                 continue
             await self._engine.tag(mirrored, full_name(reference))
-            await self._engine.call("DELETE", f"/images/{quote_image_name(mirrored)}")
+            if not was_present:
+                await self._call_ignoring_gone("DELETE", f"/images/{quote_image_name(mirrored)}")
             return True
         return False
 
@@ -441,10 +461,11 @@ class DockerRuntime:
             return
         for name in found.tags or (found.id,):
             await self._engine.call("DELETE", f"/images/{quote_image_name(name)}")
-        write_atomic(self._pulled_ids_file, json.dumps(sorted(self._pulled_image_ids() - {found.id})).encode())
+        if not found.pinned:
+            write_atomic(self._pulled_ids_file, json.dumps(sorted(self._pulled_image_ids() - {found.id})).encode())
 
     async def image_filesystem(self) -> Filesystem | None:
-        folder = (await self._engine.call("GET", "/info"))["DockerRootDir"]
+        folder = await self._engine.image_directory()
         disk = os.statvfs(folder)
         return Filesystem(folder, (disk.f_blocks - disk.f_bfree) * disk.f_frsize, disk.f_files - disk.f_ffree)
 
