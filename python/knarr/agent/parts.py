@@ -69,6 +69,7 @@ from .server import node_metrics
 from .server.access import Access
 from .server.dispatch import NodeApi
 from .server.handlers import Handlers
+from .server.pod_facts import PodFacts
 from .user_namespaces.manager import UserNamespaces
 from .volumes.csi.manager import CsiManager
 from .volumes.pod_certificates import PodCertificates
@@ -298,6 +299,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         read_node=partial(client.get, NODES, name),
         load_pod=pods.load_parked,
         search_logs=searches.search,
+        pod_facts=PodFacts(shared, table.all_workers).read,
         export_image=None if images is None else images.export,
     )
     closing(tasks.close)  # The tasks must end before the parts that they use.
@@ -349,6 +351,7 @@ def _prepare_host(config: AgentConfig, registries: Registries) -> str:
     config.pods_dir.chmod(0o750)
     config.pods_dir.parent.chmod(0o700)  # Hide the world-readable logs and volumes from other users.
     if config.own_network:
+        cni.end_forced_teardown(config)
         cni_plugins.install(config)
     missing_paths = kubelet_directories.make(config) if config.host_paths else ""
     if config.real:

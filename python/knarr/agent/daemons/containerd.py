@@ -14,7 +14,9 @@ import asyncio
 import contextlib
 import hashlib
 import json
+import logging
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -29,15 +31,20 @@ from knarr.kits.system.paths import socket_dir, write_atomic
 from knarr.kits.system.process import Process, boot_id, find_by_arguments
 from knarr.kits.tasks import report_healthy, supervise
 
-from ..config import AgentConfig
+from ..config import AgentConfig, instance_id
 from ..errors import AgentError
+from ..host import cni, cni_plugins
 from ..host.files import read_or_empty
 from ..host.mounts import mount_points
-from ..host.paths import cni_bin_dir
-from ..runtime import RuntimeCallError
+from ..runtime import CgroupDriver, RuntimeCallError
 from ..runtime.cri import CALL_SECONDS, CriRuntime
 from ..runtime.disk import flush_images
+from ..runtime.trial import TrialPod, is_shortage
+from . import drop_ins
+from .configuration import Configuration
 from .cri_wait import wait_for_cri
+
+log = logging.getLogger(__name__)
 
 STOP_SECONDS = 10.0
 NAMESPACE = "k8s.io"
@@ -65,33 +72,74 @@ class Containerd:
         self.run_dir = socket_dir(self.dir, "containerd.sock.ttrpc", Path("/run"))
         self.socket = self.run_dir / "containerd.sock"
         self.config_file = self.dir / "config.toml"
-        self.cni_conf_dir = config.data_dir / "agent" / "cni" / "net.d"
+        self.cni_conf_dir = cni.conf_dir(config)
         self._pid_file = self.dir / "containerd.pid"
         self._process: Process | None = None
         self._stopping = False
         self._systemd_cgroup: bool | None = None
+        self._starting = asyncio.Lock()
+        self.configuration = Configuration(
+            config.data_dir, binary, self.render, self._run_with, self._try_pod, lambda: cni_plugins.directory(config)
+        )
 
     @property
     def endpoint(self) -> str:
         return f"unix://{self.socket}"
 
     async def start(self) -> None:
-        """Adopt or start containerd, and wait until its CRI responds. Raises AgentError."""
-        self._process = self.running()
-        if self._systemd_cgroup is None:  # Choose the cgroup driver once: the agent reads it only at startup.
-            await asyncio.to_thread(self._prepare_first_start)
-        if self._process is None:
-            self._spawn()
-        else:
+        """Adopt or start containerd, and wait until its CRI responds. One whose program or configuration has changed
+        is restarted. Raises AgentError."""
+        async with self._starting:
+            self._process = self.running()
+            if self._systemd_cgroup is None:  # Choose the cgroup driver once: the agent reads it only at startup.
+                if self._process is None and shutil.which("runc") is None:
+                    raise AgentError("runc is not installed", "apt-get install runc")
+                await asyncio.to_thread(self._prepare_first_start)
+            await self.configuration.apply(is_running=self._process is not None)
+
+    async def _run_with(self, text: str, identity: str) -> None:
+        record = self.dir / "started-with"
+        if self._process is not None and self._process.alive() and read_or_empty(record) == identity:
             self._write_pid_file(self._process)
+        else:
+            # Write first, so that a full or read-only disk does not cost the running containerd.
+            write_atomic(record, b"", durable=False)
+            write_atomic(self.config_file, text.encode(), 0o600)
+            if self._process is not None:
+                log.info("restarting containerd, because its program or configuration has changed")
+                await self._process.stop(STOP_SECONDS)
+            self._spawn()
+            write_atomic(record, identity.encode(), durable=False)
         try:
             await self._wait_until_ready()
-            await self._ensure_sandbox_image()
+            await self.ensure_sandbox_image()
         except AgentError:
             if self._process is not None:
                 await self._process.stop(STOP_SECONDS)
             self._process = None
             raise
+
+    async def _try_pod(self) -> str:
+        if missing := [name for name in self.default_programs() if not shutil.which(name)]:
+            return f"{missing[0]} is not installed"
+        driver: CgroupDriver = "systemd" if self._systemd_cgroup else "cgroupfs"
+        config, handler = self._config, self.host_network_handler()
+        runtime = CriRuntime(self.endpoint)
+        try:
+            failure = await TrialPod(runtime, instance_id(config), driver, config.sandbox_image, handler=handler).run()
+        finally:
+            await runtime.close()
+        return "" if is_shortage(failure) else failure
+
+    def default_programs(self) -> list[str]:
+        """The programs that start a pod without a RuntimeClass."""
+        return drop_ins.programs(drop_ins.default_handler(self.configuration.active))
+
+    def host_network_handler(self) -> str:
+        """A handler that can run a pod in the host's network, which a virtual machine cannot."""
+        return (
+            "" if drop_ins.default_handler(self.configuration.active)["runtime_type"] == drop_ins.RUNC_TYPE else "runc"
+        )
 
     async def supervise(self) -> None:
         """Restart containerd whenever it exits. Returns after `stop`."""
@@ -104,9 +152,11 @@ class Containerd:
         if self._process is None:
             await self.start()
             report_healthy()
-        if self._process is not None:
-            await self._process.ended()
-        self._process = None
+        while (process := self._process) is not None:
+            await process.ended()
+            async with self._starting:  # `start` may be replacing the process.
+                if self._process == process:
+                    self._process = None
         if not self._stopping:
             raise AgentError(f"containerd ended; {self._log_hint()}")
 
@@ -137,14 +187,24 @@ class Containerd:
                     found.append((process, os.fsdecode(arguments[arguments.index(b"-id") + 1])))
         return found
 
-    def _prepare_first_start(self) -> None:
-        """Choose the cgroup driver, and clear up after a reboot. Running pods keep their driver and their state."""
+    def validate_drop_ins(self) -> list[str]:
+        """Return the mistakes that show without starting anything. Blocks. Raises AgentError."""
+        self._process = self.running()
+        self._choose_cgroup_driver()
+        return self.configuration.validate()
+
+    def _choose_cgroup_driver(self) -> bool:
+        """Returns whether pods may be running. They keep their driver."""
         in_use = self._process is not None or bool(self._shims() or mount_points(self.dir / "state"))
         if in_use:
             self._systemd_cgroup = self.config_file.exists() and "SystemdCgroup = true" in self.config_file.read_text()
         else:
             self._systemd_cgroup = SYSTEMD_RUNNING.is_dir()
-        record = self.dir / "boot-id"
+        return in_use
+
+    def _prepare_first_start(self) -> None:
+        """Choose the cgroup driver, and clear up after a reboot. Running pods keep their state."""
+        in_use, record = self._choose_cgroup_driver(), self.dir / "boot-id"
         if not record.exists() or record.read_text(errors="replace") != boot_id():
             if not in_use:
                 self._clear_state()
@@ -175,13 +235,10 @@ class Containerd:
         binary = shutil.which(self._binary)
         if binary is None:
             raise AgentError("containerd is not installed", "apt-get install containerd runc, or use --cri ENDPOINT")
-        if shutil.which("runc") is None:
-            raise AgentError("runc is not installed", "apt-get install runc")
         for folder in (self.dir, self.cni_conf_dir):
             folder.mkdir(parents=True, exist_ok=True)
         self.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.socket.unlink(missing_ok=True)
-        write_atomic(self.config_file, self.render().encode())
         with open(self.dir / "containerd.log", "ab") as output:
             child = subprocess.Popen(
                 [binary, "--config", str(self.config_file)],
@@ -208,7 +265,7 @@ class Containerd:
         except AgentError as error:
             raise AgentError(error.message, self._log_hint()) from None
 
-    async def _ensure_sandbox_image(self) -> None:
+    async def ensure_sandbox_image(self) -> None:
         """Load the sandbox image if it is missing, since no registry has it. Raises AgentError."""
         runtime = CriRuntime(self.endpoint)
         try:
@@ -227,14 +284,15 @@ class Containerd:
             await asyncio.to_thread(flush_images, str(self.dir / "root"))
 
     def _log_hint(self) -> str:
-        lines = read_or_empty(self.dir / "containerd.log").splitlines()
-        errors = [
-            line for line in lines if "level=fatal" in line or "level=error" in line or line.startswith("containerd:")
-        ]
+        last_run = read_or_empty(self.dir / "containerd.log").rpartition("starting containerd")[2]
+        errors = re.findall(
+            r"(?m)(?:level=(?:fatal|error) |^containerd: |failed to load plugin.*?(?=error=.*(?i:cri)))(.*)", last_run
+        )
+        errors = re.findall(r"invalid (?:plugin|cri image) config: (.*)", last_run)[:1] or errors
         return f"its log is {self.dir / 'containerd.log'}" + (f", which ends with: {errors[-1]}" if errors else "")
 
     def render(self) -> str:
-        """Render config.toml in format version 2, which containerd 1.5 to 2.x can read."""
+        """Render knarr's own settings in format version 2, which containerd 1.5 to 2.x can read."""
         q, snapshotter_name = json.dumps, snapshotter(self.dir)
         root, state = str(self.dir / "root"), str(self.dir / "state")
         cri = 'plugins."io.containerd.grpc.v1.cri"'
@@ -260,8 +318,9 @@ class Containerd:
             f"  restrict_oom_score_adj = {q(not has_capability(CAP_SYS_RESOURCE))}",
             '  stream_server_address = "127.0.0.1"',
             '  stream_server_port = "0"',
+            "  enable_cdi = true",  # 1.6 ignores it, and it is the default since 2.0.
             f"[{cri}.cni]",
-            f"  bin_dir = {q(cni_bin_dir(self._config.cni_bin_dirs))}",
+            f"  bin_dir = {q(cni_plugins.directory(self._config))}",
             f"  conf_dir = {q(str(self.cni_conf_dir))}",
             f"[{cri}.registry]",
             f"  config_path = {q(str(self.dir / 'certs.d'))}",

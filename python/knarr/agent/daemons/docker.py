@@ -7,11 +7,11 @@ from pathlib import Path
 
 from ..config import AgentConfig
 from ..errors import AgentError
-from ..host.paths import cni_bin_dir
+from ..host import cni, cni_plugins
 from ..images.registries import Registries
 from ..images.store import DockerStore
 from ..pods.podspec import AGENT_LABEL
-from ..runtime import RuntimeCallError
+from ..runtime import Runtime, RuntimeCallError
 from ..runtime.docker.convert import KIND, Machine
 from ..runtime.docker.engine import SOCKET, Engine
 from ..runtime.docker.plugins import Plugins
@@ -28,7 +28,7 @@ POLL_SECONDS = 0.2
 def create_docker_runtime(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
     """Create the runtime client without contacting the Engine. Raises AgentError if CNI plugins are missing."""
     folder = config.data_dir / "agent" / "docker"
-    plugins = Plugins(cni_bin_dir(config.cni_bin_dirs), config.cni_dir / "net.d", config.cni_dir / "results")
+    plugins = Plugins(cni_plugins.directory(config), cni.conf_dir(config), config.cni_dir / "results")
     return DockerRuntime(
         Engine(config.docker_endpoint),
         plugins,
@@ -49,13 +49,7 @@ async def start(config: AgentConfig, registries: Registries | None = None) -> Do
     runtime = create_docker_runtime(config, registries)
     try:
         await wait_for_engine(config.docker_endpoint, BOOT_SECONDS)
-        if await runtime.image(config.sandbox_image) is None:
-            store = DockerStore(Engine(config.docker_endpoint))
-            try:
-                with pause_archive_file(config.sandbox_image) as archive:
-                    await store.load(archive)
-            finally:
-                await store.close()
+        await ensure_sandbox_image(config, runtime)
     except RuntimeCallError as error:
         await runtime.close()
         raise AgentError(str(error), "see `docker info`") from None
@@ -63,6 +57,17 @@ async def start(config: AgentConfig, registries: Registries | None = None) -> Do
         await runtime.close()
         raise
     return runtime
+
+
+async def ensure_sandbox_image(config: AgentConfig, runtime: Runtime) -> None:
+    """Load the sandbox image if it is missing, as after `docker image prune`. Raises AgentError, RuntimeCallError."""
+    if await runtime.image(config.sandbox_image) is None:
+        store = DockerStore(Engine(config.docker_endpoint))
+        try:
+            with pause_archive_file(config.sandbox_image) as archive:
+                await store.load(archive)
+        finally:
+            await store.close()
 
 
 def remove_orphaned_containers(instance: str) -> None:

@@ -17,7 +17,7 @@ from knarr.kits.tasks import Backoff, TaskSet, report_failure, report_healthy
 
 from .. import metrics
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
-from .podspec import AGENT_LABEL, POD_UID
+from .podspec import AGENT_LABEL, POD_UID, TRIAL_UID
 
 log = logging.getLogger(__name__)
 
@@ -211,7 +211,7 @@ class Pleg:
                 if not error.not_found:
                     raise
                 self._needs_list = True  # A container or sandbox vanished during the list. List again soon.
-        for uid in sandboxes.keys() - workers.keys() - before.keys():
+        for uid in sandboxes.keys() - workers.keys() - before.keys() - {TRIAL_UID}:
             self._on_orphan(uid)
 
     async def _sync_worker(

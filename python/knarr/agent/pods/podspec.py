@@ -21,6 +21,7 @@ from ..host.cgroups import pod_cgroup_path
 from ..runtime import CgroupDriver, ContainerSpec, Image, Mount, PortMapping, SandboxSpec
 from . import env as environment
 from .env import ConfigError, Sources, expand, expand_all, find_variable_references
+from .env_digests import env_annotation
 from .resources import container_limits, is_sidecar, overhead_limits, qos_class, sandbox_limits
 from .security import container_security, namespaces, sandbox_security, sysctls
 
@@ -345,6 +346,7 @@ def container_spec(
             TERMINATION_POLICY: container.get("terminationMessagePolicy") or "File",
             POD_GRACE: str(grace),
             **_ports_annotation(container),
+            **env_annotation(container, node.sources),
         },
         log_path=f"{container['name']}/{attempt}.log",
         stdin=bool(container.get("stdin")),

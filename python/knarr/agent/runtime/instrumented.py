@@ -14,6 +14,7 @@ from knarr.kits.shares import FairSlots
 from .. import metrics
 from ..pools import slots
 from . import Runtime, RuntimeCallError
+from .gate import CallGate
 
 OPERATIONS: Final = {
     "info": "status",
@@ -53,13 +54,13 @@ limited by their callers. Stopping a container never waits, because its grace pe
 CALLS_SHARE = 32
 
 
-def instrument(runtime: Runtime) -> Runtime:
-    return cast("Runtime", _InstrumentedRuntime(runtime))
+def instrument(runtime: Runtime, gate: CallGate | None = None) -> Runtime:
+    return cast("Runtime", _InstrumentedRuntime(runtime, gate))
 
 
 class _InstrumentedRuntime:
-    def __init__(self, runtime: Runtime) -> None:
-        self._runtime = runtime
+    def __init__(self, runtime: Runtime, gate: CallGate | None) -> None:
+        self._runtime, self._gate = runtime, gate
         self._slots: dict[str, FairSlots] = {}
         for names in _POOLS:
             self._slots |= dict.fromkeys(names, slots(CALLS_SHARE))
@@ -68,6 +69,8 @@ class _InstrumentedRuntime:
         found = getattr(self._runtime, name)
         if name in OPERATIONS:
             found = partial(_call_with_metrics, OPERATIONS[name], found)
+            if self._gate is not None:
+                found = partial(self._gate.call, name, found)
         return partial(_call_in_slot, self._slots[name], found) if name in self._slots else found
 
 

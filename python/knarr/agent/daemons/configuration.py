@@ -1,0 +1,183 @@
+"""Keeps containerd running with the programs and drop-ins that are on disk, less the drop-ins that break it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from knarr.kits.system.paths import short_id, write_atomic
+
+from ..errors import AgentError
+from ..host.files import stamp
+from ..host.requirements import RUNC_PROGRAMS, require_working_program
+from ..runtime.disk import read_state
+from . import drop_ins
+from .drop_ins import Table
+
+TRUST_STORES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem")
+RECORD = "agent/containerd/drop-ins.json"
+DUMP_SECONDS = 120.0
+
+Texts = Mapping[str, str]
+"""The contents of drop-ins by their file names."""
+
+
+@dataclass
+class Configuration:
+    data_dir: Path
+    binary: str
+    base: Callable[[], str]  # Renders knarr's own settings.
+    # Runs containerd with this config.toml, unless it already runs with the same id. Raises AgentError.
+    run: Callable[[str, str], Awaitable[None]]
+    try_pod: Callable[[], Awaitable[str]]  # Returns why no pod starts, or "".
+    plugin_directory: Callable[[], str]  # of CNI, the only part of `base` that changes
+    active: Table = field(default_factory=dict)
+    problems: list[str] = field(default_factory=list)
+    applied_inputs: object = None
+    _named: dict[str, str] = field(default_factory=dict)  # the stamps of the files that drop-ins depend on
+
+    def inputs(self) -> object:
+        """A value that changes when `apply` must run again. Blocks."""
+        return self._direct_inputs(), {name: _stamp_of(name) for name in self._named}
+
+    def _direct_inputs(self) -> object:
+        stamps = {path.name: stamp(path) for path in drop_ins.files(self.data_dir)}
+        return self._host_stamps(), self.plugin_directory(), drop_ins.installed_handlers(), stamps
+
+    def _host_stamps(self) -> list[str]:
+        """Stamp what containerd reads only once. That includes the shim's path and runc's features."""
+        return [_stamp_of(name) for name in (self.binary, *RUNC_PROGRAMS, *TRUST_STORES)]
+
+    async def apply(self, is_running: bool) -> None:
+        """Start or restart containerd as needed. Raises AgentError if it does not even run without drop-ins."""
+        inputs, self._named = await asyncio.to_thread(self._direct_inputs), {}
+        saved = self._read_record()
+        try:
+            if is_running:
+                # A starting containerd gives up the containers whose processes runc cannot list.
+                for name in RUNC_PROGRAMS:
+                    await asyncio.to_thread(require_working_program, name)
+                await asyncio.to_thread(self._dump, self._merge({}))
+        except (ValueError, AgentError) as error:
+            self.active = self.active or self._merge({})
+            self.problems = [f"containerd is not restarted: {error}"]
+        else:
+            texts, errors = await asyncio.to_thread(self._read)
+            chosen, errors = await self._choose(saved["accepted"], texts, errors)
+            await self._run(chosen)
+            self.problems = self._describe(errors) + await asyncio.to_thread(self._ignored_keys, chosen)
+            rejected = {short_id(name, texts[name]): errors[name] for name in errors.keys() & texts.keys()}
+            if (record := {"accepted": chosen, "rejected": rejected}) != saved:
+                write_atomic(self.data_dir / RECORD, json.dumps(record).encode(), 0o600)
+        self.applied_inputs = inputs, self._named
+
+    def _read_record(self) -> Table:
+        return read_state(self.data_dir / RECORD) or {"accepted": {}, "rejected": {}}
+
+    def validate(self) -> list[str]:
+        """Return the mistakes in drop-ins that show without running containerd, or that `apply` has found. Blocks."""
+        texts, errors = self._read()
+        valid: dict[str, str] = {}
+        rejected = self._read_record()["rejected"]
+        for name, text in texts.items():
+            if why := rejected.get(short_id(name, text)):
+                errors[name] = why
+                continue
+            try:
+                self._dump(self._merge(valid | {name: text}))
+                valid[name] = text
+            except ValueError as error:
+                errors[name] = str(error)
+        return self._describe(errors) + self._ignored_keys(valid) + drop_ins.usable_handlers(self._merge(valid))[1]
+
+    def _read(self) -> tuple[dict[str, str], dict[str, str]]:
+        """Return the texts of the drop-ins, and the errors of those that cannot be parsed."""
+        texts, errors = {}, {}
+        for path in drop_ins.files(self.data_dir):
+            try:
+                drop_ins.parse(text := drop_ins.read(path))
+                texts[path.name] = text
+            except (OSError, ValueError) as error:
+                errors[path.name] = str(error)
+        return texts, errors
+
+    async def _choose(self, accepted: Texts, texts: Texts, errors: dict[str, str]) -> tuple[Texts, dict[str, str]]:
+        """Return the drop-ins that work, and the problems of the others. A wrong file keeps its accepted text."""
+        chosen = {name: text for name, text in accepted.items() if name in texts or name in errors}
+        if not (wanted := chosen | texts) or not await self._failure(wanted):
+            return wanted, errors
+        if chosen and await self._failure(chosen):
+            chosen = {}
+        # If no pod starts without drop-ins either, a failed pod says nothing about them.
+        with_pod = bool(chosen) or not await self._failure({})
+        for name, text in sorted(wanted.items() - chosen.items()):
+            if why := await self._failure(chosen | {name: text}, with_pod):
+                errors.setdefault(name, why)
+            else:
+                chosen[name] = text
+        return chosen, errors
+
+    async def _failure(self, texts: Texts, with_pod: bool = True) -> str:
+        """Try these drop-ins. Returns why they do not work, or ""."""
+        try:
+            config = self._merge(texts)
+            for handler in drop_ins.handlers(config).values():
+                for name in (*drop_ins.programs(handler), str(handler.get("base_runtime_spec", ""))):
+                    self._named.setdefault(name, _stamp_of(name))
+            await asyncio.to_thread(self._dump, config)
+            await self._run(texts)
+        except ValueError as error:
+            return str(error)
+        except AgentError as error:
+            return f"containerd does not start with it: {error.hint or error.message}"
+        if with_pod and (why := await self.try_pod()):
+            return f"no pod starts with it: {why}"
+        return ""
+
+    def _merge(self, texts: Texts) -> Table:
+        return drop_ins.merge(self.base(), drop_ins.installed_handlers(), (texts[name] for name in sorted(texts)))
+
+    async def _run(self, texts: Texts) -> None:
+        config = self._merge(texts)
+        text = f"# knarr overwrites this file. Put your settings into ../../{drop_ins.DIRECTORY}/*.toml.\n"
+        text += drop_ins.to_toml(config)
+        specs = [stamp(str(each.get("base_runtime_spec", ""))) for each in drop_ins.handlers(config).values()]
+        await self.run(text, short_id(text, *self._host_stamps(), *specs))
+        self.active = config
+
+    def _dump(self, config: Table) -> str:
+        """Return the configuration as the installed containerd understands it. Blocks. Raises ValueError."""
+        try:
+            with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".toml") as file:
+                print(drop_ins.to_toml(config), file=file, flush=True)
+                command = [shutil.which(self.binary) or self.binary, "--config", file.name, "config", "dump"]
+                done = subprocess.run(command, capture_output=True, errors="replace", timeout=DUMP_SECONDS, check=False)
+        except (OSError, subprocess.TimeoutExpired) as error:
+            raise ValueError(str(error)) from None
+        if done.returncode:
+            raise ValueError(done.stderr.strip().rpartition("\n")[2] or f"containerd exits with {done.returncode}")
+        return done.stdout
+
+    def _ignored_keys(self, texts: Texts) -> list[str]:
+        found = []
+        with suppress(ValueError):  # Some versions print TOML that only they can read.
+            dump = self._dump(self._merge(texts)) if texts else ""
+            for name, text in texts.items():
+                if keys := drop_ins.unknown_keys(text, dump, self.base()):
+                    found.append(f"{drop_ins.DIRECTORY}/{name}: this containerd ignores {', '.join(keys)}")
+        return found
+
+    @staticmethod
+    def _describe(errors: Mapping[str, str]) -> list[str]:
+        return [f"{drop_ins.DIRECTORY}/{name} is not applied: {why}" for name, why in sorted(errors.items())]
+
+
+def _stamp_of(name: str) -> str:
+    return stamp(name if "/" in name else shutil.which(name))

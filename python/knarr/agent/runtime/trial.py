@@ -1,0 +1,98 @@
+"""Starts and removes a pod of the agent's own, to tell a broken node from a user's broken pod."""
+
+from __future__ import annotations
+
+import logging
+import re
+from dataclasses import dataclass
+
+from ..pods.podspec import AGENT_LABEL, POD_UID, TRIAL_UID
+from . import (
+    CgroupDriver,
+    ContainerSpec,
+    ContainerState,
+    Namespaces,
+    Runtime,
+    RuntimeCallError,
+    SandboxSpec,
+    Security,
+)
+
+log = logging.getLogger(__name__)
+
+LEFTOVERS_MAX = 3
+"""A broken runtime may be unable to remove sandboxes. No more than these pile up."""
+_SHORTAGE = re.compile(
+    "no IP addresses available|no space left|quota exceeded|too many open files|cannot allocate memory"
+    "|resource temporarily unavailable|exchange full",
+    re.IGNORECASE,
+)
+
+
+def is_shortage(failure: str) -> bool:
+    """Whether the node lacks something that pods can use up."""
+    return _SHORTAGE.search(failure) is not None
+
+
+@dataclass(frozen=True)
+class TrialPod:
+    runtime: Runtime
+    instance: str
+    cgroup_driver: CgroupDriver
+    image: str  # of its container; "" for a pod without one
+    host_network: bool = True
+    handler: str = ""
+
+    async def run(self) -> str:
+        """Return why the pod does not start, or ""."""
+        try:
+            await self._start(await self._remove())
+            return ""
+        except RuntimeCallError as error:
+            # Leave out ids and times, so that the same fault has the same text. The cause is at the end.
+            text = re.sub(r'[0-9a-f]{64}|time="[^"]*"|[\x00-\x1f]', "", error.details).replace(' ""', "")
+            return text if len(text) <= 320 else f"{text[:100]} ... {text[-215:]}"
+        finally:
+            try:
+                await self._remove()
+            except RuntimeCallError as error:
+                log.info("could not remove the trial pod", extra={"error": error})
+
+    @property
+    def _labels(self) -> dict[str, str]:
+        return {AGENT_LABEL: self.instance, POD_UID: TRIAL_UID}
+
+    async def _start(self, attempt: int) -> None:
+        namespaces, security = Namespaces(host_network=self.host_network), Security(seccomp="RuntimeDefault")
+        spec = SandboxSpec(
+            TRIAL_UID,
+            "kube-system",
+            self.instance,
+            attempt,
+            labels=self._labels,
+            # Stay outside the pods' cgroup, whose limits they can exhaust.
+            cgroup_parent="/system.slice" if self.cgroup_driver == "systemd" else "/",
+            namespaces=namespaces,
+            security=security,
+            runtime_handler=self.handler,
+        )
+        sandbox = await self.runtime.run_sandbox(spec)
+        if self.image:
+            wanted = ContainerSpec("pause", attempt, self.image, labels=self._labels, namespaces=namespaces)
+            container = await self.runtime.create_container(sandbox, wanted, spec)
+            await self.runtime.start_container(container)
+            if (found := await self.runtime.container(container)).state is ContainerState.EXITED:
+                raise RuntimeCallError(f"the program of {self.image} exits with {found.exit_code}")
+
+    async def _remove(self) -> int:
+        """Remove the pod's sandboxes, and return a free attempt number. Raises RuntimeCallError if too many remain."""
+        left: dict[int, RuntimeCallError] = {}
+        for sandbox in await self.runtime.sandboxes(self._labels):
+            try:
+                await self.runtime.stop_sandbox(sandbox.id)
+                await self.runtime.remove_sandbox(sandbox.id)
+            except RuntimeCallError as error:
+                left[sandbox.attempt] = error
+        if len(left) >= LEFTOVERS_MAX:
+            raise left[max(left)]
+        return max(left, default=-1) + 1

@@ -1,0 +1,63 @@
+"""Checks of what starts pods: runc and its shim, the runtime's files, and the agent's last trial pod."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+
+from knarr.agent import AgentConfig, AgentError
+from knarr.agent.host.paths import START_CHECK_RECORD
+from knarr.agent.host.requirements import RUNC_PROGRAMS, require_working_program
+from knarr.cluster.checks.host import Host
+from knarr.cluster.checks.programs import check_requirement
+from knarr.cluster.checks.result import Result, error, ok
+from knarr.cluster.config import Config
+from knarr.cluster.supervision.processes import role_process
+
+
+def _has_own_containerd(config: Config) -> bool:
+    return config.cri is None and config.docker_endpoint is None and shutil.which("containerd") is not None
+
+
+def check_runc(config: Config, host: Host) -> Iterator[Result]:
+    if not _has_own_containerd(config) or shutil.which("runc") is None:
+        return  # The check `runtime` reports what is missing.
+    for name, package in zip(RUNC_PROGRAMS, ("containerd", "runc"), strict=True):
+        hint = f"install its package again: {host.install_command(package)}"
+        yield check_requirement(error, require_working_program, name, hint)
+
+
+def check_files(config: Config, _host: Host) -> Iterator[Result]:
+    from knarr.agent.daemons import drop_ins
+    from knarr.agent.daemons.containerd import Containerd
+    from knarr.agent.images import registries
+
+    data_dir = config.paths.data_dir
+    try:
+        if registries.read(data_dir / registries.FILE):
+            yield ok(f"{registries.FILE} is valid")
+    except AgentError as cause:
+        yield error(cause.message, cause.hint)
+    if not drop_ins.files(data_dir):
+        return
+    directory = data_dir / drop_ins.DIRECTORY
+    if not _has_own_containerd(config):
+        yield error(f"{directory} has no effect without knarr's containerd", "configure this node's runtime instead")
+        return
+    plugins = (config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs
+    agent = AgentConfig(kubeconfig=data_dir, node_name="", node_ip="", data_dir=data_dir, cni_bin_dirs=plugins)
+    try:
+        problems = Containerd(agent).validate_drop_ins()
+    except AgentError as cause:
+        raise ValueError(cause.message) from None
+    yield from [error(each, f"correct or remove it in {directory}") for each in problems] or [
+        ok("the drop-ins are valid")
+    ]
+
+
+def check_last_trial(config: Config, _host: Host) -> Iterator[Result]:
+    from knarr.agent.runtime.disk import read_state
+
+    failure = (read_state(config.paths.data_dir / START_CHECK_RECORD) or {}).get("failure")
+    if failure and role_process(config, "agent"):
+        yield error(f"this node cannot start pods: {failure}", "repair that; the node recovers within a minute")
