@@ -49,3 +49,8 @@ def test_the_network_is_handed_over_and_taken_back(tmp_path: Path, images: Path)
         await_response(node, "waiting", "waiting.default", "waiting")
         eventually(lambda: node.kubectl("get", "service", "kube-dns", "-n", "kube-system").code == 0, step=1)
         eventually(lambda: "knarr.dev/conflicts" not in node.json("get", "node", "n0")["metadata"]["labels"], step=1)
+
+        other.write_text(ptp.replace("ptp", "uninstalled"))
+        done = node.down()
+        assert done.code == 0, done.err
+        assert list(other.parent.iterdir()) == [other]

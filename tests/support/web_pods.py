@@ -34,9 +34,7 @@ def nodes(folder: Path, images: Path, count: int, *flags: str) -> Iterator[list[
 
 
 def disable(master: HostCluster, parts: str) -> None:
-    master.flags = ("--disable", parts)
-    done = master.up()
-    assert done.code == 0, done.err + logs(master)
+    master.restart("--disable", parts)
 
 
 def create_pod(master: HostCluster, name: str, node: str = "n0", host_port: int = 0, **spec: Any) -> None:

@@ -147,10 +147,11 @@ def test_the_parts_of_a_running_cluster_are_replaced_one_by_one_and_restored(tmp
         for host in hosts:
             (host.data_dir / "agent/cni/net.d/10-flannel.conflist").unlink()
             shell(host, "ip link delete flannel.1")
+        assert "ip link delete cni0" in master.knarr("check", "--disable", "none").out
+        shell(master, "ip link delete cni0")
         disable(master, "none")
-        await_status(master, "ip link delete cni0")
-        for host in hosts:
-            shell(host, "ip link delete cni0")
+        await_status(worker, "ip link delete cni0")
+        shell(worker, "ip link delete cni0")
         start_pods(master)
         check_traffic(hosts)
 

@@ -24,6 +24,8 @@ from ..config import AgentConfig
 STANDARD_DIR = Path("/etc/cni/net.d")
 CHAINED_FILE = "chained.conflist"
 """A copy of our configuration while others have added plugins to it, from which a lost file is restored."""
+FORCED_FILE = "00-0-knarr-teardown.conflist"
+"""This configuration sorts first. It exists only while `knarr down` stops pods without an add-on's plugins."""
 WRITE_SECONDS = 2.0
 """An invalid file is not repaired for this long, because an installer may be in the middle of writing it."""
 
@@ -117,15 +119,29 @@ def allow_teardown(config: AgentConfig, has_pods: bool) -> None:
     if not has_pods or list_files(path.parent):
         path.unlink(missing_ok=True)
     elif _read_valid(path) is None:
-        # The plugins find a pod's address and rules by its id, so the range does not matter.
-        _write_network(path, conflist((config.cluster_cidr,), config.bridge, config.cni_dir / "ipam"))
+        _write_for_teardown(config, path)
+
+
+def force_teardown(config: AgentConfig) -> None:
+    """Let the runtime stop pods without the plugins of add-ons, which may be missing or need the API server."""
+    _write_for_teardown(config, config.cni_dir / "net.d" / FORCED_FILE)
+    shutil.rmtree(config.cni_dir / "results", ignore_errors=True)  # Docker's records name each pod's plugins.
+
+
+def end_forced_teardown(config: AgentConfig) -> None:
+    (config.cni_dir / "net.d" / FORCED_FILE).unlink(missing_ok=True)
+
+
+def _write_for_teardown(config: AgentConfig, path: Path) -> None:
+    # The plugins find a pod's address and rules by its id, so the range does not matter.
+    _write_network(path, conflist((config.cluster_cidr,), config.bridge, config.cni_dir / "ipam"))
 
 
 def remove_state(config: AgentConfig) -> None:
     """Remove what only running pods need. The files and plugins of add-ons stay for the next start."""
     for name in ("ipam", "results"):
         shutil.rmtree(config.cni_dir / name, ignore_errors=True)
-    for name in (OWN_FILE, TEARDOWN_FILE):
+    for name in (OWN_FILE, TEARDOWN_FILE, FORCED_FILE):
         (config.cni_dir / "net.d" / name).unlink(missing_ok=True)
     for folder in (config.cni_dir / "net.d", config.cni_dir / "bin", config.cni_dir):
         with suppress(OSError):  # It is missing or has such files.

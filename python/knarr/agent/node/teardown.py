@@ -28,6 +28,10 @@ GRACE_SECONDS = 2
 CONCURRENT_CALLS_MAX = 8
 
 
+class SandboxesRemain(RuntimeCallError):
+    """The containers have stopped, but not all sandboxes could be removed."""
+
+
 async def drain_and_remove(config: AgentConfig) -> None:
     """Remove this agent's sandboxes, volumes, cgroups, bridge and sockets, and stop its containerd.
 
@@ -35,7 +39,15 @@ async def drain_and_remove(config: AgentConfig) -> None:
     directory. Raises AgentError if its containerd cannot be started to stop the remaining pods.
     """
     if config.real:
-        await (_remove_docker_pods(config) if config.runtime == "docker" else _remove_cri_pods(config))
+        remove_pods = _remove_docker_pods if config.runtime == "docker" else _remove_cri_pods
+        try:
+            await remove_pods(config)
+        except SandboxesRemain:
+            if not config.own_network:
+                raise
+            log.warning("trying again without the CNI plugins of add-ons")
+            cni.force_teardown(config)
+            await remove_pods(config)
         await asyncio.to_thread(leftovers.remove, config)
         await asyncio.to_thread(Cgroups.detect().remove_node, instance_id(config))
     await asyncio.to_thread(remove_folders, config)
@@ -106,7 +118,7 @@ async def remove_sandboxes(
     for error in failed:
         log.error("could not remove a sandbox", extra={"error": error})
     if failed:
-        raise RuntimeCallError(f"{len(failed)} sandboxes could not be removed: {failed[0]}")
+        raise SandboxesRemain(f"{len(failed)} sandboxes could not be removed: {failed[0]}")
     return sandboxes
 
 
