@@ -7,6 +7,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+from knarr.agent.host import kubelet_directories
+
+from tests.cluster.agent.node import TestNode
+
 SCRIPT = """
 import sys
 from dataclasses import replace
@@ -54,6 +59,12 @@ Path("/var/lib/kubelet/cpu_manager_state").touch()
 hostpaths.make(config)
 assert not Path("/var/log/pods").exists() and not hostpaths.is_owner(config)
 """
+
+
+async def test_the_node_reports_paths_that_it_cannot_provide(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kubelet_directories, "make", lambda _: "a kubelet has them")
+    async with TestNode(tmp_path, "hollow", host_paths=True) as node:
+        assert node.condition("TasksFailing") == ("True", "host-paths: a kubelet has them")
 
 
 def test_the_folders_of_a_kubelet_come_and_go(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""emptyDir: a folder (or tmpfs, or hugetlbfs) that lives as long as the pod. Source: pkg/volume/emptydir/empty_dir.go."""
+"""emptyDir: a folder, tmpfs or hugetlbfs that lives as long as the pod. Source: pkg/volume/emptydir."""
 
 from __future__ import annotations
 
