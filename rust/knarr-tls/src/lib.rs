@@ -2,12 +2,14 @@
 //!
 //! rustls follows the rules of the public web. Kubernetes' programs use Go's library, which also accepts a self-signed
 //! certificate that is its own CA, a peer's certificate that is marked as a CA, and client certificates of X.509
-//! version 1. OpenSSL creates all three by default. This crate adds them and leaves the rest to rustls.
+//! version 1. OpenSSL creates all three by default. This crate adds them and the curve P-521, and leaves the rest to
+//! rustls.
 //!
 //! Knows: certificates and keys. Does not know: connections, users. Start reading at [`ServerVerifier`].
 
 mod client;
 mod handshake;
+mod nist_p521;
 mod server;
 
 pub use client::{ClientVerifier, certified_key};

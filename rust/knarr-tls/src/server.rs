@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::{check_dates_and_purpose, handshake, is_issued_by, parse, parse_if_ca};
+use crate::{check_dates_and_purpose, handshake, is_issued_by, nist_p521, parse, parse_if_ca};
 
 /// Decides which servers a client trusts. A server always has to prove that it owns its certificate's key.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl ServerVerifier {
     }
 
     fn new(roots: Option<RootCertStore>, trusted: Vec<CertificateDer<'static>>) -> Self {
-        Self { roots, trusted, file: None, algorithms: ring::default_provider().signature_verification_algorithms }
+        Self { roots, trusted, file: None, algorithms: *nist_p521::ALGORITHMS }
     }
 }
 
