@@ -29,7 +29,7 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 type Sender = SendRequest<outbound::OutgoingBody>;
 
-/// Where to connect to, and the name in the certificate and in the URL.
+/// Where to connect to, and the name in the certificate.
 struct Destination {
     address: Address,
     name: String,
@@ -80,15 +80,25 @@ impl Webhooks for WebhookClient {
     }
 }
 
-/// The address of a webhook as errors show it.
+/// The URL to call. Like client-go, it resolves empty segments, `.` and `..`, and drops a final slash.
 fn webhook_url(target: &Target) -> String {
-    match &target.endpoint {
-        Endpoint::Url(url) => url.clone(),
-        Endpoint::Service { namespace, name, port, path } => {
-            let slash = if path.starts_with('/') { "" } else { "/" };
-            format!("https://{name}.{namespace}.svc:{port}{slash}{path}")
+    let (host, path) = match &target.endpoint {
+        Endpoint::Url(url) => {
+            let rest = url.split_once("://").map_or(&url[..], |(_, rest)| rest).trim_end_matches(['?', '#']);
+            let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
+            (host.to_owned(), path)
+        }
+        Endpoint::Service { namespace, name, port, path } => (format!("{name}.{namespace}.svc:{port}"), &path[..]),
+    };
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => _ = segments.pop(),
+            _ => segments.push(segment.replace(' ', "%20")),
         }
     }
+    format!("https://{host}/{}", segments.join("/"))
 }
 
 /// Returns client-go's message for a failed response.
@@ -108,10 +118,9 @@ impl ConnectionPool {
     async fn send_review(&self, target: &Arc<Target>, url: &str, body: Bytes) -> Result<(StatusCode, Bytes), String> {
         let to = self.resolve(target)?;
         let without_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
-        let after_host = without_scheme.trim_start_matches(|c| !matches!(c, '/' | '?'));
-        let path = format!("/{}", after_host.strip_prefix('/').unwrap_or(after_host));
+        let (host, path) = without_scheme.split_at(without_scheme.find('/').unwrap_or_default());
         let request = || {
-            let request = Request::builder().method(Method::POST).uri(&path).header(HOST, &to.name);
+            let request = Request::builder().method(Method::POST).uri(path).header(HOST, host);
             let json = "application/json";
             let request =
                 request.header(CONTENT_TYPE, json).header(ACCEPT, json).body(outbound::full_body(body.clone()));
@@ -186,5 +195,15 @@ mod tests {
     fn errors_show_where_a_webhook_is() {
         let place = Endpoint::Service { namespace: "a".into(), name: "b".into(), port: 443, path: "x".into() };
         assert_eq!(webhook_url(&Target { endpoint: place, ca: Vec::new() }), "https://b.a.svc:443/x");
+    }
+
+    #[test]
+    fn the_path_of_a_url_is_cleaned() {
+        for (path, cleaned) in
+            [("", "/"), ("//a", "/a"), ("/a/", "/a"), ("/../a/./b/../c?", "/a/c"), ("/a b", "/a%20b")]
+        {
+            let target = Target { endpoint: Endpoint::Url(format!("https://h:1{path}")), ca: Vec::new() };
+            assert_eq!(webhook_url(&target), format!("https://h:1{cleaned}"));
+        }
     }
 }
