@@ -278,3 +278,49 @@ def test_an_etcd_that_cannot_be_used_is_refused_in_one_line(server: Etcd, tmp_pa
     assert "without TLS" in refused("--store", "etcd://10.0.0.1:2379")
     assert "is not an etcd" in refused("--store", "postgres://127.0.0.1:1")
     assert "needs --store" in refused("--store-ca", "/ca.crt")
+
+
+def status_of(made: Cluster) -> Done:
+    return run(KNARR, "status", "--data-dir", made.data_dir)
+
+
+def test_a_rejected_certificate_is_named_and_a_renewed_one_is_used(tmp_path: Path) -> None:
+    with etcd(tmp_path / "etcd") as store:
+        own = Path(shutil.copytree(store.folder, tmp_path / "own", ignore=shutil.ignore_patterns("m0")))
+        flags = [flag.replace(str(store.folder), str(own)) for flag in store.flags]
+        with cluster(tmp_path, "127.0.0.41", "hollow", *flags) as made:
+            store.kill(0)
+            certificates(store.folder, ["127.0.0.1"])
+            store.start(0)
+            eventually(lambda: "not signed by the given CA" in status_of(made).out)
+            shutil.copy(store.folder / "ca.crt", own)
+            eventually(lambda: "rejects this master's certificate" in status_of(made).out)
+            assert "cannot connect to etcd" in (made.data_dir / "logs" / "server.log").read_text()
+            for name in ("etcd.crt", "etcd.key"):
+                shutil.copy(store.folder / name, own)
+            eventually(lambda: status_of(made).code == 0)
+            made.ok("create", "configmap", "after")
+
+
+def test_a_server_starts_on_a_full_database_without_the_role_root(tmp_path: Path) -> None:
+    with etcd(tmp_path / "etcd") as store:
+        for command in (
+            "user add root:secret", "user grant-role root root", "user add etcd --no-password", "role add knarr",
+            "role grant-permission knarr --prefix readwrite /knarr/", "user grant-role etcd knarr", "auth enable",
+        ):  # fmt: skip
+            assert store.ctl(*command.split()).code == 0
+        with cluster(tmp_path, "127.0.0.41", "hollow", *store.flags) as made:
+            assert f"{store.members[0]} (healthy)" in status_of(made).out
+            made.ok("create", "configmap", "kept")
+            store.kill(0)
+            store.start(0, "--quota-backend-bytes=1")
+            eventually(lambda: "space exceeded" in store.ctl("put", "/knarr/x", "x").err)
+            os.kill(made.pid("server"), signal.SIGKILL)
+            eventually(lambda: "serving only reads" in (made.data_dir / "logs" / "server.log").read_text())
+            eventually(lambda: made.kubectl("get", "configmap", "kept").code == 0)
+            assert "its database is full" in status_of(made).out
+            store.kill(0)
+            store.start(0)
+            eventually(lambda: store.ctl("--user=root:secret", "alarm", "disarm").code == 0)
+            eventually(lambda: status_of(made).code == 0)
+            deploy(made)

@@ -1,10 +1,11 @@
 //! Sends calls to etcd, and fails over to the next member if one does not respond.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use knarr_base::Revision;
 use knarr_store::{Record, StoreError};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -13,7 +14,7 @@ use tonic::{Code, ConnectError, Request, Status};
 use crate::api::{
     Client, CompactionRequest, KeyValue, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
-use crate::error::error_chain;
+use crate::error::{error_chain, tls_failure};
 
 /// The timeout of a read at one member. A slower member is overloaded or cut off.
 const READ_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -21,12 +22,18 @@ const READ_TIMEOUT: Duration = Duration::from_millis(1500);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause after all members have been tried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const TLS_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const NO_SPACE: &str = "database space exceeded";
 
 /// A client for the configured members of etcd.
 pub struct FailoverClient {
     members: Vec<(String, Channel)>,
     /// The index of the member in use.
     current: AtomicUsize,
+    /// Whether the last transaction or lease was rejected for lack of space.
+    is_full: AtomicBool,
+    /// When a rejected certificate was last logged.
+    tls_warned_at: Mutex<Option<Instant>>,
 }
 
 /// Why a call failed.
@@ -54,7 +61,7 @@ impl From<CallError> for StoreError {
 pub fn to_store_error(status: &Status) -> StoreError {
     let text = status.message();
     let says = |part: &str| text.contains(part);
-    if says("database space exceeded") {
+    if says(NO_SPACE) {
         // Do not report `QuotaExceeded`, which promises that deletions work: in etcd, they write a marker key.
         StoreError::External { message: text.to_owned() }
     } else if says("request is too large") || status.code() == Code::ResourceExhausted {
@@ -122,7 +129,21 @@ pub fn revision_of(header: Option<&ResponseHeader>) -> Revision {
 
 impl FailoverClient {
     pub fn new(members: Vec<(String, Channel)>) -> Self {
-        Self { members, current: AtomicUsize::new(0) }
+        Self { members, current: AtomicUsize::new(0), is_full: AtomicBool::new(false), tls_warned_at: Mutex::new(None) }
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
+    fn warn_about_tls(&self, member: usize, status: &Status) {
+        let mut warned_at = self.tls_warned_at.lock();
+        if warned_at.is_none_or(|at| at.elapsed() > TLS_WARNING_INTERVAL)
+            && let Some(error) = tls_failure(&self.members[member].0, status)
+        {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(%error, "cannot connect to etcd");
+        }
     }
 
     /// All members, with their addresses.
@@ -168,7 +189,11 @@ impl FailoverClient {
                 Ok(Err(status)) if matches!(classify_call_failure(&status), FailureKind::Refused) => {
                     return Err(CallError::Refused(status));
                 }
-                Ok(Err(_)) | Err(_) => self.fail_over(at),
+                Ok(Err(status)) => {
+                    self.warn_about_tls(at, &status);
+                    self.fail_over(at);
+                }
+                Err(_) => self.fail_over(at),
             }
             tried += 1;
             if Instant::now() >= end {
@@ -196,7 +221,10 @@ impl FailoverClient {
                 }
             };
             match classify_call_failure(&status) {
-                FailureKind::Refused => return Err(CallError::Refused(status)),
+                FailureKind::Refused => {
+                    self.is_full.fetch_or(status.message().contains(NO_SPACE), Ordering::Relaxed);
+                    return Err(CallError::Refused(status));
+                }
                 FailureKind::Unknown => {
                     self.fail_over(at);
                     return Err(CallError::Unknown);
@@ -212,7 +240,9 @@ impl FailoverClient {
     }
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, CallError> {
-        self.write(|client| client.txn(require_leader(request.clone()))).await
+        let response = self.write(|client| client.txn(require_leader(request.clone()))).await?;
+        self.is_full.store(false, Ordering::Relaxed);
+        Ok(response)
     }
 
     pub async fn compact(&self, limit: Duration, revision: Revision) -> Result<(), CallError> {

@@ -3,6 +3,9 @@
 use std::error::Error;
 use std::path::PathBuf;
 
+use rustls::CertificateError;
+use tonic::Status;
+
 /// Why an etcd cannot be used. Nothing was written. Displayed as one line for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -35,6 +38,28 @@ pub enum ConnectError {
     /// The system allows no more threads.
     #[error("cannot start a thread: {why}")]
     Thread { why: String },
+}
+
+/// Describes a call that failed because either side rejected the other's certificate.
+pub(crate) fn tls_failure(address: &str, status: &Status) -> Option<ConnectError> {
+    // Also look inside I/O errors, whose `source` hides the TLS error.
+    let error: &rustls::Error = error_chain(status).find_map(|error| {
+        let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
+        inner.and_then(|inner| inner.downcast_ref()).or_else(|| error.downcast_ref())
+    })?;
+    let address = address.to_owned();
+    Some(match error {
+        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            ConnectError::Untrusted { address, why: "its certificate is not signed by the given CA".into() }
+        }
+        rustls::Error::InvalidCertificate(why) => {
+            ConnectError::Untrusted { address, why: format!("its certificate is invalid: {why}") }
+        }
+        rustls::Error::AlertReceived(alert) => {
+            ConnectError::Refused { address, why: format!("it rejects this master's certificate ({alert:?})") }
+        }
+        _ => return None,
+    })
 }
 
 /// Iterates over an error and its causes.

@@ -7,6 +7,7 @@ use tonic::transport::Channel;
 
 use crate::api::Client;
 use crate::client::{FailoverClient, is_permission_denied, require_leader};
+use crate::error::{ConnectError, tls_failure};
 
 /// The timeout of a status request. A slower member is reported as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,9 +36,15 @@ pub async fn fetch_member_statuses(client: &FailoverClient) -> Vec<Member> {
         .iter()
         .map(|(address, channel)| tokio::spawn(fetch_status(address.clone(), channel.clone())))
         .collect();
-    let mut members = Vec::with_capacity(asked.len());
+    let mut members: Vec<Member> = Vec::with_capacity(asked.len());
     for answer in asked {
         members.extend(answer.await);
+    }
+    if client.is_full() {
+        // Only the role `root` sees etcd's alarm.
+        for member in members.iter_mut().filter(|member| member.healthy && member.version.is_empty()) {
+            (member.healthy, member.problem) = (false, "its database is full".into());
+        }
     }
     members
 }
@@ -63,6 +70,12 @@ async fn fetch_status(address: String, channel: Channel) -> Member {
             let problem = if healthy { "" } else { "it has no leader" }.to_owned();
             Member { address, healthy, problem, ..Member::default() }
         }
-        _ => Member { address, problem: "it does not respond".into(), ..Member::default() },
+        failed => {
+            let problem = match failed.ok().and_then(Result::err).and_then(|status| tls_failure(&address, &status)) {
+                Some(ConnectError::Untrusted { why, .. } | ConnectError::Refused { why, .. }) => why,
+                _ => "it does not respond".into(),
+            };
+            Member { address, problem, ..Member::default() }
+        }
     }
 }

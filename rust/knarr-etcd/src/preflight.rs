@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rustls::{CertificateError, Error as TlsError};
 use tokio::time::timeout;
 use tonic::Status;
 
 use crate::api::{Client, RangeRequest, RequestOp, TxnRequest};
 use crate::client::{CallError, FailoverClient, is_permission_denied};
 use crate::connect::Options;
-use crate::error::{ConnectError, error_chain, root_cause};
+use crate::error::{ConnectError, root_cause, tls_failure};
 use crate::layout::Layout;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,27 +39,13 @@ fn parse_version(text: &str) -> (u32, u32, u32) {
 fn status_to_error(address: &str, status: &Status) -> ConnectError {
     let address = address.to_owned();
     let cause = root_cause(status);
-    if let Some(TlsError::InvalidCertificate(why)) = find_tls_error(status) {
-        let why = match why {
-            CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-                "its certificate is not signed by the given CA".to_owned()
-            }
-            other => format!("its certificate is invalid: {other}"),
-        };
-        return ConnectError::Untrusted { address, why };
+    if let Some(error) = tls_failure(&address, status) {
+        return error;
     }
     if cause.is::<Status>() {
         return ConnectError::Refused { address, why: status.message().to_owned() };
     }
     ConnectError::Unreachable { address, why: cause.to_string() }
-}
-
-/// Finds the TLS error among a status's causes. It also looks inside I/O errors, whose `source` hides it.
-fn find_tls_error(status: &Status) -> Option<&TlsError> {
-    error_chain(status).find_map(|error| {
-        let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        inner.and_then(|inner| inner.downcast_ref()).or_else(|| error.downcast_ref())
-    })
 }
 
 /// Checks that at least one member responds, and that no responding member is too old. If none responds, it returns the

@@ -89,7 +89,14 @@ impl EtcdStore {
             }
             let current = shared.load().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
             spawn(Box::pin(shared.clone().run_feed()));
-            shared.register().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
+            match shared.register().await {
+                // `run_elections` registers as soon as there is space.
+                Err(_) if shared.client.is_full() => {
+                    tracing::warn!("etcd's database is full; serving only reads");
+                    shared.update_group(|group| group.serves = true);
+                }
+                registered => registered.map_err(|failure| to_connect_error(&shared.client, failure))?,
+            }
             spawn(Box::pin(shared.clone().run_elections()));
             spawn(Box::pin(shared.clone().maintain()));
             shared.catch_up(current).await.map_err(|failure| to_connect_error(&shared.client, failure))?;
@@ -102,9 +109,11 @@ impl EtcdStore {
                 }
             }
             // Wait for a leader, because the server creates its first objects right after opening.
-            let led =
-                async { shared.standing.subscribe().wait_for(|standing| standing.leader.is_some()).await.is_ok() };
-            let _ = timeout(ELECTION_TIMEOUT, led).await;
+            if !shared.client.is_full() {
+                let led =
+                    async { shared.standing.subscribe().wait_for(|standing| standing.leader.is_some()).await.is_ok() };
+                let _ = timeout(ELECTION_TIMEOUT, led).await;
+            }
             shared.caught_up.store(true, Ordering::SeqCst);
             let (leader, term) = shared.group.lock().leader.clone().unwrap_or_default();
             tracing::info!(prefix = options.prefix, leader, %term, "connected to etcd");

@@ -4,15 +4,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use knarr_base::BoxFuture;
 use knarr_tls::{ServerVerifier, certified_key};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::SingleCertAndKey;
+use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -21,6 +24,8 @@ use tonic::transport::Uri;
 
 use crate::error::ConnectError;
 
+const GREETING_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// PEM files: the CA of etcd's certificates, and this client's certificate with its key, if etcd asks for one.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
@@ -28,12 +33,29 @@ pub struct TlsFiles {
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
+/// Reads the files for each connection, so that renewed certificates need no restart.
 #[derive(Clone)]
-pub struct Connector(TlsConnector);
+pub struct Connector {
+    files: TlsFiles,
+    /// Stays in use while the files are missing or half written.
+    last_good: Arc<Mutex<TlsConnector>>,
+}
 
 impl Connector {
     /// Loads the PEM files. Errors: a file is unreadable or malformed, or the key does not match the certificate.
     pub fn load(files: &TlsFiles) -> Result<Self, ConnectError> {
+        Ok(Self { files: files.clone(), last_good: Arc::new(Mutex::new(Self::read_files(files)?)) })
+    }
+
+    fn reload(&self) -> TlsConnector {
+        match Self::read_files(&self.files) {
+            Ok(current) => *self.last_good.lock() = current,
+            Err(error) => tracing::warn!(%error, "using the previous certificates for etcd"),
+        }
+        self.last_good.lock().clone()
+    }
+
+    fn read_files(files: &TlsFiles) -> Result<TlsConnector, ConnectError> {
         let verifier = ServerVerifier::with_roots(read_certificates(&files.ca)?).map_err(file_error(&files.ca))?;
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
@@ -50,7 +72,7 @@ impl Connector {
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Self(Arc::new(config).into()))
+        Ok(Arc::new(config).into())
     }
 }
 
@@ -64,7 +86,7 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, member: Uri) -> Self::Future {
-        let tls = self.0.clone();
+        let connector = self.clone();
         Box::pin(async move {
             let host = member.host().unwrap_or_default().trim_matches(['[', ']']);
             let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
@@ -72,7 +94,14 @@ impl Service<Uri> for Connector {
             let mut tcp = HttpConnector::new();
             tcp.set_nodelay(true);
             let stream = tcp.call(member).await.map_err(io::Error::other)?.into_inner();
-            Ok(TokioIo::new(tls.connect(name, stream).await?))
+            let mut stream = connector.reload().connect(name, stream).await?;
+            // In TLS 1.3, a server rejects the client's certificate only after the handshake. Wait for its first bytes,
+            // so that this is reported as a failed connection, and not as a call with an unknown outcome. A proxy may
+            // wait for the client instead.
+            if let Ok(Err(error)) = tokio::time::timeout(GREETING_TIMEOUT, stream.fill_buf()).await {
+                return Err(error);
+            }
+            Ok(TokioIo::new(stream))
         })
     }
 }
