@@ -9,6 +9,8 @@ import re
 from contextlib import ExitStack
 
 import pytest
+from knarr.apiserver.audit.webhook import Webhook
+from knarr.client.audit_files import read_webhook
 
 from tests.support.audit_receiver import receiving
 from tests.support.clusters import KNARR, ROOT, Cluster, cluster, eventually, free_port, run
@@ -43,6 +45,9 @@ def test_the_manual_works_and_a_full_disk_is_reported(tmp_path):
         [event] = [json.loads(line) for line in done.out.splitlines() if line.startswith("{")]
         assert (event["verb"], event["objectRef"]["resource"], event["level"]) == ("create", "secrets", "Metadata")
         assert re.search(rf"audit +{log} \(\d+ events, 0 lost\)\n", done.out)
+
+        (tmp_path / "audit-policy.yaml").write_text(policy.replace("level: Metadata", "level: Request"))
+        assert "audit-policy.yaml, or a file that it names, has changed; restart" in status(made).out
 
         (tmp_path / "full").symlink_to("/dev/full")
         (tmp_path / "full").rename(log)
@@ -88,3 +93,14 @@ def test_a_joining_master_audits_too_and_one_that_stops_is_reported(tmp_path, st
         done = second.up()
         assert done.code == 0 and "--audit-webhook-config-file changes on this master only" in done.err, done
         eventually(lambda: "master node-2 differs from this one in audit-webhook-config-file" in status(first).err)
+
+
+def test_the_webhook_uses_a_renewed_token_after_a_rejection(tmp_path):
+    with receiving(tmp_path) as receiver:
+        (tmp_path / "token").write_text("expired")
+        webhook = Webhook(read_webhook(str(receiver.kubeconfig)), str(receiver.kubeconfig))
+        (tmp_path / "token").write_text("secret")
+        with pytest.raises(OSError, match="401"):
+            webhook.write(b'{"auditID": "a"}\n')
+        webhook.write(b'{"auditID": "a"}\n')
+        assert receiver.has("a")

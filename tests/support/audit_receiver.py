@@ -18,7 +18,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         sent, code = json.loads(self.rfile.read(int(self.headers["content-length"]))), self.server.code
         assert (sent["apiVersion"], sent["kind"]) == ("audit.k8s.io/v1", "EventList")
-        assert (self.path, self.headers["authorization"]) == ("/events/", "Bearer secret")
+        assert self.path == "/events/"
+        code = code if self.headers["authorization"] == "Bearer secret" else 401
         self.server.events += sent["items"] if code == 200 else []
         self.send_response(code)
         self.send_header("content-length", "0")

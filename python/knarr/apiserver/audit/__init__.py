@@ -17,6 +17,7 @@ class AuditOptions:
     policy: str
     log: LogFile | None = None
     webhook: str = field(default="", repr=False)
+    webhook_file: str = ""  # where `webhook` was read from
 
 
 def start(registry: Registry, options: AuditOptions) -> list[Backend]:
@@ -25,7 +26,7 @@ def start(registry: Registry, options: AuditOptions) -> list[Backend]:
     if options.webhook:
         from knarr.apiserver.audit.webhook import Webhook  # loads the HTTP client
 
-        backends.append(Backend("webhook", Webhook(options.webhook)))
+        backends.append(Backend("webhook", Webhook(options.webhook, options.webhook_file)))
     queues = [each.queue for each in backends]
     _core.start_audit(registry.gateway, registry.machinery, options.policy.encode(), queues)
     for backend in backends:

@@ -21,7 +21,8 @@ SECONDS_MAX: Final = 2.0  # a master that is gone must not hold up the status fo
 def status(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
     response = get(config, PATH) if config.master and config.admission_control_config_file else None
     errors = json.loads(response or b"{}").get("manifestErrors")
-    return _compare(config, members) | ({"manifestErrors": errors} if errors else {})
+    found = {"manifestErrors": errors, "changedFiles": security.changed_files(config)}
+    return _compare(config, members) | {key: value for key, value in found.items() if value}
 
 
 def _compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
@@ -42,7 +43,7 @@ def _compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any
 def lines(compared: dict[str, Any]) -> list[str]:
     differing = (f"{name} differs in {', '.join(keys)}" for name, keys in compared["differences"].items())
     silent = (f"{name} could not be compared" for name in compared["notCompared"])
-    return [f"security    {text}" for text in (*differing, *silent)]
+    return [f"security    {text}" for text in (*differing, *silent, *compared.get("changedFiles", ()))]
 
 
 def problem(compared: dict[str, Any]) -> Refusal | None:
