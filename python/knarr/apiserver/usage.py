@@ -223,24 +223,29 @@ def agent_address(node: Object) -> tuple[str, int]:
 
 def agent_tls(pki_dir: str | None) -> ssl.SSLContext:
     """A TLS context with the cluster's CA and the API server's kubelet client certificate. Raises OSError."""
-    import ssl
+    from knarr.kits.crypto.tls import client_context  # loads OpenSSL
 
     if pki_dir is None:
         raise OSError("this server has no certificate for nodes")
     pki = Path(pki_dir)
-    context = ssl.create_default_context(cafile=str(pki / "ca.crt"))
+    context = client_context(ca_file=str(pki / "ca.crt"))
     context.load_cert_chain(pki / "kubelet-client.crt", pki / "kubelet-client.key")
     return context
 
 
 def fetch_metrics(pki_dir: str | None, node: Object) -> str:
     """Read a node's metrics. Raises OSError."""
+    return fetch_from_agent(pki_dir, node, "/metrics/resource")
+
+
+def fetch_from_agent(pki_dir: str | None, node: Object, path: str) -> str:
+    """Read a path of a node's HTTPS server. Raises OSError."""
     import http.client  # Imported late, because it takes megabytes with ssl and email.
 
     context, (host, port) = agent_tls(pki_dir), agent_address(node)
     connection = http.client.HTTPSConnection(host, port, timeout=_TIMEOUT, context=context)
     try:
-        connection.request("GET", "/metrics/resource")
+        connection.request("GET", path)
         response = connection.getresponse()
         if response.status != http.client.OK:
             raise OSError(f"{host}:{port} answered {response.status}")

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.kits.crypto.tls import client_context
 from knarr.kits.text.timestamps import parse_time
 
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
@@ -118,8 +119,7 @@ class Tunnel:
         return _Credentials(token, (found.certificate + b"\n" + found.key).decode() if found.certificate else "", None)
 
     def _tls_context(self, certificate: str) -> ssl.SSLContext:
-        context = ssl.create_default_context(cadata=self._connection.ca.decode() or None)
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would reject CAs that Go accepts
+        context = client_context(ca_data=self._connection.ca.decode())
         if self._connection.insecure:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         if certificate:

@@ -6,6 +6,7 @@ import base64
 import re
 import ssl
 
+from knarr.kits.crypto.tls import client_context
 from knarr.logs.settings import LogEndpoint
 
 FILE_BYTES_MAX = 1 << 16
@@ -22,7 +23,7 @@ def tls_context(endpoint: LogEndpoint) -> ssl.SSLContext | None:
     if not endpoint.uses_tls:
         return None
     try:
-        context = ssl.create_default_context(cafile=endpoint.ca_file or None)
+        context = client_context(ca_file=endpoint.ca_file)
     except OSError as cause:
         raise unusable_file_error(f"ca-file {endpoint.ca_file}", cause, "a PEM certificate") from None
     if endpoint.cert_file:
