@@ -10,11 +10,13 @@ from contextlib import closing, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from knarr import _core
 from knarr.client.errors import ConnectionFailed
@@ -22,6 +24,8 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.pki.host_certificates import ensure_authority
 from knarr.kits.crypto.certificates import PEM, general_names, make_key, pem_of_key
+from knarr.logs.credentials import tls_context
+from knarr.logs.settings import LogEndpoint
 from knarr.testing.cluster import Cluster
 
 from tests.api.teams import named, send
@@ -185,3 +189,59 @@ def test_a_webhook_may_be_its_own_ca(server: Target, tmp_path: Path, pair: tuple
         server.http("DELETE", f"{path}/own")
     assert (response.code, webhook.paths()) == ((500, []) if error else (201, ["/own"]))
     assert error in response.message
+
+
+def pair_of(key: Any, authority: tuple[x509.Certificate, Any] | None = None) -> tuple[bytes, bytes]:
+    issuer, signer = (authority[0].subject, authority[1]) if authority else (SUBJECT, key)
+    builder = unsigned(key, issuer, 1).add_extension(x509.BasicConstraints(not authority, None), critical=True)
+    builder = builder.add_extension(x509.SubjectAlternativeName(general_names(("127.0.0.1",))), critical=False)
+    digest = None if isinstance(signer, ed25519.Ed25519PrivateKey) else SHA256()
+    return builder.sign(signer, digest).public_bytes(PEM), pem_of_key(key)
+
+
+@pytest.mark.parametrize("forged", [False, True])
+async def test_a_server_and_its_ca_may_use_p521(tmp_path: Path, forged: bool) -> None:
+    ca_key, key = (ec.generate_private_key(ec.SECP521R1()) for _ in range(2))
+    ca = pair_of(ca_key)[0]
+    with serving(tmp_path, pair_of(key, (x509.load_pem_x509_certificate(ca), key if forged else ca_key))) as webhook:
+        webhook.on("/", allow)
+        async with HttpClient(Connection((webhook.url,), ca)) as client:
+            with pytest.raises(ConnectionFailed) if forged else nullcontext():
+                await client.request("POST", "/", body=REVIEW)
+        assert webhook.paths() == ([] if forged else ["/"])
+
+
+async def test_a_client_may_use_p521(server: Target, tmp_path: Path) -> None:
+    pair = pair_of(ec.generate_private_key(ec.SECP521R1()), ensure_authority(server.folder / "pki"))
+    assert status_with(server, tmp_path, pair, ssl.TLSVersion.TLSv1_3) == 200
+    async with HttpClient(Connection((server.url,), server.ca.read_bytes(), *pair)) as client:
+        assert "NodeList" in str(await client.request("GET", "/api/v1/nodes"))
+
+
+def test_python_accepts_a_ca_without_a_key_usage_where_its_default_is_strict(monkeypatch: pytest.MonkeyPatch) -> None:
+    strict = ssl.create_default_context()
+    strict.verify_flags |= ssl.VERIFY_X509_STRICT
+    monkeypatch.setattr(ssl, "create_default_context", lambda **_: strict)
+    context = tls_context(LogEndpoint("https://127.0.0.1:1"))
+    assert context.verify_mode == ssl.CERT_REQUIRED and not context.verify_flags & ssl.VERIFY_X509_STRICT
+
+
+def test_a_tls_secret_that_cannot_be_used_gets_a_warning(server: Target) -> None:
+    def warning(certificate: bytes, key: bytes) -> str:
+        data = {"tls.crt": certificate.decode(), "tls.key": key.decode()}
+        secret = named("tls", type="kubernetes.io/tls", stringData=data)
+        response = send(server, "", "POST /api/v1/namespaces/default/secrets", secret)
+        assert response.code == 201
+        return response.headers.get("warning", "")
+
+    edwards = pair_of(ed25519.Ed25519PrivateKey.generate())
+    assert warning(*edwards) == ""
+    assert "any PEM data in certificate input" in warning(b"x", b"x")
+    assert "may have been switched" in warning(*reversed(edwards))
+    assert "a certificate rather than a key" in warning(edwards[0], edwards[0])
+    for generate in (make_key, lambda: rsa.generate_private_key(65537, 2048)):
+        certificate, pkcs8 = pair_of(key := generate())
+        traditional = key.private_bytes(PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
+        assert warning(certificate, pkcs8) == warning(certificate, traditional) == ""
+        assert "private key does not match" in warning(certificate, pem_of_key(generate()))
+        assert "private key type does not match" in warning(certificate, edwards[1])

@@ -12,6 +12,7 @@ pub const NATIVES: Natives = Natives {
         ("dataSize", Rule::Plain(validate_size)),
         ("dataImmutable", Rule::Plain(validate_immutable)),
         ("secretType", Rule::Plain(validate_secret_type)),
+        ("secretWarnings", Rule::Plain(crate::certificate::warn_about_tls_secret)),
     ],
     defaults: &[("stringData", merge_string_data)],
     cells: &[("configmap.data", config_map_data_cell)],

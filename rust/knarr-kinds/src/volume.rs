@@ -4,14 +4,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use knarr_base::WallTime;
 use knarr_schema::admission::{
     AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_object, find_objects,
 };
+use knarr_schema::behavior::Cluster;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
-use knarr_schema::{Behavior, FieldError, Natives, check_format, formats};
+use knarr_schema::{Behavior, FieldError, Natives, check_format, formats, metadata};
 use knarr_value::{Quantity, Value};
 
 use crate::pod::update::format_spec_diff;
@@ -32,7 +34,7 @@ pub const NATIVES: Natives = Natives {
         ("volumeAffinityUpdate", Rule::Plain(validate_affinity_update)),
         ("volumeCapacity", Rule::Plain(validate_volume_capacity)),
     ],
-    steps: &[("claimSources", sync_data_sources)],
+    steps: &[("claimSources", sync_data_sources), ("volumePending", set_pending)],
     cells: &[
         ("claim.capacity", claim_capacity_cell),
         ("claim.modes", |row| if is_bound(row.object) { format_access_modes(row.object, "status") } else { "".into() }),
@@ -47,9 +49,39 @@ pub const NATIVES: Natives = Natives {
         ("PersistentVolumeClaimResize", |settings| plugin_without_settings(settings, PersistentVolumeClaimResize)),
         ("StorageObjectInUseProtection", |settings| plugin_without_settings(settings, StorageObjectInUseProtection)),
     ],
-    behaviors: &[("storageClass", |_| Ok(Box::new(StorageClassBehavior)))],
+    behaviors: &[
+        ("storageClass", |_| Ok(Box::new(StorageClassBehavior))),
+        ("volume", |_| Ok(Box::new(VolumeBehavior))),
+    ],
     ..Natives::NONE
 };
+
+const PHASE: [&str; 2] = ["status", "phase"];
+const PHASE_TIME: [&str; 2] = ["status", "lastPhaseTransitionTime"];
+
+fn set_pending(volume: &mut Value, _old: Option<&Value>) {
+    volume.set_path(&PHASE, "Pending");
+    if let Some(created) = volume.path(&["metadata", "creationTimestamp"]).cloned() {
+        volume.set_path(&PHASE_TIME, created);
+    }
+}
+
+struct VolumeBehavior;
+
+impl Behavior for VolumeBehavior {
+    /// Keeps the time of the last change of phase, unless the client has set another.
+    fn mutate(&self, _: &dyn Cluster, new: &mut Value, old: Option<&Value>, subresource: &str, now: WallTime) {
+        let Some(old) = old.filter(|_| subresource == "status") else { return };
+        if !["", old.str_at(&PHASE_TIME)].contains(&new.str_at(&PHASE_TIME)) {
+            return;
+        }
+        if new.str_at(&PHASE) != old.str_at(&PHASE) {
+            new.set_path(&PHASE_TIME, metadata::timestamp(now));
+        } else if let Some(time) = old.path(&PHASE_TIME) {
+            new.set_path(&PHASE_TIME, time.clone());
+        }
+    }
+}
 
 const GROUP: &str = "storage.k8s.io";
 const CLASSES: &str = "storageclasses";

@@ -1,6 +1,7 @@
 //! certificates.k8s.io: CertificateSigningRequest, ClusterTrustBundle and PodCertificateRequest. The checks that need
 //! the authorizer are in the gateway, and those that need a clock or verify a signature are hooks.
 
+mod key_pair;
 mod pem;
 mod pod_request;
 mod signer;
@@ -10,6 +11,7 @@ mod trust_bundle;
 use knarr_schema::Natives;
 use knarr_schema::library::Rule;
 
+pub use key_pair::warn_about_tls_secret;
 pub use signer::is_kubernetes_signer;
 pub use trust_bundle::validate_trust_bundle_name;
 

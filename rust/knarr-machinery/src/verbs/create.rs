@@ -76,7 +76,9 @@ pub(crate) async fn create_object(
         let claims = admit_and_validate(machinery, request, &mut new, &mut state, &mut reads, warnings).await?;
         let counted = machinery.counter_ops(request, Operation::Create, (Some(&new), None), &mut reads)?;
         // Reject a resourceVersion only after admission and validation, to match Kubernetes' order of errors.
-        if !meta::text(&value, "resourceVersion").is_empty() {
+        // There, the store does that, so a dry run succeeds and returns it.
+        let given_version = meta::text(&value, "resourceVersion");
+        if !dry_run && !given_version.is_empty() {
             return Err(Status::internal_without_reason("resourceVersion should not be set on objects to be created"));
         }
         if let Some(custom) = &entry.compiled.custom {
@@ -91,7 +93,7 @@ pub(crate) async fn create_object(
             if let Some(existing) = machinery.get_record(&key)? {
                 return Err(already_exists(request, &name, &existing.value, generates));
             }
-            return Ok(create_result(stored, new, Revision(0)));
+            return Ok(create_result(stored, new, Revision(given_version.parse().unwrap_or(0))));
         }
         let extra = allocate::claim_ops(machinery, claims).and(counted);
         let (stored, committed) = machinery.put(entry, &key, Revision(0), (&mut new, stored), &reads, extra).await?;

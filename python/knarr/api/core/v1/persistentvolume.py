@@ -145,7 +145,8 @@ KIND = Kind(
     ),
     warnings=_WARNINGS,
     has_status=True,
-    prepare_create=(steps.overwrite("status", {"phase": "Pending"}),),
+    prepare_create=(steps.clear("status"), steps.native("volumePending")),
+    behavior="volume",
     subresources=(status(meta_update()),),
     returns_deleted=True,
     columns=(

@@ -16,6 +16,7 @@ KIND = Kind(
     defaults=(set_to("type", "Opaque"), native_default("stringData")),
     create=(meta_create(), *_RULES),
     update=(meta_update(), at("type", immutable()), native("dataImmutable"), *_RULES),
+    warnings=(native("secretWarnings"),),
     selectable=(Selectable("type"),),
     columns=(
         NAME,
