@@ -192,7 +192,7 @@ def _aliases(kind: Kind) -> Object:
     return {key: list(names) for key, names in aliases.items() if names}
 
 
-def _subresource_gvk(kind: Kind, sub: Object) -> Object:
+def subresource_gvk(kind: Kind, sub: Object) -> Object:
     """Group and version (empty if they are the parent's) and kind of a subresource's body."""
     group, version = sub.get("group"), sub.get("version")
     if group is None or version is None or (group, version) == (kind["group"], kind["version"]):
@@ -200,8 +200,17 @@ def _subresource_gvk(kind: Kind, sub: Object) -> Object:
     return {"group": group, "version": version, "kind": sub.get("kind") or kind["kind"]}
 
 
+def _stored_version(kind: Kind, group: Iterable[Kind]) -> Kind | None:
+    """The version in which a kind is stored; None if that version of a custom kind is not served."""
+    if "custom" not in kind:
+        return kind.get("storage") or kind
+    versions = (each for each in group if each["plural"] == kind["plural"] and "custom" in each)
+    return next((each for each in versions if each["custom"]["stored"]), None)
+
+
 def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object | None:
     """Build the APIResourceList for `/api/v1` or `/apis/GROUP/VERSION`; None if it has no kinds."""
+    kinds = [kind for kind in kinds if kind["group"] == group]
     resources: list[Object] = []
     for kind in _kinds_in(kinds, group, version):
         out: Object = {
@@ -212,12 +221,11 @@ def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object
             "verbs": _ordered_verbs(kind),
             **_aliases(kind),
         }
-        if "list" in kind["verbs"]:
-            stored = kind.get("storage") or kind
+        if "list" in kind["verbs"] and (stored := _stored_version(kind, kinds)):
             out["storageVersionHash"] = storage_version_hash(stored["group"], stored["version"], stored["kind"])
         resources.append(out)
         for sub in _subresources(kind):
-            gvk = _subresource_gvk(kind, sub)
+            gvk = subresource_gvk(kind, sub)
             entry: Object = {
                 "name": f"{kind['plural']}/{sub['name']}",
                 "singularName": "",
@@ -243,7 +251,7 @@ def _resource_discovery(kind: Kind) -> Object:
         **_aliases(kind),
     }
     subs = [
-        {"subresource": sub["name"], "responseKind": _subresource_gvk(kind, sub), "verbs": sorted(sub["verbs"])}
+        {"subresource": sub["name"], "responseKind": subresource_gvk(kind, sub), "verbs": sorted(sub["verbs"])}
         for sub in _subresources(kind)
     ]
     return out | ({"subresources": subs} if subs else {})

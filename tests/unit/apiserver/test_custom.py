@@ -4,12 +4,14 @@ after one step, and no two definitions of a group ever have the same name."""
 from __future__ import annotations
 
 import base64
+import json
 from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from knarr.apiserver import discovery
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.crds.definitions import schema_of
 from knarr.apiserver.openapi.documents import Documents
@@ -163,3 +165,20 @@ def test_openapi_is_built_although_a_definition_has_just_been_deleted() -> None:
     assert (
         b'"example.sea.v1.Boat"' in Documents([kind], schema_of=lambda each: schema_of(WithoutDefinitions(), each)).v2
     )
+
+
+def test_all_versions_show_the_hash_of_the_stored_one() -> None:
+    given = definition()
+    given["spec"]["versions"].append(given["spec"]["versions"][0] | {"name": "v2", "storage": False})
+    kinds = [kind.document() for kind in custom_kinds.kinds_from_crd(settled(given, []))]
+    [resource] = discovery.api_resource_list(kinds, "sea.example", "v2")["resources"]
+    assert resource["storageVersionHash"] == discovery.storage_version_hash("sea.example", "v1", "Boat")
+
+
+def test_only_openapi_v3_has_defaults() -> None:
+    field = {"type": "integer", "default": 1}
+    kinds = [kind.document() for kind in custom_kinds.kinds_from_crd(settled(definition(), []))]
+    documents = Documents(kinds, schema_of=lambda _: {"type": "object", "properties": {"default": field}})
+    v2 = json.loads(documents.v2)["definitions"]
+    v3 = json.loads(documents.v3("apis/sea.example/v1"))["components"]["schemas"]
+    assert [each["example.sea.v1.Boat"]["properties"]["default"] for each in (v2, v3)] == [{"type": "integer"}, field]

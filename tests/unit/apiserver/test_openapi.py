@@ -10,6 +10,7 @@ from typing import Any
 import hypothesis
 import hypothesis.strategies as st
 import pytest
+from knarr.api import all_kinds
 from knarr.apiserver.openapi import documents as openapi
 from knarr.apiserver.openapi import gnostic
 
@@ -196,3 +197,17 @@ def test_gnostic_refuses_what_it_does_not_know() -> None:
 def test_wire_form(number: int, field: int, payload: bytes) -> None:
     assert fields(gnostic.encode_varint(field << 3) + gnostic.encode_varint(number)) == [(field, number)]
     assert fields(gnostic.encode_delimited(field, payload)) == [(field, payload)]
+
+
+def test_the_body_of_a_subresource_names_its_kind(documents: openapi.Documents) -> None:
+    scale = json.loads(documents.v2)["definitions"]["io.k8s.api.autoscaling.v1.Scale"]
+    assert scale["x-kubernetes-group-version-kind"] == [{"group": "autoscaling", "kind": "Scale", "version": "v1"}]
+
+
+def test_the_fields_of_a_schema_that_have_several_forms_have_no_type() -> None:
+    kinds = [each.document() for each in all_kinds() if each.kind == "CustomResourceDefinition"]
+    definitions = json.loads(openapi.Documents(kinds).v2)["definitions"]
+    properties = definitions["io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps"]["properties"]
+    for name in ("additionalProperties", "additionalItems", "items", "dependencies"):
+        [ref] = refs(properties[name])
+        assert "type" not in definitions[ref.removeprefix("#/definitions/")]

@@ -119,7 +119,7 @@ def _convert_schema(version: int, schema: Object) -> Object:
 
 
 def _simplify_for_v2(schema: Object) -> None:
-    for key in _COMBINATORS:
+    for key in (*_COMBINATORS, "default"):
         schema.pop(key, None)
     required = schema.get("required", [])
     if schema.pop("nullable", False):

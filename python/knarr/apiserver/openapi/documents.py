@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from knarr.apiserver.discovery import GroupVersion, Kind, group_version
+from knarr.apiserver.discovery import GroupVersion, Kind, group_version, subresource_gvk
 from knarr.apiserver.openapi import custom_schemas, gnostic
 from knarr.apiserver.openapi import paths as openapi_paths
 from knarr.apiserver.openapi.custom_schemas import META
@@ -85,6 +85,17 @@ SCALARS: dict[str, tuple[str, Object]] = {
         "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON",
         {"description": "JSON represents any valid JSON value."},
     ),
+    **{
+        shape: (
+            f"io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps{suffix}",
+            {"description": f"A JSONSchemaProps, or {other}."},
+        )
+        for shape, suffix, other in (
+            ("OrBool", "OrBool", "a boolean"),
+            ("OrList", "OrArray", "a list of them"),
+            ("OrStrings", "OrStringArray", "a list of strings"),
+        )
+    },
 }
 
 PRIMITIVES: dict[str, Object] = {
@@ -125,7 +136,10 @@ class SchemaBuilder:
                 known = self.gvks.setdefault(kind["type"] + suffix, [])
                 if gvk not in known:
                     known.append(gvk)
-        for name in ("DeleteOptions", "Status", "WatchEvent"):
+            for sub in kind.get("subresources") or ():
+                if (gvk := subresource_gvk(kind, sub))["version"]:
+                    self.gvks[openapi_paths.body_type(kind, sub)] = [gvk]
+        for name in ("APIResourceList", "DeleteOptions", "Status", "WatchEvent"):
             self.gvks.setdefault(META + name, [{"group": "", "kind": name, "version": "v1"}])
 
     def reachable_types(self, names: Iterable[str]) -> list[str]:
@@ -138,10 +152,10 @@ class SchemaBuilder:
                 continue
             found.add(name)
             for field in self.by_name.get(name, {}).get("f", ()):
-                base = field["s"].replace("[]", "").replace("{}", "")
-                if "#" in base:
-                    waiting.append(self.types[int(base.split("#")[1])]["n"])
-                elif base in SCALARS:
+                base, _, index = field["s"].replace("[]", "").replace("{}", "").partition("#")
+                if index:
+                    waiting.append(self.types[int(index)]["n"])
+                if base in SCALARS:
                     found.add(SCALARS[base][0])
         return sorted(found)
 
@@ -216,7 +230,8 @@ class SchemaBuilder:
             return {"type": "object", "additionalProperties": self.shape(shape[2:])}
         if shape in PRIMITIVES:
             return dict(PRIMITIVES[shape])
-        name = SCALARS[shape][0] if shape in SCALARS else self.types[int(shape.split("#")[1])]["n"]
+        base, _, index = shape.partition("#")
+        name = SCALARS[base][0] if base in SCALARS else self.types[int(index)]["n"]
         ref = {"$ref": self.prefix + name}
         # In v3, a $ref must be the only key.
         return {"allOf": [ref]} if self.version == 3 and described else ref
