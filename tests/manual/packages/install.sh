@@ -56,6 +56,7 @@ is_removed
 : the wheel, from a URL, finds the same cluster
 sh install.sh "file:///dist/$wheel"
 not command -v cc
+PATH=/sbin:/bin:/usr/sbin:/usr/bin knarr --version # the search path of sudo on RHEL
 grep '^ExecStart=/usr/local/bin/knarr ' /usr/local/lib/systemd/system/knarr.service
 start
 has_data
