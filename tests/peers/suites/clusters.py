@@ -1,0 +1,108 @@
+"""The clusters that the suites expect: an API server as envtest starts it, or a whole cluster with a few images."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from unittest.mock import patch
+
+from knarr.admission import configured_plugins
+from knarr.agent import AgentConfig
+from knarr.agent.daemons.containerd import Containerd, import_images, pause_archive
+from knarr.testing.cluster import Cluster
+
+from deploy.images.build import busybox_files, find_busybox
+from tests.peers.conformance.images import HTDOCS, files
+from tests.support.hosts import ip
+from tests.support.peer import APISERVER, Peer
+from tests.support.programs import KNARR
+from tests.support.sides import NODE, Knarr, Side
+
+# The tests name images without a tag, which would be pulled.
+USE_LOCAL_IMAGES = b"""
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata: {name: local-images}
+spec:
+  reinvocationPolicy: Never
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]
+  mutations:
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: '[JSONPatch{op: "add", path: "/spec/containers/0/imagePullPolicy", value: "Never"}]'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata: {name: local-images}
+spec: {policyName: local-images}
+"""
+
+
+@contextmanager
+def cluster_for(side: str, needs_node: bool) -> Iterator[Path]:
+    """Yields the kubeconfig of a new cluster. Call it in a new network namespace."""
+    _create_network()
+    with tempfile.TemporaryDirectory(prefix="knarr-suite-") as scratch:
+        directory = Path(scratch, "cluster")
+        with (_whole_cluster if needs_node else _bare_server)(side, directory) as kubeconfig:
+            # Some tests expect embedded certificates, and change the file.
+            Path(scratch, "config").write_bytes(_kubectl(kubeconfig, "config", "view", "--flatten"))
+            yield Path(scratch, "config")
+
+
+def _create_network() -> None:
+    ip("link", "add", "eth0", "type", "veth", "peer", "name", "unused")
+    for link in ("lo", "eth0", "unused"):
+        ip("link", "set", link, "up")
+    ip("address", "add", "10.201.0.2/24", "dev", "eth0")
+    ip("route", "add", "default", "via", "10.201.0.1")
+
+
+def _kubectl(kubeconfig: Path, *arguments: str, stdin: bytes = b"") -> bytes:
+    return subprocess.check_output([os.environ["KUBECTL"], "--kubeconfig", kubeconfig, *arguments], input=stdin)
+
+
+@contextmanager
+def _bare_server(side: str, directory: Path) -> Iterator[Path]:
+    if side != KNARR:
+        flags = {APISERVER: ["--disable-admission-plugins=ServiceAccount"]}
+        with Peer(directory, controllers=False, flags=flags).running() as peer:
+            yield peer.kubeconfig
+        return
+    plugins = [each for each in configured_plugins({}) if each.name != "ServiceAccount"]
+    with (
+        patch("knarr.apiserver.server.configured_plugins", return_value=plugins),
+        patch("knarr.apiserver.server.ApiServer._start_scheduler", return_value=None),
+        patch("knarr.testing.cluster.ensure_account"),
+        Cluster(directory, controllers=()) as cluster,
+    ):
+        _kubectl(cluster.kubeconfig, "delete", "service", "kube-dns", "-n", "kube-system")
+        yield cluster.kubeconfig
+
+
+@contextmanager
+def _whole_cluster(side: str, directory: Path) -> Iterator[Path]:
+    with (Knarr if side == KNARR else Peer)(directory).running(node=True) as cluster:
+        _load_images(cluster, directory if side == KNARR else directory / "node")
+        _kubectl(cluster.kubeconfig, "create", "-f", "-", stdin=USE_LOCAL_IMAGES)
+        # Some tests expect pods here, as in a cluster made by kubeadm.
+        _kubectl(cluster.kubeconfig, "create", "deployment", "system", "-n", "kube-system", "--image=nginx")
+        _kubectl(cluster.kubeconfig, "rollout", "status", "deployment/system", "-n", "kube-system", "--timeout=5m")
+        yield cluster.kubeconfig
+
+
+def _load_images(cluster: Side, data_dir: Path) -> None:
+    """busybox stands in for nginx and Ubuntu."""
+    archive = pause_archive("gcr.io/google_containers/pause:latest")
+    layers = [archive.layer(busybox_files(Path(find_busybox()))), archive.layer(files({f"{HTDOCS}/index.html": b"ok"}))]
+    serve = f"trap exit TERM; httpd -f -h /{HTDOCS} & wait"
+    for name in ("nginx", "ubuntu"):
+        archive.image(f"docker.io/library/{name}:latest", layers, Cmd=["sh", "-c", serve])
+    archive.write(path := cluster.folder.with_name("images.tar"))
+    config = AgentConfig(kubeconfig=cluster.kubeconfig, node_name=NODE, node_ip=cluster.address, data_dir=data_dir)
+    import_images(Containerd(config).endpoint, path)

@@ -1,0 +1,90 @@
+"""Runs other projects' test suites against knarr. A suite with failures then runs against Kubernetes: every test that
+passes there must pass here. The output of each suite is kept in .cache/suites/logs."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.peers.suites.clusters import cluster_for
+from tests.peers.suites.go_suites import CACHE, GoSuite
+from tests.peers.suites.python_suites import PythonSuite
+from tests.support.peer import CONTROL_PLANE, KUBELET, PROXY
+from tests.support.processes import exit_on_sigterm
+from tests.support.programs import KNARR, KUBERNETES, program
+
+CONTROLLER_RUNTIME = "sigs.k8s.io/controller-runtime@v0.25.3"
+FLUX = "github.com/fluxcd/pkg/ssa@v0.78.0"
+SUITES: dict[str, GoSuite | PythonSuite] = {
+    **{
+        f"controller-runtime-{name}": GoSuite(CONTROLLER_RUNTIME, f"pkg/{name}")
+        for name in ("client", "cache", "webhook", "builder")
+    },
+    "flux-ssa": GoSuite(FLUX, ".", uses_ginkgo=False),
+    "flux-jsondiff": GoSuite(FLUX, "jsondiff", uses_ginkgo=False),
+    "python-client": PythonSuite("kubernetes", ("kubernetes/dynamic", "kubernetes/aio/dynamic")),
+    "kr8s": PythonSuite("kr8s", ("kr8s/tests",)),
+}
+# These reproduce a bug of Kubernetes, and require that a valid apply fails. See docs/differences.md.
+KEPT_DIFFERENCES = (
+    "TestApply_MigrateAPIVersion",
+    "TestApplyAll_MigrateAPIVersion",
+    "TestApply_MigrateAPIVersion_RealWorldExternalSecrets",
+)
+
+
+def _log(name: str, side: str) -> Path:
+    return CACHE / "logs" / f"{name}-{side}.log"
+
+
+def _run_here(name: str, side: str) -> None:
+    suite, log = SUITES[name], _log(name, side)
+    with cluster_for(side, suite.needs_node) as kubeconfig:
+        environment = {key: os.environ[key] for key in ("PATH", "KUBECTL")}
+        environment |= {"KUBECONFIG": str(kubeconfig), **dict.fromkeys(("HOME", "TMPDIR"), str(kubeconfig.parent))}
+        log.with_suffix(".results").write_text(json.dumps(suite.run(environment, log)))
+
+
+def _run_offline(name: str, side: str) -> dict[str, bool]:
+    subprocess.run(["unshare", "--net", sys.executable, "-m", __spec__.name, name, "--inside", side], check=True)
+    return json.loads(_log(name, side).with_suffix(".results").read_bytes())
+
+
+def check(name: str) -> bool:
+    SUITES[name].prepare()
+    ours = _run_offline(name, KNARR)
+    print(f"{name}: {sum(ours.values())} of {len(ours)} pass", flush=True)
+    if all(ours.values()):
+        return bool(ours)
+    for each in (*CONTROL_PLANE, KUBELET, PROXY):
+        program(each)  # while there is a network
+    theirs = _run_offline(name, KUBERNETES)
+    faults = [test for test in ours | theirs if not ours.get(test) and theirs.get(test, True)]
+    print(f"  on Kubernetes: {sum(theirs.values())} of {len(theirs)}")
+    for test in faults:
+        print(f"  {'a documented difference' if test in KEPT_DIFFERENCES else 'fails only on knarr'}: {test}")
+    return any(ours.values()) and set(faults) <= set(KEPT_DIFFERENCES)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="sh tests/manual.sh suites", description=__doc__)
+    parser.add_argument("suites", nargs="*", metavar="SUITE", help=f"of {', '.join(SUITES)}; the default is all")
+    parser.add_argument("--inside", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if unknown := set(options.suites) - set(SUITES):
+        parser.error(f"unknown suite {min(unknown)}")
+    exit_on_sigterm()
+    (CACHE / "logs").mkdir(parents=True, exist_ok=True)
+    if options.inside:
+        _run_here(options.suites[0], options.inside)
+        return 0
+    failed = [name for name in options.suites or SUITES if not check(name)]
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
