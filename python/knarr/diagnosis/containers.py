@@ -17,7 +17,8 @@ from knarr.codec import json_dumps
 from knarr.diagnosis import references
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry
 from knarr.diagnosis.objects import at, name_of, namespace_of, reason_and_message
-from knarr.diagnosis.pod_index import RECENT_SECONDS, has_restarted_recently
+from knarr.diagnosis.pod_index import RECENT_SECONDS, PodIndex, has_restarted_recently, probed_port
+from knarr.diagnosis.ports import LOOPBACK_HINT, describe_listeners
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.report import Severity
 from knarr.diagnosis.wording import command, format_count
@@ -112,7 +113,7 @@ async def check_container(container: Container) -> list[Cause]:
             return [await container.cause("progressing", "Retrying", text, f"this is no longer so: {message}")]
     if reason == "RunContainerError" and last and last.get("reason") == "StartError":
         return [await _termination_cause(container, last, "error")]
-    hint = "correct what the node reports"
+    hint = "check the container's env, volumeMounts and securityContext; the node keeps trying"
     if "runAsNonRoot" in message:
         hint = "set securityContext.runAsUser to a number other than 0, or give the image such a user"
     evidence = f"the node of pod {name_of(container.pod)} reports {reason_and_message(waiting)}"
@@ -168,7 +169,7 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
     if restarts := container.status.get("restartCount"):
         history += f", and has had {format_count(restarts, 'restart')}"
     if reason in ("StartError", "ContainerCannotRun"):
-        hint = "correct what the runtime reports"
+        hint = "check the container's command, workingDir, volumeMounts and limits"
         if re.search(r"exec: .*(not found|no such file|permission denied)", ended.get("message") or ""):
             hint = "correct the command: it must be an executable file in the image"
         evidence = f"the runtime of pod {name_of(container.pod)} reports: {ended.get('message') or reason}"
@@ -286,7 +287,21 @@ async def _running_causes(container: Container, running: Object, last: Object | 
         await container.add_log(cause, previous=False)
     if cause.is_new:
         cause.evidence[:0] = [*_probe_evidence(container, probe, await container.events()), runs]
+        await _explain_closed_port(container, probe, cause)
     return [*causes, cause]
+
+
+async def _explain_closed_port(container: Container, probe: str, cause: Cause) -> None:
+    """If the probe cannot connect, add where the pod listens instead."""
+    if not (port := probed_port(container.spec, probe)):
+        return
+    pod = PodIndex(container.inquiry.now).add(container.pod)
+    listeners = (await container.inquiry.nodes.facts(pod)).listeners or []
+    sockets = [each for each in listeners if each.protocol == "TCP"]
+    bound = [each for each in sockets if each.port == port]
+    if sockets and all(each.is_loopback for each in bound):
+        cause.evidence.append(describe_listeners(pod, sockets))
+        cause.hint = LOOPBACK_HINT if bound else "let the probe use a port that the pod listens on"
 
 
 def _probe_deadline_seconds(probe: Object) -> int:

@@ -11,6 +11,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import JOBS, REPLICA_SETS
 from knarr.codec import json_loads
 from knarr.diagnosis.objects import controller_of, namespace_of, ref_of, ref_to, uid_of
+from knarr.diagnosis.pod_facts import PodFactReader
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.reader import Reader
 from knarr.diagnosis.report import Finding, ObjectRef, Severity
@@ -39,10 +40,11 @@ class Cause:
     logs: list[str] = field(default_factory=list)
     affected: list[ObjectRef] = field(default_factory=list)
     related: list[Cause] = field(default_factory=list)  # underlying causes, reported with each duplicate
+    port: Object | None = None  # the only port of a Service that it concerns
     is_new: bool = True  # False for a duplicate, so that checks fetch its evidence only once
 
     def finding(self) -> Finding:
-        affected = sorted(self.affected, key=lambda each: each.kind == "Pod")
+        affected = sorted(dict.fromkeys(self.affected), key=lambda each: each.kind == "Pod")
         return Finding(
             severity=self.severity,
             reason=self.reason,
@@ -70,8 +72,10 @@ Check = Callable[["Inquiry", Object], Awaitable[Verdict]]
 class Inquiry:
     """The state of one diagnosis. `now` is a Unix time, and `examine` checks an object of any kind."""
 
-    def __init__(self, reader: Reader, now: float, examine: Check) -> None:
+    def __init__(self, reader: Reader, nodes: PodFactReader, now: float, examine: Check, may_connect: bool) -> None:
         self.reader = reader
+        self.nodes = nodes
+        self.may_connect = may_connect  # whether requests may be sent to pods
         self.now = now
         self.checked: dict[str, str] = {}  # the kind of each examined object, by uid
         self.covered: set[str] = set()  # the uids of owners whose check covers their Jobs and pods

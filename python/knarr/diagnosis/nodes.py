@@ -33,7 +33,7 @@ _PROBLEMS: Final = {
     "DiskPressure": ("is low on disk space or inodes", "free space on it; until then it evicts pods"),
     "PIDPressure": ("is low on process ids", "find the pod that starts so many processes"),
     "NetworkUnavailable": ("has no pod network", "check its network plugin"),
-    "TasksFailing": ("has failing tasks", "correct what it reports"),  # knarr's agent
+    "TasksFailing": ("has failing tasks", "run `knarr status` on it, and see its agent.log"),  # knarr's agent
 }
 
 
@@ -42,7 +42,7 @@ def not_ready_causes(inquiry: Inquiry, node: Object) -> list[Cause]:
     if ready.get("status") == "True":
         return []
     if ready.get("status") == "False":
-        text, hint = f"node {name} is not ready", "correct what it reports"
+        text, hint = f"node {name} is not ready", "check its runtime and network; with knarr, run `knarr status` on it"
     else:
         text = f"node {name} does not report its status"
         hint = "check that the machine and its agent or kubelet run, and reach the API server"
@@ -107,7 +107,7 @@ async def check_budget(inquiry: Inquiry, budget: Object) -> Verdict:
     allowed = condition(budget, "DisruptionAllowed")
     if allowed.get("reason") == "SyncFailed":
         text = f"{title(budget)} cannot be computed, so it allows no eviction"
-        hint = "correct what its controller reports"
+        hint = "use a whole number in minAvailable, or select only pods whose controller can be scaled"
         return Verdict(
             "it is broken",
             [inquiry.cause("error", "BudgetBroken", text, where, reason_and_message(allowed), hint=hint)],

@@ -19,6 +19,11 @@ T = TypeVar("T", bound=Hashable)
 
 #: A node resets a container's failure history after it has run for this many seconds.
 RECENT_SECONDS: Final = 600
+_SOURCE_KINDS: Final = {
+    prefix + suffix: kind
+    for prefix, kind in (("secret", "Secret"), ("configMap", "ConfigMap"))
+    for suffix in ("", "Ref", "KeyRef")
+}
 _MIRROR: Final = "kubernetes.io/config.mirror"
 
 
@@ -37,6 +42,11 @@ class Pod:
     deleted: bool
     drained: bool  # whether a drain evicts it
     ports: tuple[tuple[str, int, str], ...]  # (name, number, protocol)
+    probed_ports: tuple[int, ...]  # the TCP ports that must accept connections for it to be ready
+    controller: tuple[str, ...]  # apiVersion, kind and name; empty without one
+    started: float  # when its oldest running container started, or 0
+    is_hollow: bool  # whether it lacks real containers
+    read_once: tuple[tuple[str, str, bool], ...]  # as from `_objects_read_once`
     claims: tuple[str, ...]
     requests: tuple[tuple[str, int], ...]  # as from `pod_total`
     encoded: bytes  # the whole object as JSON, if it shows any sign of trouble
@@ -44,6 +54,13 @@ class Pod:
     @property
     def ended(self) -> bool:
         return self.phase in ("Succeeded", "Failed")
+
+    def stub(self) -> Object:
+        """An object with the pod's name and controller."""
+        owner = dict(zip(("apiVersion", "kind", "name"), self.controller, strict=False))
+        owners = [{**owner, "controller": True}] if owner else []
+        metadata = {"namespace": self.namespace, "name": self.name, "ownerReferences": owners}
+        return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata}
 
 
 class PodIndex:
@@ -55,11 +72,15 @@ class PodIndex:
         self._values: dict[Any, Any] = {}
         self._labels: dict[tuple[tuple[str, str], ...], dict[str, str]] = {}
 
-    def add(self, item: Object) -> None:
+    def add(self, item: Object) -> Pod:
         metadata, spec, owner = item["metadata"], item["spec"], controller_of(item)
         labels = metadata.get("labels") or {}
         ready = bool(condition(item, "Ready", "True"))
         ports = ((each.get("name", ""), each["containerPort"], each["protocol"]) for each in container_ports(item))
+        statuses = at(item, "status", "containerStatuses") or ()
+        starts = filter(None, (at(each, "state", "running", "startedAt") for each in statuses))
+        sidecars = (each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always")
+        containers = [*spec["containers"], *sidecars]
         pod = Pod(
             namespace=self._intern(metadata["namespace"]),
             name=metadata["name"],
@@ -72,11 +93,17 @@ class PodIndex:
             deleted="deletionTimestamp" in metadata,
             drained=owner.get("kind") != "DaemonSet" and _MIRROR not in (metadata.get("annotations") or ()),
             ports=self._intern(tuple(ports)),
+            probed_ports=self._intern(tuple(filter(None, (probed_port(each, "readiness") for each in containers)))),
+            controller=self._intern((owner["apiVersion"], owner["kind"], owner["name"]) if owner else ()),
+            started=seconds_or_zero(min(starts, default=None)),
+            is_hollow=all(each.get("containerID", "hollow:").startswith("hollow:") for each in statuses),
+            read_once=self._intern(tuple(dict.fromkeys(_objects_read_once(spec, containers)))),
             claims=tuple(claims_of(item)),
             requests=self._intern(tuple(pod_total(spec, "requests").items())),
             encoded=json_dumps(item) if self._needs_full_check(item, ready) else b"",
         )
         self.pods.append(pod)
+        return pod
 
     def selected(self, namespace: str, selector: Object) -> list[Pod]:
         """The pods that match a LabelSelector."""
@@ -121,6 +148,31 @@ class PodIndex:
             return True
         statuses = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
         return any(has_restarted_recently(each, self._now) for each in statuses)
+
+
+def probed_port(container: Object, probe: str) -> int:
+    """The port of the pod's own address that a probe connects to, or 0."""
+    settings = container.get(f"{probe}Probe") or {}
+    action = settings.get("httpGet") or settings.get("tcpSocket") or settings.get("grpc")
+    if not action or action.get("host"):
+        return 0
+    named = (each["containerPort"] for each in container.get("ports") or () if each.get("name") == action["port"])
+    return int(action["port"] if isinstance(action["port"], int) else next(named, 0))
+
+
+def _objects_read_once(spec: Object, containers: list[Object]) -> Iterator[tuple[str, str, bool]]:
+    """The kind and name of each Secret and ConfigMap whose changes do not reach running containers, and whether it is
+    mounted with subPath instead of giving variables."""
+    mounted = set()
+    for container in containers:
+        mounted |= {each["name"] for each in container.get("volumeMounts") or () if each.get("subPath")}
+        for entry in (*(container.get("envFrom") or ()), *(container.get("env") or ())):
+            for field, source in (entry.get("valueFrom") or entry).items():
+                if field in _SOURCE_KINDS:
+                    yield _SOURCE_KINDS[field], source.get("name", ""), False
+    for volume in spec.get("volumes") or ():
+        for field in _SOURCE_KINDS.keys() & volume if volume["name"] in mounted else ():
+            yield _SOURCE_KINDS[field], volume[field].get("secretName") or volume[field].get("name", ""), True
 
 
 def has_restarted_recently(status: Object, now: float) -> bool:

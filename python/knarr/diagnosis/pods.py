@@ -18,6 +18,7 @@ from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.report import Severity
 from knarr.diagnosis.scheduling import scheduling_causes
 from knarr.diagnosis.wording import command, format_fraction, format_names
+from knarr.kits.text.quantity import quantity
 
 #: The Events of a pod whose containers cannot be created yet: the finding's reason, its message and its hint.
 _SETUP_FAILURES: Final = {
@@ -31,6 +32,8 @@ _SETUP_FAILURES: Final = {
     ),
     "NetworkNotReady": ("SandboxFailed", "the node's network is not ready", "check the network plugin on that node"),
 }
+_MEMORY_LIMIT_MIN: Final = 6 << 20  # Docker rejects less, and runc itself needs a few MiB.
+_LOW_MEMORY_SYMPTOMS: Final = ("SandboxFailed", "CannotStart", "OutOfMemory", "NotReady")
 #: How knarr's agent reports a `local-path` volume that is missing or ambiguous: its name and the cause.
 _LOCAL_VOLUME: Final = re.compile(r'local volume "([^"]+)": (.+); to fix: ')
 #: A fixed hint replaces the Event's own advice, because anybody who can write Events could plant commands there.
@@ -41,6 +44,33 @@ _LOCAL_VOLUME_HINT: Final = (
 
 
 async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
+    verdict = await _check_lifecycle(inquiry, pod)
+    others = [each for each in verdict.causes if each.reason not in _LOW_MEMORY_SYMPTOMS or each.severity == "warning"]
+    if len(others) < len(verdict.causes) and (causes := await _low_memory_causes(inquiry, pod)):
+        return verdict._replace(causes=causes + others)
+    return verdict
+
+
+async def _low_memory_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
+    """Find memory limits that no container can start with. They usually have a wrong unit."""
+    spec, causes = pod["spec"], []
+    for holder in (spec, *spec.get("initContainers", ()), *spec["containers"]):
+        limit = at(holder, "resources", "limits", "memory")
+        if not limit or not 0 < (size := quantity(limit)) < _MEMORY_LIMIT_MIN:
+            continue
+        evidence, example = f"a container needs about {_MEMORY_LIMIT_MIN >> 20}Mi to start", "128Mi"
+        if limit.endswith("m") or size < 16:  # The API stores 2000m as 2.
+            evidence, example = "the suffix m means thousandths of a byte, not megabytes", f"{int(size * 1000)}Mi"
+        elif limit.isdecimal() and size < 1 << 16:
+            evidence, example = "a number without a suffix means bytes", f"{limit}Mi"
+        owner = "the pod" if holder is spec else f"container {holder['name']}"
+        text, where = f"the memory limit {limit} of {owner} is too low", await inquiry.workload_of(pod)
+        hint = f"set resources.limits.memory to a value such as {example}"
+        causes.append(inquiry.cause("error", "MemoryLimitTooLow", text, where, evidence, hint=hint))
+    return causes
+
+
+async def _check_lifecycle(inquiry: Inquiry, pod: Object) -> Verdict:
     status = pod.get("status") or {}
     if "deletionTimestamp" in pod["metadata"]:
         return Verdict("it is being deleted", await _terminating_causes(inquiry, pod))
@@ -203,7 +233,10 @@ async def _failure_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
             if causes := [cause for each in own or ended for cause in await check_container(each)]:
                 return causes
     if (stopped.get("message") or "").startswith("Pod was rejected"):
-        text, hint = f"node {pod['spec']['nodeName']} rejected the pod", "correct what it reports"
+        text, hint = (
+            f"node {pod['spec']['nodeName']} rejected the pod",
+            "create it again without nodeName, or with smaller requests",
+        )
         return [inquiry.cause("error", "NodeRejected", text, where, evidence, hint=hint)]
     hint = "" if controller_of(pod) else "a failed pod never runs again: delete it, and create it anew"
     return [inquiry.cause("error", "PodFailed", "the pod has failed", where, evidence, hint=hint)]

@@ -35,6 +35,7 @@ _LOG_REQUESTS: Final = "logs were read"
 _LOG_LINES: Final = 8
 _LOG_BYTES_MAX: Final = 1 << 20
 _LOG_TIMEOUT_SECONDS: Final = 10.0
+_DATA_FIELDS: Final = frozenset(("f:data", "f:stringData", "f:binaryData"))
 _JSON: Final = "application/json"
 _METADATA: Final = "application/json;as=PartialObjectMetadata{};v=v1;g=meta.k8s.io,application/json"
 _LOG_IS_GONE: Final = "unable to retrieve container logs for "  # a kubelet sends this as the log, with status 200
@@ -125,7 +126,7 @@ class Reader:
         self._reads[resource, scope] += 1
         may_list = metadata or resource not in (SECRETS, CONFIG_MAPS)
         if may_list and self._reads[resource, scope] > _SINGLE_READS_MAX:
-            await self._list(resource, scope, "", metadata=metadata)
+            await self._list(resource, scope, "", metadata=metadata, optional=optional and metadata)
         if (known := self._lists.get((resource, scope, "", metadata))) is not None:
             return known.get((namespace, name), MISSING)
         if self._reads[resource, namespace, Forbidden] > _SINGLE_READS_MAX:
@@ -165,7 +166,7 @@ class Reader:
         return groups.get((namespace, value), [])
 
     async def _list(
-        self, resource: Resource, scope: str, labels: str, *, metadata: bool = False
+        self, resource: Resource, scope: str, labels: str, *, metadata: bool = False, optional: bool = False
     ) -> dict[tuple[str, str], Object] | None:
         key = (resource, scope, labels, metadata)
         if key not in self._lists:
@@ -174,7 +175,8 @@ class Reader:
                 self._lists[key] = {(namespace_of(each), name_of(each)): each async for each in items}
             except ApiError as error:
                 self._lists[key] = None
-                self._record_failure(error, "list", resource.group_resource, scope)
+                if not optional:
+                    self._record_failure(error, "list", resource.group_resource, scope)
         return self._lists[key]
 
     async def _iterate_items(
@@ -332,14 +334,17 @@ def is_safe_name(text: str) -> bool:
 
 
 def _drop_unused_fields(resource: Resource, item: Object) -> Object:
-    """Drop large fields that no check reads. Secrets and ConfigMaps keep only the names of their keys."""
+    """Drop large fields that no check reads. Secrets and ConfigMaps keep only the names of their keys, and when
+    those were last written."""
     item["apiVersion"], item["kind"] = resource.api_version, resource.kind
     metadata = item["metadata"]
-    metadata.pop("managedFields", None)
+    writers = metadata.pop("managedFields", None) or ()
     (metadata.get("annotations") or {}).pop("kubectl.kubernetes.io/last-applied-configuration", None)
     match resource.group_resource:
         case "secrets" | "configmaps":
             item["keys"] = sorted({*(item.pop("data", None) or ()), *(item.pop("binaryData", None) or ())})
+            times = (each.get("time") for each in writers if _DATA_FIELDS & {*(each.get("fieldsV1") or ())})
+            item["written"] = max(map(seconds_or_zero, (metadata.get("creationTimestamp"), *times)))
         case "nodes":
             (item.get("status") or {}).pop("images", None)
         case "replicasets.apps" | "deployments.apps" | "statefulsets.apps" | "daemonsets.apps" | "jobs.batch":

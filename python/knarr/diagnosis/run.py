@@ -16,15 +16,20 @@ from knarr.diagnosis.autoscalers import check_autoscaler
 from knarr.diagnosis.custom import check_by_conditions, is_custom
 from knarr.diagnosis.deletion import check_deleted, check_namespace
 from knarr.diagnosis.extensions import check_api_service, check_webhooks
+from knarr.diagnosis.ingresses import check_ingress
 from knarr.diagnosis.inquiry import SEVERITIES, Cause, Check, Inquiry, Verdict, printable_ref
 from knarr.diagnosis.jobs import check_cron_job, check_job
 from knarr.diagnosis.nodes import check_budget, check_node
 from knarr.diagnosis.objects import ref_to, uid_of
+from knarr.diagnosis.pod_facts import PodFactReader
+from knarr.diagnosis.pod_index import PodIndex
 from knarr.diagnosis.pods import check_pod
+from knarr.diagnosis.ports import unreachable_pod_causes
 from knarr.diagnosis.reader import MISSING, Reader, is_safe_name
 from knarr.diagnosis.rejections import check_quota
 from knarr.diagnosis.report import Diagnosis, ObjectRef, Status
-from knarr.diagnosis.services import check_ingress, check_service
+from knarr.diagnosis.services import check_service
+from knarr.diagnosis.stale import stale_causes
 from knarr.diagnosis.storage import check_claim, check_volume
 from knarr.diagnosis.wording import format_count, printable
 from knarr.diagnosis.workloads import (
@@ -61,15 +66,17 @@ _CHECKS: Final[dict[Resource, Check]] = {
 _BY_KIND: Final = {(resource.api_version, resource.kind): check for resource, check in _CHECKS.items()}
 
 
-async def diagnose(http: HttpClient, resource: Resource, name: str, namespace: str = "") -> Diagnosis:
-    """Diagnose one object. For a Namespace, diagnose everything in it.
+async def diagnose(
+    http: HttpClient, resource: Resource, name: str, namespace: str = "", *, connect: bool = False
+) -> Diagnosis:
+    """Diagnose one object. For a Namespace, diagnose everything in it. `connect` also tries the ports of Services.
 
     Raises ApiError if the object cannot be read, or the server does not respond; InputError for an invalid name.
     """
     _check_names(name, *([namespace] if resource.namespaced else []))
     resource = next((each for each in _CHECKS if each.group_resource == resource.group_resource), resource)
     subject = ref_to(resource, name, namespace)
-    inquiry = _new_inquiry(http, name if resource == resources.NAMESPACES else None)
+    inquiry = _new_inquiry(http, name if resource == resources.NAMESPACES else None, connect)
     try:
         item = await inquiry.reader.fetch(resource, name, subject.namespace)
     except NotFound:
@@ -77,17 +84,24 @@ async def diagnose(http: HttpClient, resource: Resource, name: str, namespace: s
             return _build_diagnosis(inquiry, subject, Verdict("it no longer exists", [cause]))
         raise
     if resource == resources.NAMESPACES and "deletionTimestamp" not in item["metadata"]:
-        return replace(await diagnose_all(http, name), subject=printable_ref(subject))
-    return _build_diagnosis(inquiry, subject, await inquiry.check(item))
+        return replace(await diagnose_all(http, name, connect=connect), subject=printable_ref(subject))
+    verdict = await inquiry.check(item)
+    if resource == resources.PODS and objects.at(item, "status", "phase") == "Running":
+        pods = [PodIndex(inquiry.now).add(item)]
+        causes = await stale_causes(inquiry, pods) + await unreachable_pod_causes(inquiry, pods)
+        for cause in causes:
+            cause.affected.append(subject)
+        verdict = verdict._replace(causes=[*verdict.causes, *causes])
+    return _build_diagnosis(inquiry, subject, verdict)
 
 
-async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
+async def diagnose_all(http: HttpClient, namespace: str = "", *, connect: bool = False) -> Diagnosis:
     """Diagnose a namespace, or the cluster if `namespace` is "". It lists each kind once, in pages, and sends further
-    requests only for causes.
+    requests only for causes and to a limited number of nodes.
 
     Raises ApiError if the namespace does not exist, or the server does not respond; InputError for an invalid name.
     """
-    inquiry = _new_inquiry(http, namespace)
+    inquiry = _new_inquiry(http, namespace, connect)
     reader, causes = inquiry.reader, []
     if namespace:
         _check_names(namespace)
@@ -109,9 +123,10 @@ def _check_names(*names: str) -> None:
             raise InputError(f"{name!r} is not a valid name")
 
 
-def _new_inquiry(http: HttpClient, scope: str | None) -> Inquiry:
+def _new_inquiry(http: HttpClient, scope: str | None, connect: bool) -> Inquiry:
     now = clock.now().timestamp()
-    return Inquiry(Reader(http, now, scope), now, _run_check_for_kind)
+    nodes = PodFactReader(http, all_namespaces=scope == "")
+    return Inquiry(Reader(http, now, scope), nodes, now, _run_check_for_kind, connect)
 
 
 async def _run_check_for_kind(inquiry: Inquiry, item: Object) -> Verdict:
@@ -125,8 +140,8 @@ async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) 
     """Check all objects of a kind, except those covered by an owner, such as the failed pods of a completed Job."""
     if resource == resources.PODS:
         index = await inquiry.reader.all_pods(namespace)
-        pods = index.pods if index else ()
-        return await inquiry.causes_of_pods(pod for pod in pods if pod.owner not in inquiry.covered or pod.deleted)
+        pods = [pod for pod in (index.pods if index else ()) if pod.owner not in inquiry.covered or pod.deleted]
+        return await inquiry.causes_of_pods(pods) + await stale_causes(inquiry, pods)
     causes: list[Cause] = []
     for item in await inquiry.reader.objects(resource, namespace) or ():
         is_covered = resource in (resources.REPLICA_SETS, resources.JOBS) and controller_uid(item) in inquiry.covered
@@ -174,6 +189,9 @@ def _build_diagnosis(inquiry: Inquiry, subject: ObjectRef | None, verdict: Verdi
         status = "unknown"
     elif worst == "progressing":
         status = "progressing"
+    has_closed_port = any(each.port and each.severity == "error" for each in causes)
+    if has_closed_port and subject and subject.kind != "Ingress":
+        verdict = verdict._replace(summary=f"{verdict.summary}, but a port does not work")
     return Diagnosis(
         subject=subject and printable_ref(subject),
         namespace=printable(inquiry.reader.scope or (subject.namespace if subject else "")),

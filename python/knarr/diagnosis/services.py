@@ -1,8 +1,7 @@
-"""Checks that Services and Ingresses have ready backends. No connection is tried."""
+"""Checks that Services have ready backends."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
 
 from knarr.client.kubeconfig import did_you_mean
@@ -11,16 +10,16 @@ from knarr.client.resources import (
     DAEMON_SETS,
     DEPLOYMENTS,
     ENDPOINT_SLICES,
-    INGRESS_CLASSES,
-    SECRETS,
     SERVICES,
     STATEFUL_SETS,
 )
-from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, has_error, only_warnings
+from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict, only_warnings
 from knarr.diagnosis.objects import at, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.ports import port_causes
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.report import Severity
+from knarr.diagnosis.stale import stale_causes
 from knarr.diagnosis.wording import format_count, format_fraction, format_names
 from knarr.pods import selects
 from knarr.values import selector_text
@@ -64,7 +63,8 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     pods = [pod for pod in found or () if not pod.ended]
     if found is not None and not pods:
         return Verdict("it selects no pod", causes + await _missing_pods_causes(inquiry, service, found))
-    causes += _port_causes(inquiry, service, pods) + await inquiry.causes_of_pods(pod for pod in pods if not pod.ready)
+    causes += await port_causes(inquiry, service, pods)
+    causes += await inquiry.causes_of_pods(pod for pod in pods if not pod.ready) + await stale_causes(inquiry, pods)
     if ready == 0 and only_warnings(causes):
         severity: Severity = "error" if found is None else "progressing"
         hint = "" if found is None else "its pods are ready; if this lasts, check that the controllers run"
@@ -72,7 +72,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
         causes.append(inquiry.cause(severity, "NoEndpoints", text, where, hint=hint))
     if pods:
         summary = format_fraction(sum(pod.ready for pod in pods), len(pods), "selected pod", "ready")
-    return Verdict(summary if causes else f"{summary} (no connection was tried)", causes)
+    return Verdict(summary if causes or inquiry.may_connect else f"{summary} (no connection was tried)", causes)
 
 
 async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Pod]) -> list[Cause]:
@@ -105,26 +105,6 @@ async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Po
     return [inquiry.cause("error", "SelectorMismatch", text, where, *details, hint=hint)]
 
 
-def _port_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
-    """Check the target ports. An undeclared named port is an error, but an undeclared number may still work."""
-    declared = sorted({port for pod in pods for port in pod.ports})
-    ports = [f"{number}/{protocol}{f' ({name})' if name else ''}" for name, number, protocol in declared]
-    evidence = f"its pods declare {format_names(ports)}" if ports else "its pods declare no ports"
-    causes = []
-    for port in service["spec"].get("ports") or () if pods else ():
-        target, protocol = port["targetPort"], port["protocol"]
-        if any(target in each[:2] and protocol == each[2] for each in declared):
-            continue
-        text = f"{title(service)} sends port {port['port']}/{protocol} to port {target}, which no pod declares"
-        if isinstance(target, str):
-            hint = "correct targetPort, or give a containerPort this name"
-            causes.append(inquiry.cause("error", "PortMismatch", text, ref_of(service), evidence, hint=hint))
-        elif declared and service["spec"].get("clusterIP") != "None":
-            hint = "correct targetPort; if the pods do listen there, add it to their ports"
-            causes.append(inquiry.cause("unknown", "PortMismatch", text, ref_of(service), evidence, hint=hint))
-    return causes
-
-
 async def _load_balancer_causes(inquiry: Inquiry, service: Object) -> list[Cause]:
     if service["spec"].get("type") != "LoadBalancer" or at(service, "status", "loadBalancer", "ingress"):
         return []
@@ -133,7 +113,9 @@ async def _load_balancer_causes(inquiry: Inquiry, service: Object) -> list[Cause
         "error" if failure else inquiry.severity(service["metadata"]["creationTimestamp"], START_SECONDS, "error")
     )
     evidence = f"{inquiry.ago(failure.time)}: {failure.message}" if failure else ""
-    hint = "correct what its controller reports" if failure else "check that a load balancer controller serves it"
+    hint = "check that a load balancer controller serves it"
+    if failure:
+        hint = "if its port or address is taken, choose another; type NodePort needs no load balancer"
     text = f"{title(service)} has no external address"
     return [inquiry.cause(severity, "NoLoadBalancer", text, ref_of(service), evidence, hint=hint)]
 
@@ -156,40 +138,3 @@ async def backend_causes(inquiry: Inquiry, namespace: str, name: str, port: int 
             inquiry.cause("error", "MissingPort", text, ref_of(service), use, evidence, hint="use one of its ports")
         ]
     return list((await inquiry.check(service)).causes)
-
-
-async def check_ingress(inquiry: Inquiry, ingress: Object) -> Verdict:
-    spec, namespace, causes = ingress["spec"], namespace_of(ingress), []
-    for route, backend in _backends(spec):
-        port = at(backend, "port", "number") or at(backend, "port", "name")
-        causes += await backend_causes(
-            inquiry, namespace, backend["name"], port, f"{title(ingress)} sends {route} to it"
-        )
-    for name in (each["secretName"] for each in spec.get("tls") or () if each.get("secretName")):
-        if await inquiry.reader.get(SECRETS, name, namespace, metadata=True) is MISSING:
-            evidence, hint = f"{title(ingress)} takes its certificate from it", "create it, or see why it is not issued"
-            causes.append(inquiry.missing(SECRETS, name, namespace, evidence, hint=hint))
-    summary = "not all of its routes work" if has_error(causes) else "it has no address"
-    if addresses := at(ingress, "status", "loadBalancer", "ingress"):
-        if not has_error(causes):
-            summary = (
-                f"it has the address {format_names(each.get('ip') or each.get('hostname', '') for each in addresses)}"
-            )
-        return Verdict(summary if causes else f"{summary} (no request was sent)", causes)
-    evidence = "it names no IngressClass"
-    if name := spec.get("ingressClassName"):
-        is_missing = await inquiry.reader.get(INGRESS_CLASSES, name) is MISSING
-        evidence = f"its IngressClass {name} does not exist" if is_missing else f"its IngressClass is {name}"
-    severity = inquiry.severity(ingress["metadata"]["creationTimestamp"], REACTION_SECONDS)
-    text = f"no ingress controller has given {title(ingress)} an address"
-    hint = "check that one runs for its class; some work without publishing an address"
-    return Verdict(summary, [*causes, inquiry.cause(severity, "NoAddress", text, ref_of(ingress), evidence, hint=hint)])
-
-
-def _backends(spec: Object) -> Iterator[tuple[str, Object]]:
-    if default := at(spec, "defaultBackend", "service"):
-        yield "unmatched requests", default
-    for rule in spec.get("rules") or ():
-        for path in at(rule, "http", "paths") or ():
-            if backend := at(path, "backend", "service"):
-                yield f"{rule.get('host', '')}{path.get('path') or '/'}", backend

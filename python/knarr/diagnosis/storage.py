@@ -22,7 +22,7 @@ async def check_claim(inquiry: Inquiry, claim: Object) -> Verdict:
     spec, where, phase = claim["spec"], ref_of(claim), at(claim, "status", "phase")
     if phase == "Bound":
         errors = [reason_and_message(condition(claim, f"{each}ResizeError", "True")) for each in ("Controller", "Node")]
-        text, hint = f"{title(claim)} cannot be expanded", "correct what its driver reports"
+        text, hint = f"{title(claim)} cannot be expanded", "request a size that its storage can provide"
         causes = [inquiry.cause("warning", "ResizeFailed", text, where, *errors, hint=hint)] if any(errors) else []
         return Verdict(f"it is bound to volume {spec.get('volumeName')}", causes)
     if phase == "Lost":
@@ -59,7 +59,10 @@ async def _unbound_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     if not has_node and (is_lazy or any(each.reason.startswith("WaitFor") for each in events[:1])):
         return None
     if failure is not None:
-        evidence_of_failure, hint = f"{inquiry.ago(failure.time)}: {failure.message}", "correct what is reported"
+        evidence_of_failure = f"{inquiry.ago(failure.time)}: {failure.message}"
+        hint = "see the log of its provisioner; to change its class or modes, create the claim again"
+        if "can only be ReadWriteOnce" in failure.message:
+            hint = "create the claim again with ReadWriteOnce; a volume for several nodes needs a driver (docs/csi.md)"
         return inquiry.cause("error", "ClaimUnbound", text, where, evidence_of_failure, hint=hint)
     latest = f"{inquiry.ago(events[0].time)}: {events[0].message}" if events else ""
     provisioner = at(storage_class, "provisioner")

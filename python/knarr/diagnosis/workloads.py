@@ -19,7 +19,9 @@ from knarr.diagnosis.objects import (
     uid_of,
 )
 from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.ports import unreachable_pod_causes
 from knarr.diagnosis.rejections import creation_causes
+from knarr.diagnosis.stale import stale_causes
 from knarr.diagnosis.wording import command, format_count, format_fraction
 from knarr.values import selector_text
 
@@ -125,6 +127,9 @@ def _format_replicas(count: int, desired: int, state: str) -> str:
 async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) -> list[Cause]:
     """Collect the causes of a workload's pods. Failed pods only get a warning, because they are replaced."""
     causes = await inquiry.causes_of_pods(pod for pod in pods or () if not pod.ended or pod.deleted)
+    causes += await stale_causes(inquiry, pods or ())
+    if not inquiry.reader.covers(namespace_of(item)):  # Otherwise all Services are checked anyway.
+        causes += await unreachable_pod_causes(inquiry, pods or [])
     if failed := [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]:
         pod = failed[-1]
         text = f"{title(item)} has {format_count(len(failed), 'failed pod')}"

@@ -254,17 +254,19 @@ class Client(LogSearch):
 
         return Informer(self, kind, namespace, format_selector(labels), format_selector(fields), index or {}, on_change)
 
-    async def why(self, target: Any = None, name: str = "", namespace: str | None = None) -> Diagnosis:
+    async def why(
+        self, target: Any = None, name: str = "", namespace: str | None = None, *, connect: bool = False
+    ) -> Diagnosis:
         """What is wrong with an object, down to the cause; without one, with anything in the namespace. `print` the
-        result for the text of `knarr why`. Raises NotFound."""
+        result for the text of `knarr why`. `connect` also tries the ports of Services. Raises NotFound."""
         from knarr.diagnosis import diagnose, diagnose_all
 
         if target is None:
             if name:
                 raise InputError(f"the kind of {name!r} is missing")
-            return await diagnose_all(self._http, self._kinds.search_namespace(PODS, namespace))
+            return await diagnose_all(self._http, self._kinds.search_namespace(PODS, namespace), connect=connect)
         found = await self._kinds.target(target, name, namespace)
-        return await diagnose(self._http, found.resource, found.name, found.namespace)
+        return await diagnose(self._http, found.resource, found.name, found.namespace, connect=connect)
 
     # ---- writing ----
 

@@ -24,7 +24,11 @@ from tests.cluster.diagnosis.manifests import (
 
 PASSWORD = "correct-horse-battery"
 SECRET = item("v1", "Secret", "db", stringData={"password": PASSWORD, "user": "shop"})
-HTTP = container(ports=[{"name": "http", "containerPort": 8080}])
+HTTP = container(
+    "exec httpd -f -p 8080",
+    ports=[{"name": "http", "containerPort": 8080}],
+    readinessProbe={"tcpSocket": {"port": "http"}, "periodSeconds": 2, "timeoutSeconds": 60},
+)
 CRASH = r"echo starting; printf '\033]0;title\007\033[31mno database\033[0m\n'; exit 3"
 # containerd misses a kill that comes right after a container's start or before its end.
 USE_MEMORY = "sleep 2; dd if=/dev/zero of=/dev/null bs=200M 2>/dev/null; sleep 2; exit 137"
@@ -133,13 +137,6 @@ CASES = {
         "service/web",
         "PortMismatch",
         ("to port https", "declare 8080/TCP (http)"),
-    ),
-    "wrong-port-number": Case(
-        [pod(HTTP), service(target=80)],
-        "service/web",
-        "PortMismatch",
-        ("to port 80, which no pod declares",),
-        "unknown",
     ),
     "scaled-to-zero": Case(
         [deployment(replicas=0), service()], "service/web", "NoEndpoints", ("Deployment web: it is scaled to 0",)

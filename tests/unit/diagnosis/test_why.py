@@ -5,6 +5,7 @@ import json
 from datetime import datetime, timedelta
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
+from uuid import uuid4
 
 import pytest
 from click.testing import CliRunner
@@ -15,7 +16,21 @@ from knarr.diagnosis import run
 from knarr.diagnosis.reader import Reader
 from knarr.diagnosis.wording import format_quantity, printable
 
-from tests.cluster.diagnosis.manifests import WIDGETS, cron_job, deployment, item, job, pod, requesting, service
+from tests.cluster.diagnosis.cases import HTTP, NOWHERE, SECRET
+from tests.cluster.diagnosis.manifests import (
+    WIDGETS,
+    claim,
+    cron_job,
+    deployment,
+    from_secret,
+    ingress,
+    item,
+    job,
+    mounting,
+    pod,
+    requesting,
+    service,
+)
 from tests.cluster.diagnosis.steps import create, explained
 from tests.support.polling import eventually
 
@@ -46,7 +61,7 @@ def test_healthy_objects_and_further_pods_of_a_cause_cost_no_requests(client, mo
         healthy = [
             each
             for name in map("web-{}".format, range(count))
-            for each in (deployment(name=name), service(name, name=name))
+            for each in (deployment(HTTP, name=name), service(name, name=name))
         ]
         create(client, namespace, *healthy, deployment(requesting(cpu="100"), name="large", replicas=2 * count))
         explained(
@@ -177,3 +192,40 @@ def test_a_long_text_keeps_both_ends():
 )
 def test_amounts_are_written_like_requests(resource, value, text):
     assert format_quantity(resource, value) == text
+
+
+def test_a_port_that_nothing_vouches_for_is_not_healthy(client):
+    create(client, "unverified", pod(), service(), pod(HTTP, "other"), service("other", 80, "other"))
+    explained(client, "unverified", "svc/web", "UnverifiedPort", "no probe and no declared port", status="unknown")
+    explained(client, "unverified", "svc/other", "PortMismatch", "port 80, which no pod declares", status="unknown")
+
+
+def test_an_ingress_with_a_ready_endpoint_is_not_broken(client):
+    waiting = pod(HTTP, "new", {"labels": {"app": "web"}}, **NOWHERE)
+    create(client, "routes", pod(HTTP), waiting, service(), ingress("web"))
+    explained(client, "routes", "ing/web", "NodeSelectorMismatch NoAddress", "knarr ingress enable", status="unknown")
+    address = {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}}
+    client.patch("ing/web", address, namespace="routes", subresource="status")
+    explained(client, "routes", "ing/web", "NodeSelectorMismatch", "has 1 warning", status="healthy")
+    explained(client, "routes", None, "NodeSelectorMismatch")
+    client.delete("pod/web", namespace="routes")
+    explained(client, "routes", "ing/web", "NodeSelectorMismatch", "not all of its routes work")
+
+
+def test_without_a_nodes_report_the_time_of_a_write_shows_stale_variables(client):
+    create(client, "stale", SECRET, pod(from_secret("db", "password")))
+    explained(client, "stale", "pod/web", "", status="healthy")
+
+    def change():  # until the second of the start has passed
+        client.patch("secret/db", {"stringData": {"password": uuid4().hex}}, namespace="stale")
+        return client.why("pod/web", namespace="stale").findings
+
+    eventually(change)
+    explained(client, "stale", None, "StaleSecret", "may still have", "affects:  Pod web", status="healthy")
+
+
+def test_a_shared_local_claim_gets_the_mode_that_works(client):
+    shared = claim("local-path")
+    shared["spec"]["accessModes"] = ["ReadWriteMany"]
+    create(client, "shared", shared, pod(**mounting({"persistentVolumeClaim": {"claimName": "data"}})))
+    explained(client, "shared", "pvc/data", "ClaimUnbound", "again with ReadWriteOnce", "csi.md")

@@ -6,6 +6,7 @@
 | /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Response, as Prometheus text |
 | /containerLogs/NAMESPACE/POD/CONTAINER | a stream; with `follow` it continues as the file grows |
 | /logs/PATH | Response for a directory of the host's /var/log, a stream for a file |
+| /podFacts[/NAMESPACE] | Response: the sockets of pods and what is out of date in them, see pod_facts.py |
 | /logSearch | a stream: lines of the log store, as JSON |
 | /volumes/NAME/remove | Response: removes the folder of a released `local-path` volume (POST) |
 | /images/DIGEST | a stream: an image that was loaded into the cluster, for other nodes |
@@ -107,6 +108,7 @@ class Handlers:
         read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None,
         load_pod: Callable[[str, str], Awaitable[PodView | None]] | None = None,
         search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None,
+        pod_facts: Callable[[str], Awaitable[Mapping[str, Any]]] | None = None,
         export_image: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None,
     ) -> None:
         self._runtime, self._facts, self._pods = runtime, facts, pods
@@ -119,6 +121,7 @@ class Handlers:
         self.sandbox_image = sandbox_image or "sandbox"  # A runtime that knarr did not start chooses its own.
         self.read_node, self._load_pod, self.search_logs = read_node, load_pod, search_logs
         self.export = export_image
+        self._pod_facts = pod_facts
 
     async def handle(self, method: str, path: str, query: Query) -> Response | StreamResponse | Upgrade:
         """Handle a request. An invalid request gets an error response instead of raising."""
@@ -177,6 +180,8 @@ class Handlers:
                 if isinstance(entry, bytes):
                     return Response(200, "text/html; charset=utf-8", entry)
                 return StreamResponse("text/plain; charset=utf-8", host_logs.read(entry))
+            case ["podFacts", *rest] if self._pod_facts is not None and len(rest) <= 1:
+                return _json_response(await self._pod_facts("".join(rest)))
             case ["logSearch"] if self.search_logs is not None:
                 params = [(name, value) for name, values in query.items() for value in values]
                 return StreamResponse(CONTENT_TYPE, self.search_logs(await asyncio.to_thread(LogQuery.parse, params)))

@@ -15,7 +15,7 @@ NAMESPACE_STREAMS_MAX: Final = 512
 STREAMS_MAX: Final = 2048
 NAMESPACE_STREAMS_MIN: Final = 16
 """Each namespace is guaranteed this many streams, even if the node has reached its limit."""
-_POD_PATHS: Final = ("containerLogs", "exec", "attach", "portForward")
+_POD_PATHS: Final = ("containerLogs", "exec", "attach", "portForward", "podFacts")
 
 
 class Stream(Hashable, Protocol):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 import click
@@ -18,9 +19,16 @@ if TYPE_CHECKING:
 @click.option("-n", "--namespace", metavar="NAME", default="", help="The namespace.  [default: as for kubectl]")
 @click.option("-A", "--all-namespaces", is_flag=True, help="Examine the whole cluster, including its nodes.")
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True)
+@click.option("--connect", is_flag=True, help="Also send `GET /` to the pods of Services, through the API server.")
 @click.pass_context
 def command(
-    context: click.Context, /, arguments: tuple[str, ...], namespace: str, all_namespaces: bool, output: str
+    context: click.Context,
+    /,
+    arguments: tuple[str, ...],
+    namespace: str,
+    all_namespaces: bool,
+    output: str,
+    connect: bool,
 ) -> None:
     """Say what is wrong with an object, or with anything in a namespace.
 
@@ -50,21 +58,31 @@ def command(
     if words and all_namespaces:
         raise click.UsageError("an object is in one namespace: use -n instead of -A")
     try:
-        diagnosis = _diagnose(Session(line.flags, "knarr", local_kubeconfig), words, all_namespaces)
+        diagnosis = _diagnose(Session(line.flags, "knarr", local_kubeconfig), words, all_namespaces, connect)
     except (ApiError, CommandError, ConfigError, InputError) as error:
-        raise Refusal(printable(format_for_user(error).removeprefix("error: "))) from None
+        message = re.sub(r"^(error|Error from server[^:]*): ", "", format_for_user(error))
+        raise Refusal(printable(message)) from None
     use_utf8_output()
     click.echo(json.dumps(diagnosis.to_dict(), indent=2) if output == "json" else str(diagnosis))
     context.exit(0 if diagnosis.status == "healthy" else 1)
 
 
-def _diagnose(session: Session, words: list[str], all_namespaces: bool) -> Diagnosis:
+def _diagnose(session: Session, words: list[str], all_namespaces: bool, connect: bool) -> Diagnosis:
     """Diagnose the object that `words` names by kind and name or, without words, the namespace or cluster."""
+    from knarr.client.errors import NotFound
     from knarr.client.wire import finish
     from knarr.diagnosis import diagnose, diagnose_all
+    from knarr.diagnosis.wording import printable
+    from knarr.kubectl.similar_objects import similar_object
     from knarr.sdk.kinds import Kinds
 
     if not words:
-        return finish(diagnose_all(session.http, "" if all_namespaces else session.namespace))
+        return finish(diagnose_all(session.http, "" if all_namespaces else session.namespace, connect=connect))
     target = finish(Kinds(session.http, session.namespace).target(*words))
-    return finish(diagnose(session.http, target.resource, target.name, target.namespace))
+    try:
+        return finish(diagnose(session.http, target.resource, target.name, target.namespace, connect=connect))
+    except NotFound:
+        near = similar_object(session.http, [target.resource], target.namespace, target.name)
+        listing = f"`knarr get {target.resource.plural}{' -A' * target.resource.namespaced}` shows them"
+        hint = f"did you mean {near}?" if near else listing
+        raise Refusal(printable(f"{target} was not found"), printable(hint)) from None

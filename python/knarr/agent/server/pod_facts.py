@@ -1,0 +1,120 @@
+"""What only the node knows about its running pods, for `knarr why`. It is read on request, and sends pods no traffic.
+
+The result maps each pod's uid to:
+
+| field | content |
+| --- | --- |
+| `listeners` | [protocol, address, port] of each listening socket, or null if they cannot be read |
+| `redirects` | whether the pod may forward ports by packet rules, for which it needs no socket |
+| `oldImages` | the names of its images that now stand for another image on this node |
+| `sources` | for each `Secret/NAME` and `ConfigMap/NAME` of its variables, whether they have changed |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from ipaddress import IPv6Address, ip_address
+from pathlib import Path
+from typing import Any, Final
+from weakref import WeakValueDictionary
+
+from ..pods.env_digests import changed_sources
+from ..pods.podspec import cgroup, every_container
+from ..pods.shared import WorkerContext
+from ..runtime import Container, ContainerState
+from .handlers import PodView
+
+_SOCKETS_MAX: Final = 512  # for each table. A pod with more is not reported.
+_LISTENING_STATES: Final = {"TCP": "0A", "UDP": "07"}
+
+Listener = tuple[str, str, int]
+
+
+class PodFacts:
+    def __init__(self, shared: WorkerContext, pods: Callable[[], Sequence[PodView]]) -> None:
+        self._shared, self._pods = shared, pods
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    async def read(self, namespace: str) -> dict[str, Any]:
+        """The facts of a namespace's pods, or of all for "". A namespace's requests are served one at a time."""
+        async with self._locks.setdefault(namespace, asyncio.Lock()):
+            views = [each for each in self._pods() if namespace in ("", each.pod["metadata"]["namespace"])]
+            return {view.pod["metadata"]["uid"]: await self._of_pod(view) for view in views}
+
+    async def _of_pod(self, view: PodView) -> dict[str, Any]:
+        shared, metadata = self._shared, view.pod["metadata"]
+        specs = {each["name"]: each for each in every_container(view.pod)}
+        running = [each for each in view.containers.values() if each.state is ContainerState.RUNNING]
+        lookup = partial(self._find_object, metadata)
+        old_images, sources = set(), dict[str, bool]()
+        for container in running:
+            spec = specs.get(container.name, {})
+            if spec and await self._has_old_image(container, spec["image"]):
+                old_images.add(spec["image"])
+            async with shared.pools.loop_seconds.computing():
+                for source, has_changed in changed_sources(spec, container.annotations, lookup).items():
+                    sources[source] = has_changed or sources.get(source, False)
+        return {
+            "listeners": await self._listeners(view) if running else None,
+            "redirects": any(map(_may_change_packet_rules, specs.values())),
+            "oldImages": sorted(old_images),
+            "sources": sources,
+        }
+
+    def _find_object(self, pod: Mapping[str, Any], kind: str, name: str) -> Mapping[str, Any] | None:
+        return self._shared.objects.get(pod["uid"], kind, pod["namespace"], name)
+
+    async def _has_old_image(self, container: Container, name: str) -> bool:
+        runtime = self._shared.runtime
+        current = await runtime.image(name) if container.image_ref else None
+        if current is None or container.image_ref in (current.id, *current.digests):
+            return False
+        own = await runtime.image(container.image_ref)
+        return own is None or own.id != current.id
+
+    async def _listeners(self, view: PodView) -> list[Listener] | None:
+        cgroups, sandbox = self._shared.cgroups, next((each for each in view.sandboxes.values() if each.ready), None)
+        # Runtimes such as gVisor and Kata have their own network stack, whose sockets the host does not see.
+        if cgroups is None or sandbox is None or view.pod["spec"].get("runtimeClassName"):
+            return None
+        group = f"{cgroup(view.pod, self._shared.facts())}/{sandbox.id}"
+        try:
+            return await asyncio.to_thread(lambda: read_listeners(cgroups.network_directory(group)))
+        except (OSError, IndexError, ValueError):  # The sandbox has ended, or has too many sockets.
+            return None
+
+
+def _may_change_packet_rules(container: Mapping[str, Any]) -> bool:
+    context = container.get("securityContext") or {}
+    added = (context.get("capabilities") or {}).get("add") or ()
+    return bool(context.get("privileged")) or any(each.upper().endswith(("NET_ADMIN", "ALL")) for each in added)
+
+
+def read_listeners(directory: Path) -> list[Listener]:
+    """The listening sockets in a /proc/PID/net. Raises OSError, and ValueError if there are too many."""
+    tables = [directory / name for name in ("tcp6", "udp6") if (directory / name).exists()]
+    return sorted({each for table in (*tables, directory / "tcp", directory / "udp") for each in _read_table(table)})
+
+
+def _read_table(path: Path) -> Iterator[Listener]:
+    protocol = path.name[:3].upper()
+    with path.open() as lines:
+        lines.readline()
+        for count, line in enumerate(lines):
+            if count == _SOCKETS_MAX:
+                raise ValueError(f"{path} has too many sockets")
+            _, local, _, state = line.split()[:4]
+            if state == _LISTENING_STATES[protocol]:
+                address, _, port = local.partition(":")
+                yield protocol, _parse_address(address), int(port, 16)
+            elif protocol == "TCP":  # The kernel lists all listening sockets before the connections.
+                return
+
+
+def _parse_address(text: str) -> str:
+    """Decode an address that is printed as 32-bit words in the host's byte order."""
+    address = ip_address(b"".join(struct.pack("=I", int(text[at : at + 8], 16)) for at in range(0, len(text), 8)))
+    return str((address.ipv4_mapped if isinstance(address, IPv6Address) else None) or address)

@@ -1,0 +1,28 @@
+"""/knarr/v1/pod-facts?node=NAME&namespace=NAME: what a node knows about its pods (agent/server/pod_facts.py)."""
+
+from __future__ import annotations
+
+import re
+
+from knarr.apiserver.context import BuiltInRoute, RouteContext
+from knarr.apiserver.http import Reads, Request, Response
+from knarr.apiserver.usage import fetch_from_agent, is_hollow
+from knarr.errors import StatusError
+
+
+def get_pod_facts(context: RouteContext, request: Request) -> Response:
+    name, namespace = request.query.get("node", ""), request.query.get("namespace", "")
+    if not name or not re.fullmatch(r"[-a-z0-9]{0,63}", namespace):
+        raise StatusError.bad_request("name a node, and a valid namespace or none")
+    node = context.local.request("get", "", "v1", "nodes", name=name)
+    if is_hollow(node):
+        return Response(200, b"{}")
+    try:
+        return Response(200, fetch_from_agent(context.pki_dir, node, f"/podFacts/{namespace}").encode())
+    except OSError as error:
+        raise StatusError.unavailable(f"node {name} does not report on its pods: {error}") from None
+
+
+ROUTES = [
+    BuiltInRoute("GET", "/knarr/v1/pod-facts", get_pod_facts, reads=[Reads("pods", "log", namespace_from="namespace")])
+]

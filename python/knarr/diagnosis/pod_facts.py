@@ -1,0 +1,111 @@
+"""What a pod's status does not show: the facts that knarr's nodes report, and the result of a connection."""
+
+from __future__ import annotations
+
+from ipaddress import ip_address
+from typing import Final, NamedTuple
+
+from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.resources import PODS
+from knarr.codec import json_loads
+from knarr.diagnosis.pod_index import Pod
+
+_PATH: Final = "/knarr/v1/pod-facts"
+_TIMEOUT_SECONDS: Final = 15.0
+_NODES_MAX: Final = 100  # nodes that one diagnosis asks
+_OPTIONAL_NODES_MAX: Final = 20  # Beyond these, a node is asked only if a verdict depends on it.
+_FAILURES_MAX: Final = 3
+_PROXY_ERROR: Final = "error trying to reach service: "
+
+
+class Listener(NamedTuple):
+    """A listening socket."""
+
+    protocol: str
+    address: str
+    port: int
+    is_loopback: bool
+
+    def __str__(self) -> str:
+        host = f"[{self.address}]" if ":" in self.address else self.address
+        return f"{host}:{self.port}" + "/UDP" * (self.protocol == "UDP")
+
+
+class Facts(NamedTuple):
+    """knarr.agent.server.pod_facts describes the fields."""
+
+    listeners: list[Listener] | None
+    redirects: bool
+    old_images: list[str]
+    sources: dict[str, bool]
+
+
+_NO_FACTS: Final = Facts(None, False, [], {})
+
+
+class PodFactReader:
+    """Asks each node at most once for each namespace or, with `all_namespaces`, once in all."""
+
+    def __init__(self, http: HttpClient, *, all_namespaces: bool) -> None:
+        self._http, self._all_namespaces = http, all_namespaces
+        self._reports: dict[tuple[str, str], dict[str, Facts]] = {}
+        self._failures: dict[str, str] = {}  # by node
+        self._refusal = ""  # why no node can be asked
+
+    def why_missing(self, pod: Pod) -> str:
+        """Why the pod's sockets are not known."""
+        if pod.is_hollow:
+            return "a hollow node runs no containers"
+        if reason := self._refusal or self._failures.get(pod.node):
+            return reason
+        return "its node cannot read them" if self._key(pod) in self._reports else "there are too many nodes to ask"
+
+    def _key(self, pod: Pod) -> tuple[str, str]:
+        return pod.node, "" if self._all_namespaces else pod.namespace
+
+    async def facts(self, pod: Pod, *, is_needed: bool = False) -> Facts:
+        key, limit = self._key(pod), _NODES_MAX if is_needed else _OPTIONAL_NODES_MAX
+        may_ask = not self._refusal and len(self._reports) < limit and len(self._failures) < _FAILURES_MAX
+        if may_ask and key not in self._reports and not pod.is_hollow:
+            self._reports[key] = await self._fetch(*key)
+        return self._reports.get(key, {}).get(pod.uid, _NO_FACTS)
+
+    async def _fetch(self, node: str, namespace: str) -> dict[str, Facts]:
+        params = {"node": node, **({"namespace": namespace} if namespace else {})}
+        try:
+            return _parse(await self._http.request("GET", _PATH, params=params, timeout_seconds=_TIMEOUT_SECONDS))
+        except ApiError as error:
+            if isinstance(error, Forbidden | NotFound) and not error.details.get("kind"):
+                self._refusal = "this cluster does not report them"
+            elif isinstance(error, Forbidden):
+                self._refusal = "you may not get pods/log"
+            else:
+                self._failures[node] = error.message
+        except (ValueError, TypeError, KeyError, AttributeError):
+            self._failures[node] = f"the report of node {node} is invalid"
+        return {}
+
+    async def connect(self, pod: Pod, port: int) -> str:
+        """Let the API server send `GET /` to a pod. Returns why the connection failed, or "" for any response, even
+        in another protocol. Raises ApiError if the result says nothing about the pod."""
+        path = PODS.path(pod.namespace, pod.name) + f":{port}/proxy/"
+        try:
+            await self._http.request("GET", path, accept="*/*", timeout_seconds=_TIMEOUT_SECONDS)
+        except ApiError as error:
+            if error.message.startswith(_PROXY_ERROR):
+                return error.message.removeprefix(_PROXY_ERROR) if "dial " in error.message else ""
+            if isinstance(error, ConnectionFailed) or error.details.get("kind") == "pods":
+                raise
+        return ""
+
+
+def _parse(body: bytes) -> dict[str, Facts]:
+    found = {}
+    for uid, entry in json_loads(body).items():
+        listeners = entry["listeners"] and [
+            Listener(protocol, address, int(port), ip_address(address).is_loopback)
+            for protocol, address, port in entry["listeners"]
+        ]
+        found[uid] = Facts(listeners, entry["redirects"], list(map(str, entry["oldImages"])), dict(entry["sources"]))
+    return found

@@ -1,0 +1,168 @@
+"""Whether the pods of a Service accept connections on its target ports.
+
+The best evidence is the list of a pod's sockets, which knarr's nodes report. A passed probe or a connection also shows
+that a port works. A declared port shows nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client.errors import ApiError
+from knarr.client.protocol import Object
+from knarr.client.resources import SERVICES
+from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
+from knarr.diagnosis.objects import name_of, namespace_of, ref_of, title
+from knarr.diagnosis.pod_facts import Facts, Listener
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.report import Severity
+from knarr.diagnosis.wording import command, format_names
+from knarr.pods import selects
+
+LOOPBACK_HINT: Final = "make the server listen on 0.0.0.0; only the pod itself reaches its loopback address"
+_CONNECTIONS_MAX: Final = 3  # pods that are tried for each port
+
+
+def describe_listeners(pod: Pod, listeners: list[Listener]) -> str:
+    return f"pod {pod.name} listens on {format_names(map(str, listeners)) or 'no port'}"
+
+
+async def port_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
+    """Check each port of a Service against the pods that it selects."""
+    causes = []
+    for port in service["spec"].get("ports") or () if pods else ():
+        for cause in await _PortCheck(inquiry, service, port, pods).causes():
+            cause.port = port
+            causes.append(cause)
+    return causes
+
+
+async def unreachable_pod_causes(inquiry: Inquiry, pods: list[Pod]) -> list[Cause]:
+    """Why the ready pods of one workload get no connections, as far as their nodes can tell."""
+    known = [(pod, await inquiry.nodes.facts(pod)) for pod in pods if pod.ready and not pod.deleted]
+    known = [(pod, facts) for pod, facts in known if facts.listeners is not None or inquiry.may_connect]
+    if not known:
+        return []
+    causes = []
+    for service in await inquiry.reader.objects(SERVICES, pods[0].namespace) or ():
+        if (labels := service["spec"].get("selector")) and service["spec"].get("type") != "ExternalName":
+            selected = [pod for pod, _ in known if selects({"matchLabels": labels}, pod.labels)]
+            # A named port may belong to other pods of the Service.
+            found = await port_causes(inquiry, service, selected)
+            causes += [each for each in found if each.reason != "PortMismatch"]
+    pod, facts = known[0]
+    servers = [each for each in facts.listeners or () if each.protocol == "TCP"]
+    if not causes and servers and all(each.is_loopback for each in servers):
+        text, evidence = "the pod listens only on its loopback address", describe_listeners(pod, servers)
+        where = await inquiry.workload_of(pod.stub())
+        causes.append(inquiry.cause("warning", "LoopbackOnly", text, where, evidence, hint=LOOPBACK_HINT))
+    return causes
+
+
+class _PortCheck:
+    def __init__(self, inquiry: Inquiry, service: Object, port: Object, pods: list[Pod]) -> None:
+        self._inquiry, self._service, self._pods = inquiry, service, pods
+        self._target, self._protocol = port["targetPort"], port["protocol"]
+        self._route = f"{title(service)} sends port {port['port']}/{self._protocol} to port {self._target}"
+        self._is_headless = service["spec"].get("clusterIP") == "None"  # Its clients choose the port themselves.
+        self._declared = sorted({each for pod in pods for each in pod.ports})
+
+    def _cause(self, severity: Severity, reason: str, clause: str, *evidence: str, hint: str) -> Cause:
+        text = f"{self._route}, {clause}"
+        return self._inquiry.cause(severity, reason, text, ref_of(self._service), *evidence, hint=hint)
+
+    def _number_in(self, pod: Pod) -> int:
+        """The target port's number, or 0 if the pod lacks a port of that name."""
+        if isinstance(self._target, int):
+            return self._target
+        return next((each[1] for each in pod.ports if (each[0], each[2]) == (self._target, self._protocol)), 0)
+
+    async def causes(self) -> list[Cause]:
+        if not any(map(self._number_in, self._pods)):
+            return [self._undeclared_cause("error", "correct targetPort, or give a containerPort this name")]
+        ready = [pod for pod in self._pods if pod.ready and not pod.deleted and self._number_in(pod)]
+        causes: list[Cause] = []
+        checked: set[str] = set()  # One pod stands for the others of its controller.
+        for pod in ready:
+            if self._protocol == "TCP" and self._number_in(pod) in pod.probed_ports:
+                checked.add(pod.owner or pod.uid)
+            elif self._protocol != "SCTP":
+                facts = await self._inquiry.nodes.facts(pod, is_needed=pod.owner not in checked)
+                if facts.listeners is not None:
+                    checked.add(pod.owner or pod.uid)
+                    causes += self._socket_causes(pod, facts)
+        is_certain = any(each.severity == "error" for each in causes)
+        if self._inquiry.may_connect and self._protocol == "TCP" and not is_certain:
+            samples = {pod.owner or pod.uid: pod for pod in ready if not pod.is_hollow}
+            for key, pod in list(samples.items())[:_CONNECTIONS_MAX]:
+                checked.add(key)
+                if causes := await self._connection_causes(pod):
+                    break
+        unchecked = next((pod for pod in ready if (pod.owner or pod.uid) not in checked), None)
+        if causes or self._is_headless or (ready and unchecked is None):
+            return causes
+        return self._unverified_causes(unchecked)
+
+    def _socket_causes(self, pod: Pod, facts: Facts) -> list[Cause]:
+        sockets = [each for each in facts.listeners or () if each.protocol == self._protocol]
+        bound = [each for each in sockets if each.port == self._number_in(pod)]
+        if any(not each.is_loopback for each in bound) or (self._is_headless and not bound):
+            return []
+        severity: Severity = "unknown" if facts.redirects else "error"
+        doubt = "it may forward the port by packet rules; --connect tries it" if facts.redirects else ""
+        evidence = describe_listeners(pod, bound or facts.listeners or []), doubt
+        if bound:
+            clause = f"where the server listens only on {bound[0].address}"
+            return [self._cause(severity, "LoopbackOnly", clause, *evidence, hint=LOOPBACK_HINT)]
+        hint = "see the pod's log; if the server starts slowly, add a readinessProbe"
+        if others := [each for each in sockets if not each.is_loopback] or sockets:
+            edit = command("knarr edit service/{} -n {}", name_of(self._service), namespace_of(self._service))
+            field = "targetPort" if isinstance(self._target, int) else "targetPort, or the containerPort of that name,"
+            numbers = " or ".join(map(str, sorted({each.port for each in others})[:3]))
+            hint = f"set {field} to {numbers}: {edit}" + f"; also {LOOPBACK_HINT}" * others[0].is_loopback
+        elif self._inquiry.now - pod.started < REACTION_SECONDS:
+            severity = "progressing"
+        return [self._cause(severity, "NotListening", "where nothing listens", *evidence, hint=hint)]
+
+    async def _connection_causes(self, pod: Pod) -> list[Cause]:
+        reader, number = self._inquiry.reader, self._number_in(pod)
+        try:
+            may_try = reader.allow_costly_request("connections were tried")
+            failure = await self._inquiry.nodes.connect(pod, number) if may_try else ""
+        except ApiError as error:
+            reader.record_unchecked(f"cannot try port {number} of pod {pod.name}: {error.message}")
+            return []
+        evidence = f"the API server tried pod {pod.name}: {failure}"
+        if "refused" in failure:
+            hint = "correct targetPort, or make the server listen on 0.0.0.0 instead of 127.0.0.1"
+            severity: Severity = "warning" if self._is_headless else "error"
+            return [self._cause(severity, "ConnectionFailed", "which refuses connections", evidence, hint=hint)]
+        hint = "check NetworkPolicies, and that the API server reaches the pods' network"
+        return (
+            [self._cause("unknown", "ConnectionFailed", "which was not reached", evidence, hint=hint)]
+            if failure
+            else []
+        )
+
+    def _unverified_causes(self, pod: Pod | None) -> list[Cause]:
+        """Judge by the declared ports alone. `pod` is a ready one whose sockets are unknown."""
+        is_declared = any(self._target in each[:2] and self._protocol == each[2] for each in self._declared)
+        if self._declared and not is_declared:
+            hint = "correct targetPort; if the pods do listen there, add it to their ports"
+            return [self._undeclared_cause("unknown", hint)]
+        if pod is None or (is_declared and pod.is_hollow):
+            return []
+        why = "those of SCTP are not read" if self._protocol == "SCTP" else self._inquiry.nodes.why_missing(pod)
+        advice = "add --connect to try it, or give the pods a readinessProbe on that port" * (self._protocol == "TCP")
+        if is_declared:
+            gap = f"whether pods listen on the {self._protocol} ports of Services that no probe checks"
+            gap += f" (their sockets are unknown: {why})" + "; add --connect to try them" * bool(advice)
+            self._inquiry.reader.record_unchecked(gap)
+            return []
+        clause = "but no probe and no declared port shows that its pods listen there"
+        return [self._cause("unknown", "UnverifiedPort", clause, f"their sockets are unknown: {why}", hint=advice)]
+
+    def _undeclared_cause(self, severity: Severity, hint: str) -> Cause:
+        ports = [f"{number}/{protocol}{f' ({name})' if name else ''}" for name, number, protocol in self._declared]
+        evidence = f"its pods declare {format_names(ports) or 'no ports'}"
+        return self._cause(severity, "PortMismatch", "which no pod declares", evidence, hint=hint)

@@ -1,0 +1,53 @@
+"""Running pods that still use an earlier version of their image, Secret or ConfigMap."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable
+from typing import Final
+
+from knarr.client.resources import CONFIG_MAPS, SECRETS
+from knarr.diagnosis.inquiry import Cause, Inquiry
+from knarr.diagnosis.objects import ref_of
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.report import ObjectRef
+from knarr.diagnosis.wording import command
+
+_RESOURCES: Final = {each.kind: each for each in (SECRETS, CONFIG_MAPS)}
+
+
+async def stale_causes(inquiry: Inquiry, pods: Iterable[Pod]) -> list[Cause]:
+    causes: dict[Cause, None] = {}
+    for pod in pods:
+        if not pod.started or pod.deleted:
+            continue
+        async for reason, text, evidence in _outdated_parts(inquiry, pod):
+            where = await inquiry.workload_of(pod.stub())
+            cause = inquiry.cause("warning", reason, text, where, evidence, hint=_restart_hint(where))
+            cause.affected.append(ref_of(pod.stub()))
+            causes[cause] = None
+    return list(causes)
+
+
+async def _outdated_parts(inquiry: Inquiry, pod: Pod) -> AsyncIterator[tuple[str, str, str]]:
+    """The reason, message and evidence of each finding."""
+    facts = await inquiry.nodes.facts(pod)
+    for image in facts.old_images:
+        evidence = f"pod {pod.name} runs another image than the one that has this name on node {pod.node} now"
+        yield "StaleImage", f"image {image} changed after the pod started", evidence
+    for kind, name, is_mounted in pod.read_once:
+        use = "files that are mounted with subPath" if is_mounted else "variables"
+        has_changed = None if is_mounted else facts.sources.get(f"{kind}/{name}")
+        evidence = f"pod {pod.name} still has the earlier values, because {use} are read only at the start"
+        if has_changed is None:  # Only the time of the last write is known, but not which keys it changed.
+            found = await inquiry.reader.get(_RESOURCES[kind], name, pod.namespace, metadata=True, optional=True)
+            written = found["written"] if found else 0
+            has_changed = written > pod.started
+            evidence = f"it was written {inquiry.ago(written)}; " + evidence.replace(" still has ", " may still have ")
+        if has_changed:
+            yield f"Stale{kind}", f"{kind} {name} changed after the pod started", evidence
+
+
+def _restart_hint(owner: ObjectRef) -> str:
+    if owner.kind in ("Deployment", "StatefulSet", "DaemonSet"):
+        return command("knarr rollout restart {}/{} -n {}", owner.kind.lower(), owner.name, owner.namespace)
+    return "delete the pod, and create it again" if owner.kind == "Pod" else "only new pods get the change"

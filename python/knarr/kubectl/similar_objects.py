@@ -1,0 +1,27 @@
+"""Suggests the object that a user may have meant."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from difflib import get_close_matches
+from typing import Final
+
+from knarr.client.errors import ApiError
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Resource
+from knarr.client.wire import finish
+from knarr.codec import json_loads
+
+_METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
+
+
+def similar_object(http: HttpClient, resources: Iterable[Resource], namespace: str, name: str) -> str:
+    """The `kind/name` with the most similar name, or "". It reads one page of each kind that the user may list."""
+    found: dict[str, str] = {}
+    for resource in resources:
+        with suppress(ApiError):
+            body = finish(http.request("GET", resource.path(namespace), params={"limit": "500"}, accept=_METADATA))
+            for item in json_loads(body).get("items") or ():
+                found.setdefault(item["metadata"]["name"], resource.kind.lower())
+    return next((f"{found[each]}/{each}" for each in get_close_matches(name, found, 1)), "")
