@@ -14,6 +14,7 @@ from urllib.parse import quote, urlencode
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, InputError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
+from knarr.kits.text.human_time import days_as_hours
 from knarr.kits.text.timestamps import parse_nanoseconds, parse_time
 from knarr.logs.query import SEARCH_PATH, LogQuery
 from knarr.values import duration_seconds
@@ -112,7 +113,7 @@ def _moment_to_nanoseconds(moment: Moment) -> int:
     if isinstance(moment, str):
         if ":" in moment:
             return parse_nanoseconds(moment)
-        moment = duration_seconds(moment)
+        moment = duration_seconds(days_as_hours(moment))
     ago = moment.total_seconds() if isinstance(moment, timedelta) else moment
     if ago < 0:
         raise ValueError("negative")

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from knarr.kits.text.human_time import days_as_hours
 from knarr.kubectl.errors import UsageError
 from knarr.values import duration_seconds
 
@@ -31,6 +32,7 @@ class Flag:
     bare: str | bool | None = None  # the value of `--flag` alone; other values then need a `=`
     required: bool = False
     unsupported: str = ""  # if set, the reason for rejecting any value but the default
+    days: bool = False  # whether a duration may have the unit `d`
 
     @property
     def value_is_optional(self) -> bool:
@@ -48,7 +50,7 @@ class Flag:
                     raise ValueError(f'strconv.ParseInt: parsing "{text}": invalid syntax')
                 return int(text)
             case float():
-                return duration_seconds(text)
+                return duration_seconds(days_as_hours(text) if self.days else text)
             case tuple():
                 return tuple(text.split(",")) if self.commas and text else (text,)
         return text

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, pod_or_workload, search, to_unix_nanoseconds
+from knarr.client.protocol import Resource
 from knarr.client.wire import iterate_blocking
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.log_context import with_context
 from knarr.kubectl.remote.streams import write_unbuffered
 from knarr.kubectl.session import Session
 from knarr.logs.query import COMPONENTS, LogQuery
@@ -18,6 +21,8 @@ from knarr.logs.query import COMPONENTS, LogQuery
 SEARCH_FLAGS: Final = (
     Flag("history", "Search the stored logs, also of pods that no longer exist.", default=False),
     Flag("grep", "Search for lines that match this regular expression (RE2)."),
+    Flag("ignore-case", "With --grep, ignore upper and lower case.", default=False, short="i"),
+    Flag("context-lines", "With --grep or --where, also print this many lines around a match.", default=0, short="C"),
     Flag("where", "Search for JSON lines with KEY=VALUE or KEY!=VALUE; may be repeated.", default=()),
     Flag("all-namespaces", "Search all namespaces.", default=False, short="A"),
     Flag("until", "Search for lines before this time: 5m ago, or 2026-01-31T10:00:00Z."),
@@ -37,6 +42,7 @@ _KUBECTL_ONLY: Final = (
     "pod-running-timeout",
     "previous",
 )
+_COLOR: Final = re.compile(rb"\x1b\[[0-9;]*m")
 _CONTROL: Final = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f]")  # all but the tab
 
 
@@ -46,19 +52,43 @@ def is_search(flags: Flags) -> bool:
 
 def run_search(session: Session, line: Line) -> None:
     _validate_flags(line)
-    printer = _SearchResultPrinter(session, terminal=sys.stdout.isatty())
+    resource = session.kind(line.words[0].rpartition("/")[0] or "pods").resource if line.words else None
+    query = _build_query(session, line, resource)
+    printer = _SearchResultPrinter(session, query, terminal=sys.stdout.isatty())
+    failures: list[PartialResult] = []
+
+    def batches(query: LogQuery) -> Iterator[list[bytes]]:
+        try:
+            for item in iterate_blocking(search(session.http, query)):
+                if isinstance(item, LogNotice):
+                    session.warn(escape_controls(f"Warning: {item}"))
+                else:
+                    yield item
+        except PartialResult as partial:
+            failures.append(partial)
+
     try:
-        for item in iterate_blocking(search(session.http, _build_query(session, line))):
-            if isinstance(item, LogNotice):
-                session.warn(escape_controls(f"Warning: {item}"))
-            else:
-                printer.print(item)
+        if line.flags.context_lines:
+            printer.print_groups(with_context(batches, query, line.flags.context_lines))
+        else:
+            for records in batches(query):
+                printer.print(records)
+        if failures:
+            raise failures[0]
+        if not printer.has_printed:
+            _explain_empty_result(session, query, resource)
     except PartialResult as partial:
         raise CommandError(escape_controls(str(partial))) from None
     except KeyboardInterrupt:
         raise Exit(1) from None  # like kubectl logs
-    if not printer.has_printed:
-        session.warn("No lines found.")
+
+
+def _explain_empty_result(session: Session, query: LogQuery, resource: Resource | None) -> None:
+    from knarr.kubectl.empty_search import describe_search, find_wrong_name
+
+    session.warn(escape_controls(f"No lines found. Searched {describe_search(query)}."))
+    if problem := find_wrong_name(session, query, resource):
+        raise CommandError(escape_controls(problem))
 
 
 def _validate_flags(line: Line) -> None:
@@ -77,6 +107,12 @@ def _validate_flags(line: Line) -> None:
         raise CommandError("--system cannot be used with a namespace, pod, container or selector")
     if flags.component and not flags.system:
         raise CommandError("--component needs --system")
+    if flags.ignore_case and not flags.grep:
+        raise CommandError("-i needs --grep")
+    if flags.context_lines < 0:
+        raise CommandError("-C must not be negative")
+    if flags.context_lines and (flags.follow or not (flags.grep or flags.where)):
+        raise CommandError("-C needs --grep or --where, and cannot be used with --follow")
     if flags.since and flags.since_time:
         raise CommandError("--since and --since-time cannot be used together")
     if flags.follow and flags.until:
@@ -89,14 +125,11 @@ def _validate_flags(line: Line) -> None:
         raise CommandError("--limit must be greater than 0")
 
 
-def _build_query(session: Session, line: Line) -> LogQuery:
+def _build_query(session: Session, line: Line, resource: Resource | None) -> LogQuery:
     flags, words = line.flags, line.words
     since = to_unix_nanoseconds("--since-time", flags.since_time or flags.since or None)
     until = to_unix_nanoseconds("--until", flags.until if flags.is_given("until") else None)
-    pod = workload = ""
-    if words:
-        kind, slash, name = words[0].rpartition("/")
-        pod, workload = pod_or_workload(session.kind(kind if slash else "pods").resource, name)
+    pod, workload = pod_or_workload(resource, words[0].rpartition("/")[2]) if resource else ("", "")
     return LogQuery(
         namespace="" if flags.all_namespaces or flags.system else session.namespace,
         pod=pod,
@@ -106,7 +139,7 @@ def _build_query(session: Session, line: Line) -> LogQuery:
         node=flags.node,
         system=flags.system,
         component=flags.component,
-        grep=flags.grep,
+        grep="(?i)" * flags.ignore_case + flags.grep,
         where=flags.where,
         since=since,
         until=until,
@@ -122,16 +155,26 @@ def escape_controls(text: str) -> str:
 
 
 class _SearchResultPrinter:
-    def __init__(self, session: Session, *, terminal: bool) -> None:
+    def __init__(self, session: Session, query: LogQuery, *, terminal: bool) -> None:
         flags = session.flags
         self._warn, self._terminal = session.warn, terminal
         self._format = self._format_json if flags.output else self._format_text
-        self._prefix, self._timestamps, self._namespaces = flags.prefix, flags.timestamps, flags.all_namespaces
+        self._prefix = flags.prefix if flags.is_given("prefix") else terminal and not query.pod
+        self._timestamps, self._namespaces = flags.timestamps, flags.all_namespaces
+        self._separator = b"" if flags.output else b"--\n"
         self.has_printed = False
 
     def print(self, records: list[bytes]) -> None:
         write_unbuffered(b"\n".join([*map(self._format, records), b""]))
         self.has_printed = True
+
+    def print_groups(self, records: Iterable[bytes | None]) -> None:
+        """Print records, of which None begins a group."""
+        for record in records:
+            if record is not None:
+                self.print([record])
+            elif self.has_printed:
+                write_unbuffered(self._separator)
 
     def _format_json(self, record: bytes) -> bytes:
         if not self._terminal:
@@ -148,7 +191,7 @@ class _SearchResultPrinter:
             )
         head = f"[{self._source(line)}] " if self._prefix else ""
         head += f"{line.timestamp} " if self._timestamps else ""
-        text = head.encode(errors="backslashreplace") + line.data
+        text = head.encode(errors="backslashreplace") + (_COLOR.sub(b"", line.data) if self._terminal else line.data)
         return escape_controls(text.decode(errors="backslashreplace")).encode() if self._terminal else text
 
     def _source(self, line: LogLine) -> str:

@@ -6,7 +6,7 @@ use std::time::Instant;
 use knarr_value::{LabelSelector, Value, json};
 use memchr::{memchr, memchr_iter, memmem, memrchr};
 
-use crate::grep::{Grep, MatchProgress};
+use crate::grep::{ESCAPE, Grep, MatchProgress, without_colors};
 use crate::line::{Source, Span};
 
 /// A scan checks its deadline after at most this many bytes.
@@ -67,6 +67,10 @@ pub(crate) struct Scan {
     /// The end offset of the next line, once it is known.
     end: Option<usize>,
     line: MatchProgress,
+    /// The next line without its color codes, while it is being matched.
+    plain_line: Option<Vec<u8>>,
+    /// The offset of the next escape character, or the end of the block. It is out of date unless beyond `start`.
+    escape: usize,
     /// Set after a match across lines. The scan then goes line by line, to avoid rereading the same text.
     has_crossed_lines: bool,
 }
@@ -128,7 +132,12 @@ impl Filter {
     /// Skips lines without a match, and examines the next one. Returns how many bytes that may have read.
     fn advance(&self, texts: &[u8], scan: &mut Scan, step_bytes: usize) -> usize {
         let (mut is_match, mut bytes) = (false, 0);
-        let window = &texts[scan.start..texts.len().min(scan.start + step_bytes)];
+        if scan.escape <= scan.start {
+            let grep = self.grep.as_ref().filter(|grep| grep.ignores_colors);
+            let found = grep.and_then(|_| memchr(ESCAPE, &texts[scan.start..]));
+            scan.escape = found.map_or(texts.len(), |at| scan.start + at);
+        }
+        let window = &texts[scan.start..scan.escape.min(scan.start + step_bytes)];
         if let Some(grep) = self.grep.as_ref().filter(|grep| grep.can_scan_blocks && !scan.has_crossed_lines)
             && let Some(last) = memrchr(b'\n', window)
         {
@@ -145,11 +154,16 @@ impl Filter {
         let end = *scan.end.get_or_insert_with(|| memchr(b'\n', &texts[start..]).map_or(texts.len(), |at| start + at));
         let text = &texts[start..end];
         let grep = self.grep.as_ref().filter(|_| !is_match);
-        if let Some(is_match) = grep.map_or(Some(true), |grep| grep.match_step(text, &mut scan.line)) {
+        let shown = if scan.escape < end {
+            scan.plain_line.get_or_insert_with(|| without_colors(text)).as_slice()
+        } else {
+            text
+        };
+        if let Some(is_match) = grep.map_or(Some(true), |grep| grep.match_step(shown, &mut scan.line)) {
             if is_match && self.matches_conditions(text) {
                 scan.hits.push((scan.index, start..end));
             }
-            (scan.index, scan.start, scan.end) = (scan.index + 1, end + 1, None);
+            (scan.index, scan.start, scan.end, scan.plain_line) = (scan.index + 1, end + 1, None, None);
         }
         bytes + text.len() + 1
     }

@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use knarr_value::pattern;
+use memchr::memchr;
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::meta::Regex;
@@ -17,6 +18,9 @@ use regex_automata::util::{start, syntax};
 const REGEX_BYTES_MAX: usize = 2 << 20;
 /// The budget of one step, in bytes times NFA states: about 30 ms at worst, and usually far below 1 ms.
 const STEP_COST: usize = 4 << 20;
+pub(crate) const ESCAPE: u8 = 0x1b;
+/// The ways to write that character in a pattern.
+const ESCAPE_SPELLINGS: [&str; 4] = ["\x1b", r"\x1b", r"\x1B", r"\033"];
 const NEVER_FAILS: &str = "the DFA has no bytes to quit at, and no limit for clearing its cache";
 
 #[derive(Clone, Debug)]
@@ -27,6 +31,8 @@ pub(crate) struct Grep {
     pub step_bytes: usize,
     /// Whether the pattern can run over many lines at once with the same result.
     pub can_scan_blocks: bool,
+    /// Lines are matched without their color codes, unless the pattern asks for those.
+    pub ignores_colors: bool,
 }
 
 /// How far a long line has been matched.
@@ -52,6 +58,7 @@ impl Grep {
             regex,
             dfa,
             can_scan_blocks: fits_blocks,
+            ignores_colors: !ESCAPE_SPELLINGS.iter().any(|spelling| text.contains(spelling)),
         })
     }
 
@@ -81,6 +88,21 @@ impl Grep {
         }
         Some(self.dfa.next_eoi_state(cache, state).expect(NEVER_FAILS).is_match())
     }
+}
+
+/// The line without its color codes, which have the form `ESC [ 1;31 m`.
+pub(crate) fn without_colors(mut line: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::with_capacity(line.len());
+    while let Some(at) = memchr(ESCAPE, line) {
+        let after_code = line[at + 1..].strip_prefix(b"[").and_then(|rest| {
+            let parameters = rest.iter().take_while(|&&byte| byte.is_ascii_digit() || byte == b';').count();
+            rest[parameters..].strip_prefix(b"m")
+        });
+        plain.extend_from_slice(&line[..at + usize::from(after_code.is_none())]);
+        line = after_code.unwrap_or(&line[at + 1..]);
+    }
+    plain.extend_from_slice(line);
+    plain
 }
 
 fn compile(pattern: &str) -> Option<(Regex, DFA)> {

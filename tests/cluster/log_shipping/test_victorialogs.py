@@ -52,6 +52,7 @@ TEXTS = [
 ]
 # VictoriaLogs stores a column as numbers, addresses or times if all of its values look like them.
 TYPED = {
+    "colors": ["\x1b[31mfoo\x1b[0m bar", "\x1b[1mtimeout\x1b[m"],
     "zeros": [f"0{n}" for n in range(20)],
     "integers": [str(n) for n in range(20)],
     "mixed": [str(999_999_990 + n) for n in range(9)] + ["1.5", "-1"],

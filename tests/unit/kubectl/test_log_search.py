@@ -13,6 +13,7 @@ from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.kubectl.main import main
 from knarr.logs.query import LogQuery
 
+from tests.cluster.diagnosis.manifests import deployment
 from tests.support.log_nodes import line, mock_cluster, stored
 
 TIME = "2026-01-31T10:00:01.000000000Z"
@@ -43,6 +44,7 @@ def logs(server, capsysbinary):
         ("deploy/web --history -c c --tail 5", {"workload": "Deployment/web", "container": "c", "tail": 5}),
         ("-n shop --grep a|b --limit 3", {"namespace": "shop", "grep": "a|b", "limit": 3}),
         ("--grep=", {}),
+        ("--grep a -i", {"grep": "(?i)a"}),
         (
             "-A -l a=b --where c=d,e --where f!=g",
             {"namespace": "", "label_selector": "a=b", "where": ("c=d,e", "f!=g")},
@@ -56,8 +58,8 @@ def logs(server, capsysbinary):
 )
 def test_flags_become_the_query(server, logs, arguments, fields):
     node = server.add("a", stored())
-    assert logs(arguments) == (0, b"", "No lines found.\n")
-    assert node.queries == [replace(LogQuery(namespace="default"), **fields)]
+    assert logs(arguments)[2].startswith("No lines found. Searched ")
+    assert node.queries[0] == replace(LogQuery(namespace="default"), **fields)
 
 
 @pytest.mark.parametrize("arguments", ["web", "-l a=b --since 1h", "web --history=false", "-n shop --since 2h"])
@@ -126,6 +128,8 @@ def test_a_partial_result_fails_after_its_lines(server, logs):
         ("--until yesterday", "--until must be a time ago such as 2h"),
         ("--history --since-time 2026-01-31", "--since-time must be"),
         ("--since 1h --until 2h", "since is later than until"),
+        ("-i", "-i needs --grep"),
+        ("--grep a -C 1 -f", "cannot be used with --follow"),
         ("--limit 0", "--limit must be greater than 0"),
         ("pod/ --history", "the name of the Pod is missing"),
         ("service/web --history", "services own no pods"),
@@ -147,3 +151,49 @@ def test_a_server_without_the_route_gets_one_line(server, logs, arguments):
     finally:
         server.cluster._server.add_route(ROUTES[0])
     assert (code, err.count("\n")) == (1, 1) and "this server cannot search logs" in err
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "ending"),
+    [
+        ("deploy/store --grep a -c c", 0, 'Searched deployment/store in namespace default, container c, matching "a".'),
+        ("store --history", 1, "there is no pod store; did you mean deployment/store?"),
+        ("store -A", 1, "did you mean deployment/store?"),
+        ("deploy/stroe --history", 1, "there is no deployment stroe; did you mean deployment/store?"),
+        ("-n defualt --history", 1, "namespace defualt does not exist; did you mean -n default?"),
+    ],
+)
+def test_an_empty_search_says_what_it_searched_and_what_is_missing(server, logs, arguments, code, ending):
+    server.client.apply(deployment(name="store", replicas=0))
+    server.add("a", stored())
+    result = logs(arguments)
+    assert result[0] == code and result[2].endswith(f"{ending}\n")
+
+
+def test_a_deleted_pod_with_other_lines_is_no_error(server, logs):
+    server.add("a", lambda query: stored(*[line("a", 1)] * (not query.grep))(query))
+    assert logs("web --grep nothing")[0] == 0
+
+
+def test_a_time_ago_may_have_days(server, logs):
+    node = server.add("a", stored())
+    assert logs("--since 2d12h --until 1d")[0] == 0
+    assert round((node.queries[0].until - node.queries[0].since) / 3600e9) == 36
+
+
+def test_a_terminal_gets_a_prefix_for_several_pods_and_no_color_codes(server, logs, monkeypatch):
+    server.add("a", stored(line("a", 1, "\x1b[31mERR\x1b[0m a")))
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    assert logs("--history")[1] == b"[pod/web/c] ERR a\n"
+    assert logs("web --history")[1] == logs("--history --prefix=false")[1] == b"ERR a\n"
+
+
+def test_context_lines_surround_each_match_once(server, logs):
+    def respond(query):
+        times = {second: parse_nanoseconds(TIME) + (second - 1) * 10**9 for second in range(1, 15)}
+        found = [second for second, time in times.items() if (query.since or 0) <= time < (query.until or 1 << 63)]
+        found = [3, 4, 7, 11] if query.grep else found[-(query.tail or 0) :][: query.limit]
+        return stored(*(line("a", second) for second in found))(query)
+
+    server.add("a", respond)
+    assert logs("--grep x -C 1")[1].replace(b"\n", b" ") == b"a2 a3 a4 a5 a6 a7 a8 -- a10 a11 a12 "

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from knarr import values
 from knarr.cluster.refusal import Refusal
+from knarr.kits.text.human_time import days_as_hours
 
 RESOURCES = ("cpu", "memory", "ephemeral-storage", "pid")
 SIGNALS = (
@@ -97,8 +98,7 @@ def is_quantity(text: str, fractional: bool = False, least: int = 0) -> bool:
 
 def duration_seconds(text: str) -> float | None:
     """A duration such as 90s, 1h30m or 7d; None for other text."""
-    in_hours = re.sub(r"\d+(?:\.\d+)?d", lambda days: f"{float(days[0][:-1]) * 24:f}h", text)
     try:
-        return values.duration_seconds(in_hours) if text[:1].isdigit() else None
+        return values.duration_seconds(days_as_hours(text)) if text[:1].isdigit() else None
     except ValueError:
         return None

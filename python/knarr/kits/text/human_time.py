@@ -5,6 +5,7 @@ Source: apimachinery `pkg/util/duration`.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 _MINUTE: Final = 60
@@ -35,3 +36,8 @@ def duration(seconds: float) -> str:
         count, rest = divmod(rest, _UNIT_SECONDS[unit])
         text += f"{count}{unit}" if count else ""
     return text or "0s"
+
+
+def days_as_hours(text: str) -> str:
+    """Rewrite the days of a duration such as `1d12h`, because Go's durations have no such unit."""
+    return re.sub(r"\d+(?:\.\d+)?d", lambda days: f"{float(days[0][:-1]) * 24:f}h", text)

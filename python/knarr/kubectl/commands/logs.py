@@ -243,7 +243,7 @@ COMMAND = Command(
         Flag("max-log-requests", "How many logs may be followed at once.", default=5),
         Flag("previous", "The log of the container before its last restart.", default=False, short="p"),
         Flag("tail", "How many of the last lines to print. -1: all; with a selector, 10.", default=-1),
-        Flag("since", "Only lines of this last time, such as 5m.", default=0.0),
+        Flag("since", "Only lines of this last time, such as 5m or 2d.", default=0.0, days=True),
         Flag("since-time", "Only lines after this time, such as 2026-01-31T10:00:00Z."),
         Flag("timestamps", "Begin each line with its time.", default=False),
         Flag("limit-bytes", "Print no more than this many bytes of each log.", default=0),

@@ -176,7 +176,9 @@ impl VictoriaLogsQuery {
         let texts: Vec<_> =
             grep.into_iter().chain(values).map(|pattern| format!("_msg:~{}", quote_logsql(&pattern))).collect();
         if !texts.is_empty() {
-            filters.push(format!("(({}) OR knarr.base64:* OR knarr.empty:*)", texts.join(" ")));
+            // A line with color codes may match only without them, which `decode` checks.
+            let colored = quote_logsql(r"\x1b");
+            filters.push(format!("(({}) OR _msg:~{colored} OR knarr.base64:* OR knarr.empty:*)", texts.join(" ")));
         }
         filters.join(" ")
     }

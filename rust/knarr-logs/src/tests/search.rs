@@ -22,6 +22,17 @@ fn a_pattern_is_matched_against_each_line_on_its_own() {
 }
 
 #[test]
+fn a_pattern_sees_lines_without_their_color_codes() {
+    let lines = ["ERR a", "\x1b[1;31mERR\x1b[0m b\x1b[m", "31", "x \x1b[2J\x1b[", "x \x1b[31mERR\x1b[0m c", "ERR d"];
+    let cases: [(&str, &[usize]); 5] =
+        [("ERR .$", &[0, 1, 4, 5]), ("^ERR", &[0, 1, 5]), ("31", &[2]), ("2J..$", &[3]), (r"\x1b\[31m", &[4])];
+    for (grep, expected) in cases {
+        let query = Query { grep: grep.to_owned(), ..Query::default() };
+        assert_eq!(selected(&lines, query), expected.iter().map(|&at| lines[at]).collect::<Vec<_>>(), "{grep}");
+    }
+}
+
+#[test]
 fn conditions_compare_the_fields_of_json_lines() {
     let lines = [
         r#"{"level":"error","http":{"status":500},"ok":false}"#,
