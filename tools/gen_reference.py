@@ -81,7 +81,7 @@ def knarr_commands(group: click.Group, parent: click.Context) -> Iterator[click.
         context = click.Context(command, parent, info_name=name)
         if isinstance(command, click.Group):
             yield from knarr_commands(command, context)
-        else:
+        elif not command.hidden:
             yield context
 
 

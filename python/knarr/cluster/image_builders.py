@@ -13,6 +13,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from knarr.agent.daemons.docker import wait_for_engine
 from knarr.agent.errors import AgentError
@@ -22,10 +23,12 @@ from knarr.cluster.config import Config
 from knarr.cluster.images import load, require_image_store, translate_errors
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
+from knarr.containerd import full_name
+from knarr.kits.text.image_references import is_reference
 
 DOCKER_SECONDS = 2.0
 NO_CLIENT = "install the package docker-cli (docker-ce-cli in Docker's own repository), or buildah"
-NO_BUILDER = "apt-get install docker.io and start it, or apt-get install buildah"
+NO_BUILDER = "run `sudo apt-get install buildah`; `knarr image load` takes an image that was built elsewhere"
 
 
 def local_docker_endpoint(config: Config) -> str:
@@ -58,23 +61,55 @@ async def _export_image(endpoint: str, name: str, archive: Path) -> None:
         await store.close()
 
 
-def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say) -> None:
+class Recipe(NamedTuple):
+    """What to build. The fields mean the same as in `docker build`."""
+
+    folder: str
+    file: str = ""
+    arguments: Sequence[str] = ()
+    target: str = ""
+
+    def command_line(self) -> list[str]:
+        """The arguments for either builder. Raises Refusal."""
+        if not os.path.isdir(self.folder):
+            raise Refusal(f"{self.folder} is not a folder", "name the folder to build in, and the Dockerfile with -f")
+        if self.file not in ("", "-") and not os.path.isfile(self.file):
+            raise Refusal(f"{self.file} is not a file", "-f is relative to the current folder, not to DIR")
+        usual = (os.path.join(self.folder, name) for name in ("Dockerfile", "Containerfile"))
+        if not (file := self.file or next(filter(os.path.isfile, usual), "")):
+            raise Refusal(f"{self.folder} has no Dockerfile", "name the folder that contains it, or the file with -f")
+        return [
+            f"--file={file if file == '-' else os.path.abspath(file)}",
+            *(f"--build-arg={each}" for each in self.arguments),
+            *([f"--target={self.target}"] if self.target else []),
+            os.path.abspath(self.folder),
+        ]
+
+
+def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: Say) -> None:
     """Build an image with the local Docker or buildah, and load it onto the nodes. Raises Refusal."""
     require_image_store(config)
-    if not any((Path(folder) / file).is_file() for file in ("Dockerfile", "Containerfile")):
-        raise Refusal(f"{folder} has no Dockerfile", "name the folder that contains it")
-    docker_runs = _docker_responds(local_docker_endpoint(config))
-    if docker_runs and shutil.which("docker") is not None:
-        _run_builder("docker", "--host", _socket_url(local_docker_endpoint(config)), "build", "--tag", name, folder)
+    arguments = recipe.command_line()
+    if not is_reference(name) or "@" in name:
+        raise Refusal(f"{name!r} is not a name for an image", "write NAME:TAG with a lowercase name, such as web:1")
+    for unset in (each for each in recipe.arguments if "=" not in each and each not in os.environ):
+        say(f"warning: --build-arg {unset} has no value; sudo drops variables, so write {unset}=VALUE")
+    endpoint = local_docker_endpoint(config)
+    docker_runs, has_client = _docker_responds(endpoint), shutil.which("docker") is not None
+    name = full_name(name)  # buildah would put `localhost/` before a short name, and Docker export all its tags.
+    if docker_runs and has_client:
+        _run_builder("docker", "--host", _socket_url(endpoint), "build", "--tag", name, *arguments)
         load_from_docker(config, name, nodes, say)
         return
     if shutil.which("buildah") is None:
         if docker_runs:
             raise Refusal("Docker is running, but the command `docker` is not installed", NO_CLIENT)
-        raise Refusal("there is neither a running Docker nor buildah to build with", NO_BUILDER)
+        if has_client:
+            raise Refusal(f"Docker does not respond at {endpoint}", f"start it, or {NO_BUILDER}")
+        raise Refusal("building an image needs buildah or Docker, and neither is installed", NO_BUILDER)
     with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
         archive = Path(scratch) / "image.tar"
-        _run_builder("buildah", "build", "--tag", name, folder)
+        _run_builder("buildah", "build", "--tag", name, *arguments)
         _run_builder("buildah", "push", name, f"docker-archive:{archive}:{name}")
         load(config, str(archive), nodes, say)
 

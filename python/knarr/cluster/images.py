@@ -22,6 +22,7 @@ from knarr.agent.images.sync import LIST, NAMESPACE, Entry, entries
 from knarr.agent.images.sync_status import Transfer, transfers_of
 from knarr.client import AlreadyExists, ApiError, HttpClient, NotFound, load_kubeconfig
 from knarr.client.resources import CONFIG_MAPS, NODES
+from knarr.cluster import image_users
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
@@ -58,11 +59,15 @@ async def _load(config: Config, archive: Path, size: int, nodes: Sequence[str], 
     store = store_of(node_config(config.data_dir, config.node_name, config.cri or "", config.docker_endpoint))
     try:
         digests = await store.load(archive, Progress(size, say))
+        tagged = {name: digest for name, digest in digests.items() if is_reference(name) and "@" not in name}
+        ids = {Entry(name, digest, size, tuple(nodes)): await store.image_id(name) for name, digest in tagged.items()}
     finally:
         await store.close()
-    tagged = {name: digest for name, digest in digests.items() if is_reference(name) and "@" not in name}
     if tagged:
-        await distribute(config, [Entry(name, digest, size, tuple(nodes)) for name, digest in tagged.items()], say)
+        await distribute(config, list(ids), say)
+        async with admin_client(config) as client:
+            for warning in await image_users.warnings(client, ids):
+                say(warning)
     if others := ", ".join(sorted(digests.keys() - tagged.keys())):
         hint = "save the image as NAME:TAG, with a lowercase name and no digest"
         raise Refusal(f"{others} was loaded on this node only: other nodes fetch images by a valid tag", hint)
@@ -98,7 +103,7 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
         states = {name: transfers[name].get(entry.name, Transfer()) for name in waiting}
         if deadline.expired():
             reasons = ", ".join(f"{name} ({each.error or 'it reports no progress'})" for name, each in states.items())
-            hint = "the nodes keep trying; see `knarr image ls`, and agent.log on these nodes"
+            hint = "the nodes keep trying; see `knarr image list`, and agent.log on these nodes"
             raise Refusal(f"{entry.name} did not reach {reasons}", hint)
         parts = [f"{name} ({why})" if (why := each.error or each.step) else name for name, each in states.items()]
         if last_message != (last_message := f"{entry.name}: waiting for {', '.join(parts)}"):
@@ -138,7 +143,7 @@ def remove(config: Config, names: Sequence[str]) -> None:
             known = {entry.name: entry for entry in entries(await read_image_list(client))}
             for name in names:
                 if name not in known and full_name(name) not in known:
-                    raise Refusal(f"image {name} was not loaded", "`knarr image ls` shows them")
+                    raise Refusal(f"image {name} was not loaded", "`knarr image list` shows them")
             await patch_image_list(
                 client, {known[name if name in known else full_name(name)].key: None for name in names}
             )
@@ -190,7 +195,7 @@ def require_image_store(config: Config) -> None:
     if not config.real:
         raise Refusal("this host's node runs no real containers", "run the command on a host whose node does")
     if os.geteuid() != 0:
-        raise Refusal("loading images needs root", "run it as root")
+        raise Refusal("loading images needs root", "run it as root, with sudo")
 
 
 @contextmanager

@@ -64,7 +64,7 @@ def test_a_running_docker_without_its_client_is_named(tmp_path: Path, monkeypatc
     monkeypatch.setattr(image_builders, "require_image_store", lambda _config: None)
     monkeypatch.setattr(image_builders, "_docker_responds", lambda _where: True)
     with pytest.raises(Refusal, match="the command `docker` is not installed") as caught:
-        image_builders.build(Mock(), str(tmp_path), "web:1", (), print)
+        image_builders.build(Mock(), image_builders.Recipe(str(tmp_path)), "web:1", (), print)
     assert "docker-cli" in caught.value.hint
 
 
@@ -75,6 +75,7 @@ async def test_unknown_nodes_and_names_that_no_node_can_report_are_rejected(monk
     monkeypatch.setattr(images, "fetch_nodes", AsyncMock(return_value=[node()]))
     monkeypatch.setattr(images, "node_config", Mock())
     monkeypatch.setattr(images, "store_of", lambda _config: store)
+    monkeypatch.setattr(images.image_users, "warnings", AsyncMock(return_value=[]))
     monkeypatch.setattr(images, "distribute", spread)
     with pytest.raises(Refusal, match="there is no node n2"):
         await images._load(Mock(), Path(), 0, ["n2"], print)

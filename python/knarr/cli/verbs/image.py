@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from copy import copy
+
 import click
 
 from knarr.cli import options
@@ -39,18 +41,32 @@ def load(archive: str | None, name: str | None, nodes: tuple[str, ...], data_dir
 @command.command()
 @click.argument("folder", metavar="DIR")
 @click.option("-t", "--tag", "name", metavar="NAME", required=True, help="The image's name, such as web:1.")
+@click.option("-f", "--file", metavar="FILE", default="", help="The Dockerfile.  [default: that in DIR]")
+@click.option(
+    "--build-arg", "arguments", metavar="NAME[=VALUE]", multiple=True, help="The value of an ARG; may be repeated."
+)
+@click.option("--target", metavar="STAGE", default="", help="The stage to build.  [default: the last one]")
 @NODES
 @options.data_dir
-def build(folder: str, name: str, nodes: tuple[str, ...], data_dir: str | None) -> None:
+def build(
+    folder: str,
+    name: str,
+    file: str,
+    arguments: tuple[str, ...],
+    target: str,
+    nodes: tuple[str, ...],
+    data_dir: str | None,
+) -> None:
     """Build the Dockerfile of a folder with this machine's Docker or buildah, and load the image onto all nodes."""
     from knarr.cluster import image_builders
 
-    image_builders.build(load_config(data_dir), folder, name, nodes, say_on_stderr)
+    recipe = image_builders.Recipe(folder, file, arguments, target)
+    image_builders.build(load_config(data_dir), recipe, name, nodes, say_on_stderr)
 
 
-@command.command()
+@command.command("list")
 @options.data_dir
-def ls(data_dir: str | None) -> None:
+def list_(data_dir: str | None) -> None:
     """List the loaded images."""
     from knarr.cluster import images
 
@@ -66,8 +82,13 @@ def ls(data_dir: str | None) -> None:
 @command.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @options.data_dir
-def rm(names: tuple[str, ...], data_dir: str | None) -> None:
+def remove(names: tuple[str, ...], data_dir: str | None) -> None:
     """Remove loaded images from all nodes."""
     from knarr.cluster import images
 
     images.remove(load_config(data_dir), names)
+
+
+for _name, _alias in (("ls", copy(list_)), ("rm", copy(remove))):  # the names in earlier releases
+    _alias.name, _alias.hidden = _name, True
+    command.add_command(_alias)

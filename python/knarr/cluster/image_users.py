@@ -1,0 +1,136 @@
+"""Says which pods will not get an image that was just loaded, why, and the command that changes it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Iterator, Mapping
+from typing import Final
+
+from knarr.agent.images.sync import Entry
+from knarr.client import ApiError, HttpClient
+from knarr.client.protocol import Object, Resource
+from knarr.client.resources import CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, PODS, STATEFUL_SETS
+from knarr.containerd import full_name
+from knarr.values import selector_text
+
+#: The path from each kind to its pod spec.
+_POD_SPECS: Final = {
+    **dict.fromkeys((DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS), ("spec", "template", "spec")),
+    CRON_JOBS: ("spec", "jobTemplate", "spec", "template", "spec"),
+    PODS: ("spec",),
+}
+_WITHOUT_WORKLOAD: Final = "!pod-template-hash,!controller-revision-hash,!job-name"
+_WARNINGS_MAX: Final = 10
+
+
+async def warnings(client: HttpClient, loaded: Mapping[Entry, str]) -> list[str]:
+    """loaded: each new image with its id in the runtime."""
+    found = [
+        f"warning: pods pull {_short(entry.name)} from a registry instead, because the tag latest makes their"
+        " imagePullPolicy Always\n  fix: use a tag such as :1, or set imagePullPolicy: IfNotPresent"
+        for entry in loaded
+        if entry.name.endswith(":latest")
+    ]
+    try:
+        for resource in _POD_SPECS:
+            async for item in _list_pages(client, resource, "", _WITHOUT_WORKLOAD if resource == PODS else ""):
+                found += [each async for each in _User(resource, item).warnings(client, loaded)]
+                if len(found) > _WARNINGS_MAX:
+                    return [*found[:_WARNINGS_MAX], "warning: more workloads are affected; see `knarr why -A`"]
+    except ApiError as error:
+        found.append(f"warning: cannot tell which pods will get the image: {error.message}")
+    return found
+
+
+class _User:
+    """A workload or a single pod."""
+
+    def __init__(self, resource: Resource, item: Object) -> None:
+        self._resource, self._item = resource, item
+        self._namespace, name = item["metadata"]["namespace"], item["metadata"]["name"]
+        self._title = f"{resource.kind} {self._namespace}/{name}"
+        self._target = f"{resource.kind.lower()}/{name} -n {self._namespace}"
+
+    def _containers(self) -> Iterator[tuple[str, Object]]:
+        """Each container, with its JSON pointer."""
+        spec, path = self._item, _POD_SPECS[self._resource]
+        for field in path:
+            spec = spec[field]
+        for field in ("initContainers", "containers") if _is_active(self._item) else ():
+            for index, container in enumerate(spec.get(field) or ()):
+                yield "/".join(("", *path, field, str(index))), container
+
+    def _warning(self, problem: str, fix: str, fix_for_pod: str = "") -> str:
+        return (
+            f"warning: {self._title} {problem}\n  fix: {fix_for_pod if self._resource == PODS and fix_for_pod else fix}"
+        )
+
+    async def warnings(self, client: HttpClient, loaded: Mapping[Entry, str]) -> AsyncIterator[str]:
+        for pointer, container in self._containers():
+            used = full_name(container.get("image") or "")
+            related = [each for each in loaded if _repository(each.name) == _repository(used)]
+            if not related or not used.isprintable():
+                continue
+            entry = next((each for each in related if each.name == used), related[0])
+            name = _short(entry.name)
+            if always_pulls := container.get("imagePullPolicy") == "Always":
+                patch = json.dumps([{"op": "add", "path": f"{pointer}/imagePullPolicy", "value": "IfNotPresent"}])
+                yield self._warning(
+                    f"has imagePullPolicy Always, so it asks a registry instead of using the loaded {name}",
+                    f"knarr patch {self._target} --type json -p '{patch}'",
+                    "create the pod again with imagePullPolicy: IfNotPresent",
+                )
+            if used != entry.name:
+                update = f"knarr set image {self._target} {container['name']}={name}"
+                yield f"{self._title} uses {_short(used)}; to update it: {update}"
+            elif not always_pulls:
+                for each in self._pod_warnings(await self._pods(client), container["name"], entry, loaded[entry]):
+                    yield each
+
+    async def _pods(self, client: HttpClient) -> list[Object]:
+        if self._resource in (PODS, CRON_JOBS):  # A CronJob's next run gets the image.
+            return [self._item] if self._resource == PODS else []
+        pods = _list_pages(client, PODS, self._namespace, selector_text(self._item["spec"]["selector"]))
+        return [pod async for pod in pods if _is_active(pod)]
+
+    def _pod_warnings(self, pods: list[Object], container: str, entry: Entry, image_id: str) -> Iterator[str]:
+        name, nodes = _short(entry.name), {pod["spec"].get("nodeName") for pod in pods}
+        if others := sorted(node for node in nodes if node and not entry.is_for(node)):
+            yield self._warning(f"runs on node {others[0]}, which does not get {name}", "load it without --node")
+        digests = {
+            status["imageID"].rpartition(":")[2]
+            for pod in pods
+            for field in ("initContainerStatuses", "containerStatuses")
+            for status in (pod.get("status") or {}).get(field) or ()
+            if status["name"] == container and status.get("imageID")
+        }
+        if digests - {each.rpartition(":")[2] for each in (entry.digest, image_id)}:
+            yield self._warning(
+                f"still runs the earlier {name}, because a new image with the same tag restarts no pod",
+                f"knarr rollout restart {self._target}",
+                "delete the pod, and create it again",
+            )
+
+
+def _is_active(item: Object) -> bool:
+    has_ended = (item.get("status") or {}).get("phase") in ("Succeeded", "Failed")
+    return not has_ended and "deletionTimestamp" not in item["metadata"]
+
+
+def _repository(name: str) -> str:
+    return full_name(name.partition("@")[0]).rpartition(":")[0]
+
+
+def _short(name: str) -> str:
+    return name.removeprefix("docker.io/library/")
+
+
+async def _list_pages(client: HttpClient, resource: Resource, namespace: str, labels: str) -> AsyncIterator[Object]:
+    params = {"limit": "500"}
+    while True:
+        page = await client.list(resource, namespace, label_selector=labels, params=params)
+        for item in page["items"]:
+            yield item
+        if not page["metadata"].get("continue"):
+            return
+        params["continue"] = page["metadata"]["continue"]
