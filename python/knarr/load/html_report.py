@@ -19,7 +19,8 @@ h3 { margin: 0 } th, td { text-align: left; padding: .2rem 1rem .2rem 0; border-
 svg { width: 100%; height: auto; font-size: 12px } .broken { color: #b00020; font-weight: bold }
 .verdict { border-left: .5rem solid #007a4d; background: #e8f5ee; padding: .6rem 1rem; margin: 1rem 0 }
 .verdict.missed { border-color: #b00020; background: #fdecef } .verdict strong { font-size: 1.4rem }
-.verdict p { margin: .2rem 0 }
+.wide { overflow-x: auto } .wide svg { min-width: 44rem } td + td { white-space: nowrap }
+h1, p { overflow-wrap: anywhere } .verdict p { margin: .2rem 0 }
 """
 
 
@@ -46,7 +47,7 @@ def render_page(result: Result) -> str:
     if result["served"]:
         parts += [
             "<h2>By the server's own metrics</h2>",
-            _render_table([calls[0], *map(report.call_cells, result["served"])]),
+            _render_table([[each for each in calls[0] if each != "Failed"], *map(report.call_cells, result["served"])]),
         ]
     return _render_document(f"knarr load {result['scenario']}", parts)
 
@@ -64,6 +65,7 @@ def comparison_page(one: Result, other: Result) -> str:
 
 def _render_document(title: str, parts: Iterable[str]) -> str:
     head = f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{escape(title)}</title><style>{_STYLE}</style>'
+    head += '<meta name="viewport" content="width=device-width, initial-scale=1">'
     return f"{head}<h1>{escape(title)}</h1>{''.join(parts)}</html>\n"
 
 
@@ -78,13 +80,16 @@ def _render_verdict(result: Result, side: str = "") -> str:
 
 
 def _render_table(rows: Sequence[Sequence[str]]) -> str:
-    """Render an HTML table. The first row is the header."""
+    """Render an HTML table. The first row is the header. Verdicts follow the name, so that a phone shows them."""
+    order = sorted(range(len(rows[0])), key=lambda at: at > 0 and not rows[0][at].lower().startswith("level"))
+    rows = [[row[at] for at in order] for row in rows]
 
     def cell(text: str) -> str:
         return '<td class="broken">missed' if text == "MISSED" else f"<td>{escape(text)}"
 
     head = "".join(f"<th>{escape(text)}" for text in rows[0])
-    return f"<table><tr>{head}{''.join('<tr>' + ''.join(map(cell, row)) for row in rows[1:])}</table>"
+    body = "".join("<tr>" + "".join(map(cell, row)) for row in rows[1:])
+    return f'<div class="wide"><table><tr>{head}{body}</table></div>'
 
 
 def _call_series(result: Result, column: int, *, limits: bool = False) -> list[Series]:
@@ -117,7 +122,9 @@ def _render_plots(
     longest = {"seconds": max(result["seconds"] for result in results)}
     plots = [plot(result | longest, series(result), unit, logarithmic=logarithmic, among=among) for result in results]
     sides = ("<h3>A</h3>", "<h3>B</h3>") if len(results) > 1 else ("",)
-    return f"<h2>{title}</h2>" + "".join(side + each for side, each in zip(sides, plots, strict=True))
+    return f"<h2>{title}</h2>" + "".join(
+        f'{side}<div class="wide">{each}</div>' for side, each in zip(sides, plots, strict=True)
+    )
 
 
 def _column_points(row: dict[str, Any], column: int) -> list[tuple[float, float | None]]:

@@ -19,7 +19,7 @@ _RED: Final = "#b00020"
 _COLORS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#7f7f7f", "#000000")
 # Series with equal values stay visible, because their dashes and circles differ.
 _DASHES: Final = ("none", "8 4", "2 3")
-_RADII: Final = (1.5, 3, 4.5)
+_RADIUS_STEP: Final = 2.0
 
 Scale = Callable[[float], float]
 
@@ -67,7 +67,7 @@ def plot(
         parts.append(f'<path d="M{_LEFT} {y(limit)}H{_RIGHT}" stroke="{_RED}"/>')
         parts.append(_svg_text(_RIGHT, y(limit) + 13, f"limit {format_limit(limit)}", _RED, "end"))
     left, baseline = 0.0, bottom + 44
-    for each in series:
+    for each, layer in zip(series, _layers(series), strict=True):
         number = names.index(each.name)
         for has_failed, part in groupby(each.points, lambda point: point[1] is None):  # a failure interrupts the line
             if has_failed:
@@ -75,13 +75,13 @@ def plot(
             else:
                 shown = [(at, value) for at, value in part if value is not None and (value or not logarithmic)]
                 parts += _draw_series(
-                    number, [(x(at), y(v), f"{each.name}, second {at:g}: {v:g} {unit}") for at, v in shown]
+                    number, layer, [(x(at), y(v), f"{each.name}, second {at:g}: {v:g} {unit}") for at, v in shown]
                 )
         name = f"{each.name} (limit {format_limit(each.limit)})" if each.limit else each.name
         if left + 40 + _text_width(name) > _WIDTH:
             left, baseline = 0.0, baseline + _LINE_HEIGHT + 4
         key = [(left + offset, baseline - 4.0, name) for offset in (6, 30)]
-        parts += [*_draw_series(number, key), _svg_text(left + 40, baseline, name)]
+        parts += [*_draw_series(number, layer, key), _svg_text(left + 40, baseline, name)]
         left += 50 + _text_width(name)
     return f'<svg viewBox="0 0 {_WIDTH} {baseline + 8}" role="img">{"".join(parts)}</svg>'
 
@@ -102,13 +102,27 @@ def _timeline_labels(result: Result, x: Scale) -> list[tuple[float, int, str, st
     return labels
 
 
-def _draw_series(number: int, points: Sequence[tuple[float, float, str]]) -> Iterator[str]:
+def _layers(series: Sequence[Series]) -> list[int]:
+    """For each series, a layer above those of all earlier ones that it touches."""
+    values, layers = [{at: value for at, value in each.points if value} for each in series], list[int]()
+    for own in values:
+        touched = (
+            layer
+            for layer, other in zip(layers, values, strict=False)
+            if any(math.isclose(own[at], other[at], rel_tol=0.05) for at in own.keys() & other.keys())
+        )
+        layers.append(max(touched, default=-1) + 1)
+    return layers
+
+
+def _draw_series(number: int, layer: int, points: Sequence[tuple[float, float, str]]) -> Iterator[str]:
     """Draw one series. points: x, y, tooltip."""
-    stroke, style = f'fill="none" stroke="{_COLORS[number % len(_COLORS)]}" stroke-width="1.5"', number % len(_DASHES)
+    dashes, radius = _DASHES[min(layer, len(_DASHES) - 1)], 1.5 + _RADIUS_STEP * min(layer, 4)
+    stroke = f'fill="none" stroke="{_COLORS[number % len(_COLORS)]}" stroke-width="1.5"'
     path = " ".join(f"{x},{y}" for x, y, _ in points)
-    yield f'<polyline points="{path}" {stroke} stroke-dasharray="{_DASHES[style]}"/>'
+    yield f'<polyline points="{path}" {stroke} stroke-dasharray="{dashes}"/>'
     for x, y, tooltip in points:
-        yield f'<circle cx="{x}" cy="{y}" r="{_RADII[style]}" {stroke}><title>{escape(tooltip)}</title></circle>'
+        yield f'<circle cx="{x}" cy="{y}" r="{radius}" {stroke}><title>{escape(tooltip)}</title></circle>'
 
 
 def _svg_text(x: float, y: float, text: str, color: str = "#222", anchor: str = "start") -> str:

@@ -14,6 +14,7 @@ Result = dict[str, Any]
 INTERRUPTED: Final = "interrupted"
 HARNESS: Final = "this harness"
 _TOTAL: Final = "control plane"
+_HARNESS_SHARE_MIN: Final = 0.2  # of the CPU time. With less, the harness is not what keeps the machine busy.
 _SERVER_ROWS_MAX: Final = 8  # rows of the server's metrics in the text
 
 
@@ -34,7 +35,7 @@ def call_name(row: dict[str, Any]) -> str:
 def format_latency(value: float | None) -> str:
     if value is None:
         return "failed"
-    return f"{value:.1f} ms" if value < 100 else f"{value / 1000:.2f} s"
+    return f"{value:.1f} ms"
 
 
 def format_limit(limit_ms: float | None) -> str:
@@ -48,7 +49,7 @@ def format_slo_status(row: dict[str, Any]) -> str:
 def call_cells(row: dict[str, Any]) -> tuple[str, ...]:
     """The table cells of one kind of request. The server's own metrics have no count of failures."""
     times = map(format_latency, (row["p50_ms"], row["p99_ms"]))
-    counts = str(row["count"]), str(row.get("failed", ""))
+    counts = [str(row[name]) for name in ("count", "failed") if name in row]
     return call_name(row), *counts, *times, format_limit(row["limit_ms"]), format_slo_status(row)
 
 
@@ -56,7 +57,7 @@ def format_result(result: Result) -> str:
     figures = ("P50", "P99", "LIMIT", "LEVEL")
     parts = [format_table([("WHAT", "COUNT", "FAILED", *figures), *map(call_cells, result["calls"])])]
     if result["served"]:
-        head = ("BY THE SERVER'S METRICS", "COUNT", "", *figures)
+        head = ("BY THE SERVER'S METRICS", "COUNT", *figures)
         # JSON and the HTML page contain all of them; show only the worst here
         worst = sorted(result["served"], key=lambda row: (row["held"], -row["p99_ms"]))[:_SERVER_ROWS_MAX]
         parts.append(format_table([head, *map(call_cells, worst)]))
@@ -118,9 +119,10 @@ def summary_lines(result: Result) -> list[str]:
             f"the nodes shared {result['connections']} connections, because this machine may not open enough files"
         )
     if harness["tired"]:
-        lines.append(
-            "all cores of this machine were busy: the latencies include delays of the harness; try a lower --rate"
-        )
+        advice = "the latencies include delays of the harness; try a lower --rate"
+        if harness["share"] < _HARNESS_SHARE_MIN:
+            advice = "the server or other programs used them; stop the others, or use more cores"
+        lines.append(f"all cores of this machine were busy: {advice}")
     if result["changes"]:
         lines.append(f"the watches received {result['changes']} changes")
     if result["errors"]:

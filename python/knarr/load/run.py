@@ -194,9 +194,11 @@ class _Run:
             else:
                 continue
             try:
-                found.add(await self._steps.resource(word))
+                found.add(resource := await self._steps.resource(word))
+                if isinstance(step, Create | Churn) and word != (exact := f"{resource.api_version}/{resource.kind}"):
+                    raise InputError(f"the server has no kind {word!r}; did you mean {exact!r}?")
             except (InputError, ApiError) as error:
-                raise Refusal(f"{self._scenario.name}: {error}", "see `kubectl api-resources`") from None
+                raise Refusal(f"{self._scenario.name}: {error}", "see `knarr api-resources`") from None
         return found
 
     async def _refuse_existing_namespaces(self) -> None:

@@ -3,6 +3,7 @@ latencies, and the output for one run."""
 
 from __future__ import annotations
 
+import re
 import xml.dom.minidom
 from pathlib import Path
 
@@ -71,7 +72,13 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
     assert "the nodes shared 1 connections" in format_result(
         result
     ) and "1 of the nodes were not Ready" in format_result(result)
+    assert "lower --rate" in format_result(result)
+    assert "--rate" not in format_result(result | {"harness": result["harness"] | {"share": 0.02}})
+    assert "160.0 ms" in format_result(result | {"served": [result["served"][0] | {"p99_ms": 160.0}]})
+    equal = render_page(result | {"calls": [result["calls"][0] | {"verb": verb} for verb in "abcd"]})
+    assert len(set(re.findall(r' r="(.*?)"', equal.split("<svg")[2]))) == 4, "equal series do not hide each other"
     shown = render_page(result)
+    assert shown.count("<th>What<th>Level") == 2 and shown.count("<th>Failed") == 1
     assert "<b>" not in shown and "<i>" not in shown and "http://" not in shown and "<script" not in shown
     plots = [part.split("</svg>")[0] for part in shown.split("<svg")[1:]]
     assert len(plots) == 4

@@ -23,7 +23,12 @@ from knarr.cluster.refusal import Refusal
 @click.option(
     "--rate", type=click.FloatRange(0, min_open=True), help="Requests per second, for steps that do not set it."
 )
-@click.option("--duration", type=click.FloatRange(0, min_open=True), metavar="SECONDS", help="As --rate.")
+@click.option(
+    "--duration",
+    type=click.FloatRange(0, min_open=True),
+    metavar="SECONDS",
+    help="How long a step lasts, for steps that do not set it.",
+)
 @click.option("--count", type=click.IntRange(1), help="Number of objects or watches, for steps that do not set it.")
 @click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 @click.option("--html", metavar="FILE", help="Also write an HTML page with the latencies over time.")
