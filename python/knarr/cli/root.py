@@ -4,13 +4,45 @@ others."""
 from __future__ import annotations
 
 import importlib
-from typing import Any
+import re
+from typing import Any, Final
 
 import click
 
 from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
+
+#: The sections of `knarr --help`. Add a new command to one; it is described by the first sentence of its docstring.
+GROUPS: Final = {
+    "Start and stop": "up status down check",
+    "Run applications": "image apply get logs exec why ingress dashboard",
+    "Add and remove hosts": "init join token leave host member ranges",
+    "Protect and repair": "snapshot certs keys secrets store recover reset",
+    "Advanced": "unit loglevel load server controllers scheduler agent",
+}
+_KUBECTL_SUMMARIES: Final = {
+    "apply": "Create or update the objects in a manifest.",
+    "get": "List objects, such as pods.",
+    "logs": "Print or search the output of containers.",
+    "exec": "Run a command in a container.",
+}
+#: What users of other tools type, and the commands that do it here.
+_SYNONYMS: Final = {
+    "start": "up",
+    "stop": "down",
+    "restart": "rollout restart",
+    "ps": "get pods",
+    "build": "image build",
+    "images": "image list",
+    "rmi": "image remove",
+    "backup": "snapshot",
+    "restore": "snapshot restore",
+    "info": "status",
+    "compose": "apply (see docs/compose.md)",
+}
+#: A subcommand can be called by each name of its row.
+_ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
 
 
 class Verbs(click.Group):
@@ -23,6 +55,8 @@ class Verbs(click.Group):
         if cmd_name not in self.list_commands(ctx):
             return None
         command: click.Command = importlib.import_module(f"knarr.cli.verbs.{cmd_name}").command
+        for each in (command, *(command.commands.values() if isinstance(command, click.Group) else ())):
+            each.short_help = each.short_help or _first_sentence(each.help or "")  # click would cut it
         return command
 
     def resolve_command(
@@ -32,14 +66,32 @@ class Verbs(click.Group):
             from knarr.kubectl.help import similar_commands
             from knarr.kubectl.main import command_names as kubectl_names
 
-            near = similar_commands(args[0], [*kubectl_names(), *verb_names()])
+            synonym = _SYNONYMS.get(args[0])
+            near = [synonym] if synonym else similar_commands(args[0], [*kubectl_names(), *verb_names()])
             ctx.fail(f"No such command {args[0]!r}." + (f" Did you mean {' or '.join(near)}?" if near else ""))
-        return super().resolve_command(ctx, args)
+        name, command, rest = super().resolve_command(ctx, args)
+        if isinstance(command, click.Group) and rest and rest[0] not in command.commands:
+            aliases = (alias for row in _ALIASES if rest[0] in row for alias in row if alias in command.commands)
+            rest = [next(aliases, rest[0]), *rest[1:]]
+        return name, command, rest
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        groups = {title: names.split() for title, names in GROUPS.items()}
+        groups["Other commands"] = sorted(set(verb_names()).difference(*groups.values()))
+        width = max(map(len, verb_names()))
+        for title, names in groups.items():
+            if names:
+                with formatter.section(title):
+                    formatter.write_dl([(name.ljust(width), self._summary(ctx, name)) for name in names])
+
+    def _summary(self, ctx: click.Context, name: str) -> str:
+        command = self.get_command(ctx, name)
+        return str(command.short_help) if command else _KUBECTL_SUMMARIES.get(name, "")
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         from knarr.kubectl.main import command_names as kubectl_names
 
-        with formatter.section("kubectl's commands"):
+        with formatter.section("All of kubectl's commands"):
             formatter.write_text(", ".join(kubectl_names()))
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -49,12 +101,17 @@ class Verbs(click.Group):
             raise Refusal("interrupted", "run the command again to continue") from None
 
 
+def _first_sentence(text: str) -> str:
+    return re.split(r"(?<=\.) ", " ".join(text.split()), maxsplit=1)[0]
+
+
 @click.command(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(str(BUILD), message="knarr %(version)s")
 def root() -> None:
     """A cluster orchestrator that speaks the Kubernetes API.
 
-    kubectl's commands work, too: `knarr get pods`. `knarr help COMMAND` explains a command."""
+    Begin with `sudo knarr up --detach`. kubectl's commands work, too: `knarr get pods`.
+    `knarr help COMMAND` explains a command."""
 
 
 def complete(words: list[str], current: str) -> None:

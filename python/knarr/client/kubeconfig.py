@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 from knarr.client.impersonation import Headers, with_impersonation
 from knarr.client.kubeconfig_file import SECTIONS, read
 from knarr.client.kubeconfig_file import ConfigError as ConfigError
+from knarr.client.local_cluster import ADMIN_KUBECONFIG, access_hint, admin_kubeconfig
 from knarr.kits.objects import Object
 
 IN_CLUSTER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -87,18 +88,28 @@ def load_kubeconfig(
 
 
 def connect(
-    path: str | os.PathLike[str] | None = None, context: str = "", *, cluster: str = "", user: str = ""
+    path: str | os.PathLike[str] | None = None,
+    context: str = "",
+    *,
+    cluster: str = "",
+    user: str = "",
+    local: bool = True,
 ) -> Connection:
     """Connect like kubectl: use the given kubeconfig, $KUBECONFIG, ~/.kube/config, or the ServiceAccount of the current
-    pod. Raises ConfigError, OSError."""
+    pod. Failing those, `local` allows the cluster on this host. Raises ConfigError, OSError."""
     default = Path.home() / ".kube" / "config"
     is_named = bool(context or cluster or user)
     if path is None and not is_named and not os.environ.get("KUBECONFIG") and not os.path.lexists(default):
         if os.environ.get("KUBERNETES_SERVICE_HOST"):
             return in_cluster()
-        raise NoKubeconfigError(f"no kubeconfig: {default} does not exist; set KUBECONFIG or pass a kubeconfig")
+        if not local or not os.path.exists(path := admin_kubeconfig()):
+            raise NoKubeconfigError(f"no kubeconfig: {default} does not exist; {access_hint()}")
     try:
         return load_kubeconfig(path, context, cluster=cluster, user=user)
+    except PermissionError as error:
+        if Path(error.filename).name != ADMIN_KUBECONFIG:
+            raise
+        raise ConfigError(f"{error.filename}: permission denied; use sudo, or a copy that you can read") from None
     except FileNotFoundError as error:
         # like an empty file, a missing one in $KUBECONFIG selects no context
         listed = Path(error.filename) in map(Path, os.environ.get("KUBECONFIG", "").split(os.pathsep))

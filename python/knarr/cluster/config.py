@@ -17,6 +17,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from knarr.client.local_cluster import belongs_to_root
+from knarr.client.local_cluster import default_data_dir as default_data_dir
 from knarr.cluster.address import bracket_ipv6 as bracket_ipv6
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.paths import Paths
@@ -47,14 +49,6 @@ JSON_TYPES: dict[str, Callable[[Any], bool]] = {
 }
 FIELD_VALIDATORS = {field.name: JSON_TYPES[str(field.type)] for field in dataclasses.fields(Config)}
 FIELD_VALIDATORS["role"] = lambda value: value in ("master", "node")
-
-
-def default_data_dir() -> str:
-    """`/var/lib/knarr` for root, the XDG state folder for other users."""
-    if os.geteuid() == 0:
-        return "/var/lib/knarr"
-    base = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
-    return os.path.join(base, "knarr")
 
 
 def is_primary(config: Config) -> bool:
@@ -151,6 +145,8 @@ def load(data_dir: str | None) -> Config:
     """The saved settings of a data directory (None: the default one). Raises Refusal if there are none."""
     directory = resolve_data_dir(data_dir)
     if not saved_settings(directory):
+        if data_dir is None and belongs_to_root():
+            raise Refusal(f"{directory} holds no cluster", "the cluster on this host belongs to root: use sudo")
         raise Refusal(
             f"{directory} holds no cluster", "start one with `knarr up`, or name another directory with --data-dir"
         )
@@ -177,7 +173,7 @@ def read_settings_file(path: Path) -> dict[str, Any]:
     except PermissionError:
         raise Refusal(
             f"{directory} cannot be read by this user",
-            "run as the user who owns it",
+            "use sudo, or run as the user who owns it",
         ) from None
     except OSError as cause:
         raise Refusal(f"{path} cannot be read: {cause.strerror}", "check that file and its disk") from None

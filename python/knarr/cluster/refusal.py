@@ -16,7 +16,7 @@ JOIN_AS_MASTER = (
 
 
 class Refusal(Exception):
-    """An error that the user can fix."""
+    """An error that the user can fix. For several problems, the message and the hint each have a line for each."""
 
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(message)
@@ -25,6 +25,9 @@ class Refusal(Exception):
 
     def text(self) -> str:
         """The lines for standard error: `error: ...` and, if there is one, `hint: ...`."""
+        messages, hints = self.message.split("\n"), self.hint.split("\n")
+        if len(messages) == len(hints) > 1:
+            return "\n".join(Refusal(*each).text() for each in zip(messages, hints, strict=True))
         return f"error: {self.message}" + (f"\nhint: {self.hint}" if self.hint else "")
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 SUFFIXES: Final = (".json", ".yaml", ".yml")
+BAD_CHARACTER: Final = "found character that cannot start any token"
 _SEPARATOR: Final = re.compile(rb"^---[ \t]*(?:#.*)?\r?(?:\n|\Z)", re.MULTILINE)
 _DIRECTIVES: Final = re.compile(rb"(?:\s|[%#].*\n)*")
 _TYPE_NAMES: Final = {str: "a string", bool: "true or false without quotes", list: "a list", dict: "a mapping"}
@@ -32,7 +33,7 @@ def to_utf8(data: bytes | str) -> bytes:
 def documents(data: bytes | str, *, lines_per_document: bool = False) -> Iterator[Any]:
     """The documents that are not empty, one by one, so that those before a mistake can be used. lines_per_document:
     count the line in an error from the last `---`, as kubectl does. Raises YamlError."""
-    data = to_utf8(data)
+    data = to_utf8(data).decode(errors="replace").encode()  # kubectl replaces bytes that are not UTF-8
     if data.lstrip().startswith(b"{"):
         data = yield from _json_stream(data)
     if not data.endswith(b"\n"):
@@ -73,7 +74,21 @@ def _parse_yaml(part: bytes, lines_before: int) -> list[Any]:
         return yaml_load_all(part)
     except YamlError as error:
         message = re.sub(r"(?<=line )\d+", lambda number: str(int(number[0]) + lines_before), str(error), count=1)
-        raise YamlError(message) from None
+        raise YamlError(message + name_bad_character(part, str(error))) from None
+
+
+def name_bad_character(data: bytes, error: str) -> str:
+    """A suffix for the parser's error that names the character which it rejects, or ""."""
+    if not error.endswith(BAD_CHARACTER):
+        return ""
+    number = re.search(r"line (\d+)", error)
+    line = b"".join(data.splitlines()[int(number[1]) - 1 if number else 0 :][:1])
+    if line.lstrip().startswith(b"```"):
+        return ": a Markdown fence (```); remove that line"
+    if re.match(rb"[ -]*\t", line):
+        return ": a tab; indent with spaces"
+    found = re.search(rb"(?:^|[:-]\s|[,\[{])\s*([`@%])", line)
+    return f": {found[1].decode()}; put the value in quotes" if found else ""
 
 
 def line_of(data: bytes, path: Sequence[str | int]) -> int:
@@ -117,6 +132,10 @@ def manifest_files(directory: Path, *, recursive: bool = False) -> list[Path]:
     """The manifests in a directory, sorted by name."""
     inside = sorted(directory.rglob("*") if recursive else directory.iterdir())
     return [file for file in inside if file.is_file() and file.suffix in SUFFIXES]
+
+
+def is_compose_file(document: Any) -> bool:
+    return isinstance(document, Mapping) and "kind" not in document and isinstance(document.get("services"), Mapping)
 
 
 def flatten_lists(document: Any) -> Iterator[Any]:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from knarr.codec import YamlError, YamlNode, yaml_nodes
-from knarr.files.documents import to_utf8
+from knarr.files.documents import name_bad_character, to_utf8
 
 YAML_TAG: Final = "tag:yaml.org,2002:"
 _NULLS: Final = ("", "~", "null", "Null", "NULL")
@@ -49,7 +49,7 @@ def syntax_trees(data: bytes) -> list[YamlNode]:
         before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())
         if space:
             raise FileError(before.count(b"\n") + 1, "a no-break space follows the colon: type a plain one") from None
-        raise to_file_error(error) from None
+        raise to_file_error(ValueError(f"{error}{name_bad_character(data, str(error))}")) from None
 
 
 def to_file_error(error: ValueError) -> FileError:

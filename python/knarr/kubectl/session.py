@@ -125,7 +125,7 @@ class Session:
         path = flags.kubeconfig or None
         names = {name: self._global_flag(name) for name in ("cluster", "user")}
         try:
-            found = connect(path, flags.context, **names)
+            found = connect(path, flags.context, local=False, **names)
         except NoContextError as error:
             if flags.server:
                 found = Connection((flags.server,))
@@ -164,7 +164,7 @@ class Session:
     def _check_flags_of_kubeconfig(self) -> None:
         """Raises CommandError in kubectl's words, if --kubeconfig or --context names something that is missing."""
         file, context = self.flags.kubeconfig, self.flags.context
-        if file and not os.path.exists(file):
+        if file and not Path(file).exists():
             raise CommandError(f"stat {file}: no such file or directory")
         entries = (entry for path in self.kubeconfigs if path.exists() for entry in read(path).get("contexts") or ())
         if context and all(entry.get("name") != context for entry in entries):

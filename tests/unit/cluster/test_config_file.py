@@ -300,3 +300,17 @@ def test_a_server_in_the_file_of_a_first_master_gets_a_warning(machine: Machine)
     machine.start()
     assert machine.start("server: https://192.168.1.2").join == ""
     assert len(machine.warnings) == 1 and "line 1: server has no effect" in machine.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("key", "text", "problem"),
+    [("kubeconfig", "$HOME/config", "variables are not expanded"), ("snapshot-dir", "none", "cannot be switched off")],
+)
+def test_what_is_not_meant_as_a_path_is_rejected_unless_in_use(
+    machine: Machine, key: str, text: str, problem: str
+) -> None:
+    with pytest.raises(Refusal, match=f"line 1: {key} .*{problem}"):
+        machine.start(f"{key}: {text}")
+    field, path = key.replace("-", "_"), str(machine.file.parent / text)
+    machine.start("", **{field: path})
+    assert getattr(machine.start(f"{key}: {text}"), field) == path

@@ -25,26 +25,13 @@ def command(kubeconfig: str | None, context_name: str | None, port: int) -> None
     import gc
 
     from knarr.cli.role import GC_THRESHOLDS
-    from knarr.client.kubeconfig import ConfigError
+    from knarr.client.kubeconfig import ConfigError, connect
 
     gc.set_threshold(*GC_THRESHOLDS)
     try:
-        asyncio.run(_serve(_connection(kubeconfig, context_name or ""), port))
+        asyncio.run(_serve(connect(kubeconfig, context_name or ""), port))
     except ConfigError as error:
         raise Refusal(str(error)) from None
-
-
-def _connection(kubeconfig: str | None, context_name: str) -> Connection:
-    """Connect like kubectl's commands: without a kubeconfig, use the cluster on this host."""
-    from knarr.cli.client_setup import local_kubeconfig
-    from knarr.client.kubeconfig import NoKubeconfigError, connect
-
-    try:
-        return connect(kubeconfig, context_name)
-    except NoKubeconfigError:
-        if not (local := local_kubeconfig()).exists():
-            raise
-        return connect(local)
 
 
 async def _serve(connection: Connection, port: int) -> None:

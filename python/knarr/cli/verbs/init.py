@@ -34,6 +34,7 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
             "master_token": master.text,
         }
         return options.print_json(found)
+    lifecycle.say_next_steps(config, lambda text: options.warn(f"{text}\n"))
     click.echo(f"""To add a node, run this as root on another host within a day:
 
   {tokens.join_command(config, node)}

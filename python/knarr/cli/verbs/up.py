@@ -38,6 +38,7 @@ def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -
         if take_over:
             lifecycle.kill_supervisor(config)
         lifecycle.up_detached(config, lifecycle.say_on_stderr)
+        lifecycle.say_next_steps(config, lifecycle.say_on_stderr)
         return
     log_to_stderr()
     lifecycle.up(config, lifecycle.say_on_stderr, take_over)

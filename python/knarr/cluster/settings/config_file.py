@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from knarr.client.local_cluster import HOST_CONFIG
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import declarations, log_config
 from knarr.cluster.settings.backup_s3_settings import is_url
@@ -23,7 +24,7 @@ from knarr.codec import YamlNode
 from knarr.files.own_files import YAML_TAG, FileError, is_null, syntax_trees
 from knarr.logs.settings import OPTIONS, LogEndpoint
 
-DEFAULT_PATH = "/etc/knarr/config.yaml"
+DEFAULT_PATH = HOST_CONFIG
 BYTES_MAX = 1 << 20
 KEYS = {each.key: each for each in (declarations.DATA_DIR, *declarations.JOIN, *declarations.HOST)}
 SECTION = "logs"
@@ -53,6 +54,7 @@ class ConfigFile:
     path: str
     values: dict[str, Any] = field(default_factory=dict)
     lines: dict[str, int] = field(default_factory=dict)
+    texts: dict[str, str] = field(default_factory=dict)  # the single values as they are written
 
 
 def default_path() -> str | None:
@@ -101,6 +103,7 @@ def add_entry(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode
             raise Refusal(f"{key} is already set in line {found.lines[setting.field]}", "remove one of them")
         found.lines[setting.field] = key_node.line
         if setting.type != "endpoints":
+            found.texts[setting.field] = node.text.strip()
             found.values[setting.field] = parse_value(setting, node, directory)
             return
     endpoints = []
@@ -187,6 +190,23 @@ def parse_value(setting: Setting, node: YamlNode, directory: str) -> Any:
         return text
     is_path = setting.type == "path" or (setting.type == "location" and not is_url(text))
     return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if is_path else text
+
+
+def check_new_paths(file: ConfigFile, flags: Mapping[str, Any], saved: Mapping[str, Any]) -> None:
+    """Raises Refusal for a path that was not meant as one. A path that the host already uses stays valid."""
+    for setting in (each for each in KEYS.values() if each.type in ("path", "location")):
+        name = setting.field
+        text, path = flags.get(name, file.texts.get(name)), flags.get(name, file.values.get(name))
+        if not text or not path or saved.get(name) in (path, os.path.abspath(path)):
+            continue
+        if setting is declarations.DATA_DIR and saved:
+            continue
+        where = f"--{setting.key}" if name in flags else f"{file.path}, line {file.lines[name]}: {setting.key}"
+        if name not in flags and (variable := re.search(r"\$(\{[^}]*\}|[A-Za-z_]\w*)", text)):
+            raise Refusal(f"{where} has {variable[0]}, but variables are not expanded", "write the whole path")
+        if text == OFF and setting not in declarations.SECURITY:
+            off = "set snapshot-schedule-cron to none" if name == "snapshot_dir" else "leave it out"
+            raise Refusal(f"{where} cannot be switched off with none", f"{off}; for a path of that name, write ./none")
 
 
 def parse_log_endpoint(setting: Setting, node: YamlNode, directory: str) -> str:

@@ -22,7 +22,7 @@ REJECTION_CHECK_SECONDS = 3.0
 def await_ready(
     config: Config, say: Callable[[str], None], supervisor: Process | None, announced: Callable[[], bool]
 ) -> None:
-    """Wait for /readyz, the default ServiceAccount and the Ready node, and report each of them. Raises Refusal.
+    """Wait for /readyz, the default ServiceAccount and the Ready node, and report the progress. Raises Refusal.
 
     announced: whether the supervisor says that all roles serve; raises Refusal if it has ended. Roles that survived
     another supervisor may already serve, and their Node may be Ready, but only this one knows whether it adopts them.
@@ -62,7 +62,6 @@ def await_ready(
         say(f"kubeconfig is {config.admin_kubeconfig}")
         account = "/api/v1/namespaces/default/serviceaccounts/default"
         wait("the default ServiceAccount", lambda: starting("controllers") or why_unavailable(config, account))
-        say("namespace default has its ServiceAccount")
     wait(f"node {config.node_name} to be Ready", node)
     state = "NotReady until an add-on provides the pod network" if needs_add_on else "Ready"
     say(f"node {config.node_name} is {state}")

@@ -15,7 +15,7 @@ from knarr.client.discovery import ServedResource
 from knarr.client.errors import ApiError, BadRequest, NotFound
 from knarr.client.resources import NAMESPACES
 from knarr.codec import YamlError
-from knarr.files.documents import SUFFIXES, flatten_lists, manifest_files
+from knarr.files.documents import BAD_CHARACTER, SUFFIXES, flatten_lists, is_compose_file, manifest_files
 from knarr.files.documents import documents as read_documents
 from knarr.kubectl.errors import CommandError, collect_errors, join_messages, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -163,6 +163,9 @@ def read_raw_objects(
     for source, data in files:
         try:
             for document in read_documents(data, lines_per_document=True):
+                if is_compose_file(document):
+                    hint = "write a Deployment and a Service for each of its services; docs/compose.md has each key"
+                    raise CommandError(f"{source} is a Docker Compose file, not a Kubernetes manifest\nhint: {hint}")
                 if "validate" in flags and flags.validate not in ("false", "ignore"):
                     _check_type_meta(document, source)
                 for item in flatten_lists(document):
@@ -174,7 +177,7 @@ def read_raw_objects(
                     if not selector or matches_selector(selector, item):
                         yield source, item
         except YamlError as error:
-            _collect_or_raise(CommandError(f"error parsing {source}: {_kubectl_message(error)}"), errors)
+            _collect_or_raise(CommandError(f"error parsing {source}: {_kubectl_message(error, session)}"), errors)
         except CommandError as error:
             _collect_or_raise(error, errors)
 
@@ -187,12 +190,13 @@ def matches_selector(selector: str, item: Object) -> bool:
         raise CommandError(f'the provided selector "{selector}" is not valid: {error}') from None
 
 
-def _kubectl_message(error: YamlError) -> str:
+def _kubectl_message(error: YamlError, session: Session) -> str:
     """Reword the most common YAML errors to match kubectl's parser."""
     text = str(error)
     for bracket, end in ("[]", "{}"):
         text = text.replace(f"unclosed bracket '{bracket}'", f"did not find expected ',' or '{end}'")
-    text = re.sub("tabs disallowed within this context.*", "found character that cannot start any token", text)
+    if session.program.startswith("kubectl"):  # Under that name, the message has no addition.
+        text = re.sub(f"{BAD_CHARACTER}.*", BAD_CHARACTER, text)
     return f"error converting YAML to JSON: {text}"
 
 
