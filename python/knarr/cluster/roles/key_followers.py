@@ -10,9 +10,9 @@ On a master, each process leaves the serial that it has loaded in `run`, for the
 from __future__ import annotations
 
 import logging
-from dataclasses import replace
 import threading
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 from typing import NamedTuple
 
 from knarr.network.linux.addresses import list_addresses
+from knarr.network.linux.netlink import SO_RCVBUFFORCE
 
 ETH_P_ARP, ETHERNET, REQUEST = 0x0806, 1, 1
 SIOCGIFFLAGS, SIOCGIFHWADDR, IFF_RUNNING, IFF_NOARP = 0x8913, 0x8927, 0x40, 0x80
@@ -22,6 +23,8 @@ NO_ADDRESS = "0.0.0.0"
 DEMAND = b"knarr"
 """In the padding of a probe, this says that the sender has won the address."""
 PACKETS_PER_READ = 1024
+SO_SNDBUFFORCE = 32
+QUEUE_BYTES = 1 << 20  # for a burst about all addresses of the largest pool
 
 
 class Link(NamedTuple):
@@ -68,6 +71,9 @@ class ArpSocket:
             with suppress(OSError):  # A pod's link may be gone by now.
                 self._own.add(_query(name, SIOCGIFHWADDR)[1])
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        for option in (SO_SNDBUFFORCE, SO_RCVBUFFORCE):
+            with suppress(PermissionError):  # In a user namespace, the default size has to do.
+                self._socket.setsockopt(socket.SOL_SOCKET, option, QUEUE_BYTES)
         self._socket.bind((link.name, ETH_P_ARP))
 
     def fileno(self) -> int:
