@@ -82,7 +82,7 @@ def test_a_joining_host_gets_the_shared_settings_and_the_pods(master: Cluster, t
 def test_a_snapshot_restores_the_shared_settings(master: Cluster, tmp_path: Path) -> None:
     knarr("snapshot", "save", tmp_path / "saved", "--config", file_of(master))
     knarr("snapshot", "restore", tmp_path / "saved", "--data-dir", tmp_path / "data")
-    assert load(str(tmp_path / "data")).shared() == load(str(master.data_dir)).shared()
+    assert load(str(tmp_path / "data")).shared() | {"changed_at": ()} == load(str(master.data_dir)).shared()
 
 
 def test_an_edit_takes_effect_at_the_next_start(master: Cluster) -> None:

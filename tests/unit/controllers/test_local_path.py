@@ -198,3 +198,12 @@ def test_a_volume_that_somebody_else_made_does_not_grow() -> None:
     change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec=LARGER)
     w.settle()
     assert w.of(PERSISTENT_VOLUMES)[0]["spec"]["capacity"] == {"storage": "1Gi"}
+
+
+def test_no_volume_is_created_while_the_part_is_off() -> None:
+    w = world()
+    w.views["local-path"].settings = {"disable": ("local-path",)}
+    claim(w, "c", **CHOSEN)
+    w.settle()
+    assert not w.of(PERSISTENT_VOLUMES)
+    assert any(reason == "ProvisioningFailed" and "local-path is off" in text for reason, text in w.events)
