@@ -44,6 +44,7 @@ jobs:
           - odd
           - scheduler
           - services
+          - suites
           - user_namespaces
           - vm
           - why knarr

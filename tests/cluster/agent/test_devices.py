@@ -14,6 +14,7 @@ from knarr.agent.devices import checkpoint
 from tests.cluster.agent.node import NODE, RUN, TestNode
 from tests.support.device_plugin import RESOURCE, FakePlugin, needs
 
+CDI_DIRECTORY = Path("/run/cdi")
 WAIT = "trap exit TERM; sleep 1000 & wait"
 USER = needs(1, command=["sh", "-c", f"echo has $DEVICES; {WAIT}"])
 
@@ -59,7 +60,8 @@ async def check_cdi_is_obeyed_or_rejected(node: TestNode, plugin: FakePlugin) ->
         node.run("cdi", container)
         await until_warned(node, "cdi", "needs CDI")
         return
-    (file := Path(f"/run/cdi/knarr-test-{RUN}.json")).parent.mkdir(exist_ok=True)
+    file = CDI_DIRECTORY / f"knarr-test-{RUN}.json"
+    file.parent.mkdir(exist_ok=True)
     device = {"name": "b", "containerEdits": {"env": ["FROM_CDI=injected"]}}
     file.write_text(json.dumps({"cdiVersion": "0.5.0", "kind": kind, "devices": [device]}))
     try:

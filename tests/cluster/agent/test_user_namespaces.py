@@ -10,6 +10,7 @@ import pytest
 from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.user_namespaces.traversal import BUNDLES, Traversal
 
+from tests.cluster.agent.node import TestNode
 from tests.support.file_access import NOBODY, accessible_paths
 
 FILES = "admin.conf pki/ca.key store/log logs/agent.log volumes/v/data agent/pods/p/secret agent/containerd/root/db"
@@ -30,6 +31,13 @@ def test_only_a_starting_pod_passes_through_the_data_directory() -> None:
             assert accessible_paths(data, 70_000) == {rootfs, rootfs.parent}
             assert not accessible_paths(data, 80_000)
         assert not accessible_paths(data, 70_000) and data.stat().st_mode & 0o777 == 0o700
+
+
+async def test_a_runtime_without_user_namespaces_starts_no_such_pod(tmp_path: Path) -> None:
+    async with TestNode(tmp_path, "docker") as node:
+        node.run("p", {}, hostUsers=False)
+        await node.api.until(lambda: "runtime does not support user namespaces" in str(node.api.events("p")))
+        await node.until_sandboxes()
 
 
 def test_a_closed_parent_directory_is_reported_and_not_opened(tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ import multiprocessing
 import os
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 from knarr import agent
@@ -67,6 +68,11 @@ def prepare_namespaces() -> None:
 
 async def start(side: str, log: Path) -> str:
     """Start the control plane and the node. Returns containerd's endpoint."""
+    start_side(side, endpoint := await start_control_plane_and_runtime(), log)
+    return endpoint
+
+
+async def start_control_plane_and_runtime() -> str:
     flags = ["--runtime=hollow", "--node-name=control", "--node-ip=127.0.0.1", "--config=/dev/null"]
     knarr = Path(sys.executable).with_name("knarr")
     control = await asyncio.create_subprocess_exec(
@@ -78,11 +84,16 @@ async def start(side: str, log: Path) -> str:
     await load_images(containerd.endpoint, _images())
     if await control.wait():
         raise SystemExit("error: the control plane did not start")
-    if side == "kubelet":
-        _start_kubelet(containerd.endpoint, log)
-    else:
-        multiprocessing.get_context("spawn").Process(target=_run_agent, args=(containerd.endpoint, log)).start()
     return containerd.endpoint
+
+
+def start_side(side: str, endpoint: str, log: Path) -> Callable[[], None]:
+    """Start the kubelet or the agent. Returns a function that kills it."""
+    if side == "kubelet":
+        return _start_kubelet(endpoint, log).kill
+    process = multiprocessing.get_context("spawn").Process(target=_run_agent, args=(endpoint, log))
+    process.start()
+    return process.kill
 
 
 def remove_cgroups() -> None:
@@ -116,7 +127,7 @@ def _run_agent(endpoint: str, log: Path) -> None:
     agent.run(config)
 
 
-def _start_kubelet(endpoint: str, log: Path) -> None:
+def _start_kubelet(endpoint: str, log: Path) -> subprocess.Popen[bytes]:
     cgroups = Cgroups.detect()
     for hierarchy in [cgroups.root] if cgroups.unified else cgroups.root.iterdir():
         group = hierarchy / CGROUP_ROOT.lstrip("/")
@@ -149,4 +160,4 @@ def _start_kubelet(endpoint: str, log: Path) -> None:
     flags = [f"--config={SCRATCH}/kubelet.json", f"--kubeconfig={KUBECONFIG}", f"--root-dir={DATA}/agent"]
     with log.open("wb") as output:
         command = [os.environ["KUBELET"], *flags, f"--hostname-override={NODE}", f"--node-ip={NODE_IP}"]
-        subprocess.Popen(command, stdout=output, stderr=output)
+        return subprocess.Popen(command, stdout=output, stderr=output)

@@ -348,13 +348,10 @@ class PodActions:
 
     async def _adopt_untracked_sandbox(self, attempt: int) -> None:
         """Track a sandbox whose creation response was lost. It blocks its name until it is removed."""
-        try:
-            found = await self._shared.runtime.sandboxes({"io.kubernetes.pod.uid": self.uid})
-        except RuntimeCallError:
-            return
-        for sandbox in found:
-            if sandbox.attempt == attempt and sandbox.id not in self.sandboxes:
-                self.sandboxes[sandbox.id] = sandbox
+        with suppress(RuntimeCallError):
+            for sandbox in await self._shared.runtime.sandboxes({"io.kubernetes.pod.uid": self.uid}):
+                if sandbox.attempt == attempt:
+                    self.sandboxes.setdefault(sandbox.id, sandbox)
 
     async def _stop_sandbox(self, sandbox_id: str) -> None:
         if not any(s.ready and s.id != sandbox_id for s in self.sandboxes.values()):

@@ -101,7 +101,7 @@ class RuntimeInfo:
     strict_groups: bool = False  # It obeys supplementalGroupsPolicy.
     _: KW_ONLY
     cdi: bool = False  # It obeys `cdi_devices`.
-    handler_features: Mapping[str, HandlerFeatures] = field(default_factory=dict)  # The default handler is "".
+    handler_features: Mapping[str, HandlerFeatures] = field(default_factory=dict, hash=False)  # "" is the default.
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,1 @@
+"""Kubernetes' sample device plugin on a kubelet and on knarr's agent."""
