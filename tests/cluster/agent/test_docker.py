@@ -4,6 +4,7 @@ touched. Method: the whole agent with Docker Engines of this test, which are sto
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -78,6 +79,19 @@ async def test_addresses_are_freed_after_a_power_cut_and_a_prune(tmp_path: Path)
         await runtime.stop_sandbox(dead)
         new = await runtime.sandbox(await runtime.run_sandbox(SandboxSpec("a", "default", "a", 1)))
         assert tuple(path.name for path in state.glob("cni/ipam/*/10.*")) == new.ips
+
+
+async def test_a_chained_plugin_runs_after_a_restart_of_the_agent(tmp_path: Path) -> None:
+    async with TestNode(tmp_path, "docker", docker_endpoint=shared().endpoint) as node:
+        await node.stop_agent()
+        path = node.config.cni_dir / "net.d/10-knarr.conflist"
+        network = json.loads(path.read_text())
+        network["plugins"].append({"type": "tuning", "sysctl": {"net.core.somaxconn": "777"}})
+        path.write_text(json.dumps(network))
+        await node.start_agent()
+        probe = {"exec": {"command": ["grep", "-x", "777", "/proc/sys/net/core/somaxconn"]}, "periodSeconds": 1}
+        node.run("tuned", SLEEP | {"readinessProbe": probe})
+        await node.until_ready("tuned")
 
 
 async def test_no_docker_is_one_clear_line(tmp_path: Path) -> None:
