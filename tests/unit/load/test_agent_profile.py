@@ -87,6 +87,8 @@ def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> Non
         "agent/volumes/pod_certificates.py",  # only for pods with such a volume
         "agent/volumes/trust_bundles.py",  # likewise
         "cluster/api/masters.py",
+        "cluster/ingress/issuer.py",  # only on masters
+        "cluster/roles/admin_tasks.py",  # likewise
         "cluster/roles/node_key_follower.py",
         "network/watches.py",
     }

@@ -51,7 +51,7 @@ def enable(
     if not timeout:
         click.echo("ingress is enabled; `knarr status` shows when it serves")
         return
-    click.echo("\n".join(ingress_status.lines(install.wait_until_serving(config, settings, timeout, click.echo))))
+    click.echo("\n".join(ingress_status.lines(ingress_status.wait_until_serving(config, timeout, click.echo))))
     tls = ",tls=web-tls' --annotation kubernetes.io/tls-acme=true" if settings.acme_email else "'"
     click.echo(f"next        knarr create ingress web --class traefik --rule 'HOST/*=SERVICE:PORT{tls}")
 

@@ -20,9 +20,8 @@ from knarr.cluster.ingress.settings import MANAGER, NAME, NAMESPACE, IngressSett
 from knarr.cluster.manifests.apply import apply_files, served_resources
 from knarr.cluster.manifests.reader import Manifest
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.waiting import Say, wait_until
+from knarr.cluster.waiting import Say
 from knarr.kits.crypto.certificates import make_key, pem_of_key
-from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object
 from knarr.network.virtual.pool import parse_pool
 
@@ -38,22 +37,6 @@ def enable(config: Config, changes: Mapping[str, Any], crds: Path | None, say: S
 def disable(config: Config) -> bool:
     """Remove Traefik. Returns whether it was enabled. Raises Refusal."""
     return _as_administrator(config, "cannot disable ingress", _disable)
-
-
-def wait_until_serving(config: Config, settings: IngressSettings, seconds: float, say: Say) -> dict[str, Any]:
-    """Returns the result of `health.inspect`. Raises Refusal."""
-    found: dict[str, Any] = {}
-
-    def problem() -> str:
-        with admin_client.translate_api_errors("cannot read Traefik's state"):
-            found.update(admin_client.send_to_master(config, lambda client: health.inspect(client, settings)))
-        return str(found["problem"])
-
-    try:
-        wait_until("ingress", problem, Deadline(seconds), "", say)
-    except Refusal as refusal:
-        raise Refusal(refusal.message, refusal.hint or f"it stays enabled; {found['hint']}") from None
-    return found
 
 
 def _as_administrator(config: Config, failure: str, work: Callable[[HttpClient], Awaitable[T]]) -> T:
