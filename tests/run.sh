@@ -67,7 +67,7 @@ install_system_packages() {
     if is_selected cluster long; then
         node_packages
         docker_packages
-        install_packages curl=curl systemd-analyze=systemd faketime=faketime openssl=openssl pebble=pebble strace=strace
+        install_packages crun=crun curl=curl systemd-analyze=systemd faketime=faketime openssl=openssl pebble=pebble strace=strace
     fi
     ! is_selected rust || install_packages strace=strace kill=procps
     # Without root, the tests that need these are skipped.

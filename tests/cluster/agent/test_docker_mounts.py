@@ -1,11 +1,15 @@
-"""Goal: on Docker, a pod can mount the host's root, and the node watches the disk that has the images. Method: the whole
-agent with a real Engine."""
+"""Goal: on Docker, a pod can mount the host's root, and the node watches the disk that has the images. Method: the
+whole agent with a real Engine."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from tests.cluster.agent.node import TestNode
+
+
+def has_images(directory):
+    return any(directory.glob("image/*/layerdb")) or any(directory.glob("io.containerd.content.v1.content/blobs"))
 
 
 async def test_a_pod_mounts_the_root_read_only_without_its_submounts(tmp_path):
@@ -15,5 +19,4 @@ async def test_a_pod_mounts_the_root_read_only_without_its_submounts(tmp_path):
         node.run("p", container, volumes=[{"name": "h", "hostPath": {"path": "/"}}], restartPolicy="Never")
         await node.until_ended("p")
         assert node.status("p")["phase"] == "Succeeded"
-        directory = Path((await node.agent.runtime.image_filesystem()).mountpoint)
-        assert [*directory.glob("image/*/layerdb"), *directory.glob("io.containerd.content.v1.content/blobs")]
+        assert has_images(Path((await node.agent.runtime.image_filesystem()).mountpoint))

@@ -110,13 +110,22 @@ async def test_containerd_restarts_for_a_new_program_unless_that_is_broken(node,
     assert "FailedCreatePodSandBox" not in str(node.api.events("new"))
 
 
-async def test_a_runtime_that_is_installed_later_runs_pods(node, programs):
-    install(programs / "path/nvidia-container-runtime", f'touch {programs}/used; exec runc "$@"')
-    await until(lambda: has_runtime(node, "nvidia"))
-    node.api.put("runtimeclasses", {"metadata": {"name": "nvidia"}, "handler": "nvidia"}, "")
-    node.run("new", SLEEP, runtimeClassName="nvidia")
-    await node.until_ready("new")
-    assert (programs / "used").exists()
+async def test_runtimes_that_are_installed_later_run_pods(node, programs):
+    # crun 1.8 rejects a host with both cgroup versions, so hide the second one from it.
+    hidden = f'umount /sys/fs/cgroup/unified 2>/dev/null; exec {shutil.which("crun")} "$@"'
+    install(programs / "path/crun", f"exec unshare -m --propagation slave sh -c '{hidden}' sh \"$@\"")
+    install(programs / "path/nvidia-container-runtime", 'exec runc "$@"')
+    await until(lambda: has_runtime(node, "nvidia") and has_runtime(node, "crun"))
+    for name, state_file in (("crun", "status"), ("nvidia", "state.json")):
+        node.api.put("runtimeclasses", {"metadata": {"name": name}, "handler": name}, "")
+        node.run(name, SLEEP, runtimeClassName=name)
+        await until(lambda name=name: node.ready(name) or "FailedCreatePodSandBox" in str(node.api.events(name)))
+        if not node.ready(name):  # Debian 12's crun is too old for containerd 2.
+            assert "unknown version specified" in str(node.api.events(name))
+            assert name == "crun" and not (await node.agent.runtime.info()).version.startswith("1.6")
+            continue
+        container = node.container(name)["containerID"].partition("://")[2]
+        assert (Containerd(node.config).dir / "runc" / name / "k8s.io" / container / state_file).exists()
 
 
 async def test_a_wrong_drop_in_is_reported_and_its_last_good_text_stays(node):

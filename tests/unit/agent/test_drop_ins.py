@@ -1,5 +1,5 @@
-"""Goal: drop-ins and installed runtimes extend containerd's configuration, and leave knarr's part intact. Method: texts,
-and the tables that are made of them."""
+"""Goal: drop-ins and installed runtimes extend containerd's configuration, and leave knarr's part intact. Method:
+texts, and the tables that are made of them."""
 
 from __future__ import annotations
 

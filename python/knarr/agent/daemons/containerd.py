@@ -288,7 +288,7 @@ class Containerd:
         errors = re.findall(
             r"(?m)(?:level=(?:fatal|error) |^containerd: |failed to load plugin.*?(?=error=.*(?i:cri)))(.*)", last_run
         )
-        errors = re.findall(r"invalid (?:plugin|cri image) config: (.*)", last_run)[:1] or errors
+        errors = re.findall(r"invalid (?:plugin|cri image) config: (.*?)\"(?: \w+=|\n)", last_run)[:1] or errors
         return f"its log is {self.dir / 'containerd.log'}" + (f", which ends with: {errors[-1]}" if errors else "")
 
     def render(self) -> str:

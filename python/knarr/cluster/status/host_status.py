@@ -214,6 +214,8 @@ def _node_problem(found: dict[str, Any]) -> Refusal | None:
     if "pressures" in node:
         hint = f"free some of that resource; the condition ends a few minutes later. See `{describe}`"
         return Refusal(f"node {node['name']} has {' and '.join(node['pressures'])}, which keeps pods off it", hint)
+    if node.get("failingTasks", "").startswith(("containerd-config: ", "registries: ")):
+        return Refusal(f"on node {node['name']}, {node['failingTasks']}", "correct that; it needs no restart")
     if "failingTasks" in node:
         return Refusal(f"node {node['name']} has failing tasks: {node['failingTasks']}", f"see {logs}/agent.log")
     return None
