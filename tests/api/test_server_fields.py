@@ -37,3 +37,10 @@ def test_a_volume_has_the_time_of_its_last_change_of_phase(server):
     assert time_after(phase="Available", lastPhaseTransitionTime=earlier) == earlier
     assert time_after(phase="Available") == earlier
     assert time_after(phase="Released", lastPhaseTransitionTime=earlier) >= created
+
+
+@pytest.mark.parametrize("path", ["/api/v1/namespaces", "/api/v1/namespaces/default", "/api/v1/nodes/absent"])
+@pytest.mark.parametrize("accept", ["application/json", "application/json;as=Table;v=v1;g=meta.k8s.io"])
+@pytest.mark.parametrize("certified", [True, False])
+def test_json_ends_with_one_newline(server, path, accept, certified):
+    assert server.http("GET", path, headers={"Accept": accept}, certified=certified).body.endswith(b"}\n")

@@ -264,7 +264,7 @@ fn error_response(status: &Status) -> Response {
     Response::Whole {
         code: status.code,
         content_type: "application/json",
-        chunks: vec![status.to_json().into()],
+        chunks: vec![status.to_json_line().into()],
         warnings: Vec::new(),
         retry_after,
     }

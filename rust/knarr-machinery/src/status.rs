@@ -377,6 +377,14 @@ impl Status {
         close_bracket(b"}", &mut out);
         out
     }
+
+    /// The body of a response. As in Kubernetes, JSON that is not indented ends with a newline.
+    #[must_use]
+    pub fn to_json_line(&self) -> Vec<u8> {
+        let mut line = self.to_json();
+        line.push(b'\n');
+        line
+    }
 }
 
 impl Details {

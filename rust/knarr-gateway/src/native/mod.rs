@@ -116,7 +116,7 @@ fn reply(answered: Result<(&'static str, Vec<u8>), Status>, mut warnings: Vec<St
                 headers.push(("retry-after".to_owned(), seconds.to_string()));
             }
             warnings.extend_from_slice(&status.warnings);
-            (status.code, JSON, status.to_json())
+            (status.code, JSON, status.to_json_line())
         }
     };
     headers.extend(warning_values(&warnings).map(|value| ("warning".to_owned(), value)));

@@ -71,7 +71,7 @@ pub fn not_found(below_served: bool) -> Reply {
 /// A Status as JSON. (Kubernetes would use the requested encoding, but every client recognizes a JSON Status by its
 /// content type.)
 pub fn status(status: &Status) -> Reply {
-    let mut reply = reply(status.code, JSON, ReplyBody::from_chunks(vec![Bytes::from(status.to_json())]));
+    let mut reply = reply(status.code, JSON, ReplyBody::from_chunks(vec![Bytes::from(status.to_json_line())]));
     let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
     set_retry_after(&mut reply, seconds);
     add_warnings(&mut reply, &status.warnings);

@@ -24,7 +24,7 @@ use crate::write::result::{WriteKind, WriteResult};
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The end of a list in JSON.
-const LIST_END: &[u8] = b"]}";
+const LIST_END: &[u8] = b"]}\n";
 
 pub(crate) fn complete_response(
     code: u16,
@@ -39,7 +39,7 @@ pub(crate) fn complete_response(
 pub(crate) fn status_response(status: &Status, accept: Accept, pretty: bool, warnings: Vec<String>) -> Response {
     let body = match accept.encoding {
         Encoding::Protobuf => proto::encode_status(status),
-        encoding => reencode(status.to_json(), encoding, pretty),
+        encoding => reencode(status.to_json_line(), encoding, pretty),
     };
     let retry_after = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
     Response::Whole {
@@ -68,6 +68,7 @@ pub(crate) fn object_response(
         (Form::Object, Encoding::Json) if !pretty && revision.0 > 0 => {
             let mut out = Vec::with_capacity(bytes.len() + 128);
             append_json(entry, true, bytes, revision, &mut out)?;
+            out.push(b'\n');
             out
         }
         (Form::Object, Encoding::Protobuf) => {
@@ -88,6 +89,7 @@ pub(crate) fn object_response(
         (Form::PartialObjectMetadata { version }, _) => {
             let mut out = Vec::with_capacity(bytes.len() + 128);
             append_partial_metadata(version, bytes, revision, &mut out)?;
+            out.push(b'\n');
             reencode(out, encoding, pretty)
         }
         (Form::Table { version }, _) => {
@@ -96,7 +98,7 @@ pub(crate) fn object_response(
             let meta = ListMeta { revision, ..ListMeta::default() };
             table::write_header(entry, version, &meta, true, &mut out);
             table::write_row(entry, version, include, bytes, revision, machinery.clock.wall(), &mut out)?;
-            out.extend_from_slice(b"]}");
+            out.extend_from_slice(LIST_END);
             reencode(out, encoding, pretty)
         }
     };

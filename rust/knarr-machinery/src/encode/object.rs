@@ -232,7 +232,11 @@ pub(crate) fn encode_text(value: &Value, encoding: Encoding, pretty: bool) -> Ve
             knarr_value::json::write_pretty(value, 2, &mut out);
             out
         }
-        _ => knarr_value::json::to_vec(value),
+        _ => {
+            let mut out = knarr_value::json::to_vec(value);
+            out.push(b'\n');
+            out
+        }
     }
 }
 
