@@ -19,6 +19,7 @@ from deploy.images.build import busybox_files, find_busybox
 from tests.peers.conformance.images import HTDOCS, files
 from tests.support.hosts import ip
 from tests.support.peer import APISERVER, Peer
+from tests.support.polling import eventually
 from tests.support.programs import KNARR
 from tests.support.sides import NODE, Knarr, Side
 
@@ -87,9 +88,13 @@ def _bare_server(side: str, directory: Path) -> Iterator[Path]:
 
 @contextmanager
 def _whole_cluster(side: str, directory: Path) -> Iterator[Path]:
-    with (Knarr if side == KNARR else Peer)(directory).running(node=True) as cluster:
+    # The peer has no metrics-server, and a test expects only one resource named pods.
+    cluster = Knarr(directory, ["--disable=metrics"]) if side == KNARR else Peer(directory)
+    with cluster.running(node=True):
         _load_images(cluster, directory if side == KNARR else directory / "node")
         _kubectl(cluster.kubeconfig, "create", "-f", "-", stdin=USE_LOCAL_IMAGES)
+        probe = ("run", "probe", "--image=nginx", "--dry-run=server", "-o=jsonpath={..imagePullPolicy}")
+        eventually(lambda: _kubectl(cluster.kubeconfig, *probe) == b"Never")
         # Some tests expect pods here, as in a cluster made by kubeadm.
         _kubectl(cluster.kubeconfig, "create", "deployment", "system", "-n", "kube-system", "--image=nginx")
         _kubectl(cluster.kubeconfig, "rollout", "status", "deployment/system", "-n", "kube-system", "--timeout=5m")

@@ -7,14 +7,14 @@ import sys
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
+
 
 class ExistingCluster:
     """Stands in for pytest-kind's cluster, which kr8s creates."""
 
-    kubeconfig_path = Path(os.environ["KUBECONFIG"])
-    kubectl_path = os.environ["KUBECTL"]
-
     def __init__(self, **_settings):
+        self.kubeconfig_path, self.kubectl_path = Path(os.environ["KUBECONFIG"]), os.environ["KUBECTL"]
         self.create = self.delete = lambda: None
 
     def kubectl(self, *arguments):
@@ -39,9 +39,11 @@ def pytest_addoption(parser):
     parser.addoption("--keep-cluster", action="store_true")
 
 
-sys.modules["pytest_kind"] = sys.modules["pytest_kind.cluster"] = SimpleNamespace(KindCluster=ExistingCluster)
-# The source package of the official client lacks these two modules.
-sys.modules["kubernetes.e2e_test"] = SimpleNamespace(base=SimpleNamespace(get_e2e_configuration=_configuration))
-sys.modules["kubernetes.aio.e2e_test"] = SimpleNamespace(
-    base=SimpleNamespace(get_e2e_configuration=_async_configuration)
-)
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests():
+    sys.modules["pytest_kind"] = sys.modules["pytest_kind.cluster"] = SimpleNamespace(KindCluster=ExistingCluster)
+    # The source package of the official client lacks these two modules.
+    sys.modules["kubernetes.e2e_test"] = SimpleNamespace(base=SimpleNamespace(get_e2e_configuration=_configuration))
+    sys.modules["kubernetes.aio.e2e_test"] = SimpleNamespace(
+        base=SimpleNamespace(get_e2e_configuration=_async_configuration)
+    )
