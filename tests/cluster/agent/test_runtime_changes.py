@@ -126,6 +126,12 @@ async def test_runtimes_that_are_installed_later_run_pods(node, programs):
             continue
         container = node.container(name)["containerID"].partition("://")[2]
         assert (Containerd(node.config).dir / "runc" / name / "k8s.io" / container / state_file).exists()
+    # A restart would now cost the pod its containers.
+    (programs / "path/nvidia-container-runtime").rename(programs / "away")
+    await until_failing(node, "containerd is not restarted")
+    await until(lambda: not has_runtime(node, "nvidia"))
+    (programs / "away").rename(programs / "path/nvidia-container-runtime")
+    await until(lambda: node.condition("TasksFailing")[0] == "False")
 
 
 async def test_a_wrong_drop_in_is_reported_and_its_last_good_text_stays(node):

@@ -16,7 +16,7 @@ from knarr.kits.system.paths import short_id, write_atomic
 
 from ..errors import AgentError
 from ..host.files import stamp
-from ..host.requirements import RUNC_PROGRAMS, require_working_program
+from ..host.programs import RUNC_PROGRAMS, require_working_program
 from ..runtime.disk import read_state
 from . import drop_ins
 from .drop_ins import Table
@@ -62,7 +62,7 @@ class Configuration:
         try:
             if is_running:
                 # A starting containerd gives up the containers whose processes runc cannot list.
-                for name in RUNC_PROGRAMS:
+                for name in dict.fromkeys((*RUNC_PROGRAMS, *self._programs_with_containers())):
                     await asyncio.to_thread(require_working_program, name)
                 await asyncio.to_thread(self._dump, self._merge({}))
         except (ValueError, AgentError) as error:
@@ -77,6 +77,16 @@ class Configuration:
             if (record := {"accepted": chosen, "rejected": rejected}) != saved:
                 write_atomic(self.data_dir / RECORD, json.dumps(record).encode(), 0o600)
         self.applied_inputs = inputs, self._named
+
+    def _programs_with_containers(self) -> list[str]:
+        handlers = drop_ins.handlers(self.active).values() if self.active else ()
+        names = [
+            drop_ins.programs(each)[-1]
+            for each in handlers
+            if each["runtime_type"] == drop_ins.RUNC_TYPE and any(Path(each["options"]["Root"]).glob("k8s.io/*"))
+        ]
+        self._named |= {name: _stamp_of(name) for name in names}
+        return names
 
     def _read_record(self) -> Table:
         return read_state(self.data_dir / RECORD) or {"accepted": {}, "rejected": {}}

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 from pathlib import Path
 
 from ..errors import AgentError
 
 DOCKER_SECONDS = 3.0
 """How long `knarr up` waits for a Docker Engine."""
-VERSION_SECONDS = 120.0
 OWN_RUNTIME_PROGRAMS = ("containerd", "runc")
-RUNC_PROGRAMS = ("containerd-shim-runc-v2", "runc")
 
 
 def require_root() -> None:
@@ -26,16 +23,6 @@ def require_program(name: str, install_command: str) -> str:
     path = shutil.which(name)
     if path is None:
         raise AgentError(f"{name} is not installed", install_command)
-    return path
-
-
-def require_working_program(name: str, hint: str = "") -> str:
-    """Run the program with `-v`, and return its path."""
-    path = require_program(name, hint)
-    try:
-        subprocess.run([path, "-v"], capture_output=True, timeout=VERSION_SECONDS, check=True)
-    except (OSError, subprocess.SubprocessError) as error:
-        raise AgentError(f"{name} does not run: {error}", hint) from None
     return path
 
 

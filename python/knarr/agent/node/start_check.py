@@ -27,7 +27,7 @@ from ..errors import AgentError
 from ..host import cni, cni_plugins
 from ..host.files import stamp
 from ..host.paths import CNI_PLUGINS, START_CHECK_RECORD
-from ..host.requirements import RUNC_PROGRAMS
+from ..host.programs import RUNC_PROGRAMS
 from ..runtime import CgroupDriver, Runtime, RuntimeCallError
 from ..runtime.disk import read_state
 from ..runtime.trial import TrialPod, is_shortage

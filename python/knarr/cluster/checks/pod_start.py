@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from knarr.agent import AgentConfig, AgentError
 from knarr.agent.host.paths import START_CHECK_RECORD
-from knarr.agent.host.requirements import RUNC_PROGRAMS, require_working_program
+from knarr.agent.host.programs import RUNC_PROGRAMS, require_working_program
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.programs import check_requirement
 from knarr.cluster.checks.result import Result, error, ok

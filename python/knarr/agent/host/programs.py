@@ -1,0 +1,22 @@
+"""Checks that the programs that start containers run."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+
+from ..errors import AgentError
+
+RUNC_SHIM = "containerd-shim-runc-v2"
+RUNC_PROGRAMS = (RUNC_SHIM, "runc")
+VERSION_SECONDS = 120.0
+
+
+def require_working_program(name: str, hint: str = "") -> str:
+    """Ask the program for its version, and return its path. Raises AgentError."""
+    path, flag = shutil.which(name) or name, "-v" if name == RUNC_SHIM else "--version"
+    try:
+        subprocess.run([path, flag], capture_output=True, timeout=VERSION_SECONDS, check=True)
+    except (OSError, subprocess.SubprocessError) as error:
+        raise AgentError(f"{name} does not run: {error}", hint) from None
+    return path
