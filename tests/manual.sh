@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs one of the tests that take too long for tests/run.sh. It first installs and builds what the test needs.
-# usage: sh tests/manual.sh NAME [ARGUMENT ...]      docs/testing.md says what each does, and which need root
+# usage: sh tests/manual.sh NAME [ARGUMENT ...]      docs/maintainers/testing.md says what each does, and which need root
 #   addons, backups, csi, dashboard, encryption, ingress, keys, login, odd, runtimes, vm      the arguments are pytest's
 #   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
 #   helm, metrics_server, monitoring                                         no arguments

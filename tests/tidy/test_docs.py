@@ -16,7 +16,7 @@ DOCUMENTS = sorted(path.relative_to(ROOT).as_posix() for path in [ROOT / "README
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 # a path in backticks that starts at the root of the repository
 TREE_PATH = re.compile(r"`((?:bench|deploy|docs|proto|python|rust|tests|tools)/[\w./-]*[\w/])`")
-DECISIONS = ROOT / "docs" / "decisions"
+DECISIONS = ROOT / "docs" / "maintainers" / "decisions"
 REFERENCE = ROOT / "docs" / "reference"
 
 
@@ -65,8 +65,8 @@ def test_the_readme_begins_with_the_two_commands() -> None:
 
 def test_every_page_is_in_the_table_of_the_readme() -> None:
     table = (ROOT / "README.md").read_text().partition("\n## Documentation\n")[2]
-    pages = {name for name in DOCUMENTS if name != "README.md" and not name.startswith("docs/decisions/")}
-    assert not (pages | {"docs/decisions"}) - set(LINK.findall(table))
+    pages = {name for name in DOCUMENTS if name != "README.md" and not name.startswith("docs/maintainers/decisions/")}
+    assert not (pages | {"docs/maintainers/decisions"}) - set(LINK.findall(table))
 
 
 def test_pages_that_the_code_names_exist() -> None:
@@ -112,12 +112,12 @@ def test_the_reference_names_the_endpoints_of_a_node() -> None:
 def test_the_development_document_names_every_generator() -> None:
     from tools.__main__ import GENERATORS
 
-    text = (ROOT / "docs" / "development.md").read_text()
+    text = (ROOT / "docs" / "maintainers" / "development.md").read_text()
     assert not [name for name in GENERATORS if f"`generate {name}`" not in text]
 
 
 def test_the_architecture_names_every_package() -> None:
-    text = (ROOT / "docs" / "architecture.md").read_text()
+    text = (ROOT / "docs" / "maintainers" / "architecture.md").read_text()
     packages = [path.parent.name for path in (ROOT / "python" / "knarr").glob("*/__init__.py")]
     assert not [name for name in packages if f"`{name}/`" not in text]
 

@@ -1,7 +1,7 @@
 """Goal: crates import only downwards, modules of a crate do not import each other in a circle, and the lint refuses a
 pure crate that reads a clock.
 
-Method: cargo's crate graph is compared with the levels in docs/architecture.md. For purity, a temporary crate with a
+Method: cargo's crate graph is compared with the levels in docs/maintainers/architecture.md. For purity, a temporary crate with a
 pure crate's clippy.toml and one line that reads the clock is linted.
 """
 
@@ -117,7 +117,7 @@ def test_a_pure_crate_that_reads_a_clock_fails_the_lint(tmp_path: Path) -> None:
 
 
 def test_the_table_of_docs_names_every_crate() -> None:
-    text = (ROOT / "docs" / "architecture.md").read_text()
+    text = (ROOT / "docs" / "maintainers" / "architecture.md").read_text()
     missing = [crate for crate in LEVELS if not re.search(rf"`{crate}`", text)]
     assert not missing
 

@@ -72,7 +72,7 @@ def test_nothing_refers_to_what_is_not_here() -> None:
 
 
 def test_long_files_are_listed_with_a_reason() -> None:
-    document = (ROOT / "docs" / "development.md").read_text()
+    document = (ROOT / "docs" / "maintainers" / "development.md").read_text()
     listed = dict(re.findall(r"^\| `([^`|]+)` \| (.+) \|$", document[document.index("| file | why |") :], re.M))
     long = {
         name

@@ -52,7 +52,7 @@ def test_the_manual_tests_are_documented_and_run_weekly() -> None:
     names = set(re.findall(r"^test_(\w+)\(\)", (TESTS / "manual.sh").read_text(), re.M))
     names |= {script.parent.name for script in TESTS.glob("*/*/run.sh")}
     assert {path.parent.name for path in TESTS.glob("manual/*/*.py")} <= names
-    assert names <= set(re.findall(r"^\| `(\w+)", (ROOT / "docs" / "testing.md").read_text(), re.M))
+    assert names <= set(re.findall(r"^\| `(\w+)", (ROOT / "docs" / "maintainers" / "testing.md").read_text(), re.M))
     workflow = yaml.safe_load((ROOT / ".github" / "workflows" / "weekly.yml").read_text())
     weekly = {command.split()[0] for command in workflow["jobs"]["manual"]["strategy"]["matrix"]["test"]}
     assert weekly == names - {"packages", "record", "runtimes"}

@@ -1,6 +1,6 @@
 """The vocabulary for declaring a kind: rules, defaults, steps, columns, subresources, and `Kind` itself.
 
-Knows: how a declaration becomes the JSON document that the core compiles (docs/kinds.md). Does not know: any
+Knows: how a declaration becomes the JSON document that the core compiles (docs/maintainers/kinds.md). Does not know: any
 particular kind, the core, HTTP. Start reading at `kind.py`, then `rules.py`.
 """
 

@@ -1,4 +1,4 @@
-"""Validation rules. Each function returns one node; docs/kinds.md describes them and their messages.
+"""Validation rules. Each function returns one node; docs/maintainers/kinds.md describes them and their messages.
 
 Error texts may contain `{value}`, `{field}` and `{kind}`.
 

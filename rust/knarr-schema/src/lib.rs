@@ -1,6 +1,6 @@
 //! The engine that runs kinds: compiled declarations, defaults, rules, admission, patches, managedFields, tables.
 //!
-//! A kind is declared in Python (`knarr.declare`) and encoded as one JSON document ([`doc::KindDoc`]; docs/kinds.md
+//! A kind is declared in Python (`knarr.declare`) and encoded as one JSON document ([`doc::KindDoc`]; docs/maintainers/kinds.md
 //! describes it). This crate compiles it, at start or while the server runs, into a [`CompiledKind`]: trees of nodes
 //! that are applied to values. Everything is a pure function; random suffixes and the time are passed in.
 //!

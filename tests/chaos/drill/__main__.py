@@ -1,4 +1,4 @@
-"""The drill's command: hands seeds to workers, and reports their results. docs/drill.md describes it."""
+"""The drill's command: hands seeds to workers, and reports their results. docs/maintainers/drill.md describes it."""
 
 from __future__ import annotations
 

@@ -40,5 +40,5 @@ def test_a_known_fault_fits_the_code(name: str) -> None:
 
 
 def test_the_manual_names_every_accident_and_fault() -> None:
-    text = (ROOT / "docs" / "drill.md").read_text()
+    text = (ROOT / "docs" / "maintainers" / "drill.md").read_text()
     assert not [name for name in (*ACCIDENTS, *FAULTS) if f"`{name}`" not in text]

@@ -1,4 +1,4 @@
-"""Which certificates a master uses and accepts on the Raft port (docs/decisions/0023-raft-ca.md).
+"""Which certificates a master uses and accepts on the Raft port (docs/maintainers/decisions/0023-raft-ca.md).
 
 Masters authenticate each other with certificates of the Raft CA. Masters of feature level 4 know only the cluster's
 CA, so a master also keeps a legacy certificate of that CA until all masters are upgraded. The store trusts the

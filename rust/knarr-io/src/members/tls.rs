@@ -3,7 +3,7 @@
 //!
 //! A member may have a second, legacy certificate from another CA, for peers that have no current one yet. It and its
 //! CA count only while its file exists: deleting the file also closes the connections that were made with it
-//! (docs/decisions/0023-raft-ca.md).
+//! (docs/maintainers/decisions/0023-raft-ca.md).
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@
 //! share them through `apply`.
 //!
 //! To add a node type, add a file here, a variant of [`Node`], a line in [`Builder::build_node`], and a paragraph in
-//! docs/kinds.md.
+//! docs/maintainers/kinds.md.
 
 mod altered;
 mod apply;

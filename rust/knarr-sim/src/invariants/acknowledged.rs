@@ -1,6 +1,6 @@
 //! No acknowledged write is lost, and the store contains only writes that somebody proposed.
 //!
-//! Source: docs/invariants.md, 1; Raft (Ongaro and Ousterhout 2014), section 5.4, Leader Completeness.
+//! Source: docs/maintainers/invariants.md, 1; Raft (Ongaro and Ousterhout 2014), section 5.4, Leader Completeness.
 
 use knarr_base::Revision;
 

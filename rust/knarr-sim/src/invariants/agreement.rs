@@ -1,6 +1,6 @@
 //! Members that have applied the same entries have the same state.
 //!
-//! Source: Raft, figure 3, State Machine Safety; docs/invariants.md, 5.
+//! Source: Raft, figure 3, State Machine Safety; docs/maintainers/invariants.md, 5.
 
 use std::collections::BTreeMap;
 

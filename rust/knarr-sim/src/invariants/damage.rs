@@ -1,6 +1,6 @@
 //! A store with a flipped bit in its log or snapshot refuses to start, and names the place.
 //!
-//! Source: docs/invariants.md, 5.
+//! Source: docs/maintainers/invariants.md, 5.
 
 use knarr_raft::OpenError;
 

@@ -1,6 +1,6 @@
 //! The history contains every change since the compaction once, in order, and with the previous value.
 //!
-//! Source: docs/invariants.md, 2; etcd, "Watch API guarantees": ordered, unique, reliable, atomic.
+//! Source: docs/maintainers/invariants.md, 2; etcd, "Watch API guarantees": ordered, unique, reliable, atomic.
 
 use knarr_base::Revision;
 use knarr_store::Change;

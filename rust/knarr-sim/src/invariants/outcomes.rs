@@ -1,7 +1,7 @@
 //! An acknowledged write happens exactly once, at the revision that its writer was told. A refused write never happens,
 //! and no write happens twice.
 //!
-//! Source: Raft, section 8, Client interaction; docs/invariants.md, 1.
+//! Source: Raft, section 8, Client interaction; docs/maintainers/invariants.md, 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 

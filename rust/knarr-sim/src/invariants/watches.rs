@@ -1,6 +1,6 @@
 //! A watcher receives every revision once, complete and in order, whichever members it watches.
 //!
-//! Source: etcd, "Watch API guarantees"; docs/invariants.md, 2.
+//! Source: etcd, "Watch API guarantees"; docs/maintainers/invariants.md, 2.
 
 use knarr_base::Revision;
 use knarr_store::Change;
