@@ -82,7 +82,7 @@ def test_a_host_joins_is_stopped_and_starts_again(master: Cluster, folder: Path)
     assert run(KNARR, "down", "--data-dir", folder).code == 0
     done = run(KNARR, "up", "--detach", "--data-dir", folder)
     said = [line for line in done.err.splitlines() if not line.startswith("waiting for ")]  # on a busy machine
-    assert done.code == 0 and said == ["node joined-1 is Ready"], done
+    assert done.code == 0 and said == ["node joined-1 is Ready", "Next, on a master: knarr get nodes"], done
     # the same command recognizes a host that has joined
     assert join(master, folder, "joined-1", "127.77.0.62").code == 0
 

@@ -67,7 +67,8 @@ def test_detach_returns_through_a_pipe_and_says_its_progress_on_standard_error(t
         assert pipe.returncode == 0 and pipe.stdout == ""
         lines = [line for line in pipe.stderr.splitlines() if not line.startswith("waiting for ")]
         assert lines[0] == f"API server is ready on https://{ADDRESS}:{made.port}"
-        assert lines[-1] == "node node-1 is Ready"
+        assert "node node-1 is Ready" in lines and f"  export KUBECONFIG={made.data_dir}/admin.conf" in lines
+        assert lines[-1] == "  knarr get pods"
         # what --detach promises is true now, without further waiting
         assert made.http("GET", "/readyz") == (200, "ok")
         assert made.http("GET", "/api/v1/namespaces/default/serviceaccounts/default")[0] == 200

@@ -27,7 +27,7 @@ def refused(done: Done, *parts: str) -> str:
     lines = done.err.splitlines()
     errors = [line for line in lines if line.startswith("error: ")]
     assert done.code == 1 and done.out == "", done
-    assert len(errors) == 1 and lines[-1].startswith("hint: ") and lines[-2] == errors[0], done.err
+    assert errors and lines[-2 * len(errors) :: 2] == errors and lines[-1].startswith("hint: "), done.err
     assert "Traceback" not in done.err
     for part in parts:
         assert part in done.err, (part, done.err)
@@ -195,7 +195,7 @@ def test_a_data_dir_that_this_user_cannot_read(tmp_path: Path, monkeypatch: pyte
     with pytest.raises(Refusal) as raised:
         load(str(tmp_path))
     assert raised.value.message == f"{tmp_path} cannot be read by this user"
-    assert raised.value.hint == "run as the user who owns it"
+    assert raised.value.hint == "use sudo, or run as the user who owns it"
 
 
 def test_a_data_dir_of_another_user(tmp_path: Path) -> None:

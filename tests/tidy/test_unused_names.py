@@ -24,6 +24,7 @@ PLAIN_DECORATORS = {
     "staticmethod",
 }
 USED_IMPLICITLY = {
+    "format_commands",  # called by click
     "format_epilog",  # called by click
     "readinto",  # called by io
     "StoreReadError",  # registered by its base class

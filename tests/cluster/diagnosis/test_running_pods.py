@@ -1,5 +1,5 @@
-"""Goal: `why` finds the faults of pods that are ready, and `image build` says which pods keep an old image. Method: real
-containers on containerd and on Docker."""
+"""Goal: `why` finds the faults of pods that are ready, and `image build` says which pods keep an old image. Method:
+real containers on containerd and on Docker."""
 
 import subprocess
 from unittest.mock import AsyncMock

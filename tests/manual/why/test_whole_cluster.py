@@ -22,7 +22,7 @@ def test_the_command_prints_text_or_json_and_fails_unless_healthy(client, kubeco
     assert done.code == 1 and {("", "MissingStorageClass"), ("pod-security", "PodSecurity")} <= found
     assert "healthy" not in {namespace for namespace, _ in found}
     done = why("pod/nobody")
-    assert (done.code, done.out) == (1, "") and 'pods "nobody" not found' in done.err
+    assert (done.code, done.out) == (1, "") and "Pod default/nobody was not found" in done.err
 
 
 def test_a_taint_is_named(client, node):

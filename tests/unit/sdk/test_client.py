@@ -236,7 +236,8 @@ def test_a_connection_that_cannot_be_made_says_what_to_do(tmp_path: Path, monkey
         Client(Connection(("localhost:6443",)))
     monkeypatch.delenv("KUBECONFIG", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
-    with pytest.raises(ConfigError, match="set KUBECONFIG or pass a kubeconfig"):
+    monkeypatch.setattr("knarr.client.kubeconfig.admin_kubeconfig", lambda: tmp_path / "none")
+    with pytest.raises(ConfigError, match="set KUBECONFIG to a copy"):
         Client()
 
 

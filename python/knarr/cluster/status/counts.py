@@ -23,8 +23,8 @@ def status(config: Config) -> dict[str, dict[str, int]]:
 
 
 def _count(page: dict[str, Any]) -> dict[str, int]:
-    statuses = [item.get("status") or {} for item in page["items"]]
-    if remaining := page["metadata"].get("remainingItemCount"):
+    statuses = [item.get("status") or {} for item in page.get("items") or ()]
+    if remaining := page.get("metadata", {}).get("remainingItemCount"):
         return {"total": len(statuses) + remaining}
     conditions = (condition for each in statuses for condition in each.get("conditions") or ())
     return {
