@@ -1,7 +1,7 @@
 """Goal: a server whose store is damaged does not start. It names the file and the offset in one line, changes
 nothing, and serves no wrong data. This includes the last batch and the unused rest of a segment
-(docs/maintainers/decisions/0001-log-damage.md). Method: the files of a store that a real server wrote are damaged, one bit at a
-time at places from a seed, emptied, or cut in half. After they are restored, the server must work again."""
+(docs/maintainers/decisions/0001-log-damage.md). Method: the files of a store that a real server wrote are damaged, one
+bit at a time at places from a seed, emptied, or cut in half. After they are restored, the server must work again."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Goal: no acknowledged write is lost. No watch event is lost, repeated or out of order, even when the watch
-reconnects from a returned revision (docs/maintainers/invariants.md, 1 and 2). Method: writers increment numbers in their own
-objects, while the real server is killed with kill -9 many times, at moments from a seed. After each restart
+reconnects from a returned revision (docs/maintainers/invariants.md, 1 and 2). Method: writers increment numbers in
+their own objects, while the real server is killed with kill -9 many times, at moments from a seed. After each restart
 every writer checks its object, and at the end the whole history is compared."""
 
 from __future__ import annotations

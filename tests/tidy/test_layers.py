@@ -1,8 +1,8 @@
 """Goal: crates import only downwards, modules of a crate do not import each other in a circle, and the lint refuses a
 pure crate that reads a clock.
 
-Method: cargo's crate graph is compared with the levels in docs/maintainers/architecture.md. For purity, a temporary crate with a
-pure crate's clippy.toml and one line that reads the clock is linted.
+Method: cargo's crate graph is compared with the levels in docs/maintainers/architecture.md. For purity, a temporary
+crate with a pure crate's clippy.toml and one line that reads the clock is linted.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 There are two forms, both as in kube-apiserver: the legacy documents (APIVersions, APIGroupList, APIGroup,
 APIResourceList), and aggregated discovery (apidiscovery.k8s.io v2 and v2beta1). Clients that accept the latter get
-it from the same paths, `/api` and `/apis`. A kind is given as its declaration's document (docs/maintainers/kinds.md): group,
-version, kind, plural, singular, short, categories, namespaced, verbs, subresources.
+it from the same paths, `/api` and `/apis`. A kind is given as its declaration's document (docs/maintainers/kinds.md):
+group, version, kind, plural, singular, short, categories, namespaced, verbs, subresources.
 """
 
 from __future__ import annotations

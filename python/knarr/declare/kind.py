@@ -153,9 +153,9 @@ def _substitute_kind(value: Any, kind: str) -> Any:
 )  # fmt: skip
 @dataclass(frozen=True)
 class Kind:
-    """The declaration of a kind; docs/maintainers/kinds.md explains each field. A kind of Kubernetes needs only its group, version
-    and name, because the generated tables have the fields from `plural` to `singular`. Declarations give their fields
-    in the order below."""
+    """The declaration of a kind; docs/maintainers/kinds.md explains each field. A kind of Kubernetes needs only its
+    group, version and name, because the generated tables have the fields from `plural` to `singular`. Declarations give
+    their fields in the order below."""
 
     group: str
     version: str

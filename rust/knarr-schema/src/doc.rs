@@ -1,4 +1,5 @@
-//! The JSON document that a Python `Kind` is encoded as. docs/maintainers/kinds.md describes every field and every rule.
+//! The JSON document that a Python `Kind` is encoded as. docs/maintainers/kinds.md describes every field and every
+//! rule.
 //!
 //! Rules, defaults and conditions remain JSON here, because each node type parses its own form (see [`crate::rules`],
 //! [`crate::defaults`]).

@@ -8,11 +8,11 @@
 //! that it is given), HTTP, threads, timers (its owner calls [`Hub::tick`] once a second). It is pure: it gets its
 //! clock from outside.
 //!
-//! The guarantee (docs/maintainers/invariants.md, 2): each watcher gets every event that matches its selection, once and in
-//! revision order. This includes reconnects from a revision that it has received; if that is too old, it gets a 410. A
-//! slow watcher loses nothing: it continues from the ring buffer, then from the store's history. All writers must
-//! follow one rule for this: a transaction changes at most one object of a resource. Otherwise a client that resumes
-//! from a revision could have seen only a part of it.
+//! The guarantee (docs/maintainers/invariants.md, 2): each watcher gets every event that matches its selection, once
+//! and in revision order. This includes reconnects from a revision that it has received; if that is too old, it gets a
+//! 410. A slow watcher loses nothing: it continues from the ring buffer, then from the store's history. All writers
+//! must follow one rule for this: a transaction changes at most one object of a resource. Otherwise a client that
+//! resumes from a revision could have seen only a part of it.
 //!
 //! Start reading at [`hub`], then `watcher`.
 

@@ -1,4 +1,5 @@
-"""The drill: random accidents on three masters and two nodes, cured by following knarr's hints. See docs/maintainers/drill.md.
+"""The drill: random accidents on three masters and two nodes, cured by following knarr's hints. See
+docs/maintainers/drill.md.
 
 Start reading at `worker.step`. Only accidents.py knows what happened; owner.py sees just what knarr prints.
 """

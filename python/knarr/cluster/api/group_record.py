@@ -1,4 +1,5 @@
-"""What a host knows about its group of masters, kept outside of the store (docs/maintainers/decisions/0028-group-record.md).
+"""What a host knows about its group of masters, kept outside of the store
+(docs/maintainers/decisions/0028-group-record.md).
 
 Every recovery and restore starts a new group under the same CA. The record names the latest one that this host has
 belonged to, and on a master its store's applied index. The store's directory has a label with its own group, so that
