@@ -306,12 +306,15 @@ class Cgroups:
         """Set the group's pids.max. Does nothing if the group or the controller does not exist."""
         _write_setting(self._directory("pids", path) / "pids.max", str(limit))
 
+    def network_directory(self, path: str) -> Path:
+        """The /proc/PID/net of a process in this group. Raises OSError or IndexError if none is running."""
+        pids = (self._directory("memory", self._container_path(path)) / "cgroup.procs").read_text().split()
+        return Path(f"/proc/{pids[0]}/net")
+
     def interfaces(self, path: str) -> list[InterfaceCounters]:
         """Network interfaces of the processes in this group, except loopback; [] if none is running."""
-        folder = self._directory("memory", self._container_path(path))
         try:
-            pid = (folder / "cgroup.procs").read_text().split()[0]
-            return interfaces(Path(f"/proc/{pid}/net/dev").read_text(errors="replace"))
+            return interfaces((self.network_directory(path) / "dev").read_text(errors="replace"))
         except (OSError, IndexError):  # The container has exited.
             return []
 
