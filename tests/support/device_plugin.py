@@ -48,6 +48,7 @@ class FakePlugin(AsyncExitStack):
         self.socket, self._options = root / socket, options
         self.edits: dict[str, Any] = {}
         self.preferred = self.failing_method = ""
+        self.delay, self.had_concurrent_calls, self._busy = 0.0, False, asyncio.Lock()
         self.calls: list[tuple[str, Any]] = []
         self._health = dict.fromkeys(ids, "Healthy")
         self._changed = asyncio.Event()
@@ -80,6 +81,9 @@ class FakePlugin(AsyncExitStack):
     def _handler(self, method: Any) -> Any:
         async def handle(request: Any, context: Any) -> Any:
             self.calls.append((method.name, MessageToDict(request)))
+            self.had_concurrent_calls |= self._busy.locked()
+            async with self._busy:
+                await asyncio.sleep(self.delay)
             if method.name == self.failing_method:
                 await context.abort(grpc.StatusCode.UNKNOWN, "out of order")
             return GetMessageClass(method.output_type)(**self._response(method.name, request))

@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 from grpc.aio import AioRpcError
-from knarr.agent.devices import checkpoint, plugins, sockets
-from knarr.agent.devices.allocations import ANNOTATION
+from knarr.agent.devices import checkpoint, plugin_client, plugins, sockets
+from knarr.agent.devices.allocations import ANNOTATION, Allocation, ContainerEdits, with_devices
 from knarr.agent.devices.errors import AllocationFailed, DeviceError
 from knarr.agent.devices.manager import DeviceManager
 from knarr.agent.pods.podspec import POD_UID
-from knarr.agent.runtime import Container, ContainerState
+from knarr.agent.runtime import Container, ContainerSpec, ContainerState, Device, Mount, Namespaces
 from knarr.agent.volumes.disk_queue import DiskQueue
 from knarr.kits.tasks import TaskSet
 
@@ -126,6 +126,38 @@ async def test_a_resource_stays_while_one_of_two_plugins_runs(node: Node) -> Non
         async with node.plugin("ab", socket="device-plugins/new.sock"):
             assert node.plugins.amounts() == {RESOURCE: (2, 2)}
         assert await node.run("p", 1) == ["a"]
+
+
+async def test_of_two_plugins_the_last_list_of_devices_counts(node: Node) -> None:
+    async with node.plugin("a") as old, FakePlugin(node.root, "", "device-plugins/new.sock") as new:
+        assert await node.run("p", 1) == ["a"]
+        new.set_health("b", "Healthy")
+        await until(lambda: node.plugins.state(RESOURCE, "b"))
+        old.set_health("a", "Unhealthy")
+        await until(lambda: node.plugins.amounts() == {RESOURCE: (1, 0)})
+
+
+async def test_a_plugin_gets_one_allocation_at_a_time(node: Node) -> None:
+    async with node.plugin("abc", get_preferred_allocation_available=True) as plugin:
+        plugin.delay = 0.02
+        await asyncio.gather(*(node.run(name, 1) for name in "pqr"))
+        assert not plugin.had_concurrent_calls
+
+
+async def test_a_hanging_plugin_is_named(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plugin_client, "ALLOCATE_SECONDS", 0.01)
+    async with node.plugin("a") as plugin:
+        plugin.delay = 1000
+        with pytest.raises(DeviceError, match=f"plugin of {RESOURCE} does not respond"):
+            await node.run("p", 1)
+
+
+def test_a_renamed_device_is_mounted_in_a_user_namespace() -> None:
+    edits = ContainerEdits(devices=(Device("/dev/gpu0", "/dev/gpu1"), Device("/dev/ctl", "/dev/ctl")))
+    spec = ContainerSpec("c", 0, "i", namespaces=Namespaces(host_ids=range(1 << 16, 2 << 16)))
+    spec = with_devices(spec, {RESOURCE: Allocation(("a",), edits)})
+    assert spec.plugin_devices == (Device("/dev/gpu1", "/dev/gpu1"), Device("/dev/ctl", "/dev/ctl"))
+    assert spec.mounts == (Mount("/dev/gpu0", "/dev/gpu1", idmapped=False),)
 
 
 async def test_after_a_reboot_only_missing_devices_are_replaced(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -76,12 +76,19 @@ def with_devices(spec: ContainerSpec, allocations: Mapping[str, Allocation]) -> 
     edits = [each.edits for each in allocations.values() if each.edits]
     own_paths = {mount.container_path for mount in spec.mounts}
     mounts = {m.container_path: m for each in edits for m in each.mounts if m.container_path not in own_paths}
+    files = {d.container_path: d for each in edits for d in each.devices}
+    for path, device in files.items():
+        if spec.namespaces.host_ids and path != device.host_path:
+            # In a user namespace, runc cannot create a device. It mounts whatever the host has at the container's path.
+            files[path] = replace(device, container_path=device.host_path)
+            if path not in own_paths:
+                mounts[path] = Mount(path, device.host_path, idmapped=False)
     annotations = {name: value for each in edits for name, value in each.annotations.items()}
     annotations[ANNOTATION] = json.dumps({resource: each.ids for resource, each in allocations.items()})
     return replace(
         spec,
         mounts=(*spec.mounts, *mounts.values()),
-        plugin_devices=tuple({d.container_path: d for each in edits for d in each.devices}.values()),
+        plugin_devices=tuple(files.values()),
         cdi_devices=tuple(dict.fromkeys(name for each in edits for name in each.cdi_devices)),
         annotations={**annotations, **spec.annotations},
     )

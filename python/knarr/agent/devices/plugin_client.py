@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Collection
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import grpc.aio
@@ -25,9 +26,10 @@ TRANSIENT_CODES = ("Unavailable", "Cancelled", "DeadlineExceeded")
 class PluginClient:
     def __init__(self, service: Service, options: pb.Options) -> None:
         self._service, self._options = service, options
+        self._allocating = asyncio.Lock()  # A kubelet admits one pod at a time, so plugins need no locks of their own.
 
     @classmethod
-    async def connect(cls, socket: Path, stack: AsyncExitStack) -> PluginClient:
+    async def connect(cls, resource: str, socket: Path, stack: AsyncExitStack) -> PluginClient:
         """Connect until `stack` closes. A plugin may register shortly before it listens."""
         try:
             channel = unix_channel(stack.enter_context(short_socket_path(socket)))
@@ -36,7 +38,7 @@ class PluginClient:
                 await channel.channel_ready()
         except OSError as error:
             raise DeviceError(f"cannot connect to {socket}: {error.strerror or 'no response'}") from None
-        service = Service(channel, pb.DESCRIPTOR.services_by_name["DevicePlugin"], _to_device_error)
+        service = Service(channel, pb.DESCRIPTOR.services_by_name["DevicePlugin"], partial(_to_device_error, resource))
         return cls(service, await service.call("GetDevicePluginOptions", pb.Empty(), CALL_SECONDS))
 
     async def watch(self) -> AsyncIterator[dict[str, DeviceState]]:
@@ -52,12 +54,14 @@ class PluginClient:
             return []
         container = {"available": sorted(available), "must_include": sorted(must_include), "size": count}
         request = pb.PreferenceRequest(containers=[container])
-        response = await self._service.call("GetPreferredAllocation", request, CALL_SECONDS)
+        async with self._allocating:
+            response = await self._service.call("GetPreferredAllocation", request, CALL_SECONDS)
         return list(response.containers[0].ids) if response.containers else []
 
     async def allocate(self, ids: Collection[str]) -> ContainerEdits:
         request = pb.AllocateRequest(containers=[pb.DeviceIds(ids=ids)])
-        response = await self._service.call("Allocate", request, ALLOCATE_SECONDS)
+        async with self._allocating:
+            response = await self._service.call("Allocate", request, ALLOCATE_SECONDS)
         if not response.containers:
             raise AllocationFailed("an empty response of the device plugin")
         edits = response.containers[0]
@@ -77,6 +81,8 @@ class PluginClient:
             await self._service.call("PreStartContainer", pb.DeviceIds(ids=ids), CALL_SECONDS)
 
 
-def _to_device_error(error: grpc.aio.AioRpcError) -> DeviceError:
-    kind = DeviceError if code_name(error) in TRANSIENT_CODES else AllocationFailed
-    return kind(f"rpc error: code = {code_name(error)} desc = {error.details()}")
+def _to_device_error(resource: str, error: grpc.aio.AioRpcError) -> DeviceError:
+    text = f"rpc error: code = {code_name(error)} desc = {error.details()}"
+    if code_name(error) in TRANSIENT_CODES:
+        return DeviceError(f"the device plugin of {resource} does not respond: {text}")
+    return AllocationFailed(text)

@@ -53,6 +53,7 @@ class DevicePlugins:
         await self._tasks.close()
 
     def find(self, resource: str) -> Plugin | None:
+        """Of several plugins, return the one that has listed devices last."""
         return connected[-1] if (connected := self._connected.get(resource)) else None
 
     def get(self, resource: str) -> Plugin:
@@ -88,9 +89,9 @@ class DevicePlugins:
         if not _is_extended_resource(resource):
             raise DeviceError(f'the ResourceName "{resource}" is invalid')
         async with AsyncExitStack() as stack:
-            plugin = Plugin(await PluginClient.connect(socket, stack), {})
+            plugin = Plugin(await PluginClient.connect(resource, socket, stack), {})
             log.info("registered a device plugin", extra={"resource": resource, "socket": socket})
-            self._connected.setdefault(resource, []).append(plugin)
+            self._connected.setdefault(resource, []).insert(0, plugin)
             return self._tasks.spawn(self._watch(resource, plugin, stack.pop_all()), resource)
 
     async def serve_discovered(self, socket: Path, info: Mapping[str, Any]) -> None:
@@ -112,8 +113,11 @@ class DevicePlugins:
         async with connection:
             try:
                 async for devices in plugin.client.watch():
-                    if devices != plugin.devices:
-                        plugin.devices = devices
+                    before = self.get(resource).devices
+                    plugin.devices = devices
+                    if devices:
+                        self._connected[resource].sort(key=lambda each: each is plugin)
+                    if self.get(resource).devices != before:
                         self._notify()
             except DeviceError as error:
                 log.warning("lost a device plugin", extra={"resource": resource, "error": error})
