@@ -31,6 +31,9 @@ def test_only_a_starting_pod_passes_through_the_data_directory() -> None:
             assert accessible_paths(data, 70_000) == {rootfs, rootfs.parent}
             assert not accessible_paths(data, 80_000)
         assert not accessible_paths(data, 70_000) and data.stat().st_mode & 0o777 == 0o700
+        with traversal.allowed_for(70_000):
+            Traversal(data, data / "agent/logs").revoke_leftovers()  # as the successor of a killed agent does
+            assert not accessible_paths(data, 70_000) and data.stat().st_mode & 0o777 == 0o700
 
 
 async def test_a_runtime_without_user_namespaces_starts_no_such_pod(tmp_path: Path) -> None:

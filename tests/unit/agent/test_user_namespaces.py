@@ -7,6 +7,8 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+from knarr.agent.pods.env import ConfigError
+from knarr.agent.pods.isolation import IsolationSupport, enforce
 from knarr.agent.pods.podspec import HOST_IDS_LABEL, NodeFacts, sandbox_spec
 from knarr.agent.runtime import (
     ContainerSpec,
@@ -16,6 +18,7 @@ from knarr.agent.runtime import (
     RuntimeInfo,
     Sandbox,
     SandboxSpec,
+    Security,
 )
 from knarr.agent.runtime.cri import container_config, sandbox_config
 from knarr.agent.user_namespaces import id_ranges
@@ -60,6 +63,13 @@ async def test_ranges_are_restored_from_sandboxes(manager: UserNamespaces, tmp_p
     manager.restore([sandbox("running", 4), sandbox("rebooted", 5, False), sandbox("finished", 6, False), *invalid])
     assert [await block_of(manager, uid) for uid in ("new", "rebooted", "running")] == [6, 5, 4]
     assert not any(map(manager.is_assigned, invalid))
+
+
+async def test_a_group_outside_of_the_range_is_reported(manager: UserNamespaces) -> None:
+    namespaces = (await manager.assign(SandboxSpec("p", "n", "u", 0))).namespaces
+    spec = ContainerSpec("c", 0, "i", namespaces=namespaces, security=Security(supplemental_groups=(IDS_PER_POD,)))
+    with pytest.raises(ConfigError, match="must be below 65536"):
+        enforce({"spec": {}}, {}, spec, IsolationSupport())
 
 
 def test_a_pod_cannot_choose_its_range() -> None:

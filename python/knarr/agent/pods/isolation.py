@@ -77,6 +77,9 @@ def enforce(
     ConfigError if the container would be less isolated than the pod requires."""
     if pod["spec"].get("hostUsers") is False and not spec.namespaces.host_ids:
         raise ConfigError("Cannot enforce hostUsers: false: the pod has no user namespace")
+    highest = max(spec.security.user or 0, spec.security.group or 0, *spec.security.supplemental_groups)
+    if (ids := spec.namespaces.host_ids) and highest >= len(ids):
+        raise ConfigError(f"with hostUsers: false, user and group ids must be below {len(ids)}, but one is {highest}")
     if spec.cdi_devices and not support.cdi:
         raise ConfigError(
             f"the device {spec.cdi_devices[0]} needs CDI, which the container runtime lacks or has disabled: "

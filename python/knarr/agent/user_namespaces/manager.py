@@ -32,6 +32,8 @@ class UserNamespaces:
 
     def restore(self, sandboxes: Iterable[Sandbox]) -> None:
         """Find the ranges of earlier agents. A pod that has finished has no directory, and no range."""
+        if self._traversal:
+            self._traversal.revoke_leftovers()
         for sandbox in sorted(sandboxes, key=lambda each: (each.ready, each.created_at), reverse=True):
             ids = _recorded_range(sandbox)
             is_used = ids and (sandbox.ready or (self._pods_dir / sandbox.uid).exists())

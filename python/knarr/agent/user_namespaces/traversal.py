@@ -42,6 +42,14 @@ class Traversal:
             self._users.remove(user)
             self._apply()
 
+    def revoke_leftovers(self) -> None:
+        """Remove the rights that remain if an agent is killed while a container starts."""
+        for directory in self._path:
+            with suppress(OSError):  # Usually there is no ACL.
+                entries = struct.iter_unpack("<HHI", os.getxattr(directory, ACL_ATTRIBUTE)[4:])
+                if (ACL_MASK, os.X_OK, NO_ID) in entries:
+                    _allow_only(directory, set(self._users))
+
     def _check_parents(self) -> None:
         for parent in self._data_dir.resolve().parents:
             if not parent.stat().st_mode & stat.S_IXOTH:
