@@ -285,6 +285,15 @@ def test_an_ephemeral_container_starts_while_an_init_container_runs() -> None:
     check(pod(init=(init("i"),), ephemeralContainers=[init("debugger")]), seen(ran("i")), start("debugger"))
 
 
+def test_an_ephemeral_container_that_the_runtime_has_lost_does_not_run_again() -> None:
+    subject, host = pod(ephemeralContainers=[init("done"), init("busy")]), Host(("10.9.9.9",))
+    for observed in (seen(ran("c"), ran("done", EXITED), ran("busy")), seen(ran("c")), seen(ran("c"))):
+        subject["status"] = pod_status(subject, observed, host, NOW)
+        check(subject, seen(ran("c")))
+    entries = subject["status"]["ephemeralContainerStatuses"]
+    assert [each["state"]["terminated"]["exitCode"] for each in entries] == [0, 137]
+
+
 def test_the_deadline_rejects_and_rejection_ends() -> None:
     subject = pod(activeDeadlineSeconds=10)
     subject["status"]["startTime"] = "1970-01-12T13:46:30Z"  # NOW - 10 s

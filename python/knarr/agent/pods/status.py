@@ -442,6 +442,8 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     for entry in ephemeral:  # they have no probes, and are never ready
         entry["ready"] = False
         del entry["started"]
+        if "waiting" in entry["state"] and entry["lastState"] and observed.newest(entry["name"]) is None:
+            entry.update(state=entry["lastState"], lastState={}, restartCount=0)  # It was lost while it ran.
     # Ignore a rejection if the pod has already succeeded.
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (is_deleting(pod) or rejection is not None) and not observed.any_running()

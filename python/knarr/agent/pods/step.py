@@ -227,8 +227,11 @@ def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: floa
         actions = *_plan_pruning(observed), *_plan_termination(pod, observed).actions
         return Decision(actions, plan.waiting, plan.wake_at)
     # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
+    # They run only once, even if the runtime has lost them.
+    reported = (pod.get("status") or {}).get("ephemeralContainerStatuses") or ()
+    ran = {each["name"] for each in reported if {"running", "terminated"} & set(each.get("state") or ())}
     for container in spec.get("ephemeralContainers") or ():
-        if observed.newest(container["name"]) is None and not observed.beyond_limit:
+        if observed.newest(container["name"]) is None and container["name"] not in ran and not observed.beyond_limit:
             _plan_start(pod, container, observed, now, plan)
     if not initialized:
         return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
