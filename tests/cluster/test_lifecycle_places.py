@@ -77,7 +77,7 @@ def test_a_second_node_is_refused_and_what_nobody_has_is_taken_over(host: HostCl
 
     for flags in ((), ("--cri", f"unix://{host.socket}")):
         refused(second(host, *flags), f"{HAS} {host.data_dir} uses ", f"`knarr down --data-dir {host.data_dir}`")
-    done = second(host, "--runtime", "hollow", "--node-ip", "127.0.0.2")
+    done = second(host, "--runtime", "hollow", "--node-ip", "127.0.0.1")
     assert done.code == 0, done.err
     assert run(*host.prefix, KNARR, "down", "--purge", "--data-dir", host.data_dir.with_name("second")).code == 0
 

@@ -135,12 +135,15 @@ class NodeApi:
         self._tasks.supervise("node-certificate", renew, critical=False, health=health)
 
     async def _listen(self, server: NodeServer) -> None:
-        """Start the server on loopback as soon as its port is free. Only DaemonSets need it."""
+        """Start the server on loopback as soon as its port is free. A second cluster may have it, which is no fault."""
+        is_logged = False
         while not server.port:
             try:
                 server.start()
             except OSError as error:
-                report_failure(f"cannot listen on {LOOPBACK}:{self._config.port}: {error}")
+                if not is_logged:
+                    log.warning("DaemonSets cannot reach the node on loopback", extra={"error": str(error)})
+                is_logged = True
                 await asyncio.sleep(PORT_RETRY_SECONDS)
 
     async def _serve_healthz(self) -> None:

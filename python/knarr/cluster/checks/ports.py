@@ -20,6 +20,8 @@ from knarr.network.linux.links import list_links
 from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT
 
 SSH_PORT = 22
+HEALTHZ_PORT = 10248
+SECOND_AGENT_PORT = 10251
 TCP_LISTEN = "0A"  # The state of a listening socket in /proc/net/tcp.
 
 
@@ -34,11 +36,19 @@ def check_role_ports(config: Config, _host: Host) -> Iterator[Result]:
         for endpoint in ((config.node_ip, config.port), ("127.0.0.1", config.port), (config.node_ip, config.port + 1)):
             fixes[endpoint] = other_port
     if role_process(config, "agent") is None:
-        fixes[config.node_ip, AgentConfig.port] = "stop it, or give this node another address with --node-ip"
+        fixes[config.node_ip, agent_port(config)] = "stop it, or give this node another address with --node-ip"
         fixes[config.forwarder_host, config.forwarder_port] = other_port
     # Report only one problem for each distinct fix.
     problems = {found.fix: found for endpoint, fix in reversed(fixes.items()) if (found := bind_error(*endpoint, fix))}
     yield from problems.values() or [ok("no other program uses the cluster's ports")]
+
+
+def agent_port(config: Config) -> int:
+    """The port of the node's API. A node that runs containers also listens at 127.0.0.1, so a hollow node at that
+    address yields the usual port to it. Clients read the port from the Node."""
+    if not config.real and config.node_ip == "127.0.0.1" and listener_inodes(config.node_ip, HEALTHZ_PORT):
+        return SECOND_AGENT_PORT
+    return AgentConfig.port
 
 
 def bind_error(address: str, port: int, fix: str) -> Result | None:

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from knarr.agent import AgentConfig, AgentError, run
 from knarr.cluster.api import masters
+from knarr.cluster.checks.ports import HEALTHZ_PORT, agent_port
 from knarr.cluster.config import Config, is_primary
 from knarr.cluster.pki import kubeconfig
 from knarr.cluster.refusal import Refusal
@@ -25,7 +26,6 @@ from knarr.network.virtual.pool import VirtualConfig, parse_pool
 log = logging.getLogger(__name__)
 
 HTTPS_PORT = 443
-HEALTHZ_PORT = 10248
 
 if TYPE_CHECKING:
     from knarr.agent.agent import Companion, CompanionTask
@@ -53,6 +53,7 @@ def run_for_cluster(config: Config) -> None:
         cluster_servers=cluster_servers(config),
         virtual_addresses=virtual_addresses(config),
         bind=config.node_ip,
+        port=agent_port(config),
         healthz_port=HEALTHZ_PORT if has_loopback_ports else 0,
         tls_cert=paths.pki / "kubelet.crt",
         tls_key=paths.pki / "kubelet.key",
