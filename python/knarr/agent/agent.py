@@ -97,6 +97,7 @@ class Agent:
             supervise("disk-shares", parts.disk_monitor.run)
         if config.host_paths and kubelet_directories.is_owner(config):
             supervise("log-links", parts.log_files.run_links)
+            supervise("host-path-check", partial(kubelet_directories.report_lost_paths, config))
         supervise("node-watch", parts.watch_node)
         for number, companion in enumerate(companions):
             name = getattr(companion, "__name__", f"companion-{number}").replace("_", "-")

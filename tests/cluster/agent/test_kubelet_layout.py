@@ -33,11 +33,11 @@ def create(path: Path) -> None:
     path.touch()
 
 
-def mount_claim(read_only: bool = False, fs_group: int | None = None) -> PodVolumes:
+def mount_claim(read_only: bool = False, fs_group: int | None = None, phase: str = "Pending") -> PodVolumes:
     claim = {"name": "v", "persistentVolumeClaim": {"claimName": "c", "readOnly": read_only}}
     spec = {"containers": [CONTAINER], "volumes": [claim], "securityContext": {"fsGroup": fs_group}}
     lookup = AsyncMock(return_value={"metadata": {"name": "pv"}, "spec": {"local": {"path": str(DISK)}}})
-    pod = {"metadata": {"uid": "u"}, "spec": spec}
+    pod = {"metadata": {"uid": "u"}, "spec": spec, "status": {"phase": phase}}
     volumes = PodVolumes(Context(pod, CONFIG.pods_dir / "u", Sources, AsyncMock(), lookup))
     assert asyncio.run(volumes.setup()) == {}
     return volumes
@@ -59,6 +59,30 @@ def no_removal_deletes_the_data_of_a_local_volume() -> None:
     remove_folders(CONFIG)
     assert {path.name for path in DISK.iterdir()} == {"file", "restored", "inner"} and (DISK / "inner").is_mount()
     assert not CONFIG.pods_dir.exists() and not KUBELET.exists()
+
+
+def kubelets_directory_is_writable_only_until_the_pod_has_initialized() -> None:
+    directories.make(CONFIG)
+    volumes = mount_claim()
+    volumes.container_mounts(CONTAINER | {"name": "restore-wait"}, Sources())
+    (SHOWN / "restored").touch()
+    volumes.container_mounts({"name": "c"}, Sources())
+    shutil.rmtree(KUBELET, ignore_errors=True)
+    teardown(CONFIG.pods_dir / "u")
+    mount_claim(phase="Running")
+    shutil.rmtree(KUBELET, ignore_errors=True)
+    (DISK / "written").touch()
+    assert {path.name for path in SHOWN.iterdir()} == {"file", "restored", "written"}
+
+
+def a_subpath_is_writable_only_for_its_container() -> None:
+    directories.make(CONFIG)
+    container = CONTAINER | {"volumeMounts": [{"name": "v", "mountPath": "/v", "subPath": "db"}]}
+    volumes = mount_claim()
+    for name in ("first", "restarted"):
+        Path(volumes.container_mounts(container, Sources())[0].host_path, name).touch()
+    shutil.rmtree(KUBELET, ignore_errors=True)
+    assert {path.name for path in (DISK / "db").iterdir()} == {"first", "restarted"}
 
 
 def the_mount_follows_a_replaced_directory_and_stays_read_only() -> None:
@@ -116,6 +140,16 @@ def a_restart_repairs_lost_mounts_and_records() -> None:
         assert PODS.samefile(CONFIG.logs_dir) and mounts.mount_points(PODS) == [str(PODS)]
 
 
+def deleted_and_unmounted_paths_are_noticed() -> None:
+    directories.make(CONFIG)
+    (KUBELET / "plugins_registry").rmdir()
+    assert directories.find_lost_path(CONFIG) == KUBELET / "plugins_registry"
+    mounts.unmount(str(KUBELET / "pods"))
+    assert directories.find_lost_path(CONFIG) == KUBELET / "pods"
+    directories.make(CONFIG)
+    assert directories.find_lost_path(CONFIG) is None
+
+
 def a_read_only_part_does_not_stop_the_fs_group() -> None:
     create(Path("/opt/snapshot/file"))
     mounts.mount_read_only(mounts.MountSource("bind", "/opt/snapshot"), DISK / ".snapshot")
@@ -127,10 +161,13 @@ def a_read_only_part_does_not_stop_the_fs_group() -> None:
     "scenario",
     [
         no_removal_deletes_the_data_of_a_local_volume,
+        kubelets_directory_is_writable_only_until_the_pod_has_initialized,
+        a_subpath_is_writable_only_for_its_container,
         the_mount_follows_a_replaced_directory_and_stays_read_only,
         a_running_node_of_an_earlier_release_keeps_its_mounts,
         only_the_files_of_a_kubelet_make_the_node_stand_back,
         a_restart_repairs_lost_mounts_and_records,
+        deleted_and_unmounted_paths_are_noticed,
         a_read_only_part_does_not_stop_the_fs_group,
     ],
 )

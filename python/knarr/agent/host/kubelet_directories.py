@@ -12,6 +12,7 @@ or of another pod network are not touched. `knarr down` removes them.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from collections.abc import Mapping
@@ -19,6 +20,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.tasks import report_failure, report_healthy
 from knarr.kits.system.paths import write_atomic
 
 from ..config import AgentConfig
@@ -41,6 +43,7 @@ FOREIGN_PATHS_FILE = Path("/run/knarr-host-paths.foreign")
 SHARED_MARKER = Path("/run/knarr-host-paths.shared")
 """This file exists if the agent has bind-mounted KUBELET onto itself to make it a shared mount."""
 NAME_BYTES_MAX = 255
+CHECK_SECONDS = 30.0
 
 
 def bind_mounts(config: AgentConfig) -> dict[Path, Path]:
@@ -101,6 +104,25 @@ def make(config: AgentConfig) -> str:
         for target in foreign
         if target in (PODS, KUBELET / "pods")
     )
+
+
+async def report_lost_paths(config: AgentConfig) -> None:
+    """A silent repair would not be enough, because running DaemonSets would keep the old directory."""
+    while True:
+        await asyncio.sleep(CHECK_SECONDS)
+        if lost := await asyncio.to_thread(find_lost_path, config):
+            report_failure(f"{lost} was deleted or unmounted; restart knarr, then the pods that mount it")
+        else:
+            report_healthy()
+
+
+def find_lost_path(config: AgentConfig) -> Path | None:
+    """Return a path that `make` has provided, and that somebody has deleted or unmounted since."""
+    foreign = read_or_empty(FOREIGN_PATHS_FILE).splitlines()
+    for target, source in bind_mounts(config).items():
+        if str(target) not in foreign and not _is_same(target, source):
+            return target
+    return next((path for path in (KUBELET / "plugins", KUBELET / "plugins_registry") if not path.is_dir()), None)
 
 
 def _find_obstacle(config: AgentConfig) -> str:

@@ -21,7 +21,7 @@ from ..pods.podspec import every_container
 from ..pods.podspec import subpath as wanted_subpath
 from ..pools import Pools
 from ..runtime import Device, Mount
-from . import measure, nested, propagation, subpath
+from . import measure, nested, pod_paths, propagation, subpath
 from .base import Budget, Context, File, Token, TokenSource, Volume
 from .claim import Claim
 from .csi.volume import CsiVolume
@@ -259,6 +259,8 @@ class PodVolumes:
                         if self._context.mounts
                         else root / part
                     )
+                    if self._context.mounts:
+                        pod_paths.protect_kubelet_copy(mount_point, self._context.pod_dir.parent)
                 except (VolumeError, OSError) as error:
                     if is_image:
                         raise ImageMountError(mount["name"], error) from None
@@ -277,7 +279,17 @@ class PodVolumes:
         made += others
         if self._context.files:
             self._create_mount_points(container, made)
+            if any(each["name"] == container["name"] for each in self._context.pod["spec"].get("containers") or ()):
+                self._end_restores()
         return tuple(made)
+
+    def _end_restores(self) -> None:
+        for name, volume in list(self._volumes.items()):
+            if isinstance(volume, Claim):
+                try:
+                    volume.end_restore()
+                except OSError as error:
+                    raise ConfigError(f'cannot protect volume "{name}": {error}') from None
 
     def container_devices(self, container: Mapping[str, Any]) -> tuple[Device, ...]:
         """The block volumes of a container. Raises ConfigError."""

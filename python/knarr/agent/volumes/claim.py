@@ -58,6 +58,7 @@ class Claim(Volume):
         self._ready = self._in_use = False
         self._usage = FilesystemUsage()
         self.path, self.read_only, self.managed = Path("/"), read_only, False
+        self._may_be_restored = (context.pod.get("status") or {}).get("phase", "Pending") == "Pending"
 
     async def fetch(self, budget: Budget) -> None:
         if not self._ready:
@@ -144,6 +145,15 @@ class Claim(Volume):
             read_only = self._are_all_uses_read_only() or "ro" in self._mount_options()
             target, staging = context.directory(LOCAL_PLUGIN, name), context.pod_dir / "volume-staging" / name
             pod_paths.bind_directory(self.path, target, staging, read_only)
+            if not self._may_be_restored:
+                pod_paths.protect_kubelet_copy(target, context.pod_dir.parent)
+
+    def end_restore(self) -> None:
+        """Protect a local volume from `rm -r /var/lib/kubelet`. A restore writes through that directory only while an
+        init container holds the pod back. Blocks. Raises OSError."""
+        self._may_be_restored, context = False, self._context
+        if self._ready and "local" in self.source and context.mounts:
+            pod_paths.protect_kubelet_copy(context.directory(LOCAL_PLUGIN, self.volume_name), context.pod_dir.parent)
 
     def _mount_options(self) -> list[str]:
         annotated = (self._volume["metadata"].get("annotations") or {}).get(OPTIONS_ANNOTATION)

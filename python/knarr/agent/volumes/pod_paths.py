@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ..host import mounts
+from ..host.kubelet_directories import KUBELET
 
 DIRECTORY_MODE = 0o750
 KEPT_FLAGS = mounts.MS_NOSUID | mounts.MS_NODEV | mounts.MS_NOEXEC
@@ -30,6 +31,13 @@ def bind_directory(source: Path, target: Path, staging: Path, read_only: bool) -
         unbind(target)
         _bind_privately(source, target, staging, read_only)
     _make_read_only(target)
+
+
+def protect_kubelet_copy(target: Path, pods_dir: Path) -> None:
+    """Make the target's copy in /var/lib/kubelet read-only, if there is one."""
+    copy = KUBELET / "pods" / target.relative_to(pods_dir)
+    if _shows(copy, target) and mounts.is_mount_point(copy) and mounts.mount_id(copy) != mounts.mount_id(target):
+        _make_read_only(copy)
 
 
 def _shows(target: Path, source: Path) -> bool:
