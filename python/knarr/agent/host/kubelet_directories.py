@@ -20,8 +20,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.tasks import report_failure, report_healthy
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.tasks import report_failure, report_healthy
 
 from ..config import AgentConfig
 from ..runtime import Container
