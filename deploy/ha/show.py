@@ -119,7 +119,7 @@ def up(data_dir: Path, images: Path) -> None:
     print("\nTry next:")
     print(f"  {entered} {KNARR} up --detach --data-dir {victim.data_dir}     # it comes back")
     print(f"  {entered} {KNARR} status --data-dir {victim.data_dir}")
-    print(f"  KUBECONFIG={victim.data_dir}/admin.conf {entered} kubectl get pods -o wide")
+    print(f"  KUBECONFIG={victim.data_dir}/admin.conf {entered} .venv/bin/knarr get pods -o wide")
     print(f"  {directory}sh deploy/ha/down.sh")
 
 

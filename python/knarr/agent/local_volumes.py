@@ -148,8 +148,8 @@ class LocalVolumes:
             tree.remove(path)
         elif not self._is_really_deleted(name, record):
             cause = f"the disk of {self.expected(name).parent} is not mounted, or was replaced"
-            retain = f"""kubectl patch pv {name} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"""
-            cure = f"mount it; if it is lost for good, run `{retain}` and `kubectl delete pv {name}`"
+            retain = f"""knarr patch pv {name} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"""
+            cure = f"mount it; if it is lost for good, run `{retain}` and `knarr delete pv {name}`"
             raise VolumeUnavailable(name, cause, cure)
         if record is not None:
             self.forget(name)

@@ -55,7 +55,7 @@ async def _load(config: Config, archive: Path, size: int, nodes: Sequence[str], 
     # Check first: loading replaces this node's copy of a listed image, which may be the only one.
     async with admin_client(config) as client:
         if unknown := set(nodes) - {node["metadata"]["name"] for node in await fetch_nodes(client)}:
-            raise Refusal(f"there is no node {min(unknown)}", "`kubectl get nodes` shows them")
+            raise Refusal(f"there is no node {min(unknown)}", "`knarr get nodes` shows them")
     store = store_of(node_config(config.data_dir, config.node_name, config.cri or "", config.docker_endpoint))
     try:
         digests = await store.load(archive, Progress(size, say))

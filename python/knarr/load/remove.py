@@ -76,8 +76,8 @@ async def _delete_until_gone(
         if now - progressed_at > _STALL_SECONDS_MAX or now - responded_at > _OUTAGE_SECONDS_MAX:
             raise Refusal(
                 f"the objects of this run could not be removed: {why}",
-                f"run this later: kubectl delete namespaces,nodes -l {steps.selector}; "
-                f"kubectl delete leases -n {_LEASE_NAMESPACE} -l {steps.selector}",
+                f"run this later: knarr delete namespaces,nodes -l {steps.selector}; "
+                f"knarr delete leases -n {_LEASE_NAMESPACE} -l {steps.selector}",
             )
         if now - reported_at > _PROGRESS_SECONDS:
             reported_at = now

@@ -51,11 +51,11 @@ def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
     if name == config.node_name:
         raise Refusal(f"{name} is this host", "check the name, or run this command on another master")
     if not NAME.fullmatch(name):
-        raise Refusal(f"{name!r} is not the name of a host", "see `kubectl get nodes`")
+        raise Refusal(f"{name!r} is not the name of a host", "see `knarr get nodes`")
     with translate_api_errors(f"{name} cannot be removed"):
         node, record = (get_object(config, path + name) for path in (NODES, HOST_RECORDS))
         if not (is_member or node or record or force):
-            raise Refusal(f"there is no host {name}", "see `kubectl get nodes`; if its Node is deleted, add --force")
+            raise Refusal(f"there is no host {name}", "see `knarr get nodes`; if its Node is deleted, add --force")
         if is_member and not config.store:
             remove_member(config, name)
         call(config, "POST", LEAVE, {"name": name})

@@ -37,9 +37,7 @@ def parse_labels(given: Iterable[str]) -> dict[str, str]:
         is_reserved = any(domain == each or domain.endswith(f".{each}") for each in ("kubernetes.io", "k8s.io"))
         is_allowed = any(domain == each or domain.endswith(f".{each}") for each in OWN_DOMAINS)
         if is_reserved and not is_allowed and key not in OWN_LABELS:
-            raise Refusal(
-                f"--labels {text}: nodes may not set this label themselves", "set it with `kubectl label node`"
-            )
+            raise Refusal(f"--labels {text}: nodes may not set this label themselves", "set it with `knarr label node`")
         found[key] = value
     return found
 

@@ -203,7 +203,7 @@ def _node_problem(found: dict[str, Any]) -> Refusal | None:
     for name, role in found["roles"].items():
         if "starting" in role:  # the Node may still be Ready from an earlier run
             return Refusal(f"{name} is starting: {role['starting']}", f"wait, or see {logs}/{name}.log")
-    describe = f"kubectl describe node {node['name']}"
+    describe = f"knarr describe node {node['name']}"
     if node.get("reason") == admin_client.NO_NODE:
         hint = "register it again with `knarr down`, then `knarr up`; volumes stay"
         return Refusal(f"the Node {node['name']} was deleted", hint)
