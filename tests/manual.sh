@@ -3,6 +3,7 @@
 # usage: sh tests/manual.sh NAME [ARGUMENT ...]      docs/maintainers/testing.md says what each does, and which need root
 #   addons, backups, csi, dashboard, encryption, ingress, keys, login, odd, runtimes, vm      the arguments are pytest's
 #   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
+#   tutorial                                                                 likewise; -s prints the session
 #   helm, metrics_server, monitoring                                         no arguments
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
@@ -170,6 +171,13 @@ test_services() {
 test_suites() {
     use_containers
     python -m tests.peers.suites.run "$@"
+}
+
+test_tutorial() {
+    use_traefik
+    install_packages pebble=pebble openssl=openssl curl=curl buildah=buildah /usr/bin/python3=python3
+    get_programs redis-server
+    offline $PYTEST "$@"
 }
 
 test_user_namespaces() {

@@ -40,6 +40,7 @@ jobs:
           - addons
           - gateway
           - ingress
+          - tutorial
           - monitoring
           - odd
           - scheduler

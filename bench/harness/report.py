@@ -34,9 +34,7 @@ def ratio(figure: Figure, name: str = KUBERNETES) -> str:
     peer, knarr = figure.values.get(name), figure.values.get(KNARR)
     if not peer or not knarr:
         return MISSING
-    if name in RELEASES:
-        return f"{knarr / peer:.2f}"
-    return f"x{knarr / peer:.1f}" if knarr >= peer else f"1/{peer / knarr:.1f}"
+    return f"{knarr / peer:.2f}" if knarr / peer >= 0.1 else f"{knarr / peer:.2g}"
 
 
 def table(figures: Sequence[Figure]) -> str:

@@ -143,8 +143,8 @@ def test_the_examples_of_the_manual_work(idp: Provider, tmp_path: Path) -> None:
         rejected, allowed = manual.blocks("pod-security.md", "sh")
         errors = [shell(line).err for line in rejected.splitlines()]
         assert 'violates PodSecurity "baseline:latest"' in errors[0] and "external IPs is denied" in errors[1]
-        wait = "until kubectl get serviceaccount default -n drivers; do sleep 0.1; done; kubectl run"
-        done = shell(allowed.replace("kubectl run", wait))
+        wait = "until knarr get serviceaccount default -n drivers; do sleep 0.1; done; knarr run"
+        done = shell(allowed.replace("knarr run", wait))
         assert done.code == 0 and "pod/root created" in done.out, done
     finally:
         shell("knarr down --purge")

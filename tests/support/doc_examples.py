@@ -6,17 +6,19 @@ import os
 import re
 from pathlib import Path
 
-from tests.support.clusters import KNARR, KUBECTL, ROOT, Done, run
+from knarr.kubectl.main import command_names
+
+from tests.support.clusters import KNARR, ROOT, Done, run
 
 # The examples use the host's default configuration file.
-PRELUDE = """set -e
-kubectl() { command "$KUBECTL" "$@"; }
-knarr() {
-    case "$1 ${2:-}" in
+PRELUDE = f"""set -e
+knarr() {{
+    case "$1" in -* | {" | ".join(command_names())}) "$KNARR" "$@"; return ;; esac
+    case "$1 ${{2:-}}" in
     "snapshot keygen" | "snapshot verify" | "snapshot status") "$KNARR" "$@" ;;
     *) "$KNARR" "$@" --config config.yaml ;;
     esac
-}
+}}
 cd "$HOME"
 """
 
@@ -31,5 +33,5 @@ def files(page: str) -> dict[str, str]:
 
 
 def shell(script: str, directory: Path, **environment: str | os.PathLike[str]) -> Done:
-    variables = {"KNARR": KNARR, "KUBECTL": KUBECTL, "HOME": directory, **environment}
+    variables = {"KNARR": KNARR, "HOME": directory, **environment}
     return run("sh", "-c", PRELUDE + script, **{name: os.fspath(value) for name, value in variables.items()})

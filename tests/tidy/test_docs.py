@@ -63,10 +63,11 @@ def test_the_readme_begins_with_the_two_commands() -> None:
     assert [line for line in lines if line.startswith("sh ")] == ["sh deploy/up.sh", "sh tests/run.sh"]
 
 
-def test_every_page_is_in_the_table_of_the_readme() -> None:
-    table = (ROOT / "README.md").read_text().partition("\n## Documentation\n")[2]
-    pages = {name for name in DOCUMENTS if name != "README.md" and not name.startswith("docs/maintainers/decisions/")}
-    assert not (pages | {"docs/maintainers/decisions"}) - set(LINK.findall(table))
+@pytest.mark.parametrize(("directory", "others"), [("docs", "reference/*.md"), ("docs/maintainers", "decisions")])
+def test_every_page_is_in_its_index(directory: str, others: str) -> None:
+    here = ROOT / directory
+    pages = {path.relative_to(here).as_posix() for path in (*here.glob("*.md"), *here.glob(others))}
+    assert pages - set(LINK.findall((here / "README.md").read_text())) == {"README.md"}
 
 
 def test_pages_that_the_code_names_exist() -> None:

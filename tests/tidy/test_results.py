@@ -36,7 +36,7 @@ def test_a_new_run_replaces_the_whole_section():
         "<!-- results: rates -->",
         "|  | unit | Kubernetes | knarr | ratio |",
         "| --- | --- | ---: | ---: | ---: |",
-        "| get | /s | 2,000 | 12,346 | x6.2 |",
+        "| get | /s | 2,000 | 12,346 | 6.17 |",
         "",
         "`bench rates`, commit new, 2026-01-02, 2 cores.",
         "<!-- /results -->",
