@@ -48,7 +48,8 @@ def test_the_database_gets_a_password_and_keeps_its_data_in_a_claim(hollow: Clus
 def test_copies_of_the_kubeconfig_reach_the_cluster(hollow: Cluster, tmp_path: Path) -> None:
     on_master, on_laptop, _ = blocks("access.md", "sh")
     assert hollow.node in follow(on_master.replace("/var/lib/knarr", str(hollow.data_dir)), tmp_path)
-    assert (copy := tmp_path / ".kube/knarr.conf").stat().st_mode & 0o077 == 0
+    copy = tmp_path / ".kube/knarr.conf"
+    assert copy.stat().st_mode & 0o077 == 0
     copy.write_text(re.sub("server: .*", f"server: https://{hollow.address}:1", copy.read_text()))
     (laptop := tmp_path / "laptop").mkdir()
     on_laptop = on_laptop.replace("192.168.1.10:6443", f"{hollow.address}:{hollow.port}")

@@ -1,5 +1,5 @@
 """Goal: docs/tutorial.md works as it is written. Method: its commands run on three hosts and a laptop, and must print
-what the page shows. Only the subnet, the join token and the ACME server are replaced. With -s, the session is printed."""
+what the page shows. Only the subnet, the join token and the ACME server are replaced. -s prints the session."""
 
 from __future__ import annotations
 
