@@ -89,6 +89,16 @@ def test_only_ready_servers_in_kube_system_replace_dns(
     assert ("10.244.0.5" in str(state.sync_all(None).whole().maps)) == bool(state.dns_replacement(DNS)) == replaces
 
 
+def test_the_dns_address_is_no_external_address_while_dns_is_off() -> None:
+    state = ServiceState("here")
+    state.dns_address = DNS
+    spec = {"clusterIP": "10.96.0.77", "externalIPs": [DNS], "ports": [{"port": 53, "protocol": "UDP"}]}
+    state.put_service(item("dns", "tenant", spec=spec), Mock())
+    rules = str(state.sync_all(None).whole().maps)
+    assert "10.96.0.77" in rules and DNS not in rules
+    assert "the address of the cluster's DNS" in state.problems["tenant", "dns"]
+
+
 def test_dns_avoids_the_cluster_ip_beside_kube_proxy_and_withdraws_completely(nft: Nft, tmp_path: Path) -> None:
     server = ClusterDns("cluster.local", tmp_path / "resolv.conf", DNS, nft)
     for other_proxy, target in ((False, DNS), (True, SPARE_ADDRESS), (False, DNS)):

@@ -100,6 +100,7 @@ class NodeNetwork:
             on_synced=self._follow_dns_service,
         )
         self._own_node = own_node
+        self._proxy.state.dns_address = address
         if virtual := config.virtual_addresses:
             self._proxy.state.reserve_virtual(Socket(virtual.api_address, "tcp", virtual.api_port), virtual.pool)
         self._routes = PodRoutes(

@@ -62,16 +62,31 @@ fn others_still_write_after_one_namespace_has_overfilled_the_history_by_deleting
     world.ok("POST other:configmaps", &sized(count, 50_000));
 }
 
+fn world_with_ranges(ranges: Value) -> World {
+    let world = world();
+    let kinds = json::from_slice(include_bytes!("../testdata/kinds.json")).expect("kinds");
+    let is_service = |kind: &&Value| kind.str_at(&["kind"]) == "Service";
+    let mut services = kinds.as_list().expect("a list").iter().find(is_service).expect("services").clone();
+    services.set_path(&["behavior", "settings"], ranges);
+    world.add(&services);
+    world
+}
+
+#[test]
+fn only_kube_system_gets_the_dns_address() {
+    let world = world_with_ranges(value!({ "serviceCidr": "10.96.0.0/28" }));
+    let dns = r#"{"metadata":{"name":"dns"},"spec":{"clusterIP":"10.96.0.10","ports":[{"port":53}]}}"#;
+    assert!(world.fails("POST services", dns).contains("reserved for a DNS Service"));
+    let service = |number| format!(r#"{{"metadata":{{"name":"s{number}"}},"spec":{{"ports":[{{"port":80}}]}}}}"#);
+    assert_eq!(until_refused(&world, 16, "POST services", service).0, 13);
+    world.ok("POST namespaces", r#"{"metadata":{"name":"kube-system"}}"#);
+    world.ok("POST kube-system:services", dns);
+}
+
 #[test]
 fn a_namespace_does_not_get_the_last_addresses_or_node_ports() {
     for (kind, share) in [("ClusterIP", 254 * 16 / 17), ("NodePort", 100 * 16 / 17)] {
-        let world = world();
-        let kinds = json::from_slice(include_bytes!("../testdata/kinds.json")).expect("kinds");
-        let is_service = |kind: &&Value| kind.str_at(&["kind"]) == "Service";
-        let mut services = kinds.as_list().expect("a list").iter().find(is_service).expect("services").clone();
-        let ranges = value!({ "serviceCidr": "10.96.0.0/24", "nodePorts": [30000, 30099] });
-        services.set_path(&["behavior", "settings"], ranges);
-        world.add(&services);
+        let world = world_with_ranges(value!({ "serviceCidr": "10.96.0.0/24", "nodePorts": [30000, 30099] }));
         let spec = format!(r#""spec":{{"type":"{kind}","ports":[{{"port":80}}]}}"#);
         let service = |number| format!(r#"{{"metadata":{{"name":"s{number}"}},{spec}}}"#);
 

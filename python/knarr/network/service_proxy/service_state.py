@@ -70,6 +70,7 @@ class ServiceState:
     candidacies: dict[Key, tuple[str, tuple[str, ...]]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
+        self.dns_address = ""  # Pods send their queries there, also while no Service has it.
         self._pool: frozenset[str] = frozenset()
         self._api_address = ""
         self._lost_nodes: frozenset[str] = frozenset()
@@ -275,6 +276,8 @@ class ServiceState:
     def _address_conflict(self, address: str, service: Service) -> str:
         if address in self.answered_here or any(other != service.key for other in self.cluster_users.get(address, ())):
             return "another Service's cluster IP"
+        if address == self.dns_address:
+            return "the address of the cluster's DNS"
         if address == self._api_address:
             return "the virtual address of the API"
         if address in self._pool and address not in service.balancers:

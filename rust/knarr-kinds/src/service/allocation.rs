@@ -32,6 +32,8 @@ const SHARE_FACTOR: usize = 16;
 const SHARE_MIN: usize = 16;
 /// Ranges with at least this many addresses are sampled first, to avoid counting their free addresses.
 const SAMPLED_RANGE_SIZE_MIN: usize = 1 << 15;
+/// The position of the pods' nameserver in the cluster's own range.
+const DNS_OFFSET: u32 = 10;
 const ADDRESS_PREFIX: &str = "clusterips/";
 const PORT_PREFIX: &str = "nodeports/";
 const PORT_TAKEN_MESSAGE: &str = "provided port is already allocated";
@@ -172,6 +174,12 @@ impl Allocation<'_> {
         self.claims.take.contains(key) || self.cluster.holder(key).is_some()
     }
 
+    /// Whether this is the DNS address and the Service is outside kube-system. It would get the queries of all pods.
+    fn is_reserved(&self, address: Ipv4Addr) -> bool {
+        let (base, _, size) = range_layout(self.allocator.service_cidr);
+        DNS_OFFSET < size && u32::from(address) == base + DNS_OFFSET && !self.claims.holder.starts_with("kube-system/")
+    }
+
     /// Fails if the namespace would leave too few addresses or node ports for other namespaces.
     fn check_namespace_shares(&mut self, namespace: &str) -> Result<(), Refusal> {
         for (prefix, what) in [(PORT_PREFIX, "nodePort"), (ADDRESS_PREFIX, "serviceIP")] {
@@ -257,8 +265,10 @@ impl Allocation<'_> {
             if !self.held.contains(&key) {
                 let why = if !self.address_ranges().into_iter().any(|range| is_usable_address_in(range, address)) {
                     Some("the provided network does not match the current range")
+                } else if self.is_taken(&key) {
+                    Some("provided IP is already allocated")
                 } else {
-                    self.is_taken(&key).then_some("provided IP is already allocated")
+                    self.is_reserved(address).then_some("provided IP is reserved for a DNS Service in kube-system")
                 };
                 if let Some(why) = why {
                     let detail = format!("failed to allocate IP {requested}: {why}");
@@ -306,7 +316,7 @@ impl Allocation<'_> {
         let (base, reserved, size) = range_layout(network);
         let free = |offset: u32| {
             let address = Ipv4Addr::from(base + offset);
-            (!self.is_taken(&ip_key(address))).then_some(address)
+            (!self.is_reserved(address) && !self.is_taken(&ip_key(address))).then_some(address)
         };
         let span = u64::from(size - 1 - reserved).max(1);
         let mut draws = (0..RANDOM_ATTEMPTS).map(|_| reserved + (self.cluster.random() % span) as u32);
