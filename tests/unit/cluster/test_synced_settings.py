@@ -11,6 +11,7 @@ from knarr.cluster.config import Config, load
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles.settings_followers import with_changes
 from knarr.cluster.settings import synced
+from knarr.cluster.status import parts_status
 
 FUTURE_MS = 10**14
 
@@ -49,6 +50,17 @@ def test_an_edit_that_is_older_than_the_clusters_change_does_not_undo_it(
     change_elsewhere(start(tmp_path, ""))
     monkeypatch.setattr(synced.time, "time", lambda: FUTURE_MS / 1000)
     assert start(tmp_path, "disable: [metrics]").disable == ("dns",)
+
+
+def test_status_fails_while_stub_domains_have_no_server(tmp_path: Path) -> None:
+    def problem(text: str) -> Refusal | None:
+        return parts_status.problem(parts_status.status(start(tmp_path, text), is_ready=False))
+
+    stubs = "dns-stub-domains: [corp=192.0.2.1]"
+    assert problem(stubs) is None
+    refusal = problem(f"{stubs}\ndisable: [dns]")
+    assert refusal and "dns-stub-domains has no effect" in refusal.message
+    assert problem("dns-stub-domains: []") is None
 
 
 def test_a_node_ignores_its_own_value_with_a_warning(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

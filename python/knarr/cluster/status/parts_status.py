@@ -26,6 +26,7 @@ def status(config: Config, is_ready: bool) -> dict[str, Any]:
     """A master reports on all hosts, and a node on itself."""
     found: dict[str, Any] = {"disabled": list(config.disable), "conflicts": {}, "tooOld": [], "pending": []}
     found["logsNotSent"] = "log-store" in config.disable and bool(config.logs_store or config.logs_forward)
+    found["stubDomainsIgnored"] = "dns" in config.disable and bool(config.dns_stub_domains)
     if not is_ready:
         return found
     own = json.loads(get(config, f"{_NODES}/{config.node_name}") or b"{}")
@@ -90,6 +91,9 @@ def problem(found: dict[str, Any]) -> Refusal | None:
     if found["logsNotSent"]:
         hint = "remove log-store from `disable`, or set logs.store and logs.forward to none"
         return Refusal("no logs are sent to their receivers, because the log store is off", hint)
+    if found["stubDomainsIgnored"]:
+        hint = "configure these domains in your DNS server, then set `dns-stub-domains: []` and restart knarr"
+        return Refusal("dns-stub-domains has no effect, because the built-in DNS server is off", hint)
     if "otherProviderID" in found:
         hint = "correct provider-id, or drain and delete the Node, then restart knarr"
         return Refusal(f"this Node has the provider ID {found['otherProviderID']}, which cannot change", hint)
