@@ -436,7 +436,9 @@ def test_a_guarded_pod_sends_only_ipv4_from_its_own_addresses(in_node: Callable[
 
         assert delivered() == frames.keys()
         table, gateway = PortGuardTable(Nft()), IPv4Interface("10.244.9.1/24")
-        pods = [Attachment("", f"veth{i}", macs[i].hex(":"), "", POD_ADDRESSES[i], gateway, "", [], {}) for i in (0, 1)]
+        pods = [
+            Attachment("", f"veth{i}", macs[i].hex(":"), "", POD_ADDRESSES[i], gateway, "", "", [], {}) for i in (0, 1)
+        ]
         try:
             in_node(table.apply, port_elements(pods, isolated={peer}))
             assert delivered() == {b"ordinary"}
