@@ -8,6 +8,7 @@ import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from knarr.agent import SHUTDOWN_SIGNAL
@@ -17,7 +18,7 @@ from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import host_status
+from knarr.cluster.status import host_status, ingress_status
 from knarr.cluster.supervision import failures, supervisor, systemd
 from knarr.cluster.supervision.supervisor import Supervisor
 from knarr.cluster.waiting import wait_until
@@ -30,6 +31,9 @@ echo '{"ready": true}' >/dev/fd/$KNARR_NOTIFY_FD; while :; do sleep 0.02; done""
 @pytest.fixture
 def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Supervisor]:
     monkeypatch.setattr(supervisor, "knarr_command", lambda: ["sh", "-c", ROLE])
+    # These roles serve no API, and the default port may belong to a real cluster.
+    monkeypatch.setattr(admin_client, "send", Mock(side_effect=ConnectionRefusedError))
+    monkeypatch.setattr(ingress_status, "status", lambda _: {})
     made = Supervisor(Config(str(tmp_path), "n", "127.0.0.1", runtime="hollow"))
     made.take_lock()
     made.start_in_order()
