@@ -66,14 +66,17 @@ def command(
     import asyncio
     import logging
 
-    from knarr.client.kubeconfig import ConfigError, connect
+    from knarr.client.kubeconfig import ConfigError, NoKubeconfigError, connect
     from knarr.load.host import is_local
     from knarr.load.run import run
     from knarr.load.scenario import load_scenario
 
     chosen = load_scenario(scenario[0], {name: value for name, value in given.items() if value is not None})
     try:
-        connection = connect(kubeconfig, context_name or "")
+        connection = connect(kubeconfig, context_name or "", local=False)
+    except NoKubeconfigError:
+        hint = "name one with --kubeconfig or KUBECONFIG; `knarr status` shows that of this host's cluster"
+        raise Refusal("no kubeconfig names the server to put load on", hint) from None
     except ConfigError as error:
         raise Refusal(str(error)) from None  # The message includes a hint.
     if not yes_load_this_server and not is_local(connection):
