@@ -172,6 +172,8 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
         hint = "check the container's command, workingDir, volumeMounts and limits"
         if re.search(r"exec: .*(not found|no such file|permission denied)", ended.get("message") or ""):
             hint = "correct the command: it must be an executable file in the image"
+        if re.search(r'exec: "[^" ]+ ', ended.get("message") or ""):
+            hint = "make each word of the command an item of its list; it is not split at spaces"
         evidence = f"the runtime of pod {name_of(container.pod)} reports: {ended.get('message') or reason}"
         return await container.cause(severity, "CannotStart", f"{container} cannot start", evidence, hint=hint)
     if reason == "OOMKilled":

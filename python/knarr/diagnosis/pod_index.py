@@ -43,6 +43,7 @@ class Pod:
     drained: bool  # whether a drain evicts it
     ports: tuple[tuple[str, int, str], ...]  # (name, number, protocol)
     probed_ports: tuple[int, ...]  # the TCP ports that must accept connections for it to be ready
+    uses_host_network: bool
     controller: tuple[str, ...]  # apiVersion, kind and name; empty without one
     started: float  # when its oldest running container started, or 0
     is_hollow: bool  # whether it lacks real containers
@@ -94,6 +95,7 @@ class PodIndex:
             drained=owner.get("kind") != "DaemonSet" and _MIRROR not in (metadata.get("annotations") or ()),
             ports=self._intern(tuple(ports)),
             probed_ports=self._intern(tuple(filter(None, (probed_port(each, "readiness") for each in containers)))),
+            uses_host_network=bool(spec.get("hostNetwork")),
             controller=self._intern((owner["apiVersion"], owner["kind"], owner["name"]) if owner else ()),
             started=seconds_or_zero(min(starts, default=None)),
             is_hollow=all(each.get("containerID", "hollow:").startswith("hollow:") for each in statuses),

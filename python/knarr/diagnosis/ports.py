@@ -6,6 +6,7 @@ that a port works. A declared port shows nothing.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from knarr.client.errors import ApiError
@@ -24,7 +25,8 @@ _CONNECTIONS_MAX: Final = 3  # pods that are tried for each port
 
 
 def describe_listeners(pod: Pod, listeners: list[Listener]) -> str:
-    return f"pod {pod.name} listens on {format_names(map(str, listeners)) or 'no port'}"
+    owner = f"the host of pod {pod.name}" if pod.uses_host_network else f"pod {pod.name}"
+    return f"{owner} listens on {format_names(map(str, listeners)) or 'no port'}"
 
 
 async def port_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
@@ -49,7 +51,7 @@ async def unreachable_pod_causes(inquiry: Inquiry, pods: list[Pod]) -> list[Caus
             selected = [pod for pod, _ in known if selects({"matchLabels": labels}, pod.labels)]
             # A named port may belong to other pods of the Service.
             found = await port_causes(inquiry, service, selected)
-            causes += [each for each in found if each.reason != "PortMismatch"]
+            causes += [each for each in found if each.reason not in ("PortMismatch", "UnverifiedPort")]
     pod, facts = known[0]
     servers = [each for each in facts.listeners or () if each.protocol == "TCP"]
     if not causes and servers and all(each.is_loopback for each in servers):
@@ -59,10 +61,18 @@ async def unreachable_pod_causes(inquiry: Inquiry, pods: list[Pod]) -> list[Caus
     return causes
 
 
+def _target_number(port: Object, pod: Pod) -> int:
+    """The number of a Service port's target, or 0 if the pod lacks a port of that name."""
+    if isinstance(target := port["targetPort"], int):
+        return target
+    return next((each[1] for each in pod.ports if (each[0], each[2]) == (target, port["protocol"])), 0)
+
+
 class _PortCheck:
     def __init__(self, inquiry: Inquiry, service: Object, port: Object, pods: list[Pod]) -> None:
         self._inquiry, self._service, self._pods = inquiry, service, pods
         self._target, self._protocol = port["targetPort"], port["protocol"]
+        self._number_in = partial(_target_number, port)
         self._route = f"{title(service)} sends port {port['port']}/{self._protocol} to port {self._target}"
         self._is_headless = service["spec"].get("clusterIP") == "None"  # Its clients choose the port themselves.
         self._declared = sorted({each for pod in pods for each in pod.ports})
@@ -70,12 +80,6 @@ class _PortCheck:
     def _cause(self, severity: Severity, reason: str, clause: str, *evidence: str, hint: str) -> Cause:
         text = f"{self._route}, {clause}"
         return self._inquiry.cause(severity, reason, text, ref_of(self._service), *evidence, hint=hint)
-
-    def _number_in(self, pod: Pod) -> int:
-        """The target port's number, or 0 if the pod lacks a port of that name."""
-        if isinstance(self._target, int):
-            return self._target
-        return next((each[1] for each in pod.ports if (each[0], each[2]) == (self._target, self._protocol)), 0)
 
     async def causes(self) -> list[Cause]:
         if not any(map(self._number_in, self._pods)):
@@ -114,15 +118,27 @@ class _PortCheck:
         if bound:
             clause = f"where the server listens only on {bound[0].address}"
             return [self._cause(severity, "LoopbackOnly", clause, *evidence, hint=LOOPBACK_HINT)]
-        hint = "see the pod's log; if the server starts slowly, add a readinessProbe"
-        if others := [each for each in sockets if not each.is_loopback] or sockets:
-            edit = command("knarr edit service/{} -n {}", name_of(self._service), namespace_of(self._service))
-            field = "targetPort" if isinstance(self._target, int) else "targetPort, or the containerPort of that name,"
-            numbers = " or ".join(map(str, sorted({each.port for each in others})[:3]))
-            hint = f"set {field} to {numbers}: {edit}" + f"; also {LOOPBACK_HINT}" * others[0].is_loopback
-        elif self._inquiry.now - pod.started < REACTION_SECONDS:
+        hint = self._correction(pod, facts.listeners or [])
+        if not hint and self._inquiry.now - pod.started < REACTION_SECONDS:
             severity = "progressing"
+        hint = hint or "check targetPort and the pod's log; if the server starts slowly, add a readinessProbe"
         return [self._cause(severity, "NotListening", "where nothing listens", *evidence, hint=hint)]
+
+    def _correction(self, pod: Pod, listeners: list[Listener]) -> str:
+        """How to point the port at a socket of the pod that the Service does not use yet; "" if there is none."""
+        if pod.uses_host_network:  # The sockets may belong to any program, such as the API server.
+            return ""
+        used = {(each["protocol"], _target_number(each, pod)) for each in self._service["spec"]["ports"]}
+        unused = [each for each in listeners if (each.protocol, each.port) not in used]
+        edit = command("knarr edit service/{} -n {}", name_of(self._service), namespace_of(self._service))
+        if protocol := next((each.protocol for each in unused if each.port == self._number_in(pod)), ""):
+            return f"set protocol to {protocol}: {edit}"
+        sockets = [each for each in unused if each.protocol == self._protocol]
+        if not (others := [each for each in sockets if not each.is_loopback] or sockets):
+            return ""
+        field = "targetPort" if isinstance(self._target, int) else "targetPort, or the containerPort of that name,"
+        numbers = " or ".join(map(str, sorted({each.port for each in others})[:3]))
+        return f"set {field} to {numbers}: {edit}" + f"; also {LOOPBACK_HINT}" * others[0].is_loopback
 
     async def _connection_causes(self, pod: Pod) -> list[Cause]:
         reader, number = self._inquiry.reader, self._number_in(pod)
@@ -154,13 +170,9 @@ class _PortCheck:
             return []
         why = "those of SCTP are not read" if self._protocol == "SCTP" else self._inquiry.nodes.why_missing(pod)
         advice = "add --connect to try it, or give the pods a readinessProbe on that port" * (self._protocol == "TCP")
-        if is_declared:
-            gap = f"whether pods listen on the {self._protocol} ports of Services that no probe checks"
-            gap += f" (their sockets are unknown: {why})" + "; add --connect to try them" * bool(advice)
-            self._inquiry.reader.record_unchecked(gap)
-            return []
-        clause = "but no probe and no declared port shows that its pods listen there"
-        return [self._cause("unknown", "UnverifiedPort", clause, f"their sockets are unknown: {why}", hint=advice)]
+        clause = f"but no probe{'' if is_declared else ' and no declared port'} shows that its pods listen there"
+        # A lack of evidence is no sign of a fault, so it must not change the exit code.
+        return [self._cause("warning", "UnverifiedPort", clause, f"their sockets are unknown: {why}", hint=advice)]
 
     def _undeclared_cause(self, severity: Severity, hint: str) -> Cause:
         ports = [f"{number}/{protocol}{f' ({name})' if name else ''}" for name, number, protocol in self._declared]

@@ -42,6 +42,33 @@ def test_a_wrong_port_and_a_loopback_server_are_named(client):
         explained(client, "ports", target, "NotListening LoopbackOnly")
 
 
+@pytest.mark.parametrize(
+    ("ports", "hint"),
+    [
+        ([{"port": 8080, "protocol": "UDP"}], "set protocol to TCP"),
+        ([{"name": "http", "port": 8080}, {"name": "https", "port": 443}], "set targetPort to 9000"),
+    ],
+)
+def test_a_hint_names_a_socket_that_the_service_does_not_use(client, ports, hint):
+    client.apply(item("v1", "Service", "hint", {"selector": {"app": "web"}, "ports": ports}), namespace="ports")
+    explained(client, "ports", "service/hint", "NotListening", hint)
+    client.delete("service/hint", namespace="ports")
+
+
+def test_the_ports_of_the_host_are_not_suggested(client):
+    for each in (pod(container(), "host", hostNetwork=True), service("host", 1, "host")):
+        client.apply(each, namespace="ports")
+    explained(client, "ports", "service/host", "NotListening", "the host of pod host", "check targetPort", status="")
+    for target in ("service/host", "pod/host"):
+        client.delete(target, namespace="ports")
+
+
+def test_a_command_line_in_one_item_is_named(client):
+    client.apply(pod(container() | {"command": ["sleep 9"]}, "line", restartPolicy="Never"), namespace="ports")
+    explained(client, "ports", "pod/line", "CannotStart", "not split at spaces")
+    client.delete("pod/line", namespace="ports")
+
+
 def test_an_ingress_is_broken_only_by_the_port_that_it_uses(client):
     ports = [{"name": name, "port": port} for name, port in PORTS.items()]
     client.apply(item("v1", "Service", "all", {"selector": {"app": "web"}, "ports": ports}), namespace="ports")
@@ -54,7 +81,7 @@ def test_an_ingress_is_broken_only_by_the_port_that_it_uses(client):
 
 def test_without_the_nodes_report_only_a_connection_shows_health(client, monkeypatch):
     monkeypatch.setattr(PodFactReader, "_fetch", AsyncMock(return_value={}))
-    partly_explained(client, "ports", "service/right", "", "add --connect", status="unknown")
+    explained(client, "ports", "service/right", "UnverifiedPort", "add --connect", status="healthy")
     results = {name: client.why("service", name, "ports", connect=True) for name in PORTS}
     assert results.pop("right").status == "healthy"
     for result in results.values():
@@ -63,7 +90,7 @@ def test_without_the_nodes_report_only_a_connection_shows_health(client, monkeyp
 
 def test_the_nodes_report_needs_the_right_to_read_logs(client, cluster):
     with user_who_reads(client, cluster.kubeconfig, "pods", "services") as user:
-        partly_explained(user, "ports", "service/right", "", "you may not get pods/log", status="unknown")
+        partly_explained(user, "ports", "service/right", "UnverifiedPort", "you may not get pods/log", status="")
         assert "cannot try port 8080" in str(user.why("service/right", namespace="ports", connect=True))
     path = f"/knarr/v1/pod-facts?node={client.list('nodes')[0].metadata.name}&namespace="
     assert client.http.request("GET", f"{path}empty&namespace=ports") == b"{}", "only the first one is authorized"

@@ -194,9 +194,9 @@ def test_amounts_are_written_like_requests(resource, value, text):
     assert format_quantity(resource, value) == text
 
 
-def test_a_port_that_nothing_vouches_for_is_not_healthy(client):
+def test_a_port_that_nothing_vouches_for_is_a_warning(client):
     create(client, "unverified", pod(), service(), pod(HTTP, "other"), service("other", 80, "other"))
-    explained(client, "unverified", "svc/web", "UnverifiedPort", "no probe and no declared port", status="unknown")
+    explained(client, "unverified", "svc/web", "UnverifiedPort", "no probe and no declared port", status="healthy")
     explained(client, "unverified", "svc/other", "PortMismatch", "port 80, which no pod declares", status="unknown")
 
 
