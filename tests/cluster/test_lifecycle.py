@@ -90,6 +90,12 @@ def test_up_again_keeps_the_processes(own: Cluster) -> None:
     assert {role: own.pid(role) for role in (*ROLES, "supervisor")} == pids
 
 
+def test_a_take_over_obeys_the_flag_disable(own: Cluster) -> None:
+    done = run(KNARR, "up", "--detach", "--take-over", "--disable", "metrics", "--data-dir", own.data_dir)
+    assert done.code == 0, done.err
+    assert "disabled    metrics" in run(KNARR, "status", "--data-dir", own.data_dir).out
+
+
 def test_a_detached_take_over_replaces_only_the_supervisor(own: Cluster) -> None:
     supervisor, roles = own.pid("supervisor"), [own.pid(role) for role in ROLES]
     done = run(KNARR, "up", "--detach", "--take-over", "--data-dir", own.data_dir)

@@ -28,8 +28,9 @@ def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -
     To start an existing cluster again, you need no flags.
     """
     config = options.start_config(data_dir, given)
-    if take_over and supervisor_of(config) is not None:
+    if take_over and not given["disable"] and supervisor_of(config) is not None:
         # The file may differ from the running settings. That must not make the unit fail.
+        # Only --disable can change on a running master, and it needs the full settings to spread.
         running = resolve_config(data_dir, given)
         if pending := running.differing_flags(config):
             options.warn(f"warning: {', '.join(pending)} will change at the next restart")
