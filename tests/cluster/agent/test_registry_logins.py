@@ -61,7 +61,7 @@ async def test_each_login_goes_only_to_its_own_host(tmp_path):
     ):
         passwords = {origin: "origin", plain: "plain", first: "first", second: "second", redirecting: "redirecting"}
         entries = {host: {"username": "me", "password": password} for host, password in passwords.items()}
-        entries[origin]["mirrors"] = [f"http://{host}" for host in (foreign, first, second)]
+        entries[origin]["mirrors"] = [f"http://{host}" for host in (foreign, first, second, redirecting)]
         (tmp_path / FILE).write_text(json.dumps(entries))
         logins = json.dumps({"auths": {host: {"username": "me", "password": "pod"} for host in (origin, redirecting)}})
         secret = {"data": {".dockerconfigjson": base64.b64encode(logins.encode()).decode()}}

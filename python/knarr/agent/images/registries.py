@@ -14,7 +14,6 @@ Docker looks for them.
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import json
 import logging
@@ -123,7 +122,7 @@ def _scheme(url: str) -> str:
 
 def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
     """containerd's configuration of a registry. Without mirrors, it lists the registry itself, because containerd 1.6
-    refuses a file without hosts."""
+    refuses a file without hosts. It has no logins, because containerd also sends a host's headers to other hosts."""
     registry, server = known[name], server_url(name)
     # Without `server`, containerd reaches the registry as it does without this file: localhost by plain HTTP.
     lines = [f"server = {json.dumps(server)}", f"ca = {json.dumps(registry.ca)}"] if registry.ca else []
@@ -136,10 +135,6 @@ def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
         own = known.get(url.netloc, Registry())
         if own.ca:
             lines.append(f"  ca = {json.dumps(own.ca)}")
-        # A pull carries one login. Without a header, containerd would pass over the later mirrors that need one.
-        if url.netloc in _mirrors_with_logins(name, known)[1:]:
-            login = base64.b64encode(f"{own.username}:{own.password}".encode()).decode()
-            lines += [f"  [host.{host}.header]", f'    Authorization = "Basic {login}"']
     return "\n".join(lines) + "\n"
 
 
