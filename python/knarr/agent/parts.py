@@ -379,7 +379,7 @@ async def _start_containerd(config: AgentConfig, stack: AsyncExitStack) -> Conta
         log.warning("could not share the folder of network namespaces with `ip netns`", extra={"error": error})
     containerd = Containerd(config)
     await containerd.start()
-    stack.push_async_callback(lambda: containerd.stop())
+    stack.push_async_callback(containerd.stop_if_restartable)
     return containerd
 
 

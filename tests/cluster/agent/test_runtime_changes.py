@@ -8,7 +8,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from knarr.agent import AgentConfig
+from knarr.agent import AgentConfig, AgentError
 from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.host.paths import CNI_PLUGINS, cni_bin_dir
 from knarr.agent.runtime.trial import TrialPod
@@ -52,8 +52,8 @@ async def node(tmp_path, programs):
         assert (await made.agent.runtime.container(before.partition("://")[2])).state.value == "running"
 
 
-def has_runtime(node, handler):
-    return node.api.get("nodes", NODE)["metadata"]["labels"].get(f"runtime.knarr.dev/{handler}") == "true"
+def has_runtime(node, handler, value="true"):
+    return node.api.get("nodes", NODE)["metadata"]["labels"].get(f"runtime.knarr.dev/{handler}") == value
 
 
 async def until_failing(node, text):
@@ -70,6 +70,7 @@ async def test_a_node_is_not_ready_while_a_program_is_broken(node, programs):
         install(path, BROKEN)
         await until(lambda: "cannot start pods" in node.condition("Ready")[1])
         assert node.condition("Ready")[0] == "False"
+        await until(lambda: "PodsCannotStart" in str(node.api.get("nodes", NODE)["status"]["conditions"]))
         (programs / "new").symlink_to(real)
         (programs / "new").replace(path)
         await until(lambda: node.condition("Ready")[0] == "True")
@@ -85,9 +86,9 @@ async def test_a_bad_pod_leaves_the_node_ready_and_a_lost_sandbox_image_comes_ba
         results.append(await run(trial))
         return results[-1]
 
-    monkeypatch.setattr(TrialPod, "run", record)
     monkeypatch.setattr("knarr.agent.node.start_check.TRUST_SECONDS", 0)
     async with TestNode(tmp_path, runtime) as node:
+        monkeypatch.setattr(TrialPod, "run", record)
         await node.agent.runtime.remove_image(node.config.sandbox_image)
         node.agent.runtime_monitor.gate.on_failed_start()
         await until(lambda: results)
@@ -110,16 +111,33 @@ async def test_containerd_restarts_for_a_new_program_unless_that_is_broken(node,
     assert "FailedCreatePodSandBox" not in str(node.api.events("new"))
 
 
+async def test_a_restart_with_a_broken_runc_keeps_the_containers(node, programs):
+    runc, containerd = programs / "path/runc", Containerd(node.config)
+    real, before = runc.resolve(), containerd.running()
+    install(runc, BROKEN)
+    await node.stop_agent()
+    await containerd.start()
+    assert containerd.running() == before
+    await containerd.stop()
+    with pytest.raises(AgentError, match="runc does not run"):
+        await Containerd(node.config).start()
+    install(runc, f'exec {real} "$@"')
+    await node.start_agent()
+
+
 async def test_runtimes_that_are_installed_later_run_pods(node, programs):
     # crun 1.8 rejects a host with both cgroup versions, so hide the second one from it.
     hidden = f'umount /sys/fs/cgroup/unified 2>/dev/null; exec {shutil.which("crun")} "$@"'
     install(programs / "path/crun", f"exec unshare -m --propagation slave sh -c '{hidden}' sh \"$@\"")
+    install(programs / "path/nvidia-container-runtime", BROKEN)
+    await until(lambda: has_runtime(node, "nvidia", "false"))
     install(programs / "path/nvidia-container-runtime", 'exec runc "$@"')
-    await until(lambda: has_runtime(node, "nvidia") and has_runtime(node, "crun"))
+    await until(lambda: has_runtime(node, "nvidia"))
     for name, state_file in (("crun", "status"), ("nvidia", "state.json")):
         node.api.put("runtimeclasses", {"metadata": {"name": name}, "handler": name}, "")
         node.run(name, SLEEP, runtimeClassName=name)
         await until(lambda name=name: node.ready(name) or "FailedCreatePodSandBox" in str(node.api.events(name)))
+        assert has_runtime(node, name) == bool(node.ready(name))
         if not node.ready(name):  # Debian 12's crun is too old for containerd 2.
             assert "unknown version specified" in str(node.api.events(name))
             assert name == "crun" and not (await node.agent.runtime.info()).version.startswith("1.6")

@@ -49,6 +49,7 @@ async def test_an_idle_node_starts_no_trial_and_failing_pods_start_few(node):
     [
         ([RuntimeCallError("once"), "id"], []),
         (RuntimeCallError("no IP addresses available in range set"), [False]),
+        (RuntimeCallError("failed: " * 20 + "Resource temporarily unavailable" + " goroutine" * 50), [False]),
         (RuntimeCallError("exec format error"), [True]),
     ],
 )

@@ -7,6 +7,7 @@ from typing import Any
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
+from knarr.cluster.ingress.settings import NAMESPACE
 from knarr.controllers.services.service_lb import CONTROLLER
 
 from tests.unit.controllers.support import World
@@ -94,6 +95,15 @@ def test_a_service_keeps_its_port_from_older_ones_and_leaves_a_node_whose_progra
     assert addresses(made, "young") == ["10.0.0.2"] and not addresses(made, "old")
 
 
+def test_an_older_service_does_not_get_the_ports_of_ingress_while_traefik_has_no_pod() -> None:
+    made = world(service("old", 8080))
+    metadata = {"name": "traefik", "namespace": NAMESPACE}
+    made.put(SERVICES, service("traefik", externalTrafficPolicy="Local") | {"metadata": metadata})
+    made.put(SERVICES, made.objects[SERVICES, "d", "old"] | {"spec": service("old")["spec"]})
+    made.settle()
+    assert not addresses(made, "old")
+
+
 def test_local_traffic_is_balanced_by_the_nodes_that_have_endpoints() -> None:
     made = world(service("web", externalTrafficPolicy="Local"))
     assert addresses(made, "web") == []
@@ -121,3 +131,13 @@ def test_the_node_port_of_another_service_is_taken() -> None:
         service("own", ports=[{"port": 30081, "nodePort": 30081}]),
     )
     assert not addresses(made, "web") and addresses(made, "own")
+
+
+def test_a_node_that_only_cannot_start_pods_keeps_its_address() -> None:
+    for reason, is_listed in (("PodsCannotStart", True), ("KubeletNotReady", False)):
+        made = world(service("web"))
+        conditions = [{"type": "Ready", "status": "False", "reason": reason}]
+        for each in [found for key, found in made.objects.items() if key[0] == NODES]:
+            made.put(NODES, each | {"status": each["status"] | {"conditions": conditions}})
+        made.settle()
+        assert bool(addresses(made, "web")) == is_listed

@@ -7,7 +7,8 @@ import json
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Awaitable, Callable, Mapping
+import tomllib
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,6 +23,7 @@ from . import drop_ins
 from .drop_ins import Table
 
 TRUST_STORES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem")
+CONFIG = "agent/containerd/config.toml"
 RECORD = "agent/containerd/drop-ins.json"
 DUMP_SECONDS = 120.0
 
@@ -59,15 +61,9 @@ class Configuration:
         """Start or restart containerd as needed. Raises AgentError if it does not even run without drop-ins."""
         inputs, self._named = await asyncio.to_thread(self._direct_inputs), {}
         saved = self._read_record()
-        try:
-            if is_running:
-                # A starting containerd gives up the containers whose processes runc cannot list.
-                for name in dict.fromkeys((*RUNC_PROGRAMS, *self._programs_with_containers())):
-                    await asyncio.to_thread(require_working_program, name)
-                await asyncio.to_thread(self._dump, self._merge({}))
-        except (ValueError, AgentError) as error:
-            self.active = self.active or self._merge({})
-            self.problems = [f"containerd is not restarted: {error}"]
+        if is_running and (obstacle := await asyncio.to_thread(self.restart_obstacle)):
+            self.active = self._last_config()
+            self.problems = [f"containerd is not restarted: {obstacle}"]
         else:
             texts, errors = await asyncio.to_thread(self._read)
             chosen, errors = await self._choose(saved["accepted"], texts, errors)
@@ -78,15 +74,31 @@ class Configuration:
                 write_atomic(self.data_dir / RECORD, json.dumps(record).encode(), 0o600)
         self.applied_inputs = inputs, self._named
 
-    def _programs_with_containers(self) -> list[str]:
-        handlers = drop_ins.handlers(self.active).values() if self.active else ()
-        names = [
-            drop_ins.programs(each)[-1]
-            for each in handlers
-            if each["runtime_type"] == drop_ins.RUNC_TYPE and any(Path(each["options"]["Root"]).glob("k8s.io/*"))
-        ]
-        self._named |= {name: _stamp_of(name) for name in names}
-        return names
+    def restart_obstacle(self) -> str:
+        """Why a new containerd would not start or would lose containers, or "". Blocks."""
+        in_use = _programs_with_containers(drop_ins.handlers(self._last_config()).values())
+        self._named |= {name: _stamp_of(name) for name in in_use}
+        try:
+            for name in dict.fromkeys((*RUNC_PROGRAMS, *in_use)):
+                require_working_program(name)
+            self._dump(self._merge({}))
+        except (ValueError, AgentError) as error:
+            return str(error)
+        return ""
+
+    def require_default_runtime(self) -> None:
+        """Raises AgentError if a new containerd would lose the pods without a RuntimeClass. Blocks."""
+        for name in _programs_with_containers([drop_ins.default_handler(self._last_config())]):
+            require_working_program(name, "install it again; containerd needs it to find the running containers")
+
+    def _last_config(self) -> Table:
+        """The configuration with which containerd last started, also under an earlier agent."""
+        try:
+            config = self.active or tomllib.loads(drop_ins.read(self.data_dir / CONFIG))
+            drop_ins.programs(drop_ins.default_handler(config))  # Fails if the file is truncated.
+            return config
+        except (OSError, ValueError, KeyError):
+            return self._merge({})
 
     def _read_record(self) -> Table:
         return read_state(self.data_dir / RECORD) or {"accepted": {}, "rejected": {}}
@@ -187,6 +199,15 @@ class Configuration:
     @staticmethod
     def _describe(errors: Mapping[str, str]) -> list[str]:
         return [f"{drop_ins.DIRECTORY}/{name} is not applied: {why}" for name, why in sorted(errors.items())]
+
+
+def _programs_with_containers(handlers: Iterable[Table]) -> list[str]:
+    """A starting containerd gives up the containers whose processes these programs cannot list."""
+    return [
+        drop_ins.programs(each)[-1]
+        for each in handlers
+        if (root := each.get("options", {}).get("Root")) and any(Path(root).glob("k8s.io/*"))
+    ]
 
 
 def _stamp_of(name: str) -> str:

@@ -41,7 +41,7 @@ from ..runtime.cri import CALL_SECONDS, CriRuntime
 from ..runtime.disk import flush_images
 from ..runtime.trial import TrialPod, is_shortage
 from . import drop_ins
-from .configuration import Configuration
+from .configuration import CONFIG, Configuration
 from .cri_wait import wait_for_cri
 
 log = logging.getLogger(__name__)
@@ -71,7 +71,7 @@ class Containerd:
         self.dir = config.data_dir / "agent" / "containerd"
         self.run_dir = socket_dir(self.dir, "containerd.sock.ttrpc", Path("/run"))
         self.socket = self.run_dir / "containerd.sock"
-        self.config_file = self.dir / "config.toml"
+        self.config_file = config.data_dir / CONFIG
         self.cni_conf_dir = cni.conf_dir(config)
         self._pid_file = self.dir / "containerd.pid"
         self._process: Process | None = None
@@ -86,15 +86,17 @@ class Containerd:
     def endpoint(self) -> str:
         return f"unix://{self.socket}"
 
-    async def start(self) -> None:
+    async def start(self, *, keep_pods: bool = True) -> None:
         """Adopt or start containerd, and wait until its CRI responds. One whose program or configuration has changed
-        is restarted. Raises AgentError."""
+        is restarted. Raises AgentError, with `keep_pods` also if a start would lose the running pods."""
         async with self._starting:
             self._process = self.running()
             if self._systemd_cgroup is None:  # Choose the cgroup driver once: the agent reads it only at startup.
                 if self._process is None and shutil.which("runc") is None:
                     raise AgentError("runc is not installed", "apt-get install runc")
                 await asyncio.to_thread(self._prepare_first_start)
+            if keep_pods and self._process is None:
+                await asyncio.to_thread(self.configuration.require_default_runtime)
             await self.configuration.apply(is_running=self._process is not None)
 
     async def _run_with(self, text: str, identity: str) -> None:
@@ -122,14 +124,17 @@ class Containerd:
     async def _try_pod(self) -> str:
         if missing := [name for name in self.default_programs() if not shutil.which(name)]:
             return f"{missing[0]} is not installed"
+        failure = await self.try_handler(self.host_network_handler())
+        return "" if is_shortage(failure) else failure
+
+    async def try_handler(self, handler: str) -> str:
+        """Return why no pod in the host's network starts with this handler, or ""."""
         driver: CgroupDriver = "systemd" if self._systemd_cgroup else "cgroupfs"
-        config, handler = self._config, self.host_network_handler()
-        runtime = CriRuntime(self.endpoint)
+        config, runtime = self._config, CriRuntime(self.endpoint)
         try:
-            failure = await TrialPod(runtime, instance_id(config), driver, config.sandbox_image, handler=handler).run()
+            return await TrialPod(runtime, instance_id(config), driver, config.sandbox_image, handler=handler).run()
         finally:
             await runtime.close()
-        return "" if is_shortage(failure) else failure
 
     def default_programs(self) -> list[str]:
         """The programs that start a pod without a RuntimeClass."""
@@ -159,6 +164,14 @@ class Containerd:
                     self._process = None
         if not self._stopping:
             raise AgentError(f"containerd ended; {self._log_hint()}")
+
+    async def stop_if_restartable(self) -> None:
+        """Stop the process, or leave it to the next agent if a new one could not take over its containers."""
+        self._stopping = True
+        if obstacle := await asyncio.to_thread(lambda: self._shims() and self.configuration.restart_obstacle()):
+            log.warning("containerd keeps running", extra={"reason": obstacle})
+        else:
+            await self.stop()
 
     async def stop(self) -> None:
         """Stop the process; shims and containers keep running."""

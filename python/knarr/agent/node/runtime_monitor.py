@@ -20,8 +20,9 @@ from ..errors import AgentError
 from ..images.registries import Registries
 from ..runtime import Runtime, RuntimeCallError
 from ..runtime.gate import CallGate
+from .handler_check import HandlerCheck
 from .start_check import StartCheck
-from .status import NodeStatus
+from .status import START_TASK, NodeStatus
 
 log = logging.getLogger(__name__)
 
@@ -42,6 +43,7 @@ class RuntimeMonitor:
     registries: Registries
     start_check: StartCheck
     checked: Latch = field(default_factory=Latch)
+    _handler_check: HandlerCheck = field(default_factory=HandlerCheck)
     _wake: Latch = field(default_factory=Latch)
 
     def __post_init__(self) -> None:
@@ -62,7 +64,10 @@ class RuntimeMonitor:
                     self._report("containerd-config", describe_error(error))
                 else:
                     await self._report_handlers(self.containerd)
+            was_failing = START_TASK in self.node.health.failures
             await self.start_check.check()
+            if was_failing and START_TASK not in self.node.health.failures:
+                self._handler_check.forget_failures()  # They may have had the same cause.
             self.checked.set()
             report_healthy()
             await self._wake.wait(CHECK_SECONDS)
@@ -90,12 +95,14 @@ class RuntimeMonitor:
         self.node.request_update()
 
     async def _report_handlers(self, containerd: Containerd) -> None:
-        """Label the Node with its usable handlers, and report the others."""
+        """Label the Node with its installed handlers and whether they work, and report the missing ones."""
         usable, absent = await asyncio.to_thread(usable_handlers, containerd.configuration.active)
         self._report("containerd-config", "; ".join(containerd.configuration.problems + absent))
         current = self.node.node["metadata"].get("labels") or {}
         wanted: dict[str, str | None] = {key: None for key in current if key.startswith(LABEL_PREFIX)}
-        wanted |= {LABEL_PREFIX + name: "true" for name in usable}
+        for name in usable:
+            works = await self._handler_check.works(name, containerd, current.get(LABEL_PREFIX + name) == "true")
+            wanted[LABEL_PREFIX + name] = str(works).lower()
         changes = {k: v for k, v in wanted.items() if current.get(k) != v and k not in self.config.labels}
         if changes:
             try:

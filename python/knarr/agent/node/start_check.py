@@ -31,10 +31,10 @@ from ..host.programs import RUNC_PROGRAMS
 from ..runtime import CgroupDriver, Runtime, RuntimeCallError
 from ..runtime.disk import read_state
 from ..runtime.trial import TrialPod, is_shortage
+from .status import START_TASK
 
 log = logging.getLogger(__name__)
 
-TASK = "pod-start"
 TRUST_SECONDS = 30.0
 """Failed starts cause at most one trial in this time."""
 CONFIRM_SECONDS = 1.0
@@ -90,7 +90,7 @@ class StartCheck:
         self._failure = failure
         # Pods can cause a shortage, and NotReady would let them evict the pods of others.
         found = TaskFailure(f"this node cannot start pods: {failure}", critical=not is_shortage(failure))
-        self._health.set(TASK, found if failure else None)
+        self._health.set(START_TASK, found if failure else None)
 
     async def _try(self) -> str:
         """Return why no pod starts, or "". Raises RuntimeCallError if the runtime does not respond."""

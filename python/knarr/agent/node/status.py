@@ -17,6 +17,7 @@ from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.client.resources import LEASES, NODES
 from knarr.kits.api_level import KUBERNETES
+from knarr.kits.node_readiness import PODS_CANNOT_START
 from knarr.kits.tasks import Latch, TaskFailure, TaskHealth, report_healthy
 from knarr.kits.text.quantity import quantity
 from knarr.network.pod_routes.pod_ranges import FOLLOWS_RANGES_ANNOTATION
@@ -40,6 +41,7 @@ from .used_ports import ANNOTATION
 
 log = logging.getLogger(__name__)
 
+START_TASK = "pod-start"
 VOLUMES_ANNOTATION = "knarr.dev/volumes"
 """This annotation names the directory for volumes of the class `local-path`."""
 STATUS_PERIOD_SECONDS = 10.0
@@ -329,6 +331,9 @@ class NodeStatus:
         old = (self.node.get("status") or {}).get("conditions") or []
         not_ready = "; ".join(filter(None, (self._agent_problem(), runtime_problem)))
         fresh = conditions(self._pressures(), not_ready, self._beyond_disk_share())
+        critical = [name for name, each in self.health.failures.items() if each.critical]
+        if critical == [START_TASK] and not (runtime_problem or self.shutting_down):
+            fresh[-1]["reason"] = PODS_CANNOT_START
         # Add TasksFailing only once a task has failed, so that a healthy node has exactly kubelet's conditions.
         if self.health.failures or any(c["type"] == TASKS_FAILING for c in old):
             fresh.insert(-1, tasks_condition(self.health.failures))

@@ -62,7 +62,7 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
         if not own.dir.exists():
             return
         cni.allow_teardown(config, has_pods=True)
-        await own.start()
+        await own.start(keep_pods=False)
     runtime = CriRuntime(config.cri_endpoint if own is None else own.endpoint, partial(pods_on_disk, config))
     try:
         collect_logs = partial(asyncio.to_thread, collect_last_lines, config)

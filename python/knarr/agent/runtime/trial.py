@@ -22,9 +22,11 @@ log = logging.getLogger(__name__)
 
 LEFTOVERS_MAX = 3
 """A broken runtime may be unable to remove sandboxes. No more than these pile up."""
+_HANDLER_LABEL = "knarr.dev/trial-handler"
+"""Keeps the leftovers of a broken handler from failing the trials of the others."""
 _SHORTAGE = re.compile(
     "no IP addresses available|no space left|quota exceeded|too many open files|cannot allocate memory"
-    "|resource temporarily unavailable|exchange full",
+    "|resource temporarily unavailable|exchange full|failed to create new OS thread|out of memory|no buffer space",
     re.IGNORECASE,
 )
 
@@ -51,6 +53,8 @@ class TrialPod:
         except RuntimeCallError as error:
             # Leave out ids and times, so that the same fault has the same text. The cause is at the end.
             text = re.sub(r'[0-9a-f]{64}|time="[^"]*"|[\x00-\x1f]', "", error.details).replace(' ""', "")
+            if len(text) > 320 and (shortage := _SHORTAGE.search(text)):
+                text = text[: shortage.end()]  # A stack trace may follow the cause.
             return text if len(text) <= 320 else f"{text[:100]} ... {text[-215:]}"
         finally:
             try:
@@ -60,12 +64,12 @@ class TrialPod:
 
     @property
     def _labels(self) -> dict[str, str]:
-        return {AGENT_LABEL: self.instance, POD_UID: TRIAL_UID}
+        return {AGENT_LABEL: self.instance, POD_UID: TRIAL_UID, _HANDLER_LABEL: self.handler or "-"}
 
     async def _start(self, attempt: int) -> None:
         namespaces, security = Namespaces(host_network=self.host_network), Security(seccomp="RuntimeDefault")
         spec = SandboxSpec(
-            TRIAL_UID,
+            f"{TRIAL_UID}-{self.handler}".rstrip("-"),
             "kube-system",
             self.instance,
             attempt,

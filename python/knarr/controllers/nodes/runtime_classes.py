@@ -36,7 +36,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             if (left := RECREATE_SECONDS - (now - since).total_seconds()) > 0:
                 waits.append(left)
                 continue
-        if views[Node].field_values(_PATHS[name]).get("true"):
+        if any(map(views[Node].field_values(_PATHS[name]).get, ("true", "false"))):
             body = {
                 "apiVersion": RUNTIME_CLASSES.api_version,
                 "kind": RUNTIME_CLASSES.kind,
@@ -53,7 +53,7 @@ CONTROLLER = Controller(
     name="runtime-class",
     account="runtime-class-controller",
     watches=(
-        # All nodes with such a label wake the one key `/true`.
+        # All nodes with such a label wake the key `/true` or `/false`.
         Watch(NODES, Node, tuple(map(NamedByField, _PATHS.values())), indexes=tuple(_PATHS.values())),
         Watch(RUNTIME_CLASSES, Identity, (Itself(),)),
     ),

@@ -16,6 +16,7 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watc
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
+from knarr.kits.node_readiness import serves_traffic
 
 _NAMESPACE: Final = "kube-system"
 _SERVICE: Final = "kube-dns"
@@ -33,6 +34,7 @@ class Node(ObjectRow):
     listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]  # only knarr's agent sets it
     pod_cidr: Annotated[str | None, "spec.podCIDR"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    ready_reason: Annotated[str | None, "status.conditions[type=Ready].reason"]
 
 
 class Service(ObjectRow):
@@ -60,7 +62,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if found is not None:
             plan.writes.append(Write("delete", ENDPOINT_SLICES, _NAMESPACE, name, uid=found.uid, missing_ok=True))
         return plan
-    endpoints = [{"addresses": [address], "conditions": {"ready": node.ready == "True"}, "nodeName": node.name}]
+    endpoints = [
+        {
+            "addresses": [address],
+            "conditions": {"ready": serves_traffic(node.ready, node.ready_reason)},
+            "nodeName": node.name,
+        }
+    ]
     if found is None:
         owner = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.uid}
         metadata = {"name": name, "labels": _LABELS, "annotations": {_NODE: node.name}, "ownerReferences": [owner]}

@@ -31,11 +31,14 @@ from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
 from knarr.controllers.services import _address_pool as pool_rules
 from knarr.controllers.services._endpoints import SERVICE_NAME_LABEL
 from knarr.controllers.services._other_balancers import BalancerStatus, unless_replaced
+from knarr.kits.node_readiness import serves_traffic
 from knarr.network.values import parse_address
 from knarr.network.virtual.pool import parse_pool
 
 _EXCLUDED: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
 _BALANCERS: Final = ("spec.type", "LoadBalancer")
+_SYSTEM_NAMESPACES: Final = ("kube-system", "knarr-ingress")
+"""Their Services count as the oldest. A status lists no ports while no node can serve it, as during a reboot."""
 _PENDING_SECONDS: Final = 10.0
 """Time until a pending Service is checked again."""
 
@@ -76,11 +79,12 @@ class Service(pool_rules.PoolService):
 
 class Node(pool_rules.PoolNode):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    ready_reason: Annotated[str | None, "status.conditions[type=Ready].reason"]
     listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]
 
     @property
     def is_eligible(self) -> bool:
-        return self.ready == "True" and _EXCLUDED not in (self.labels or {})
+        return serves_traffic(self.ready, self.ready_reason) and _EXCLUDED not in (self.labels or {})
 
     @property
     def address(self) -> str:
@@ -195,8 +199,9 @@ def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]
             yield min(lost), f"{other.namespace}/{other.name}"
 
 
-def _port_priority(service: Service, holds_port: bool) -> tuple[bool, str, str, str]:
-    return not holds_port, service.created or "", service.namespace, service.name
+def _port_priority(service: Service, holds_port: bool) -> tuple[bool, bool, str, str, str]:
+    is_tenant = service.namespace not in _SYSTEM_NAMESPACES
+    return not holds_port, is_tenant, service.created or "", service.namespace, service.name
 
 
 def _conflict_message(port: Port, where: str) -> str:

@@ -1,0 +1,52 @@
+"""Finds out which of containerd's other runtimes can start a pod."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import shutil
+import time
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from ..daemons import drop_ins
+from ..daemons.containerd import Containerd
+from ..host.files import stamp
+from ..runtime.trial import is_shortage
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS = 600.0
+
+
+class _Result(NamedTuple):
+    inputs: object
+    failure: str
+    expires_at: float
+
+
+@dataclass
+class HandlerCheck:
+    _results: dict[str, _Result] = field(default_factory=dict)
+
+    def forget_failures(self) -> None:
+        self._results = {name: result for name, result in self._results.items() if not result.failure}
+
+    async def works(self, name: str, containerd: Containerd, has_worked: bool) -> bool:
+        """Whether the handler starts pods. A result holds until the programs or the configuration change."""
+        configuration = containerd.configuration
+        handler = drop_ins.handlers(configuration.active)[name]
+        if handler["runtime_type"] != drop_ins.RUNC_TYPE:
+            return True  # gVisor and Kata cannot use the host's network, in which the trial pod runs.
+        stamps = await asyncio.to_thread(lambda: [stamp(shutil.which(each)) for each in drop_ins.programs(handler)])
+        inputs, result = (configuration.applied_inputs, stamps), self._results.get(name)
+        if result is None or result.inputs != inputs or result.expires_at <= time.monotonic():
+            failure = await containerd.try_handler(name)
+            if failure and has_worked:
+                failure = await containerd.try_handler(name)
+            if failure and (result is None or result.failure != failure):
+                log.warning("a runtime cannot start pods", extra={"handler": name, "reason": failure})
+            expires_at = time.monotonic() + RETRY_SECONDS if failure else math.inf
+            result = self._results[name] = _Result(inputs, failure, expires_at)
+        return has_worked if is_shortage(result.failure) else not result.failure

@@ -1,0 +1,8 @@
+"""What agents and controllers agree on about a Node's Ready condition."""
+
+PODS_CANNOT_START = "PodsCannotStart"
+"""The reason of a node whose only fault is that no new pod starts. Its pods, proxy and DNS server still work."""
+
+
+def serves_traffic(status: str | None, reason: str | None) -> bool:
+    return status == "True" or (status, reason) == ("False", PODS_CANNOT_START)
