@@ -27,6 +27,8 @@ class Host:
     has_api: bool = True
     has_link: bool = True
     stopped: bool = False
+    candidates: tuple[str, ...] = NAMES  # as far as it knows
+    switch: int = 0  # ARP reaches the hosts at the same one.
 
 
 class Network:
@@ -55,10 +57,11 @@ class Network:
     def turn(self, host: Host) -> None:
         election, now = host.election, self.now + host.skew
         host.due = self.now + RENEW_SECONDS
-        election.set_candidates({} if host.stopped else {ADDRESS: NAMES}, now)
+        election.set_candidates({} if host.stopped else {ADDRESS: host.candidates}, now)
         if host.has_api and host.has_link and self.now >= self.api_down_until:
             self.leases[host.name] = record = election.record(str(now), host.address, host.stopped)
-            election.on_renewed(record, {name: each for name, each in self.leases.items() if name != host.name}, now)
+            peers = self.leases.keys() & set(host.candidates) - {host.name}
+            election.on_renewed(record, {name: self.leases[name] for name in peers}, now)
             if election.record(record.nonce, host.address, host.stopped) != record:
                 host.due = self.now
         actions = election.step(now)
@@ -66,7 +69,8 @@ class Network:
         asked = {*actions.demand, *actions.probe, *actions.ping}
         if self.has_squatter and ADDRESS in asked:
             election.on_answer(ADDRESS, "squatter", now)
-        for other in (each for each in self.hosts if each is not host and each.has_link and host.has_link):
+        neighbours = (each for each in self.hosts if each is not host and each.switch == host.switch)
+        for other in (each for each in neighbours if each.has_link and host.has_link):
             for address in asked & {other.address, ADDRESS if other.expires > self.now else ""}:
                 election.on_answer(address, other.name, now)
             if other.runs and actions.announce:
@@ -97,6 +101,25 @@ def test_an_outage_of_the_api_does_not_move_the_address(outlives_api: bool, seco
         holder = network.holder_after(8)
         network.api_down_until = network.now + seconds
         assert all(holders == [holder] for holders in network.run(seconds + 8)), seed
+
+
+@pytest.mark.parametrize("switch", [0, 1], ids=["from the API", "from the subnet"])
+def test_candidates_that_were_cut_off_together_yield_before_they_learn_of_their_successor(switch: int) -> None:
+    for seed in range(20):
+        network = Network(seed)
+        a, b, successor = network.hosts
+        a.candidates = b.candidates = ("a", "b")
+        successor.candidates, successor.runs = ("c",), False
+        holder = network.holder_after(8)
+        a.has_api = b.has_api = False
+        a.switch = b.switch = switch
+        assert network.holder_after(50) is holder
+        successor.runs = True
+        assert list(network.run(5))[-1] == [holder] * switch + [successor]
+        a.has_api = b.has_api = True
+        a.switch = b.switch = 0
+        assert network.holder_after(1.5) is successor, seed
+        assert all(holders == [successor] for holders in network.run(20)), seed
 
 
 def test_a_planned_stop_leaves_no_gap() -> None:

@@ -12,7 +12,8 @@ Each candidate renews one Lease for all its addresses, and then reads those of t
 A Lease has expired when this host has seen no change in it for a while, so clocks need not agree.
 
 An outage of the API must not take down a site. So a holder that cannot renew may keep an address while all standbys
-answer ARP: it would hear any of them take over.
+answer ARP: it would hear any of them take over. But the rest of the cluster may have chosen other candidates meanwhile,
+and that news can arrive long after the next renewal. So after an outage, ARP counts for more than the Leases at first.
 """
 
 from __future__ import annotations
@@ -57,6 +58,7 @@ class _Claim:
     silent_since: float = math.inf  # since when probes have had no answer; infinite until the claim is stored
     held_since: float | None = None
     announce_at: float = 0.0
+    predates_outage: bool = False
     rival: str = ""
     rival_at: float = -math.inf
 
@@ -85,6 +87,7 @@ class Election:
         self._heard_at: dict[str, float] = {}
         self._lost_at: dict[str, float] = {}
         self._renewed_at = -math.inf
+        self._doubts_until = -math.inf  # until then, an outage has only just ended
 
     @property
     def lost(self) -> frozenset[str]:
@@ -119,6 +122,10 @@ class Election:
     def on_renewed(self, stored: Record, peers: Mapping[str, Record], now: float) -> None:
         """Process a successful renewal, and the other candidates' records that were read after it."""
         self._observe(peers, now)
+        if HOLD_SECONDS < now - self._renewed_at < math.inf:
+            self._doubts_until = now + OVERLAP_SECONDS
+            for claim in self._claims.values():
+                claim.predates_outage = claim.held_since is not None
         self._renewed_at = now
         for address in self._candidates:
             self._elect(address, stored, now)
@@ -143,7 +150,7 @@ class Election:
         peers = {name: self._peers[name] for name in names if name in self._peers}
         live = {name: peer.record for name, peer in peers.items() if peer.is_live}
         rivals = [(record.claims[address], name) for name, record in live.items() if address in record.claims]
-        if any(record.holds(address) for record in live.values()):
+        if now >= self._doubts_until and any(record.holds(address) for record in live.values()):
             self._peer_held_at[address] = now
         claim = self._claims.get(address)
         if claim is None:
@@ -176,8 +183,11 @@ class Election:
     def on_demand(self, address: str, now: float) -> None:
         """Let another host have the address, unless this one has a current Lease for it."""
         self._leaving_until.pop(address, None)
-        if now - self._renewed_at > OVERDUE_SECONDS:
-            self._claims.pop(address, None)
+        if (claim := self._claims.get(address)) and self._may_have_successor(claim, now):
+            del self._claims[address]
+
+    def _may_have_successor(self, claim: _Claim, now: float) -> bool:
+        return now - self._renewed_at > OVERDUE_SECONDS or (claim.predates_outage and now < self._doubts_until)
 
     def answers_for(self, address: str) -> bool:
         claim = self._claims.get(address)
@@ -214,7 +224,7 @@ class Election:
             actions.lifetimes[address] = min(math.ceil(seconds), LIFETIME_SECONDS)
             if now - claim.rival_at > ANNOUNCE_SECONDS + OVERLAP_SECONDS:
                 claim.rival = ""
-            if is_overdue:
+            if self._may_have_successor(claim, now):
                 actions.probe.append(address)
             elif now >= claim.announce_at:
                 actions.announce.append(address)
