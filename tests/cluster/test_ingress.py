@@ -149,6 +149,11 @@ def test_a_failing_certificate_is_reported_and_holds_up_no_other(master: Cluster
     eventually(lambda: not warnings(master), step=1)
 
 
+def test_the_failures_of_one_namespace_neither_hide_nor_imitate_those_of_another() -> None:
+    lines = certificates.failure_lines([["a/x\nb/y: refused"] * 100, [], ["b/shop: refused"]])
+    assert lines[:2] == ["a/x b/y: refused", "b/shop: refused"] and lines[-1] == "failures not shown: 81"
+
+
 def test_a_certificate_is_replaced_only_when_it_must_be(master: Cluster, acme: Pebble) -> None:
     secret, server = master.http("GET", f"{SECRETS}/shop")[1], acme.flags[1].partition("=")[2]
     end = certificate_in(master, "shop").not_valid_after_utc.timestamp()
@@ -157,6 +162,12 @@ def test_a_certificate_is_replaced_only_when_it_must_be(master: Cluster, acme: P
     assert certificates.renewal_time(secret | {"data": {"tls.crt": "eA==", "tls.key": "eA=="}}, [], server) == 0
     master.http("DELETE", f"{SECRETS}/shop")
     eventually(lambda: certificate_in(master, "shop"), step=1)
+
+
+def test_a_deleted_account_is_reported_before_a_renewal_needs_it(master: Cluster) -> None:
+    master.http("DELETE", "/api/v1/namespaces/knarr-ingress/secrets/acme-account")
+    assert ingress_status.status(load(str(master.data_dir)))["problem"] == "the Secret acme-account is missing"
+    ingress(master, "enable")
 
 
 def test_crds_routes_and_certificates_outlast_disable(master: Cluster) -> None:

@@ -112,6 +112,22 @@ def test_the_manuals_routes_are_served_with_one_certificate_at_every_address(sit
     assert f"ports 80 and 443 at {site.address}, " in site.hosts[1].knarr("status").out
 
 
+def test_a_route_with_the_highest_priority_gets_neither_probes_nor_challenges(site: Site) -> None:
+    host, router = site.hosts[0], "--annotation=traefik.ingress.kubernetes.io/router"
+    options = (f"{router}.entrypoints=health,web", f"{router}.priority={2**63 - 1001}")
+    pods = [each["status"]["podIP"] for each in host.json("get", "pods", "-n", "knarr-ingress")["items"]]
+
+    def codes(port: int, path: str) -> set[str]:
+        curl = (*host.prefix, "curl", "-so/dev/null", "--noproxy", "*", "-w%{http_code}")
+        return {run(*curl, f"http://{pod}:{port}{path}").out for pod in pods}
+
+    host.ok("create", "service", "clusterip", "empty", "--tcp=80")
+    host.ok("create", "ingress", "greedy", "--rule=/*=empty:80", *options)
+    eventually(lambda: codes(80, "/") == {"503"}, step=1)
+    assert codes(8082, "/started") == codes(80, "/.well-known/acme-challenge/token") == {"200"}
+    host.ok("delete", "ingress", "greedy")
+
+
 def test_no_request_fails_while_traefik_is_replaced(site: Site) -> None:
     def pods() -> set[str]:
         return set(site.hosts[0].ok("get", "pods", "-n", "knarr-ingress", "-o", "name").split())

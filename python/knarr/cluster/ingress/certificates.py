@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from itertools import zip_longest
 from typing import Final
 
 from cryptography import x509
@@ -15,6 +16,7 @@ REQUEST_ANNOTATION: Final = "kubernetes.io/tls-acme"
 SERVER_ANNOTATION: Final = "knarr.dev/acme-server"
 HOSTS_MAX: Final = 100  # in one certificate, as at Let's Encrypt
 SECRETS_MAX: Final = 100  # for one namespace
+FAILURES_LISTED_MAX: Final = 20
 LIFETIME_USED: Final = 2 / 3  # A certificate is renewed after this share of its lifetime.
 
 
@@ -50,6 +52,13 @@ def why_impossible(secret: str, hosts: Collection[str]) -> str:
     if wildcards := sorted(host for host in hosts if host.startswith("*")):
         return f"{wildcards[0]} needs a DNS challenge, which knarr does not support; list the host names instead"
     return ""
+
+
+def failure_lines(by_namespace: Iterable[list[str]]) -> list[str]:
+    """One line for each failure, up to a limit. The namespaces take turns, so that none hides those of another."""
+    failures = [each for turn in zip_longest(*by_namespace) for each in turn if each]
+    lines = [" ".join(each.split()) for each in failures[:FAILURES_LISTED_MAX]]
+    return lines if len(lines) == len(failures) else [*lines, f"failures not shown: {len(failures) - len(lines)}"]
 
 
 def renewal_time(secret: Object, hosts: Collection[str], server: str) -> float:

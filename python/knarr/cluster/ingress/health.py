@@ -6,8 +6,16 @@ from typing import Any, Final
 
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Client, Object, Resource
-from knarr.client.resources import CONFIG_MAPS, DAEMON_SETS, INGRESS_CLASSES, PODS, SERVICES
-from knarr.cluster.ingress.settings import FAILURES, GATEWAY_CLASSES, NAME, NAMESPACE, SETTINGS, IngressSettings
+from knarr.client.resources import CONFIG_MAPS, DAEMON_SETS, INGRESS_CLASSES, PODS, SECRETS, SERVICES
+from knarr.cluster.ingress.settings import (
+    ACCOUNT_SECRET,
+    FAILURES,
+    GATEWAY_CLASSES,
+    NAME,
+    NAMESPACE,
+    SETTINGS,
+    IngressSettings,
+)
 
 DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
 GATEWAY_ADDRESSES_MAX: Final = 16  # The CRD's limit for a Gateway's status.
@@ -40,9 +48,11 @@ async def inspect(client: Client, settings: IngressSettings) -> dict[str, Any]:
     addresses, problem, hint = addresses_of(service), "", ""
     classes = (INGRESS_CLASSES, GATEWAY_CLASSES) if settings.gateway_api else (INGRESS_CLASSES,)
     parts = {DAEMON_SETS: daemon_set, SERVICES: service} | {each: await find(client, each, NAME) for each in classes}
-    missing = [resource.kind for resource, found in parts.items() if found is None]
+    missing = [f"{resource.kind} {NAME}" for resource, found in parts.items() if found is None]
+    if settings.acme_email and await find(client, SECRETS, ACCOUNT_SECRET) is None:
+        missing.append(f"Secret {ACCOUNT_SECRET}")
     if daemon_set is None or missing:
-        problem, hint = f"the {missing[0]} {NAME} is missing", "run `knarr ingress enable` again"
+        problem, hint = f"the {missing[0]} is missing", "run `knarr ingress enable` again"
     elif problem := rollout_problem(daemon_set):
         problem += await _waiting_reason(client)
         hint = f"see `knarr why -n {NAMESPACE} daemonset/{NAME}`"

@@ -40,7 +40,6 @@ RETRY_SECONDS_FIRST: Final = 120.0  # Doubling this gives five attempts in the f
 LOCAL_RETRY_SECONDS: Final = 30.0  # after a failure that has cost the ACME server nothing
 PAUSE_SECONDS: Final = 2.0  # between two rounds of a worker
 ROLLOUT_SECONDS_MAX: Final = 120
-FAILURES_LISTED_MAX: Final = 20
 MESSAGE_CHARACTERS_MAX: Final = 800
 log = logging.getLogger(__name__)
 
@@ -214,12 +213,10 @@ class Issuer:
     async def _publish_failures(self) -> None:
         published = None
         while True:
-            failures = [
-                f"{space.name}/{name}: {each.error}"
+            failures = certificates.failure_lines(
+                [f"{space.name}/{name}: {each.error}" for name, each in space.certificates.items() if each.error]
                 for space in self._namespaces.values()
-                for name, each in space.certificates.items()
-                if each.error
-            ][:FAILURES_LISTED_MAX]
+            )
             if failures != published:
                 body = own_object("ConfigMap", names.FAILURES, data={"failures": "\n".join(failures)})
                 await self._client.apply(

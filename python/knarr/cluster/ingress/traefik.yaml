@@ -112,8 +112,6 @@ metadata:
   namespace: knarr-ingress
   annotations:
     traefik.ingress.kubernetes.io/router.entrypoints: health
-    traefik.ingress.kubernetes.io/router.middlewares: respond-ok@file
-    traefik.ingress.kubernetes.io/router.priority: "9223372036854774807"
 spec:
   ingressClassName: traefik
   rules:
@@ -157,11 +155,15 @@ spec:
             - --entrypoints.websecure.http.middlewares=retry@file
             - --entrypoints.websecure.http.tls=true
             - --entrypoints.health.address=:8082
+            # Any Ingress can name this entry point and outrank the probe's route. It must not fail the probe.
+            - --entrypoints.health.http.middlewares=respond-ok@file
             - --ping.entrypoint=health
             # The pods of a lost host stay endpoints until its Node is NotReady. Give up on them soon.
             - --serverstransport.forwardingtimeouts.dialtimeout=1500ms
             - --serverstransport.forwardingtimeouts.idleconntimeout=1500ms
             - --providers.providersthrottleduration=500ms
+            # An Ingress with the highest priority must not get the ACME challenges.
+            - --providers.precedence=file,kubernetesgateway,kubernetes
             - --providers.file.directory=/etc/knarr
             - --providers.file.watch=false
             - --providers.kubernetesingress.allowemptyservices=true
