@@ -22,14 +22,6 @@ export function age(timestamp: string | undefined): string {
   return seconds < 172800 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86400)}d`;
 }
 
-/** The color of a status word, as in the tables of `kubectl get`. */
-export function tone(status: string): Tone {
-  if (/Err|BackOff|Fail|OOM|Evicted|NotReady|Lost|Invalid|CannotRun|Exceeded|ExitCode/.test(status)) return "bad";
-  if (/Pending|Warning|Terminating|Creating|Init|Waiting|Unknown|Disabled|Pressure|Gated/.test(status))
-    return "warning";
-  return /^(Running|Ready|Active|Bound|Available)$/.test(status) ? "good" : "neutral";
-}
-
 /** A log line without a terminal's color codes. Other control characters are escaped. */
 export function printable(line: string): string {
   const escaped = line

@@ -1,6 +1,6 @@
 // Shortcuts that work on every page. Tables and the map handle their own keys.
 
-import { href, route } from "./route";
+import { chosenNamespace, href } from "./route";
 import { toggleTheme } from "./theme";
 
 export const SHORTCUTS = [
@@ -30,7 +30,7 @@ export function showHelp(): void {
 }
 
 function go(page: string): void {
-  location.hash = href(page, { namespace: route.value.params.namespace });
+  location.hash = href(page, { namespace: chosenNamespace.value });
 }
 
 const ACTIONS: Record<string, () => void> = {

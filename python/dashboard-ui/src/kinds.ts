@@ -15,8 +15,11 @@ export function objectHref(resource: string, namespace: string | undefined, name
 
 /** Undefined if the server does not have the kind. */
 export function referenceHref(kinds: Kind[], reference: Reference): string | undefined {
-  const group = reference.apiVersion.split("/").at(-2) ?? "";
-  const kind = kinds.find((each) => each.kind === reference.kind && each.group === group);
+  const group = reference.apiVersion?.split("/").at(-2) ?? "";
+  const named = kinds.filter((each) => each.kind.toLowerCase() === reference.kind.toLowerCase());
+  const kind = reference.apiVersion
+    ? named.find((each) => each.group === group)
+    : (named.find((each) => !isCustom(each)) ?? named[0]);
   return kind && objectHref(kind.id, kind.namespaced ? reference.namespace : "", reference.name);
 }
 

@@ -45,7 +45,7 @@ function Dashboard() {
   return (
     <Session.Provider value={session}>
       <div class="frame">
-        <Sidebar page={page} namespace={params.namespace} />
+        <Sidebar page={page} />
         <Header page={page} params={params} connected={!cluster.error} />
         <main>
           {error && <Problem failure={error} banner />}

@@ -32,6 +32,10 @@ function read(): Route {
 export const route = new Store(read());
 addEventListener("hashchange", () => route.set(read()));
 
+/** The namespace that the user chose for lists. An object's own namespace is not a choice. */
+export const chosenNamespace = new Store<string | undefined>(undefined);
+route.subscribe(({ params }) => params.name || chosenNamespace.set(params.namespace));
+
 /** Changes parameters of the current page, without an entry in the history. */
 export function setParams(changes: Params): void {
   const next = { page: route.value.page, params: { ...route.value.params, ...changes } };

@@ -1,5 +1,7 @@
 // The responses of python/knarr/dashboard/api.py.
 
+import type { Tone } from "./format";
+
 /** code: the HTTP status of the API server, or 0 if it did not respond. */
 export interface Failure {
   code: number;
@@ -35,6 +37,9 @@ export interface Row {
   name: string;
   created: string;
   cells: string[];
+  /** By column. */
+  tones: Record<string, Tone>;
+  problem?: string;
 }
 
 export interface TableWindow extends Mirrored {
@@ -73,7 +78,7 @@ export interface Overview {
 }
 
 export interface Reference {
-  apiVersion: string;
+  apiVersion?: string;
   kind: string;
   name: string;
   namespace?: string;
@@ -83,6 +88,7 @@ export interface Finding {
   severity: "error" | "warning" | "progressing" | "unknown";
   reason: string;
   message: string;
+  title: string;
   object: Reference;
   evidence: string[];
   logs: string[];
@@ -98,6 +104,24 @@ export interface Diagnosis {
   unchecked: string[];
 }
 
+export interface Value {
+  text: string;
+  tone?: Tone | "";
+  to?: Reference;
+  /** The column of `knarr get` that it comes from. */
+  column?: string;
+  code?: boolean;
+  percent?: number;
+}
+
+/** Without headings, each row is a name and its values. */
+export interface SummaryCard {
+  title: string;
+  headings: string[];
+  rows: Value[][][];
+  truncated?: boolean;
+}
+
 export interface Details {
   metadata: {
     name: string;
@@ -110,11 +134,19 @@ export interface Details {
   };
   yaml: string;
   owners: Reference[];
-  conditions: { type: string; status: string; reason: string; message: string; lastTransitionTime: string }[];
+  conditions: {
+    type: string;
+    status: string;
+    reason: string;
+    message: string;
+    lastTransitionTime: string;
+    tone: Tone | "";
+  }[];
   secret: Record<string, string> | null;
   revealed: boolean;
-  node: string;
-  containers: { name: string; image: string; state: string; ready: boolean; restarts: number }[];
+  hasHealth: boolean;
+  cards: SummaryCard[];
+  containers: string[];
   defaultContainer: string;
   podSelector: string;
 }

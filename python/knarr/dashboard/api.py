@@ -3,25 +3,32 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Final
 
 from knarr.client.discovery import ServedResource
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.client.log_search import to_unix_nanoseconds
-from knarr.client.protocol import Object
+from knarr.client.protocol import Object, Resource
 from knarr.dashboard import logs, objects
+from knarr.dashboard.health import finding_json, findings_by_object
 from knarr.dashboard.kinds import Kinds, validate_path_segment
 from knarr.dashboard.overview import Overview
 from knarr.dashboard.sources import PollingSource, SourceCache
-from knarr.dashboard.tables import FilterAndSort, Table
-from knarr.diagnosis import diagnose, diagnose_all
+from knarr.dashboard.summary import summary_cards
+from knarr.dashboard.tables import PROBLEM, ExtraColumns, FilterAndSort, Key, Table, read_row
+from knarr.dashboard.usage import METRICS, usage_columns
+from knarr.diagnosis import Diagnosis, Finding, diagnose, diagnose_all
+from knarr.diagnosis.custom import is_custom
+from knarr.diagnosis.run import has_check
 from knarr.logs.query import LogQuery
 
 ROWS_MAX: Final = 500  # in one response
 _FINDINGS_MAX: Final = 100
 _OVERVIEW_IDLE_SECONDS: Final = 900.0  # the plots go on while the user looks at other pages
 _DIAGNOSIS_SECONDS: Final = 5.0
+_USAGE_SECONDS: Final = 10.0
 _STATUS_TIMEOUT_SECONDS: Final = 15.0
 
 Query = Mapping[str, str]
@@ -41,6 +48,10 @@ def _int_param(query: Query, name: str, default: int) -> int:
 
 def _bool_param(query: Query, name: str) -> bool:
     return query.get(name) == "true"
+
+
+def _report_json(report: Diagnosis) -> Object:
+    return report.to_dict() | {"findings": [finding_json(each) for each in report.findings[:_FINDINGS_MAX]]}
 
 
 class Api:
@@ -85,19 +96,17 @@ class Api:
 
     async def _problems(self, query: Query) -> Object:
         namespace = _namespace_param(query)
+        source = await self._sources.get(("problems", namespace), partial(self._poll_problems, namespace))
+        return source.to_json() | {"value": None if source.value is None else _report_json(source.value)}
 
-        async def fetch() -> Object:
-            report = (await diagnose_all(self._http, namespace)).to_dict()
-            return report | {"findings": report["findings"][:_FINDINGS_MAX]}
-
-        source = await self._sources.get(("problems", namespace), lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS))
-        return source.to_json()
+    def _poll_problems(self, namespace: str) -> PollingSource[Diagnosis]:
+        return PollingSource(lambda: diagnose_all(self._http, namespace), _DIAGNOSIS_SECONDS)
 
     async def _diagnose_object(self, query: Query) -> Object:
         kind, namespace, name = await self._requested_object(query)
 
         async def fetch() -> Object:
-            return (await diagnose(self._http, kind.resource, name, namespace)).to_dict()
+            return _report_json(await diagnose(self._http, kind.resource, name, namespace))
 
         key = "why", kind.resource, namespace, name
         source = await self._sources.get(key, lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS), idle_seconds=10)
@@ -112,7 +121,30 @@ class Api:
         namespace = _namespace_param(query) if kind.resource.namespaced else ""
         selection = namespace, query.get("labels", ""), query.get("fields", "")
         table = await self._sources.get((kind.resource, *selection), lambda: Table(self._http, kind, *selection))
-        return table.window(ordering, offset, count)
+        if metrics := METRICS.get(kind.resource.group_resource):  # the cells of pods and nodes show their health
+            return table.window(ordering, offset, count, self._usage(metrics, namespace, query.get("labels", "")))
+        findings = self._findings(kind.resource, namespace)
+        reasons = {key: each.reason for key, each in findings.items()}
+        window = table.window(ordering, offset, count, {PROBLEM: reasons} if reasons else {})
+        for row in window["rows"]:
+            if finding := findings.get((row["namespace"], row["name"])):
+                row["tones"][PROBLEM] = "bad" if finding.severity == "error" else "warning"
+                row["problem"] = finding.message
+        return window
+
+    def _usage(self, metrics: Resource, namespace: str, labels: str) -> ExtraColumns:
+        fetch = partial(usage_columns, self._http, metrics, namespace, labels)
+        source = self._sources.start(
+            ("usage", metrics, namespace, labels), lambda: PollingSource(fetch, _USAGE_SECONDS)
+        )
+        return source.value or {}
+
+    def _findings(self, resource: Resource, namespace: str) -> dict[Key, Finding]:
+        # Every page lists the namespaces, which must not start a diagnosis of the cluster.
+        if resource.group_resource == "namespaces" or not (has_check(resource) or is_custom(resource.group)):
+            return {}
+        report = self._sources.start(("problems", namespace), partial(self._poll_problems, namespace)).value
+        return {} if report is None else findings_by_object(report, resource)
 
     async def _requested_object(self, query: Query) -> tuple[ServedResource, str, str]:
         kind = await self._kinds.find(query.get("resource", ""))
@@ -123,7 +155,10 @@ class Api:
         kind, namespace, name = await self._requested_object(query)
         item = await self._http.get(kind.resource, name, namespace)
         owners = await objects.list_owners(self._http, self._kinds, item)
-        return objects.object_details(kind.resource, item, _bool_param(query, "reveal")) | {"owners": owners}
+        row = await read_row(self._http, kind.resource, namespace, name)
+        related = await objects.read_related(self._http, kind.resource, namespace, name)
+        details = objects.object_details(kind.resource, item, _bool_param(query, "reveal"))
+        return details | {"owners": owners, "cards": summary_cards(kind.resource, item, row, related)}
 
     def _logs(self, query: Query) -> logs.Batches:
         return logs.container_logs(
@@ -139,6 +174,8 @@ class Api:
         search = LogQuery(
             namespace=_namespace_param(query),
             label_selector=query.get("labels", ""),
+            pod=query.get("pod", ""),
+            container=query.get("container", ""),
             workload=query.get("workload", ""),
             node=query.get("node", ""),
             system=_bool_param(query, "system"),

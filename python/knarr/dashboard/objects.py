@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
 from contextlib import suppress
 from typing import Final
 
 from knarr.client.errors import ApiError, InputError
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import ENDPOINT_SLICES
 from knarr.client.workloads import all_containers, default_container, selector_of
 from knarr.codec import yaml_dump
+from knarr.dashboard.health import condition_tone
 from knarr.dashboard.kinds import Kinds, validate_path_segment
+from knarr.dashboard.usage import METRICS
+from knarr.diagnosis.run import has_check
 
 HIDDEN: Final = "(hidden)"
 _OWNERS_MAX: Final = 8
+_RELATED_TIMEOUT_SECONDS: Final = 2.0
+_SLICES_MAX: Final = 10
 
 
 def is_secret(resource: Resource) -> bool:
@@ -45,8 +51,8 @@ def object_details(resource: Resource, item: Object, reveal: bool) -> Object:
         "conditions": [_stringify_condition(each) for each in conditions if isinstance(each, dict)],
         "secret": item.get("data") or {} if is_secret(resource) else None,
         "revealed": reveal,
-        "node": item["spec"].get("nodeName", "") if is_pod else "",
-        "containers": list(_container_summaries(item)) if is_pod else [],
+        "hasHealth": has_check(resource) or bool(conditions) or "deletionTimestamp" in metadata,
+        "containers": [each["name"] for each in all_containers(item)] if is_pod else [],
         "defaultContainer": default_container(item, None) if is_pod else "",
         "podSelector": _pod_selector(resource, item),
     }
@@ -54,22 +60,21 @@ def object_details(resource: Resource, item: Object, reveal: bool) -> Object:
 
 def _stringify_condition(condition: Object) -> Object:
     """Convert a condition's fields to strings, because a custom resource may put any type there."""
-    return {key: str(condition.get(key) or "") for key in ("type", "status", "reason", "message", "lastTransitionTime")}
+    text = {key: str(condition.get(key) or "") for key in ("type", "status", "reason", "message", "lastTransitionTime")}
+    finished = text["reason"] == "PodCompleted"
+    return text | {"tone": "" if finished else condition_tone(text["type"], text["status"])}
 
 
-def _container_summaries(pod: Object) -> Iterator[Object]:
-    lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
-    statuses = {each["name"]: each for name in lists for each in (pod.get("status") or {}).get(name) or []}
-    for container in all_containers(pod):
-        status = statuses.get(container["name"], {})
-        state, about = next(iter((status.get("state") or {"waiting": {}}).items()))
-        yield {
-            "name": container["name"],
-            "image": container.get("image", ""),
-            "state": about.get("reason") or state.capitalize(),
-            "ready": bool(status.get("ready")),
-            "restarts": status.get("restartCount", 0),
-        }
+async def read_related(http: HttpClient, resource: Resource, namespace: str, name: str) -> Object:
+    """The metrics of a pod or node, or the EndpointSlices of a Service. The page does without them if this fails."""
+    with suppress(ApiError, TimeoutError):
+        async with asyncio.timeout(_RELATED_TIMEOUT_SECONDS):
+            if metrics := METRICS.get(resource.group_resource):
+                return await http.get(metrics, name, namespace)
+            if resource.group_resource == "services":
+                labels, params = f"kubernetes.io/service-name={name}", {"limit": str(_SLICES_MAX)}
+                return await http.list(ENDPOINT_SLICES, namespace, label_selector=labels, params=params)
+    return {}
 
 
 def _pod_selector(resource: Resource, item: Object) -> str:

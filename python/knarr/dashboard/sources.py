@@ -66,6 +66,14 @@ class SourceCache:
         self._tasks = TaskSet("dashboard")
 
     async def get(self, key: Hashable, create: Callable[[], S], idle_seconds: float = 60.0) -> S:
+        """Like `start`, but wait briefly for the first data."""
+        source = self.start(key, create, idle_seconds)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_FIRST_DATA_SECONDS):
+                await source.ready.wait()
+        return source
+
+    def start(self, key: Hashable, create: Callable[[], S], idle_seconds: float = 60.0) -> S:
         expiry = asyncio.get_running_loop().call_later(idle_seconds, self._stop, key)
         if (running := self._running.pop(key, None)) is None:
             source = create()
@@ -76,9 +84,6 @@ class SourceCache:
         self._running[key] = running
         if len(self._running) > SOURCES_MAX:
             self._stop(next(iter(self._running)))
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_FIRST_DATA_SECONDS):
-                await running.source.ready.wait()
         return cast(S, running.source)
 
     def _stop(self, key: Hashable) -> None:

@@ -7,6 +7,7 @@ import asyncio
 import json
 import re
 import sys
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -14,11 +15,13 @@ from typing import Final, NamedTuple
 from knarr.client.discovery import ServedResource
 from knarr.client.errors import error_from_status
 from knarr.client.http import HttpClient
-from knarr.client.protocol import Object
+from knarr.client.protocol import Object, Resource
+from knarr.dashboard.health import cell_tones
 from knarr.dashboard.mirror import Mirror
 from knarr.dashboard.sources import ThrottledCache
 from knarr.kits.text.quantity import quantity
 
+PROBLEM: Final = "Problem"  # the column for the findings of `knarr why`
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 _FALLBACK_COLUMNS: Final = [{"name": "Name"}, {"name": "Age"}]  # for an aggregated API that serves no tables
 _CELL_CHARACTERS_MAX: Final = 1000
@@ -28,6 +31,8 @@ _DURATION_COLUMNS: Final = ("Last Seen", "First Seen", "Last Schedule", "Duratio
 _DIGITS: Final = re.compile(r"\d+", re.ASCII)
 
 Key = tuple[str, str]
+ExtraColumns = Mapping[str, Mapping[Key, str]]
+"""Columns that do not come from the server's table, by name."""
 
 
 class Row(NamedTuple):
@@ -93,7 +98,7 @@ class RowStore:
 
     def _apply_table(self, table: Object, items: list[Object], deleted: bool = False) -> None:
         """Store the rows of a Table. If the response is not a Table, build the rows from `items`."""
-        if table.get("kind") == "Table" and table.get("apiVersion", "").startswith("meta.k8s.io/"):
+        if _is_table(table):
             self.columns = table.get("columnDefinitions") or self.columns
             rows = table.get("rows") or []
         else:
@@ -110,36 +115,61 @@ class RowStore:
             text = "\n".join((*key, *cells)).lower()
             self._rows[key] = Row(sys.intern(metadata.get("creationTimestamp") or ""), cells, text)
 
-    def window(self, ordering: FilterAndSort, offset: int, count: int) -> Object:
-        keys = self._order.get((ordering, self.version), lambda: self._sorted_keys(ordering))
+    def window(self, ordering: FilterAndSort, offset: int, count: int, extra: ExtraColumns | None = None) -> Object:
+        names = [each["name"] for each in self.columns]
+        added = {name: cells for name, cells in (extra or {}).items() if name not in names}
+        keys = self._order.get((ordering, self.version, *added), lambda: self._sorted_keys(ordering, added))
         found = ((key, self._rows.get(key)) for key in keys[offset : offset + count])
+        columns = [*self.columns, *({"name": name} for name in added)]
         return {
-            "columns": [{"name": each["name"], "wide": bool(each.get("priority"))} for each in self.columns],
+            "columns": [{"name": each["name"], "wide": bool(each.get("priority"))} for each in columns],
             "total": len(self._rows),
             "matching": len(keys),
             "offset": offset,
             "rows": [
-                {"namespace": namespace, "name": name, "created": row.created, "cells": row.cells}
-                for (namespace, name), row in found
+                {
+                    "namespace": key[0],
+                    "name": key[1],
+                    "created": row.created,
+                    "cells": (*row.cells, *(cells.get(key, "") for cells in added.values())),
+                    "tones": cell_tones(dict(zip(names, row.cells, strict=False))),
+                }
+                for key, row in found
                 if row is not None
             ],
         }
 
-    def _sorted_keys(self, ordering: FilterAndSort) -> list[Key]:
+    def _sorted_keys(self, ordering: FilterAndSort, extra: ExtraColumns) -> list[Key]:
         rows = self._rows
         keys = list(rows)
         for word in map(str.lower, ordering.words):
             excluded, part = word.startswith("!"), word.removeprefix("!")
-            keys = [key for key in keys if (part in rows[key].text) != excluded] if part else keys
+            also = {key for key, text in extra.get(PROBLEM, {}).items() if part in text.lower()}
+            keys = [key for key in keys if (part in rows[key].text or key in also) != excluded] if part else keys
         keys.sort()
         index = next((at for at, column in enumerate(self.columns) if column["name"] == ordering.sort), None)
         if ordering.sort == "Age":
             keys.sort(key=lambda key: rows[key].created, reverse=True)
+        elif (cells := extra.get(ordering.sort)) is not None:  # empty cells come last in both directions
+            keys.sort(key=lambda key: ((key in cells) == ordering.descending, _sort_key(cells.get(key, ""))))
         elif index is not None:
             is_duration = self.columns[index].get("type") == "date" or ordering.sort in _DURATION_COLUMNS
             rank = _duration_sort_key if is_duration else _sort_key
             keys.sort(key=lambda key: rank("".join(rows[key].cells[index : index + 1])))
         return keys[::-1] if ordering.descending else keys
+
+
+async def read_row(http: HttpClient, resource: Resource, namespace: str, name: str) -> dict[str, str]:
+    """All cells of one object, by column. Empty if the server has no table for it."""
+    table = json.loads(await http.request("GET", resource.path(namespace, name), accept=_TABLE))
+    if not (_is_table(table) and table.get("rows")):
+        return {}
+    cells = zip(table["columnDefinitions"], table["rows"][0]["cells"], strict=False)
+    return {column["name"]: _format_cell(cell) for column, cell in cells}
+
+
+def _is_table(response: Object) -> bool:
+    return response.get("kind") == "Table" and str(response.get("apiVersion")).startswith("meta.k8s.io/")
 
 
 def _format_cell(value: object) -> str:
@@ -184,5 +214,5 @@ class Table:
     async def run(self) -> None:
         await self._mirror.run()
 
-    def window(self, ordering: FilterAndSort, offset: int, count: int) -> Object:
-        return self._rows.window(ordering, offset, count) | self._mirror.state()
+    def window(self, ordering: FilterAndSort, offset: int, count: int, extra: ExtraColumns) -> Object:
+        return self._rows.window(ordering, offset, count, extra) | self._mirror.state()

@@ -15,8 +15,8 @@ from knarr.diagnosis.workloads import controller_uid
 
 #: The condition types whose meaning is known. For other types, True could be good or bad.
 _READY_TYPES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
-_HEALTHY_CONDITIONS: Final = (*_READY_TYPES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
-_UNHEALTHY_CONDITIONS: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
+HEALTHY_CONDITIONS: Final = (*_READY_TYPES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
+UNHEALTHY_CONDITIONS: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
 _OWNED_RESOURCES: Final = (
     resources.DEPLOYMENTS,
     resources.STATEFUL_SETS,
@@ -39,15 +39,15 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
     for each in conditions_of(item):
         type_, status = each["type"], str(each["status"]).capitalize()
         text, details = f"{title(item)} reports {type_}={status}", reason_and_message(each)
-        if is_outdated(item, each) and type_ in (*_HEALTHY_CONDITIONS, *_UNHEALTHY_CONDITIONS):
+        if is_outdated(item, each) and type_ in (*HEALTHY_CONDITIONS, *UNHEALTHY_CONDITIONS):
             text, hint = f"the last change of {title(item)} is not processed yet", "if this lasts, check its operator"
             evidence = f"for an earlier version, it reported {type_}={status}{f' ({details})' if details else ''}"
             causes.append(inquiry.cause("progressing", "NotObserved", text, where, evidence, hint=hint))
-        elif (type_ in _HEALTHY_CONDITIONS and status == "False") or (
-            type_ in _UNHEALTHY_CONDITIONS and status == "True"
+        elif (type_ in HEALTHY_CONDITIONS and status == "False") or (
+            type_ in UNHEALTHY_CONDITIONS and status == "True"
         ):
             causes.append(inquiry.cause("error", "Condition", text, where, details, hint="see its controller's log"))
-        elif type_ in _HEALTHY_CONDITIONS and status != "True":
+        elif type_ in HEALTHY_CONDITIONS and status != "True":
             severity = inquiry.severity(each.get("lastTransitionTime"), START_SECONDS)
             causes.append(inquiry.cause(severity, "Condition", text, where, details))
         elif type_ in _READY_TYPES:

@@ -66,6 +66,11 @@ _CHECKS: Final[dict[Resource, Check]] = {
 _BY_KIND: Final = {(resource.api_version, resource.kind): check for resource, check in _CHECKS.items()}
 
 
+def has_check(resource: Resource) -> bool:
+    """Whether a kind has a check of its own. The others are judged by their conditions."""
+    return any(each.group_resource == resource.group_resource for each in _CHECKS)
+
+
 async def diagnose(
     http: HttpClient, resource: Resource, name: str, namespace: str = "", *, connect: bool = False
 ) -> Diagnosis:

@@ -19,6 +19,12 @@ from tests.support.polling import DEADLINE_SECONDS
 
 MARKUP = "<img src=x onerror=alert(1)>"
 WIDGETS = 400  # more than the page fetches at a time
+#: What scrolls sideways, and messages that have too little room.
+UNREADABLE = """[
+    ...[...document.querySelectorAll("html, main, .card")].filter(each => each.scrollWidth > each.clientWidth + 1),
+    ...[...document.querySelectorAll(".line span, .rows [data-label=Message]")]
+        .filter(each => each.textContent.length > 40 && each.offsetWidth < 250),
+].map(each => each.ariaLabel ?? each.tagName)"""
 
 expect.set_options(timeout=DEADLINE_SECONDS * 1000)
 
@@ -97,10 +103,27 @@ def test_the_overview_shows_masters_nodes_usage_and_problems(page):
         expect(card(page, title).locator("canvas")).to_be_visible()
     expect(card(page, "Problems")).to_contain_text(re.compile("cpu", re.I))
     expect(card(page, "Problems").get_by_role("link", name="Pod shop/huge")).to_be_visible()
+    expect(card(page, "Problems").locator("strong").filter(has_text="huge")).to_be_visible()
+    expect(card(page, "Nodes").get_by_role("link", name="node-1")).to_be_visible()
+
+
+def test_many_nodes_become_a_map_and_a_single_sample_has_a_time_axis(page):
+    def respond(intercepted):
+        data = intercepted.fetch().json()
+        node = {"names": "node-1", "states": "Ready", "cpu": 1, "memory": 1, "pods": 1}
+        data["nodes"].update({key: [each] * 50 for key, each in node.items()})
+        data["usage"]["samples"] = [[1_800_000_000, 1, 1]]
+        intercepted.fulfill(json=data)
+
+    page.route("**/data/overview*", respond)
+    page.add_init_script("drawn = []; CanvasRenderingContext2D.prototype.fillText = text => drawn.push(text)")
+    page.reload()
+    eventually(lambda: len({text for text in page.evaluate("drawn") if ":" in text}) > 1)
     page.get_by_label("Map of the nodes").hover(position={"x": 5, "y": 5})
     expect(card(page, "Nodes")).to_contain_text(re.compile(r"node-1 · \w+ · CPU \d+% · memory \d+%"))
     page.get_by_label("Map of the nodes").click(position={"x": 5, "y": 5})
     expect(page.locator("h1")).to_contain_text("Nodes / node-1")
+    page.unroute_all(behavior="wait")
 
 
 def test_a_table_of_a_custom_kind_is_live_and_can_be_scrolled_sorted_and_filtered(page, client):
@@ -264,6 +287,81 @@ def test_an_internal_error_takes_the_place_of_loading(browser, url, route, link,
         page.goto(f"#/{link}")
         expect(page.get_by_role("alert")).to_contain_text("failed")
         expect(page.locator("main")).not_to_contain_text("loading", ignore_case=True)
+
+
+@pytest.fixture(scope="class")
+def unready_pod(real, client):
+    real.ok("apply", "-f", str(Path(__file__).with_name("views.yaml")))
+    broken = widget("api", 3, "store") | {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+    client.create(broken | {"spec": {"size": 3, "tls": {"secretName": "site"}}})
+    eventually(lambda: "Running" in real.ok("get", "pods", "-n", "store"))
+    yield next(iter(client.list("pods", namespace="store"))).metadata.name
+    real.ok("delete", "namespace", "store")
+
+
+@pytest.mark.usefixtures("unready_pod")
+class TestViews:
+    def test_every_view_fits_a_phone_a_tablet_and_a_laptop(self, page, unready_pod, tmp_path):
+        """Leaves a screenshot of each view at each width in the test's temporary directory."""
+        api, site = "?namespace=store&name=api", "?namespace=store&name=site"
+        pod = f"pods?namespace=store&name={unready_pod}"
+        views = {
+            "pods": "Memory",
+            "events?filter=warning": "Warning",
+            "logs": "waiting for the database",
+            "deployments.apps": "Problem",
+            "services": "Problem",
+            "nodes": "Memory",
+            "persistentvolumeclaims": "Pending",
+            "kinds": "ConfigMaps",
+            pod: "Running, not ready",
+            f"{pod}&tab=yaml": "apiVersion",
+            f"{pod}&tab=logs": "waiting for the database",
+            f"{pod}&tab=events": "Scheduled",
+            f"deployments.apps{api}": "knarr.dev/busybox:1",
+            f"services{api}": "80/TCP",
+            f"ingresses.networking.k8s.io{api}": "store.example.com",
+            f"persistentvolumeclaims{api}": "1Gi",
+            f"widgets.example.com{api}": "tls.secretName",
+            f"configmaps{site}": "listen 8080",
+            f"secrets{site}": "(hidden)",
+            "cronjobs.batch?namespace=store&name=report": "0 3 * * *",
+            "clusterroles.rbac.authorization.k8s.io?name=view": "get, list, watch",
+            "nodes?name=node-1": "Allocatable",
+            "namespaces?name=shop": "Active",
+            "": "Affects",
+        }
+        cut = []
+        for number, (view, text) in enumerate(views.items()):
+            page.goto(f"#/{view}")
+            expect(page.locator("main")).to_contain_text(text)
+            for width in (390, 800, 1280):
+                page.set_viewport_size({"width": width, "height": 1000})
+                page.evaluate("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
+                expect(page.get_by_label("Pages").locator("[aria-current]")).to_be_in_viewport()
+                page.screenshot(path=tmp_path / f"{number:02}-{width}.png")
+                cut += [(view, width, each) for each in page.evaluate(UNREADABLE)]
+        assert not cut
+
+    def test_a_running_pod_that_is_not_ready_is_red(self, page):
+        page.goto("#/pods?namespace=store&labels=app=api")
+        expect(page.locator("tr.bad .badge.bad")).to_have_text(["0/1", "Running"])
+
+    def test_an_event_links_to_its_object_whose_namespace_does_not_narrow_later_lists(self, page, unready_pod):
+        page.goto("#/events?filter=scheduled")
+        page.get_by_role("link", name=f"pod/{unready_pod}").first.click()
+        card(page, "Volumes").get_by_role("link", name="ConfigMap site").click()
+        expect(card(page, "Data")).to_contain_text("production")
+        expect(card(page, "Health")).to_have_count(0)
+        expect(page.locator("h1 a")).to_have_attribute("href", "#/configmaps")
+        expect(page.get_by_role("link", name="Pods", exact=True)).to_have_attribute("href", "#/pods")
+
+    def test_a_line_of_a_deleted_pod_leads_to_its_stored_log(self, page, real, unready_pod):
+        real.ok("delete", "pod", unready_pod, "-n", "store")
+        page.goto("#/logs?follow=true")
+        page.get_by_role("link", name=f"{unready_pod}/server").click()
+        expect(page.locator("main")).to_contain_text("does not exist any more")
+        expect(page.locator(".line span")).to_have_text(["waiting for the database to accept connections"])
 
 
 def test_the_page_reports_an_outage_of_the_master_and_continues_after_its_restart(page, real, client):

@@ -147,7 +147,7 @@ async def test_every_kind_has_a_table_and_all_routes_only_read(dashboard):
     async def complete(kind):
         table = await dashboard.get("table", resource=kind["id"])
         assert table["error"] is None, kind
-        return table["complete"] and table["columns"]
+        return table["complete"] and table["columns"] and table
 
     async def diagnosed(route, **params):
         return (await dashboard.get(route, **params))["value"]
@@ -155,7 +155,9 @@ async def test_every_kind_has_a_table_and_all_routes_only_read(dashboard):
     kinds = await dashboard.get("kinds")
     assert {"pods", "leases.coordination.k8s.io", "nodes.metrics.k8s.io"} <= {kind["id"] for kind in kinds}
     for kind in kinds:
-        await until(lambda kind=kind: complete(kind))
+        for row in (await until(lambda kind=kind: complete(kind)))["rows"][:1]:
+            details = await dashboard.get("object", resource=kind["id"], namespace=row["namespace"], name=row["name"])
+            assert "cards" in details, (kind["id"], row, details)
     pod = {"resource": "pods", "namespace": "default", "name": "web"}
     for route in ROUTES:
         assert (await dashboard.send(f"/data/{route}", params=pod))[0] == 200, route
@@ -192,6 +194,7 @@ async def test_owners_are_followed_upwards_and_a_cycle_ends(cluster, dashboard):
     cluster.client.patch("configmap/top", {"metadata": owned_by(middle)})
     details = await dashboard.get("object", resource="configmaps", namespace="default", name="bottom")
     assert [owner["name"] for owner in details["owners"]] == ["middle", "top"]
+    assert not details["hasHealth"]
 
 
 async def test_an_owner_reference_does_not_lead_to_a_subresource(cluster, dashboard):
@@ -221,6 +224,28 @@ async def test_the_overview_has_the_load_of_each_node(dashboard):
         return [master["role"] for master in found["masters"]["value"] or ()] == ["leader"]
 
     await until(check)
+
+
+async def test_nodes_can_be_sorted_by_usage_and_their_pages_show_it(dashboard):
+    async def check():
+        table = await dashboard.get("table", resource="nodes", sort="CPU")
+        return [(row["name"], row["cells"][-2]) for row in table["rows"]] == [("node-2", "0m"), ("node-1", "500m")]
+
+    await until(check)
+    assert "500m (25%)" in json.dumps((await dashboard.get("object", resource="nodes", name="node-1"))["cards"])
+
+
+async def test_a_list_marks_a_fault_that_no_cell_shows(cluster, dashboard):
+    service = cluster.client.create(make("Service", "lost", spec={"selector": {"a": "b"}, "ports": [{"port": 80}]}))
+
+    async def marked():
+        rows = (await dashboard.get("table", resource="services", filter="lost"))["rows"]
+        return [row for row in rows if "Problem" in row["tones"]]
+
+    [row] = await until(marked)
+    assert "lost" in await dashboard.names("services", filter=row["cells"][-1])
+    details = await dashboard.get("object", resource="services", namespace="default", name="lost")
+    assert details["hasHealth"] and service["spec"]["clusterIP"] in json.dumps(details["cards"])
 
 
 def test_the_worst_state_of_a_node_counts():

@@ -21,6 +21,17 @@ export function Message({ tone, children }: Parent & { tone: Tone }) {
   );
 }
 
+export function Meter({ percent, children }: Parent & { percent: number }) {
+  return (
+    <div class="meter">
+      {children}
+      <div class="bar">
+        <span class={percent >= 90 ? "warning" : undefined} style={{ width: `${percent}%` }} />
+      </div>
+    </div>
+  );
+}
+
 export function Loading() {
   return <p class="empty">Loading…</p>;
 }

@@ -25,7 +25,7 @@ function FindingItem({ finding }: { finding: Finding }) {
   return (
     <li>
       <p>
-        <Badge tone={TONES[finding.severity]}>{finding.reason}</Badge> <strong>{finding.message}</strong>
+        <Badge tone={TONES[finding.severity]}>{finding.reason}</Badge> <strong>{finding.title}</strong>
       </p>
       {finding.evidence.map((line) => (
         <p key={line}>{line}</p>
@@ -47,10 +47,12 @@ function FindingItem({ finding }: { finding: Finding }) {
   );
 }
 
-export function DiagnosisCard({ title, url }: { title: string; url: string }) {
+/** quiet: show the card only if there are findings. */
+export function DiagnosisCard({ title, url, quiet }: { title: string; url: string; quiet?: boolean }) {
   const { data, error } = usePoll(url, 2, url, isLoading);
   const report = data?.value;
   const failure = error ?? data?.error;
+  if (quiet && !report?.findings.length) return null;
   return (
     <Card title={title} aside={report && <Badge tone={TONES[report.status]}>{report.status}</Badge>}>
       <Problem failure={failure} />

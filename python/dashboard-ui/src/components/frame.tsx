@@ -1,14 +1,15 @@
 // What surrounds every page.
 
-import { useContext } from "preact/hooks";
+import { useContext, useEffect } from "preact/hooks";
 import { dataUrl, usePoll } from "../data";
 import { SHORTCUTS, showHelp } from "../keyboard";
 import { isCustom, pluralTitle, Session } from "../kinds";
-import { href, type Params, type Route } from "../route";
+import { chosenNamespace, href, type Params, type Route } from "../route";
 import { useStore } from "../store";
 import { theme, toggleTheme } from "../theme";
 import type { TableWindow } from "../types";
 import { Field } from "./basics";
+import { useSize } from "./size";
 
 const SECTIONS = {
   Cluster: ["nodes", "namespaces", "events"],
@@ -17,8 +18,14 @@ const SECTIONS = {
 };
 const CUSTOM_KINDS_MAX = 12;
 
-export function Sidebar({ page, namespace }: { page: string; namespace?: string }) {
+export function Sidebar({ page }: { page: string }) {
   const { kinds } = useContext(Session);
+  const namespace = useStore(chosenNamespace);
+  const [menu, { width }] = useSize<HTMLElement>();
+  // biome-ignore lint/correctness/useExhaustiveDependencies: each of them moves the current item
+  useEffect(() => {
+    menu.current?.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
+  }, [page, kinds.length, width]);
   const link = (target: string, title: string) => (
     <a key={target} href={href(target, { namespace })} aria-current={target === page ? "page" : undefined}>
       {title}
@@ -29,8 +36,10 @@ export function Sidebar({ page, namespace }: { page: string; namespace?: string 
     members: ids.flatMap((id) => kinds.filter((kind) => kind.id === id)),
   }));
   sections.push({ title: "Custom resources", members: kinds.filter(isCustom).slice(0, CUSTOM_KINDS_MAX) });
+  const listed = sections.flatMap(({ members }) => members);
+  sections.push({ title: "Other", members: kinds.filter((kind) => kind.id === page && !listed.includes(kind)) });
   return (
-    <nav class="sidebar" aria-label="Pages">
+    <nav ref={menu} class="sidebar" aria-label="Pages">
       <div class="brand">
         <img src="icon.svg" alt="" />
         knarr

@@ -4,6 +4,7 @@ import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/ho
 import { readRecords } from "../data";
 import { count, printable } from "../format";
 import { objectHref } from "../kinds";
+import { href } from "../route";
 import { useStore, visible } from "../store";
 import type { Failure, LogLine } from "../types";
 import { Loading, Message, Problem } from "./basics";
@@ -64,7 +65,17 @@ function Line({ line }: { line: LogLine }) {
       <div class="line">
         <time title={line.time}>{localTime(line.time)}</time>
         {line.pod && (
-          <a href={objectHref("pods", line.namespace, line.pod)} tabIndex={-1} title={`${line.namespace}/${line.pod}`}>
+          <a
+            href={href("pods", {
+              namespace: line.namespace,
+              name: line.pod,
+              container: line.container,
+              tab: "logs",
+              stored: "true",
+            })}
+            tabIndex={-1}
+            title={`${line.namespace}/${line.pod}`}
+          >
             {line.pod}/{line.container}
           </a>
         )}

@@ -29,7 +29,13 @@ function options(width: number, height: number, format: Props["format"], binary?
     legend: { show: false },
     cursor: { show: false },
     scales: {
-      x: { range: (_, first, last) => [Math.min(first, last - SECONDS_MIN), last] },
+      // The range that uPlot proposes for a single sample is days long.
+      x: {
+        range: ({ data: [times] }) => {
+          const last = times[times.length - 1] ?? 0;
+          return [Math.min(times[0] ?? 0, last - SECONDS_MIN), last];
+        },
+      },
       y: { range: (_, __, max) => [0, max * 1.25 || 1] },
     },
     axes: [

@@ -1,21 +1,25 @@
 // A live table of any size. Only the visible rows exist, and only the blocks around them are fetched. The table sticks
-// to the top of a tall empty element, whose scroll position selects the first row.
+// to the top of a tall empty element, whose scroll position selects the first row. If the columns do not fit, each
+// row becomes a block of labelled values.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { dataUrl, usePoll } from "../data";
-import { age, count, tone } from "../format";
+import { age, count } from "../format";
 import { focusTable } from "../keyboard";
 import { objectHref } from "../kinds";
 import { type Params, setParams } from "../route";
 import type { Row, TableWindow } from "../types";
-import { Badge, Field, Loading, Problem, Toggle } from "./basics";
+import { Field, Loading, Problem, Toggle } from "./basics";
 import { useSize } from "./size";
+import { isAbsent, ValueView } from "./value";
 
-const ROW_HEIGHT = 36; // as in the style sheet
+const ROW_HEIGHT = 36; // of a row with one line, as in the style sheet
 const BLOCK_ROWS = 100;
 const SCROLL_HEIGHT_MAX = 8_000_000; // browsers limit the height of an element
 const COLUMN_CHARACTERS_MAX = 64;
-const MESSAGE_CHARACTERS_MIN = 30;
+const UNBROKEN_CHARACTERS_MAX = 20; // longer cells may wrap
+const CHARACTER_WIDTH = 7;
+const CELL_PADDING = 16;
 
 interface Column {
   name: string;
@@ -41,23 +45,12 @@ function columnsOf(data: TableWindow, { selection, params }: Props): Column[] {
     if (wide && params.wide !== "true" && name !== "Node") return [];
     return { name, text: name === "Age" ? (row: Row) => age(row.created) : (row: Row) => row.cells[at] ?? "" };
   });
+  const problem = columns.findIndex(({ name }) => name === "Problem");
+  if (problem > 0) columns.splice(1, 0, ...columns.splice(problem, 1));
   if (!selection.namespace && data.rows.some((row) => row.namespace)) {
     columns.splice(1, 0, { name: "Namespace", text: (row) => row.namespace });
   }
   return columns;
-}
-
-function Cell({ column, text }: { column: string; text: string }) {
-  if (text === "<none>" || text === "<unset>") return <span class="muted">–</span>;
-  if (column === "Node" && text) {
-    return (
-      <a href={objectHref("nodes", "", text)} tabIndex={-1}>
-        {text}
-      </a>
-    );
-  }
-  const hasTone = ["Status", "Phase"].includes(column) || (column === "Type" && text === "Warning");
-  return hasTone && text ? <Badge tone={tone(text)}>{text}</Badge> : text;
 }
 
 function Heading({ name, sort, descending }: { name: string; sort: string; descending: boolean }) {
@@ -101,7 +94,8 @@ function Toolbar({ params, standalone, data, failed }: Props & { data?: TableWin
 
 export function Table(props: Props) {
   const { resource, params, selection } = props;
-  const [scroller, { height }] = useSize<HTMLDivElement>();
+  const [scroller, { width, height }] = useSize<HTMLDivElement>();
+  const [measured, setMeasured] = useState({ layout: "", head: ROW_HEIGHT, row: ROW_HEIGHT });
   const [scrollTop, setScrollTop] = useState(0);
   const [chosen, setChosen] = useState(0);
   const [block, setBlock] = useState(0);
@@ -115,15 +109,23 @@ export function Table(props: Props) {
   const { data, error } = usePoll(url, 1, subject, isLoading);
 
   const matching = data?.matching ?? 0;
-  const pageRows = Math.max(1, Math.floor(height / ROW_HEIGHT) - 1);
+  const pageRows = Math.max(1, Math.floor((height - measured.head) / measured.row));
   const firstMax = Math.max(0, matching - pageRows);
-  const step = Math.min(ROW_HEIGHT, SCROLL_HEIGHT_MAX / firstMax);
+  const step = Math.min(measured.row, SCROLL_HEIGHT_MAX / firstMax);
   const first = Math.min(firstMax, Math.round(scrollTop / step));
-  const shown = Math.min(pageRows, matching - first);
-  const selected = Math.max(first, Math.min(chosen, first + shown - 1));
+  const shown = Math.min(Math.ceil(height / ROW_HEIGHT), matching - first);
+  const selected = Math.max(first, Math.min(chosen, first + Math.min(shown, pageRows) - 1));
   const rowAt = (index: number) => data?.rows[index - data.offset];
   const hrefOf = (row: Row) => objectHref(resource, row.namespace, row.name);
 
+  // Scrolling assumes that all rows are as tall as the tallest so far, so the last one can always be reached.
+  useLayoutEffect(() => {
+    const [head, ...rows] = Array.from(scroller.current?.querySelectorAll("tr") ?? [], (each) => each.offsetHeight);
+    const layout = `${subject} ${stacked} ${params.wide}`;
+    const row = Math.max(layout === measured.layout ? measured.row : ROW_HEIGHT, ...rows);
+    if (head && (layout !== measured.layout || row !== measured.row || head > measured.head))
+      setMeasured({ layout, head, row });
+  });
   useEffect(() => setBlock(Math.floor(first / BLOCK_ROWS)), [first]);
   // biome-ignore lint/correctness/useExhaustiveDependencies: other rows start at the top
   useEffect(() => {
@@ -149,29 +151,48 @@ export function Table(props: Props) {
 
   const columns = data ? columnsOf(data, props) : [];
   const characters = columns.map(({ name, text }) => {
-    const longest = Math.max(name.length + 2, ...(data?.rows ?? []).map((row) => text(row).length));
+    const longest = Math.max(name.length, ...(data?.rows ?? []).map((row) => text(row).length));
     widths.current.set(name, Math.min(COLUMN_CHARACTERS_MAX, Math.max(longest, widths.current.get(name) ?? 0)));
-    return (widths.current.get(name) ?? 0) + 4;
+    return widths.current.get(name) ?? 0;
   });
-  const sum = characters.reduce((total, each) => total + each, 0);
-  const hasMessage = columns.some(({ name }) => name === "Message"); // it gets all the space that is left
-  const spare = hasMessage ? Math.max(0, (widths.current.get("Message") ?? 0) - MESSAGE_CHARACTERS_MIN) : 0;
-  const widthOf = (name: string, own = 0) =>
-    !hasMessage ? `${(100 * own) / sum}%` : name === "Message" ? "auto" : `${own}ch`;
+  const sum = characters.reduce((total, each) => total + each + 2, 0);
+  const needed = characters.map((each, at) =>
+    Math.min(each, UNBROKEN_CHARACTERS_MAX * (columns[at]?.name === "Message" ? 2 : 1)),
+  );
+  const stacked = needed.reduce((total, each) => total + each * CHARACTER_WIDTH + CELL_PADDING, CELL_PADDING) > width;
   const failure = error ?? data?.error;
 
   function renderRow(index: number) {
     const row = rowAt(index);
+    const worst = (["bad", "warning"] as const).find((tone) => Object.values(row?.tones ?? {}).includes(tone));
     return (
-      <tr key={index} aria-rowindex={index + 2} class={index === selected ? "selected" : undefined}>
+      <tr key={index} aria-rowindex={index + 2} class={`${worst ?? ""} ${index === selected ? "selected" : ""}`}>
         {columns.map(({ name, text }, at) => (
-          <td key={name} title={row && text(row)}>
+          <td
+            key={name}
+            data-label={name}
+            title={row && (name === "Problem" ? row.problem : text(row))}
+            class={
+              !row || (isAbsent(text(row)) && !row.tones[name])
+                ? "absent"
+                : text(row).length > UNBROKEN_CHARACTERS_MAX
+                  ? "long"
+                  : undefined
+            }
+          >
             {row && at === 0 && (
               <a href={hrefOf(row)} tabIndex={-1}>
                 {text(row)}
               </a>
             )}
-            {row && at > 0 && <Cell column={name} text={text(row)} />}
+            {row && at > 0 && (
+              <ValueView
+                value={{ text: text(row), column: name, tone: row.tones[name] }}
+                resource={resource}
+                namespace={row.namespace}
+                tabIndex={-1}
+              />
+            )}
           </td>
         ))}
       </tr>
@@ -194,21 +215,23 @@ export function Table(props: Props) {
       >
         {matching > 0 ? (
           <div style={{ height: `${height + firstMax * step}px` }}>
-            <table aria-rowcount={matching + 1} style={{ minWidth: `${(sum - spare) * 0.92}ch` }}>
-              <colgroup>
-                {columns.map(({ name }, at) => (
-                  <col key={name} style={{ width: widthOf(name, characters[at]) }} />
-                ))}
-              </colgroup>
-              <thead>
-                <tr>
-                  {columns.map(({ name }) => (
-                    <Heading key={name} name={name} sort={sort} descending={params.descending === "true"} />
+            <div class="visible" style={{ height: `${height}px` }}>
+              <table aria-rowcount={matching + 1} class={stacked ? "stacked" : undefined}>
+                <colgroup>
+                  {columns.map(({ name }, at) => (
+                    <col key={name} style={{ width: `${(100 * ((characters[at] ?? 0) + 2)) / sum}%` }} />
                   ))}
-                </tr>
-              </thead>
-              <tbody>{Array.from({ length: shown }, (_, at) => renderRow(first + at))}</tbody>
-            </table>
+                </colgroup>
+                <thead>
+                  <tr>
+                    {columns.map(({ name }) => (
+                      <Heading key={name} name={name} sort={sort} descending={params.descending === "true"} />
+                    ))}
+                  </tr>
+                </thead>
+                <tbody>{Array.from({ length: shown }, (_, at) => renderRow(first + at))}</tbody>
+              </table>
+            </div>
           </div>
         ) : (
           !failure && (data?.complete ? <p class="empty">Nothing found.</p> : <Loading />)

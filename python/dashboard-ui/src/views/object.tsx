@@ -1,12 +1,12 @@
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
-import { Loading, Problem, Toggle } from "../components/basics";
+import { Loading, Message, Problem, Toggle } from "../components/basics";
 import { DiagnosisCard } from "../components/diagnosis";
 import { LogView } from "../components/logs";
 import { Table } from "../components/table";
 import { dataUrl, usePoll } from "../data";
-import { pluralTitle } from "../kinds";
-import { href, type Params, setParams } from "../route";
+import { isCustom, pluralTitle } from "../kinds";
+import { chosenNamespace, href, type Params, setParams } from "../route";
 import type { Details, Kind } from "../types";
 import { LogSearch } from "./search";
 import { Summary } from "./summary";
@@ -34,6 +34,7 @@ function Yaml({ text }: { text: string }) {
 
 function ContainerLogs({ params, details }: { params: Params; details: Details }) {
   const { namespace, name, previous, follow, container = details.defaultContainer } = params;
+  const stored = params.stored === "true";
   return (
     <>
       <div class="toolbar">
@@ -50,20 +51,29 @@ function ContainerLogs({ params, details }: { params: Params; details: Details }
           onChange={(event) => setParams({ container: event.currentTarget.value })}
         >
           {details.containers.map((each) => (
-            <option key={each.name} value={each.name}>
-              {each.name}
+            <option key={each} value={each}>
+              {each}
             </option>
           ))}
         </select>
         <Toggle params={params} name="follow">
           Follow
         </Toggle>
-        <Toggle params={params} name="previous">
-          Before the last restart
+        {!stored && (
+          <Toggle params={params} name="previous">
+            Before the last restart
+          </Toggle>
+        )}
+        <Toggle params={params} name="stored">
+          Stored lines
         </Toggle>
       </div>
       <LogView
-        url={dataUrl("logs", { namespace, name, container, previous, follow })}
+        url={
+          stored
+            ? dataUrl("search", { namespace, pod: name, container, follow })
+            : dataUrl("logs", { namespace, name, container, previous, follow })
+        }
         follow={follow === "true"}
         filter={params.filter}
       />
@@ -83,13 +93,20 @@ function tabsOf(kind: Kind, params: Params, details: Details): Record<string, Co
   const tabs: Record<string, ComponentChildren> = {
     Summary: (
       <>
-        <DiagnosisCard title="Health" url={dataUrl("why", { resource: kind.id, namespace, name })} />
+        {(details.hasHealth || isCustom(kind)) && (
+          <DiagnosisCard
+            title="Health"
+            quiet={!details.hasHealth}
+            url={dataUrl("why", { resource: kind.id, namespace, name })}
+          />
+        )}
         <Summary kind={kind} namespace={namespace} details={details} />
       </>
     ),
     YAML: <Yaml text={details.yaml} />,
     Events: <Table key="events" resource="events" params={params} selection={{ namespace, fields: involved.join() }} />,
   };
+  if (kind.kind === "Event") delete tabs.Events;
   const pods = (selection: Params) => <Table key="pods" resource="pods" params={params} selection={selection} />;
   const search = (scope: Params) => <LogSearch params={params} scope={scope} />;
   if (kind.id === "pods") tabs.Logs = <ContainerLogs params={params} details={details} />;
@@ -113,14 +130,15 @@ export function ObjectPage({ kind, params }: { kind: Kind; params: Params }) {
     dataUrl("object", { resource: kind.id, namespace, name, reveal: reveal ? "true" : "" }),
     2,
   );
-  const tabs = data ? tabsOf(kind, params, data) : {};
+  const isDeletedPod = kind.id === "pods" && error?.code === 404;
+  const tabs = data && !isDeletedPod ? tabsOf(kind, params, data) : {};
   const current = Object.keys(tabs).find((title) => title.toLowerCase() === params.tab) ?? "Summary";
   return (
     <>
       <div class="title">
         <h1>
-          <a href={href(kind.id, { namespace })}>{pluralTitle(kind)}</a> <span class="muted">/</span> {name}{" "}
-          <small>{kind.namespaced && namespace}</small>
+          <a href={href(kind.id, { namespace: chosenNamespace.value })}>{pluralTitle(kind)}</a>{" "}
+          <span class="muted">/</span> {name} <small>{kind.namespaced && namespace}</small>
         </h1>
         {kind.id === "secrets" && (
           <button type="button" onClick={() => setReveal(!reveal)}>
@@ -128,9 +146,16 @@ export function ObjectPage({ kind, params }: { kind: Kind; params: Params }) {
           </button>
         )}
       </div>
-      <Problem failure={error} />
+      {isDeletedPod ? (
+        <>
+          <Message tone="neutral">This pod does not exist any more. This is its stored log.</Message>
+          <LogSearch params={params} scope={{ namespace, pod: name }} />
+        </>
+      ) : (
+        <Problem failure={error} />
+      )}
       {!data && !error && <Loading />}
-      {data && (
+      {data && !isDeletedPod && (
         <nav class="tabs" aria-label="Tabs">
           {Object.keys(tabs).map((title) => (
             <a

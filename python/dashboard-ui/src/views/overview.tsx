@@ -1,9 +1,9 @@
-import { Badge, Card, Loading, Problem } from "../components/basics";
+import { Badge, Card, Loading, Meter, Problem } from "../components/basics";
 import { DiagnosisCard } from "../components/diagnosis";
 import { NodeMap } from "../components/map";
 import { Plot } from "../components/plot";
 import { dataUrl, usePoll } from "../data";
-import { bytes, cores, count, tone } from "../format";
+import { bytes, cores, count, type Tone } from "../format";
 import { href, type Params, setParams } from "../route";
 import type { Load, Nodes, Overview } from "../types";
 
@@ -12,7 +12,15 @@ const LOADS: [Load, string][] = [
   ["memory", "Memory"],
   ["pods", "Pods"],
 ];
-const PHASES = ["Running", "NotReady", "Pending", "Failed", "Unknown", "Succeeded"];
+const PHASES: Record<string, Tone> = {
+  Running: "good",
+  NotReady: "bad",
+  Pending: "warning",
+  Failed: "bad",
+  Unknown: "warning",
+  Succeeded: "neutral",
+};
+const TILES_MAX = 12;
 
 function isLoading({ nodes, masters }: Overview): boolean {
   return !(nodes.complete || nodes.error) || !(masters.value || masters.error);
@@ -40,7 +48,7 @@ function Masters({ masters: { value, error } }: Overview) {
 }
 
 function Pods({ pods: { phases, complete, error } }: Overview) {
-  const present = PHASES.filter((phase) => phases[phase]);
+  const present = Object.keys(PHASES).filter((phase) => phases[phase]);
   const total = Object.values(phases).reduce((sum, each) => sum + each, 0);
   return (
     <Card title="Pods" aside={complete && <a href={href("pods")}>{count(total)} in all namespaces</a>}>
@@ -50,13 +58,13 @@ function Pods({ pods: { phases, complete, error } }: Overview) {
         <>
           <div class="bar">
             {present.map((phase) => (
-              <span key={phase} class={tone(phase)} style={{ flexGrow: phases[phase] }} />
+              <span key={phase} class={PHASES[phase]} style={{ flexGrow: phases[phase] }} />
             ))}
           </div>
           <p class="links">
             {present.map((phase) => (
               <span key={phase} class="entry">
-                <span class={`dot ${tone(phase)}`} />
+                <span class={`dot ${PHASES[phase]}`} />
                 {count(phases[phase] ?? 0)} {phase}
               </span>
             ))}
@@ -95,6 +103,32 @@ function Usage({ usage, column }: Overview & { column: 1 | 2 }) {
   );
 }
 
+function NodeTiles({ nodes }: { nodes: Nodes }) {
+  return (
+    <div class="tiles">
+      {nodes.names.map((name, at) => {
+        const state = nodes.states[at];
+        return (
+          <div key={name} class="tile">
+            <p class="entry">
+              <a href={href("nodes", { name })}>{name}</a>
+              <Badge tone={state === "Ready" ? "good" : state === "NotReady" ? "bad" : "warning"}>{state}</Badge>
+            </p>
+            {LOADS.map(([load, title]) => {
+              const percent = nodes[load][at];
+              return (
+                <Meter key={load} percent={percent ?? 0}>
+                  <span class="muted">{title}</span> {percent == null ? "–" : `${percent}%`}
+                </Meter>
+              );
+            })}
+          </div>
+        );
+      })}
+    </div>
+  );
+}
+
 function NodesCard({ nodes, load }: { nodes: Nodes; load: Load }) {
   const total = nodes.names.length;
   const down = nodes.states.filter((state) => state === "NotReady").length;
@@ -103,7 +137,7 @@ function NodesCard({ nodes, load }: { nodes: Nodes; load: Load }) {
       <a href={href("nodes")}>
         {count(total - down)} of {count(total)} ready{!nodes.complete && !nodes.error && ", loading…"}
       </a>
-      <span class="segments">
+      <span class="segments" hidden={total <= TILES_MAX}>
         {LOADS.map(([name, title]) => (
           <button key={name} type="button" aria-pressed={name === load} onClick={() => setParams({ load: name })}>
             {title}
@@ -115,7 +149,7 @@ function NodesCard({ nodes, load }: { nodes: Nodes; load: Load }) {
   return (
     <Card title="Nodes" aside={aside}>
       <Problem failure={nodes.error} />
-      {total > 0 && <NodeMap nodes={nodes} load={load} />}
+      {total > TILES_MAX ? <NodeMap nodes={nodes} load={load} /> : <NodeTiles nodes={nodes} />}
       {!total && !nodes.error && (nodes.complete ? <p class="empty">This cluster has no nodes.</p> : <Loading />)}
     </Card>
   );

@@ -7,7 +7,7 @@ const PERIODS = { "15m": "15 minutes", "1h": "hour", "6h": "6 hours", "24h": "da
 
 /** scope: what the page around it has already chosen. */
 export function LogSearch({ params, scope }: { params: Params; scope?: Params }) {
-  const { grep, follow, since = "1h" } = params;
+  const { grep, follow, since = scope?.pod ? "all" : "1h" } = params;
   const system = params.system === "true";
   const chosen = system ? { system: "true" } : { namespace: params.namespace, labels: params.labels };
   const url = dataUrl("search", { ...(scope ?? chosen), grep, follow, since: since === "all" ? "" : since });

@@ -1,49 +1,73 @@
 // The first tab of an object's page.
 
 import type { ComponentChildren } from "preact";
-import { Badge, Card, ObjectLink } from "../components/basics";
-import { age, decodeBase64, tone } from "../format";
-import { href } from "../route";
-import type { Details, Kind } from "../types";
+import { Card, ObjectLink } from "../components/basics";
+import { ValueView } from "../components/value";
+import { age, decodeBase64 } from "../format";
+import { chosenNamespace, href } from "../route";
+import type { Details, Kind, SummaryCard, Value } from "../types";
+
+const WIDE_CARDS = ["Data", "Rules"];
+const OPEN_ANNOTATION_CHARACTERS_MAX = 100;
 
 function Fact({ name, children }: { name: string; children: ComponentChildren }) {
   const isEmpty = !children || (Array.isArray(children) && !children.length);
   return isEmpty ? null : (
     <>
-      <dt>{name}</dt>
+      <dt>{name.split(/(?<=\.)/).map((part, at) => [part, <wbr key={at} />])}</dt>
       <dd>{children}</dd>
     </>
   );
 }
 
-function Grid({ title, headings, rows }: { title: string; headings: string[]; rows: ComponentChildren[][] }) {
+function CardView({ card, kind, namespace }: { card: SummaryCard; kind: Kind; namespace?: string }) {
+  const { title, headings, rows, truncated } = card;
   if (!rows.length) return null;
+  const show = (values: Value[] = []) =>
+    values.map((value, at) => (
+      <div key={at} class="value">
+        <ValueView value={value} resource={kind.id} namespace={namespace} />
+      </div>
+    ));
   return (
     <Card title={title}>
-      <table class="plain">
-        <thead>
-          <tr>
-            {headings.map((heading) => (
-              <th key={heading}>{heading}</th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>
-          {rows.map((cells, at) => (
-            <tr key={at}>
-              {cells.map((cell, column) => (
-                <td key={column}>{cell}</td>
+      {headings.length ? (
+        <table class="plain">
+          <thead>
+            <tr>
+              {headings.map((heading) => (
+                <th key={heading}>{heading}</th>
               ))}
             </tr>
+          </thead>
+          <tbody>
+            {rows.map((cells, at) => (
+              <tr key={at}>
+                {cells.map((cell, column) => (
+                  <td key={column} data-label={headings[column]}>
+                    {show(cell)}
+                  </td>
+                ))}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      ) : (
+        <dl class="facts">
+          {rows.map(([name, values], at) => (
+            <Fact key={at} name={name?.[0]?.text ?? ""}>
+              {show(values)}
+            </Fact>
           ))}
-        </tbody>
-      </table>
+        </dl>
+      )}
+      {truncated && <p class="muted">Only the first {rows.length} are shown.</p>}
     </Card>
   );
 }
 
 function Metadata({ kind, namespace, details }: { kind: Kind; namespace?: string; details: Details }) {
-  const { metadata, owners, node } = details;
+  const { metadata, owners } = details;
   const time = (timestamp?: string) => timestamp && `${timestamp} (${age(timestamp)} ago)`;
   return (
     <Card title="Metadata">
@@ -57,10 +81,13 @@ function Metadata({ kind, namespace, details }: { kind: Kind; namespace?: string
             <ObjectLink key={at} to={{ ...owner, namespace }} short />
           ))}
         </Fact>
-        <Fact name="Node">{node && <a href={href("nodes", { name: node })}>{node}</a>}</Fact>
         <Fact name="Labels">
           {Object.entries(metadata.labels ?? {}).map(([key, value]) => (
-            <a key={key} class="chip" href={href(kind.id, { namespace, labels: `${key}=${value}` })}>
+            <a
+              key={key}
+              class="chip"
+              href={href(kind.id, { namespace: chosenNamespace.value, labels: `${key}=${value}` })}
+            >
               {key}={value}
             </a>
           ))}
@@ -68,7 +95,16 @@ function Metadata({ kind, namespace, details }: { kind: Kind; namespace?: string
         <Fact name="Annotations">
           {Object.entries(metadata.annotations ?? {}).map(([key, value]) => (
             <div key={key} class="annotation">
-              <span class="muted">{key}:</span> {value}
+              {value.length > OPEN_ANNOTATION_CHARACTERS_MAX ? (
+                <details>
+                  <summary class="muted">{key}</summary>
+                  <pre class="code">{value}</pre>
+                </details>
+              ) : (
+                <>
+                  <span class="muted">{key}:</span> {value}
+                </>
+              )}
             </div>
           ))}
         </Fact>
@@ -78,42 +114,37 @@ function Metadata({ kind, namespace, details }: { kind: Kind; namespace?: string
 }
 
 export function Summary(props: { kind: Kind; namespace?: string; details: Details }) {
-  const { secret, revealed, containers, conditions } = props.details;
+  const { secret, revealed, cards, conditions } = props.details;
+  const cell = (text: string, style?: Partial<Value>) => (text ? [{ text, ...style }] : []);
+  const secretCard = {
+    title: "Data",
+    headings: [],
+    rows: Object.entries(secret ?? {}).map(([key, text]) => [
+      cell(key),
+      [{ text: revealed ? decodeBase64(text) : text, code: revealed }],
+    ]),
+  };
+  const conditionsCard = {
+    title: "Conditions",
+    headings: ["Type", "Status", "Since", "Reason", "Message"],
+    rows: conditions.map((each) => [
+      cell(each.type),
+      cell(each.status, { tone: each.tone }),
+      cell(age(each.lastTransitionTime)),
+      cell(each.reason),
+      cell(each.message),
+    ]),
+  };
+  const all = [...cards, secretCard];
+  const view = (card: SummaryCard) => <CardView key={card.title} card={card} {...props} />;
   return (
     <>
-      <Metadata {...props} />
-      <Grid
-        title="Data"
-        headings={["Key", "Value"]}
-        rows={Object.entries(secret ?? {}).map(([key, value]) => [
-          key,
-          revealed ? <pre key={key}>{decodeBase64(value)}</pre> : value,
-        ])}
-      />
-      <Grid
-        title="Containers"
-        headings={["Name", "State", "Ready", "Restarts", "Image"]}
-        rows={containers.map(({ name, state, ready, restarts, image }) => [
-          name,
-          <Badge key={name} tone={tone(state)}>
-            {state}
-          </Badge>,
-          ready ? "yes" : "no",
-          restarts,
-          image,
-        ])}
-      />
-      <Grid
-        title="Conditions"
-        headings={["Type", "Status", "Since", "Reason", "Message"]}
-        rows={conditions.map((each) => [
-          each.type,
-          each.status,
-          age(each.lastTransitionTime),
-          each.reason,
-          each.message,
-        ])}
-      />
+      {all.filter((card) => WIDE_CARDS.includes(card.title)).map(view)}
+      <div class="summary">
+        {all.filter((card) => !WIDE_CARDS.includes(card.title)).map(view)}
+        <Metadata {...props} />
+      </div>
+      {view(conditionsCard)}
     </>
   );
 }

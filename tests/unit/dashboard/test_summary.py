@@ -1,0 +1,82 @@
+"""Goal: a summary shows the object with links, and broken things get a tone. Method: objects and cells by hand."""
+
+import pytest
+from knarr.client import resources
+from knarr.client.protocol import Resource
+from knarr.dashboard.cards import ROWS_MAX
+from knarr.dashboard.health import cell_tones, finding_json
+from knarr.dashboard.summary import summary_cards
+from knarr.diagnosis import Finding, ObjectRef
+
+WIDGETS = Resource("example.com", "v1", "widgets", "Widget", True)
+CONTAINER = {
+    "name": "c",
+    "image": "web:1",
+    "ports": [{"containerPort": 80}],
+    "env": [{"name": "KEY", "valueFrom": {"secretKeyRef": {"name": "db", "key": "k"}}}],
+}
+POD = {"spec": {"containers": [CONTAINER], "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}}
+WORKLOAD = {"spec": {"template": POD}}
+SHOWN_OF_POD = {"web:1", "80/TCP", "Secret/db", "PersistentVolumeClaim/data"}
+RULE = {"host": "a.example", "http": {"paths": [{"backend": {"service": {"name": "web", "port": {"number": 80}}}}]}}
+
+
+def shown(resource, item):
+    """All texts, and links as Kind/name."""
+    rows = [row for card in summary_cards(resource, item, {}, {}) for row in card["rows"]]
+    values = [each for row in rows for cell in row for each in cell]
+    return {"{kind}/{name}".format(**each["to"]) if "to" in each else each["text"] for each in values}
+
+
+@pytest.mark.parametrize(
+    ("resource", "item", "expected"),
+    [
+        (resources.PODS, POD, SHOWN_OF_POD),
+        (resources.DEPLOYMENTS, WORKLOAD, SHOWN_OF_POD),
+        (resources.CRON_JOBS, {"spec": {"jobTemplate": WORKLOAD}}, SHOWN_OF_POD),
+        (resources.SERVICES, {"spec": {"ports": [{"port": 80, "targetPort": "http"}]}}, {"80", "http"}),
+        (resources.INGRESSES, {"spec": {"rules": [RULE]}}, {"a.example", "Service/web", "80"}),
+        (resources.NODES, {"status": {"capacity": {"memory": "1048576Ki"}}}, {"1024Mi"}),
+        (resources.CONFIG_MAPS, {"data": {"a": "b"}, "binaryData": {"c": "AAA="}}, {"b", "2 bytes of binary data"}),
+        (resources.EVENTS, {"message": "Pulled", "involvedObject": {"kind": "Pod", "name": "p"}}, {"Pulled", "Pod/p"}),
+        (WIDGETS, {"spec": {"backendRefs": [{"name": "web", "port": 0}], "on": False}}, {"Service/web", "0", "false"}),
+        (WIDGETS, {"spec": [None, {"kind": 1, "name": {}}], "status": "odd"}, {"spec[1].kind", "odd"}),
+    ],
+)
+def test_a_summary_shows_the_object(resource, item, expected):
+    assert expected <= shown(resource, item)
+
+
+def test_the_summary_of_a_large_object_is_cut_and_says_so():
+    [card] = summary_cards(WIDGETS, {"spec": {"numbers": list(range(10_000))}}, {}, {})
+    assert (len(card["rows"]), card["truncated"]) == (ROWS_MAX, True)
+
+
+@pytest.mark.parametrize(
+    ("row", "tones"),
+    [
+        ({"Ready": "0/1", "Status": "Running"}, ["bad", "bad"]),
+        ({"Ready": "1/1", "Status": "Running"}, ["good", "good"]),
+        ({"Ready": "0/1", "Status": "Completed"}, ["neutral"]),
+        ({"Ready": "0/1", "Status": "Pending"}, ["warning", "warning"]),
+        ({"Name": "Error", "Ready": "0/1", "Available": "0"}, ["bad"]),
+        ({"Ready": "0/0"}, []),
+        ({"Desired": "3", "Ready": "2"}, ["warning"]),
+        ({"READY": "False", "Suspend": "False"}, ["bad"]),
+        ({"Available": "False (MissingEndpoints)"}, ["bad"]),
+        ({"External-IP": "<pending>"}, ["warning"]),
+    ],
+)
+def test_cells_get_the_tone_of_the_objects_health(row, tones):
+    assert list(cell_tones(row).values()) == tones
+
+
+@pytest.mark.parametrize(
+    ("message", "prefix"), [("container web cannot start", "Deployment shop/web: "), ("Deployment web is paused", "")]
+)
+def test_the_title_of_a_problem_names_the_workload_once(message, prefix):
+    pod, owner = ObjectRef("v1", "Pod", "shop", "web-1"), ObjectRef("apps/v1", "Deployment", "shop", "web")
+    rest = {"severity": "error", "reason": "", "evidence": (), "logs": (), "hint": "", "affected_counts": {}}
+    assert (
+        finding_json(Finding(message=message, object=pod, affected=(owner, pod), **rest))["title"] == prefix + message
+    )
