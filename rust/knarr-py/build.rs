@@ -20,11 +20,15 @@ const FLAGS: [&str; 8] = [
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=pause.rs");
     println!("cargo::rerun-if-changed=build.rs");
+    let program = Path::new(&std::env::var("OUT_DIR")?).join("pause");
+    if std::env::var("CARGO_CFG_TARGET_OS")? != "linux" {
+        return Ok(std::fs::write(program, [])?); // Only the agent reads it, and that needs Linux.
+    }
     let mut rustc = Command::new(std::env::var("RUSTC")?);
     rustc.args(FLAGS).arg("--target").arg(std::env::var("TARGET")?);
     if let Ok(linker) = std::env::var("RUSTC_LINKER") {
         rustc.arg(format!("-Clinker={linker}"));
     }
-    let status = rustc.arg("-o").arg(Path::new(&std::env::var("OUT_DIR")?).join("pause")).arg("pause.rs").status()?;
+    let status = rustc.arg("-o").arg(program).arg("pause.rs").status()?;
     if status.success() { Ok(()) } else { Err(format!("pause.rs does not compile: {status}").into()) }
 }

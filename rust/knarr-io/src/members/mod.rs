@@ -37,6 +37,7 @@ const ROUTE_MESSAGES_MAX: usize = 1_024;
 /// How long a store waits, when it closes, for the last disk operations of the connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection fails if its data is unacknowledged for this long, so that a returning host is reconnected quickly.
+#[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of keep-alive probes on a silent connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,6 +46,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 fn configure_socket(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
+    #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     socket.set_tcp_keepalive(
         &socket2::TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL),

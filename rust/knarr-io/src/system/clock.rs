@@ -8,8 +8,13 @@ use knarr_base::{Clock, Instant, WallTime};
 /// Nanoseconds by which this process is ahead of the machine.
 static OFFSET_NANOS: AtomicU64 = AtomicU64::new(0);
 
-/// The machine's real clock. Monotonic time is CLOCK_BOOTTIME, so that leases expire during a suspend. Wall time is
-/// CLOCK_REALTIME.
+/// The monotonic clock that also counts during a suspend, so that leases expire meanwhile.
+#[cfg(target_os = "linux")]
+const MONOTONIC: libc::clockid_t = libc::CLOCK_BOOTTIME;
+#[cfg(not(target_os = "linux"))]
+const MONOTONIC: libc::clockid_t = libc::CLOCK_MONOTONIC;
+
+/// The machine's real clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -23,7 +28,7 @@ impl SystemClock {
 #[allow(unsafe_code)]
 fn read_clock(clock: libc::clockid_t) -> libc::timespec {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `time` is a valid timespec for the call; both clocks exist on every Linux since 2.6.39.
+    // SAFETY: `time` is a valid timespec for the call.
     let result = unsafe { libc::clock_gettime(clock, &raw mut time) };
     assert_eq!(result, 0, "the clock can be read");
     time
@@ -31,7 +36,7 @@ fn read_clock(clock: libc::clockid_t) -> libc::timespec {
 
 impl Clock for SystemClock {
     fn now(&self) -> Instant {
-        let time = read_clock(libc::CLOCK_BOOTTIME);
+        let time = read_clock(MONOTONIC);
         let machine = time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs();
         Instant(machine.saturating_add(OFFSET_NANOS.load(Ordering::Relaxed)))
     }

@@ -1,10 +1,12 @@
 //! `_core.Completions`: passes results from the core's threads to an asyncio event loop.
 //!
-//! Each loop has one queue, and watches an eventfd. Threads add results, and write to the eventfd only if the queue was
+//! Each loop has one queue, and watches a socket. Threads add results, and write to the socket only if the queue was
 //! empty, so that a busy loop is woken once for many results. The loop takes all results at once, and only its own
 //! thread touches Python objects.
 
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::io::{Read, Write};
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -24,21 +26,16 @@ pub enum Item {
 
 pub struct Queue {
     items: Mutex<Vec<Item>>,
-    wake: OwnedFd,
+    wake_reader: UnixStream,
+    wake_writer: UnixStream,
 }
 
 impl Queue {
     fn new() -> std::io::Result<Self> {
-        // SAFETY: eventfd takes no pointers, and nobody else owns the returned descriptor.
-        #[allow(unsafe_code)]
-        let wake = unsafe {
-            let descriptor = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
-            if descriptor < 0 {
-                return Err(std::io::Error::last_os_error());
-            }
-            OwnedFd::from_raw_fd(descriptor)
-        };
-        Ok(Self { items: Mutex::default(), wake })
+        let (wake_reader, wake_writer) = UnixStream::pair()?;
+        wake_reader.set_nonblocking(true)?;
+        wake_writer.set_nonblocking(true)?;
+        Ok(Self { items: Mutex::default(), wake_reader, wake_writer })
     }
 
     pub fn push(&self, item: Item) {
@@ -48,23 +45,15 @@ impl Queue {
             items.len() == 1
         };
         if first {
-            self.set_signaled(true);
+            // This fails only if the socket is full, and then the loop wakes anyway.
+            let _ = (&self.wake_writer).write(&[0]);
         }
     }
 
-    /// Sets the eventfd's counter, or resets it.
-    fn set_signaled(&self, set: bool) {
-        let mut counter = 1_u64;
-        let at = std::ptr::from_mut(&mut counter).cast();
-        // SAFETY: an eventfd transfers eight bytes, the size of `counter`. A full or empty counter is harmless.
-        #[allow(unsafe_code)]
-        unsafe {
-            if set {
-                libc::write(self.wake.as_raw_fd(), at, 8);
-            } else {
-                libc::read(self.wake.as_raw_fd(), at, 8);
-            }
-        }
+    /// Empties the socket before the queue, so that no wake-up is lost.
+    fn take(&self) -> Vec<Item> {
+        let _ = (&self.wake_reader).read(&mut [0; 64]);
+        std::mem::take(&mut *self.items.lock())
     }
 }
 
@@ -83,14 +72,12 @@ impl Completions {
 
     /// For `loop.add_reader(completions.fileno(), completions.run)`.
     fn fileno(&self) -> RawFd {
-        self.queue.wake.as_raw_fd()
+        self.queue.wake_reader.as_raw_fd()
     }
 
     /// Deliver all results. Futures that are already done (cancelled) are skipped.
     fn run(&self, py: Python<'_>) -> PyResult<()> {
-        self.queue.set_signaled(false);
-        let items = std::mem::take(&mut *self.queue.items.lock());
-        for item in items {
+        for item in self.queue.take() {
             match item {
                 Item::Result { future, make_result } => {
                     let future = future.bind(py);
