@@ -3,7 +3,8 @@ same code.
 
 `Placement(spec)` says whether a pod's own spec allows a node. A DaemonSet's pod belongs on a node if the spec
 `selects` the node and `tolerates(taints, "NoSchedule", "NoExecute")`. A running pod may stay as long as it tolerates
-"NoExecute". `selects(selector, labels)` says whether a LabelSelector matches a pod.
+"NoExecute". `selects(selector, labels)` says whether a LabelSelector matches a pod. An argument of another shape, such
+as a whole Pod for its spec or plain labels for a selector, raises TypeError.
 """
 
 from __future__ import annotations

@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from os import PathLike
 from typing import Any, Self
 
+from knarr._arguments import check_mapping, check_number, wrong_shape
 from knarr import _core
 
 __all__ = ["Change", "Conflict", "Member", "NoLeader", "OutcomeUnknown", "TlsFiles", "TooOld", "restore"]
@@ -90,12 +91,19 @@ class Member:
         expect: the revisions in which keys were last changed, 0 for a key that must not exist. Raises Conflict if one
         differs, NoLeader, OutcomeUnknown, and ValueError if the change is too large.
         """
+        check_mapping("changes", changes)
+        if expect is not None:
+            check_mapping("expect", expect)
+            for key, expected in expect.items():
+                check_number(f"the expected revision of {key!r}", expected)
         for key, value in changes.items():
+            if isinstance(value, (list, tuple)):
+                raise wrong_shape(f"the value of {key!r}", "bytes or None", value)
             if isinstance(value, str):
                 raise TypeError(f"the value of {key!r} must be bytes or None, not str: use .encode()")
-        puts = [(key.encode(), value) for key, value in changes.items()]
+        puts = [(_encode_key(key), value) for key, value in changes.items()]
         with translate_errors():
-            revision = self.records.change(puts, [(key.encode(), at) for key, at in (expect or {}).items()])
+            revision = self.records.change(puts, [(_encode_key(key), at) for key, at in (expect or {}).items()])
         if revision is None:
             raise Conflict(f"another change came first: {', '.join(expect or ())}")
         return revision
@@ -103,7 +111,7 @@ class Member:
     def read(self, key: str) -> tuple[bytes, int] | None:
         """The value of a key and the revision of its last change, or None. Includes everything that any member has
         acknowledged before. Raises NoLeader."""
-        start = key.encode()
+        start = _encode_key(key)
         with translate_errors():
             rows, _ = self.records.read(start, start + b"\0")
         return (rows[0][1], rows[0][2]) if rows else None
@@ -118,12 +126,14 @@ class Member:
     def watch(self, prefix: str = "", since: int | None = None, seconds: float = WATCH_SECONDS) -> Iterator[Change]:
         """Yield each change under `prefix` after revision `since` (default: now), once and in order. Stops after
         `seconds` without a change. Any member can resume from the last revision. Raises TooOld."""
-        return self._stream_changes(prefix, self.store.revision() if since is None else since, seconds)
+        check_number("since", since)
+        check_number("seconds", seconds)
+        return self._stream_changes(prefix_range(prefix), self.store.revision() if since is None else since, seconds)
 
-    def _stream_changes(self, prefix: str, after: int, seconds: float) -> Iterator[Change]:
+    def _stream_changes(self, keys: tuple[bytes, bytes], after: int, seconds: float) -> Iterator[Change]:
         while True:
             try:
-                changes, after = self.records.changes(after, *prefix_range(prefix), seconds)
+                changes, after = self.records.changes(after, *keys, seconds)
             except KeyError as cause:
                 raise TooOld(cause.args[0]) from None
             if not changes:
@@ -179,8 +189,16 @@ def restore(path: Path, saved: Path, name: str, address: str) -> None:
     _core.Store.restore(path, saved, name, _numeric_address(address))
 
 
-def _numeric_address(address: str) -> str:
+def _encode_key(key: object) -> bytes:
+    if not isinstance(key, str):
+        raise wrong_shape("a key or prefix", "a string", key)
+    return key.encode()
+
+
+def _numeric_address(address: object) -> str:
     """Replace `localhost` with 127.0.0.1. Members need IP addresses, and other names could change their meaning."""
+    if not isinstance(address, str):
+        raise wrong_shape("address", "a string such as '10.0.0.1:7000'", address)
     host, _, port = address.rpartition(":")
     return f"127.0.0.1:{port}" if host == "localhost" else address
 
@@ -188,7 +206,7 @@ def _numeric_address(address: str) -> str:
 def prefix_range(prefix: str) -> tuple[bytes, bytes]:
     """The range of all keys that begin with `prefix`: its first key, and the first key after it (empty if there is
     none)."""
-    start = prefix.encode()
+    start = _encode_key(prefix)
     kept = start.rstrip(b"\xff")
     return start, kept[:-1] + bytes([kept[-1] + 1]) if kept else b""
 

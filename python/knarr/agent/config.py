@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
+from knarr._arguments import CheckedFields
 from knarr.kits.system.paths import short_id
 from knarr.logs.settings import LogSettings
 from knarr.network.virtual.pool import VirtualConfig
@@ -18,7 +19,7 @@ CRASH_BACKOFF_MAX = 300
 
 
 @dataclass(frozen=True, kw_only=True)
-class AgentConfig:
+class AgentConfig(CheckedFields):
     """The settings of one node."""
 
     kubeconfig: Path  # Its user is system:node:NODE_NAME.

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
+from knarr._arguments import check_fields
 from knarr import codec
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
@@ -119,6 +120,7 @@ class Route:
     reads: Sequence[Reads] = ()  # The first that applies is authorized instead of the path.
 
     def __post_init__(self) -> None:
+        check_fields(self)
         if self.method != self.method.upper():
             raise ValueError(f"the method of route {self.pattern} must be {self.method.upper()!r}, not {self.method!r}")
 

@@ -7,9 +7,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from knarr._arguments import check_flag, check_mapping
+
 from . import images
 from .connection import Connection
-from .containers import Container, create
+from .containers import Container, check_process, create
 from .images import Image
 
 
@@ -59,6 +61,9 @@ class Client(Connection):
         host_network: use the host's network; otherwise there is only loopback.
         change: called with the OCI runtime specification, and may change it.
         """
+        check_process(command, env)
+        check_mapping("mounts", mounts or {})
+        check_flag("host_network", host_network)
         if isinstance(image, str):
             image = await self.image(image)
         made = await create(self, name, image, command, env or {}, mounts or {}, host_network, change)

@@ -6,6 +6,7 @@ The output of a process goes through named pipes, which containerd's shim opens 
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
 import os
 import shutil
@@ -19,6 +20,7 @@ from typing import Any
 
 from google.protobuf import any_pb2
 
+from knarr._arguments import check_list, check_mapping, check_text, wrong_shape
 from knarr.kits.tasks import TaskSet
 
 from . import spec
@@ -36,6 +38,8 @@ class Pipes:
     """Named pipes for a process: stdout and stderr to read from, and stdin for input that is known in advance."""
 
     def __init__(self, stdin: bytes | None) -> None:
+        if not isinstance(stdin, (bytes, bytearray, memoryview, type(None))):
+            raise wrong_shape("stdin", "bytes", stdin)
         self._folder = Path(tempfile.mkdtemp(prefix="knarr-"))
         self._stdin = stdin
         self.paths: dict[str, Any] = {name: str(self._folder / name) for name in ("stdout", "stderr")}
@@ -126,6 +130,7 @@ class Container:
         self, command: Sequence[str], stdin: bytes | None = None, env: Mapping[str, str] | None = None
     ) -> Process:
         """Run another command in the container, whose own process must be running."""
+        check_process(command, env)
         client, pipes = self._client, self._create_pipes(stdin)
         stdout, stderr = await pipes.open("stdout"), await pipes.open("stderr")
         own = self._spec["process"]
@@ -166,6 +171,14 @@ class Container:
                 await self._client.tasks.close_io(container_id=self.name, exec_id=exec_id, stdin=True)
 
 
+def check_process(command: Sequence[str], env: Mapping[str, str] | None) -> None:
+    """Raise TypeError if a process's arguments or variables have a wrong shape."""
+    check_list("command", command or (), check_text)
+    check_mapping("env", env or {})
+    for name, value in (env or {}).items():
+        check_text(f"env[{name!r}]", value)
+
+
 async def create(
     client: Connection,
     name: str,
@@ -174,12 +187,17 @@ async def create(
     env: Mapping[str, str],
     mounts: Mapping[str, str],
     host_network: bool,
-    change: Callable[[dict[str, Any]], None],
+    change: Callable[[dict[str, Any]], object],
 ) -> Container:
     """See Client.container."""
     process = spec.build_process(image.config, command, env)
     document = spec.build_runtime_spec(process, f"/{client.namespace}/{name}", name, mounts, host_network)
-    change(document)
+    result = change(document)
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("change must not be async")
+    if isinstance(result, Mapping) and "ociVersion" in result and result != document:
+        raise TypeError("change must modify the specification in place, not return a changed copy")
     async with client.lease():
         await client.snapshots.prepare(snapshotter=client.snapshotter, key=name, parent=image.chain)
         made = containers_pb2.Container(

@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from knarr._arguments import CheckedFields
+
 
 @dataclass(frozen=True)
-class Column:
+class Column(CheckedFields):
     """One table column. Its value comes from `path`, `cell` or `json_path`."""
 
     name: str

@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, field
 from types import MappingProxyType
 from typing import Any, Literal
 
+from knarr._arguments import CheckedFields
 from knarr._released import accepts_legacy_order
 from knarr.declare.columns import AGE, NAME, Column
 from knarr.declare.json import Node, Nodes
@@ -22,7 +23,7 @@ ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "up
 
 
 @dataclass(frozen=True)
-class TypeRules:
+class TypeRules(CheckedFields):
     """The rules and defaults of a type, for every kind that contains it."""
 
     name: str  # the name that `apply` uses, such as `PodSpec`
@@ -50,7 +51,7 @@ class TypeRules:
 
 
 @dataclass(frozen=True)
-class Scale:
+class Scale(CheckedFields):
     """The paths of the replica counts and the selector, for the scale subresource."""
 
     spec_replicas: str = "spec.replicas"
@@ -61,7 +62,7 @@ class Scale:
 
 @accepts_legacy_order(4, "cold", "scale", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
-class Subresource:
+class Subresource(CheckedFields):
     """A subresource. Without `changes`, `status` may change the status, and other subresources everything else."""
 
     name: str
@@ -100,7 +101,7 @@ def status(*update: Node) -> Subresource:
 
 
 @dataclass(frozen=True)
-class Selectable:
+class Selectable(CheckedFields):
     """A field that field selectors can use."""
 
     field: str
@@ -113,7 +114,7 @@ class Selectable:
 
 
 @dataclass(frozen=True)
-class Storage:
+class Storage(CheckedFields):
     """Declares that a kind is stored as another kind."""
 
     group: str
@@ -125,7 +126,7 @@ class Storage:
 
 
 @dataclass(frozen=True)
-class Custom:
+class Custom(CheckedFields):
     """One version of a custom kind. All versions are added together. No more objects are created once the defining
     object is being deleted."""
 
@@ -152,7 +153,7 @@ def _substitute_kind(value: Any, kind: str) -> Any:
     "hooks", when=lambda value: not isinstance(value, str),
 )  # fmt: skip
 @dataclass(frozen=True)
-class Kind:
+class Kind(CheckedFields):
     """The declaration of a kind; docs/maintainers/kinds.md explains each field. A kind of Kubernetes needs only its
     group, version and name, because the generated tables have the fields from `plural` to `singular`. Declarations give
     their fields in the order below."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from knarr._arguments import check_flag, check_list, check_mapping, check_text
 from knarr.declare.json import Node, Nodes, node
 
 
@@ -104,6 +105,8 @@ def unique(
 def union(members: dict[str, Nodes], *, many: str, none: str | None = None) -> Node:
     """Require exactly one of several fields. The first field that is set is validated by its rules; any others are
     reported as `Forbidden` with the message `many`."""
+    for field, rules in members.items():
+        check_list(f"the rules of {field}", rules, check_mapping)
     pairs = [[field, list(rules)] for field, rules in members.items()]
     return node("rule", "union", members=pairs, many=many, none=none)
 
@@ -233,6 +236,7 @@ _RENAMED: dict[str, Callable[[], Node]] = {
 
 def is_set(place: str = ".", *, pointer: bool = False) -> Node:
     """The value is set: not null, "", [] or {}; with `pointer`, anything but null."""
+    check_flag("pointer", pointer)
     return {"set": True, "at": place} | ({"pointer": True} if pointer else {})
 
 
@@ -251,6 +255,7 @@ def same(place: str, other: str) -> Node:
 
 def count_of(fields: Sequence[str], low: int, high: int | None = None) -> Node:
     """True if between `low` and `high` of the fields are not null."""
+    check_list("fields", fields, check_text)
     return {"count": list(fields), "min": low} | ({} if high is None else {"max": high})
 
 
@@ -299,8 +304,10 @@ def not_(condition: Node) -> Node:
 
 
 def all_of(*conditions: Node) -> Node:
+    check_list("conditions", conditions, check_mapping)
     return {"all": list(conditions)}
 
 
 def any_of(*conditions: Node) -> Node:
+    check_list("conditions", conditions, check_mapping)
     return {"any": list(conditions)}

@@ -68,6 +68,8 @@ def main(
 ) -> int:
     """Run a command line, and return the exit code. `program` is the name that the user typed. `fallback` finds a
     kubeconfig if the user has none. `others` maps the program's other commands to their help, for completion."""
+    if isinstance(arguments, str):
+        raise TypeError(f"arguments must be a list of words, not the string {arguments!r}")
     try:
         if arguments and arguments[0] == _COMPLETE:
             _complete(list(arguments[1:]), program, fallback, others or {})

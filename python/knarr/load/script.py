@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from knarr._arguments import check_mapping
 from knarr.client.protocol import Object
 from knarr.load.scenario import StepParser
 from knarr.load.steps import StepRunner, with_run_label
@@ -31,8 +32,13 @@ class Load:
 
     async def step(self, word: str, steps: list[Any] | None = None, /, **fields: Any) -> None:
         """Run a step, as in a YAML scenario. steps: for `together`. Raises Refusal for invalid fields."""
+        if steps is not None and fields:
+            raise TypeError(f"step {word!r} takes either a list of steps or fields, but got both: {', '.join(fields)}")
         await self._steps.run_step(self._reader.step({word: fields if steps is None else steps}, "the script"))
 
     def own(self, item: Object) -> Object:
         """The object with the run's label, so that it is removed at the end, and its pods run on the run's nodes."""
+        check_mapping("item", item)
+        if "items" in item and str(item.get("kind")).endswith("List"):
+            raise TypeError("item must be one object, not a List: call `own` for each of its items")
         return with_run_label(item, self._steps.run, hollow=self._steps.hollow)

@@ -7,9 +7,12 @@ pods are not affected.
 
 from __future__ import annotations
 
+import inspect
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from typing import Any, Final, TypeVar
+
+from knarr._arguments import check_number, wrong_shape
 
 T = TypeVar("T")
 PluginResult = tuple[str, str, int, list[int], bytes, bytes]
@@ -54,6 +57,7 @@ class PluginRunner:
     """Runs one plugin, and handles its timeouts and exceptions."""
 
     def __init__(self, plugin: Plugin) -> None:
+        _check_plugin(plugin)
         self._plugin = plugin
         self._running: threading.Thread | None = None
 
@@ -64,7 +68,7 @@ class PluginRunner:
 
         def work(indexes: list[int]) -> PluginResult:
             plugin, batch = self._plugin, [pods[number] for number in indexes]
-            fits = _encode_table(plugin.filter(batch, present_nodes), len(batch), present, len(nodes), bool)
+            fits = _encode_table(plugin.filter(batch, present_nodes), len(batch), present, len(nodes), _encode_fit)
             scores = _encode_table(plugin.score(batch, present_nodes), len(batch), present, len(nodes), _encode_score)
             return plugin.name, f"node(s) were refused by {plugin.name}", plugin.weight, indexes, fits, scores
 
@@ -116,6 +120,24 @@ class PluginRunner:
         return results[0]
 
 
+def _check_plugin(plugin: Any) -> None:
+    """Raise TypeError for a plugin that could not work."""
+    methods = ("concerns", "filter", "score")
+    if isinstance(plugin, type) or not all(callable(getattr(plugin, name, None)) for name in methods):
+        raise wrong_shape("each item of plugins", "an instance of Plugin", plugin)
+    for name in methods:
+        if inspect.iscoroutinefunction(getattr(plugin, name)):
+            raise TypeError(f"{plugin.name}.{name} must not be async")
+    check_number(f"{plugin.name}.weight", plugin.weight)
+    check_number(f"{plugin.name}.timeout", plugin.timeout)
+
+
+def _encode_fit(value: Any) -> bool:
+    if isinstance(value, dict) and value.get("kind") == "Node":
+        raise TypeError("filter must return a truth value for each node, not the nodes that fit")
+    return bool(value)
+
+
 def _encode_score(value: Any) -> int:
     score = int(value)
     if not 0 <= score <= _SCORE_MAX:
@@ -131,6 +153,8 @@ def _encode_table(rows: Any, count: int, present: list[int], width: int, read: C
         raise ValueError(f"{len(rows)} rows for {count} pods")
     table = bytearray()
     for row in rows:
+        if isinstance(row, (str, Mapping, Set)):
+            raise wrong_shape("each row", "a list with a value for each node", row)
         values = bytes(map(read, row.tolist() if hasattr(row, "tolist") else row))
         if len(values) != len(present):
             raise ValueError(f"{len(values)} values for {len(present)} nodes")

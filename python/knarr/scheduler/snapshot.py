@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import warnings
 from array import array
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from functools import cache
 from typing import Any, Final
 
+from knarr._arguments import wrong_shape
 from knarr._core import Decoder
 from knarr._core import Snapshot as Core
 from knarr.api._names import complete_kind
@@ -19,6 +20,7 @@ from knarr.files.scheduler_file import create_with_config
 from knarr.scheduler.plan import Evicted, Explanation, Plan, Report
 from knarr.scheduler.plugins import Plugin, PluginResult, PluginRunner
 from knarr.scheduler.workloads import Priorities, expand_workload, is_workload
+from knarr.sdk.client import Client
 from knarr.sdk.objects import InputError, read_objects
 from knarr.sdk.sync import SyncClient
 
@@ -60,6 +62,8 @@ class Snapshot:
     @classmethod
     def of_cluster(cls, client: SyncClient, **options: Any) -> Snapshot:
         """Take a snapshot of a live cluster. `options` are passed to `Snapshot`."""
+        if isinstance(client, Client):
+            raise TypeError("client must be synchronous: use Client.sync()")
         objects: list[Any] = []
         for kind in (*Core.kinds(), _PRIORITY_CLASSES):
             try:
@@ -119,6 +123,7 @@ class Snapshot:
         pods: list[Any] = []
         for item in objects:
             if item.get("kind", "Pod") == "Pod":
+                _check_pod(item)
                 pods.append(item)
             elif is_workload(item):
                 its_owners, its_pods = expand_workload(item, self._nodes.values())
@@ -168,8 +173,9 @@ class Snapshot:
             raise TypeError("cpu and memory are given together, with one Pod")
         if self._runners:
             raise ValueError("plugins need a Pod object for each pod, not cpu and memory")
+        _check_pod(pod)
         packed_positions, reasons, gone = self._core.decide_alike(
-            self._priorities.resolve(dict(pod)), _pack_int64(cpu), _pack_int64(memory)
+            self._priorities.resolve(dict(pod)), _pack_int64("cpu", cpu), _pack_int64("memory", memory)
         )
         namespace, name = _namespaced_name(pod)
         positions = memoryview(packed_positions).cast("i")
@@ -187,9 +193,11 @@ class Snapshot:
             namespace, name = _namespaced_name(pod)
         elif isinstance(pod, tuple):
             namespace, name = pod
-        else:
-            namespace, _, name = str(pod).rpartition("/")
+        elif isinstance(pod, str):
+            namespace, _, name = pod.rpartition("/")
             namespace = namespace or _NAMESPACE
+        else:
+            raise wrong_shape("pod", "a Pod, its name, or a tuple of namespace and name", pod)
         found = self._core.explain(namespace, name)
         if found is None:
             raise ValueError(f"nothing was decided about {namespace}/{name}")
@@ -238,6 +246,15 @@ def _read_objects(given: Any, typed: bool = False) -> list[Any]:
     return read_objects(given)
 
 
+def _check_pod(pod: Mapping[str, Any]) -> None:
+    """An object without a kind counts as a Pod, so reject those that would become a pod without any requests."""
+    spec = pod.get("spec")
+    if "containers" in pod:
+        raise InputError("expected a Pod with its containers under `spec`, not a pod's spec")
+    if isinstance(spec, dict) and ("template" in spec or "jobTemplate" in spec):
+        raise InputError(f"{_namespaced_name(pod)[1]} has a template, so it needs a workload's apiVersion and kind")
+
+
 def _namespaced_name(item: Mapping[str, Any]) -> tuple[str, str]:
     metadata = item.get("metadata") or {}
     return metadata.get("namespace") or _NAMESPACE, metadata.get("name") or ""
@@ -255,8 +272,10 @@ def _scheduling_order(item: Mapping[str, Any]) -> tuple[int, str]:
     return -((item.get("spec") or {}).get("priority") or 0), _pod_group(item)
 
 
-def _pack_int64(given: Any) -> bytes:
+def _pack_int64(name: str, given: Any) -> bytes:
     """Pack a numpy array, an array or a list as 64-bit integers."""
+    if isinstance(given, (str, int, float, Mapping, Set)):
+        raise wrong_shape(name, "a list or array with a number for each pod", given)
     if hasattr(given, "astype"):
         converted: bytes = given.astype("int64", casting="same_kind").tobytes()
         return converted

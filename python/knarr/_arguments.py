@@ -1,0 +1,96 @@
+"""Rejects arguments that Python would silently take for something else, such as a string for the list of its letters.
+
+Each check raises TypeError with the argument's name.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import reprlib
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, Final
+
+Check = Callable[[str, Any], None]
+_CONTAINERS: Final = (list, tuple, set, frozenset, dict)
+
+
+def wrong_shape(name: str, expected: str, value: object) -> TypeError:
+    return TypeError(f"{name} must be {expected}, not {type(value).__name__} {reprlib.repr(value)}")
+
+
+def check_text(name: str, value: object) -> None:
+    """Numbers and paths pass, because they have an obvious text."""
+    if value is None or isinstance(value, (bytes, _CONTAINERS)):
+        raise wrong_shape(name, "a string", value)
+
+
+def check_flag(name: str, value: object) -> None:
+    if isinstance(value, str) and value:  # "false" is true
+        raise wrong_shape(name, "True or False", value)
+
+
+def check_number(name: str, value: object) -> None:
+    if isinstance(value, (bool, str, bytes, _CONTAINERS)):
+        raise wrong_shape(name, "a number", value)
+
+
+def check_mapping(name: str, value: object) -> None:
+    if not isinstance(value, (dict, Mapping)):  # The check for a dict is much faster.
+        raise wrong_shape(name, "a dict", value)
+
+
+def check_list(name: str, value: Any, each: Check | None = None) -> None:
+    """A generator does not pass, because it would be empty at its second use."""
+    if not isinstance(value, (tuple, list)) and (
+        isinstance(value, (str, bytes, Mapping)) or not isinstance(value, Collection)
+    ):
+        raise wrong_shape(name, "a list or tuple", value)
+    if each is not None:
+        for item in value:
+            each(f"each item of {name}", item)
+
+
+def check_fields(instance: Any) -> None:
+    """Check a dataclass's fields by their annotations. Empty values pass."""
+    for field, name, check in _field_checks(instance.__class__):
+        if value := getattr(instance, field):
+            check(name, value)
+
+
+def _check_name(name: str, value: object) -> None:
+    if value is not None:  # Stored CustomResourceDefinitions may have a null in a list.
+        check_text(name, value)
+
+
+#: By the start of an annotation; the first match counts. Evaluating the annotations would slow down every start.
+_CHECKS: Final[dict[tuple[str, ...], Check]] = {
+    ("tuple[str,", "Sequence[str]", "frozenset[str]"): functools.partial(check_list, each=_check_name),
+    ("tuple[tuple[",): functools.partial(check_list, each=check_list),
+    ("Nodes", "Sequence[Mapping["): functools.partial(check_list, each=check_mapping),
+    ("tuple[", "Sequence[", "frozenset["): check_list,
+    ("Mapping[", "dict["): check_mapping,
+    ("str",): check_text,
+    ("bool",): check_flag,
+    ("int", "float"): check_number,
+}
+
+
+@functools.cache
+def _field_checks(cls: Any) -> list[tuple[str, str, Check]]:
+    checks = []
+    for field in dataclasses.fields(cls):
+        annotation = str(field.type).removesuffix(" | None")
+        check = next((check for starts, check in _CHECKS.items() if annotation.startswith(starts)), None)
+        if check is not None and " | " not in annotation:
+            checks.append((field.name, f"{cls.__name__}.{field.name}", check))
+    return checks
+
+
+class CheckedFields:
+    """A base of dataclasses, which runs `check_fields` on each new instance."""
+
+    __slots__ = ()
+
+    def __post_init__(self) -> None:
+        check_fields(self)
