@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from os import PathLike
 from typing import Any, Self
 
-from knarr._arguments import check_mapping, check_number, wrong_shape
 from knarr import _core
+from knarr._arguments import check_mapping, check_number, wrong_shape
 
 __all__ = ["Change", "Conflict", "Member", "NoLeader", "OutcomeUnknown", "TlsFiles", "TooOld", "restore"]
 

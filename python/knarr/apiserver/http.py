@@ -11,8 +11,8 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from knarr._arguments import check_fields
 from knarr import codec
+from knarr._arguments import check_fields
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
