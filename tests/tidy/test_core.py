@@ -70,6 +70,7 @@ IMPORTERS = {
     "raft.py": "the replicated store, for programs of users",
     "cluster/roles/scheduler.py": "the scheduler for other API servers",
     "scheduler/snapshot.py": "the scheduler as a library",
+    "testing/wires.py": "requests that a failed operator interrupts",
     "values.py": "selectors, durations, name formats and patches, for everybody",
     "sdk/client.py": "the check of objects before they are sent",
 }

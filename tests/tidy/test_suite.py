@@ -16,7 +16,7 @@ from tests.support.clusters import ROOT, run
 
 TESTS = ROOT / "tests"
 # These run in virtual environments of their own, and import nothing of this project.
-FOREIGN_PROGRAMS = {"with_kopf.py", "with_kr8s.py"}
+FOREIGN_PROGRAMS = {"webs_with_kopf.py", "with_kopf.py", "with_kr8s.py"}
 
 
 def test_every_script_and_benchmark_can_be_imported() -> None:

@@ -10,7 +10,6 @@ patch. Source: client-go `tools/record/events_cache.go`.
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from collections import OrderedDict
 from dataclasses import dataclass, replace
@@ -21,9 +20,10 @@ from knarr.client.http import PATCH_TYPES, HttpClient, Step, Written
 from knarr.client.protocol import Object
 from knarr.client.resources import EVENTS
 from knarr.kits import clock
+from knarr.kits.log_format import library_logger
 from knarr.kits.text.timestamps import format_time
 
-_log = logging.getLogger(__name__)
+_log = library_logger(__name__)
 
 _BURST: Final = 25
 _REFILL_SECONDS: Final = 300.0  # seconds until one more event is allowed

@@ -7,18 +7,18 @@ has changed, once for all changes since the last notification.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from knarr.client.http import HttpClient
 from knarr.client.looping import completion_queue
 from knarr.client.protocol import Resource
+from knarr.kits.log_format import library_logger
 
 if TYPE_CHECKING:
     from knarr._core import View
 
-_log = logging.getLogger(__name__)
+_log = library_logger(__name__)
 
 
 class Follower:
@@ -34,6 +34,7 @@ class Follower:
         accept: str = "application/json",
         list_accept: str = "",
         page: int = 500,
+        namespace: str = "",
     ) -> None:
         self.resource = resource
         self.synced = asyncio.Event()
@@ -46,6 +47,7 @@ class Follower:
         self._accept = accept
         self._list_accept = list_accept or accept
         self._page = page
+        self._namespace = namespace
 
     async def run(self) -> None:
         """Runs until cancelled. Errors of the server or the connection are logged, counted and retried."""
@@ -54,7 +56,7 @@ class Follower:
             completion_queue(loop),
             self._view,
             self._on_notification,
-            self.resource.path(),
+            self.resource.path(self._namespace),
             accept=self._accept,
             list_accept=self._list_accept,
             page=self._page,

@@ -19,27 +19,29 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 import random
 import re
 import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from http import HTTPStatus
 from typing import Any, Final, NamedTuple, Protocol
 
-from knarr.client.errors import ApiError, Expired, TooManyRequests, error_from_status
+from knarr.client.errors import ApiError, ConnectionFailed, Expired, TooManyRequests, error_from_status
 from knarr.client.http import HttpClient
 from knarr.client.large_events import LargeEvents, decode_header
 from knarr.client.protocol import Client, Object, Resource
+from knarr.kits.log_format import library_logger
 from knarr.kits.tasks import report_member_health
 
-_log = logging.getLogger(__name__)
+_log = library_logger(__name__)
 
 _PAGE: Final = 500  # objects per list request
 _BACKOFF_FIRST: Final = 0.8  # seconds
 # seconds before reconnecting after a working watch broke: another server probably waits at the same address
 _BACKOFF_RECONNECT: Final = 0.2
 _BACKOFF_MAX: Final = 30.0  # seconds
+_BACKOFF_URGENT_MAX: Final = 2.0  # seconds
 _WATCH_MIN: Final = 300  # seconds; the requested duration of a watch is random, from this to twice as long
 _SHORT_WATCHES_MAX: Final = 100  # After this many short watches in a row, the informer backs off.
 _WORKING_SECONDS: Final = 5.0  # seconds after which a watch counts as working
@@ -95,6 +97,7 @@ class Informer:
         changed_fields: Sequence[str] = (),  # the server may omit updates that change none of these dotted paths
         on_error_change: Callable[[], object] = lambda: None,  # called when `error` is set or cleared
         paced: bool = False,  # large objects get a share of time (large_events.py); needs a sink of this module
+        urgent: bool = False,  # retry every few seconds while no server is available
     ) -> None:
         if paced and not isinstance(sink, _ParsingSink):
             raise TypeError("a paced informer needs an ObjectSink or a VersionSink")
@@ -104,7 +107,7 @@ class Informer:
         self._failing_since: float | None = None
         self._recovery: asyncio.TimerHandle | None = None
         self._changed_fields = ",".join(changed_fields)
-        self._consistent = consistent
+        self._consistent, self._urgent = consistent, urgent
         self.resource = resource
         self.synced = asyncio.Event()
         self.failures = 0
@@ -144,6 +147,8 @@ class Informer:
                 await self._back_off(None)
                 return
             self._record_failure(error)
+            if self._urgent and (isinstance(error, ConnectionFailed) or error.code == HTTPStatus.SERVICE_UNAVAILABLE):
+                self._backoff = min(self._backoff, _BACKOFF_URGENT_MAX)
             _log.warning("list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)})
             await self._back_off(error.retry_after if isinstance(error, TooManyRequests) else None)
 

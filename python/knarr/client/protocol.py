@@ -31,7 +31,7 @@ def _quoted(name: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """The resource in a path. group: "" for the core group. kind: as in the objects ("Pod")."""
+    """A kind and its place in the API: `Resource("apps", "v1", "deployments", "Deployment")`. The core group is ""."""
 
     group: str
     version: str

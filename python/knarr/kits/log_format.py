@@ -11,6 +11,34 @@ LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNI
 RECORD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
+class _MessageWithFields(str):
+    """Equals the constant message, but prints with its fields."""
+
+    fields: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        return " ".join([self, *self.fields])
+
+
+def library_logger(name: str) -> logging.Logger:
+    """A logger for code that runs in users' programs. Its messages show their fields with any formatter."""
+    logger = logging.getLogger(name)
+    logger.addFilter(_add_fields_to_message)
+    return logger
+
+
+def _add_fields_to_message(record: logging.LogRecord) -> bool:
+    if not record.args:
+        record.msg = message = _MessageWithFields(record.msg)
+        message.fields = _fields_of(record)
+    return True
+
+
+def _fields_of(record: logging.LogRecord) -> tuple[str, ...]:
+    attributes = vars(record).items()
+    return tuple(f"{key}={quote_if_needed(value)}" for key, value in attributes if key not in RECORD_ATTRIBUTES)
+
+
 class FieldFormatter(logging.Formatter):
     """A constant message followed by its fields: `watch expired resource=pods`.
 
@@ -19,9 +47,7 @@ class FieldFormatter(logging.Formatter):
     """
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        fields = (
-            f"{key}={quote_if_needed(value)}" for key, value in vars(record).items() if key not in RECORD_ATTRIBUTES
-        )
+        fields = () if isinstance(record.msg, _MessageWithFields) else _fields_of(record)
         return escape_unprintable(" ".join([super().formatMessage(record), *fields]))
 
     def format(self, record: logging.LogRecord) -> str:

@@ -15,16 +15,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import shutil
 import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from knarr._arguments import wrong_shape
 from knarr.apiserver import ApiServer, Options
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
@@ -32,15 +34,18 @@ from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates, kubeconfig
 from knarr.controllers import load
 from knarr.controllers.runtime import RunConfig
-from knarr.controllers.runtime.declare import Controller
+from knarr.controllers.runtime.declare import Controller, is_knarrs_own
 from knarr.controllers.runtime.main import serve
 from knarr.kits import clock
 from knarr.kits.crypto.certificates import CertificateSpec
+from knarr.kits.text.quantity import quantity
 from knarr.sdk.client import Client
 from knarr.sdk.sync import SyncClient
+from knarr.testing.wires import InterruptibleAsyncio, InterruptibleBlocking, raise_mistakes
 
 if TYPE_CHECKING:
     from knarr.load.nodes import HollowNodes
+    from knarr.testing.operator import RunningOperator, StrictOperator
 
 T = TypeVar("T")
 _HOST: Final = "127.0.0.1"
@@ -60,17 +65,22 @@ _CERTIFICATE_SPECS: Final = (
     CertificateSpec("admin", "kubernetes-admin", "system:masters"),
 )
 _cluster_pids: list[int] = []  # the process of each running Cluster
+_running_clusters: list[Cluster] = []
+_NODE_MEMORY_MIN: Final = 2**20
 
 
 class Cluster:
     """A control plane in this process. Use it in a `with` block, or call start() and stop(). With `folder`, the data is
-    kept there for a later Cluster. `controllers` names those to run; the default is all."""
+    kept there for a later Cluster. `controllers` are those to run: names from `knarr.controllers.NAMES`, and
+    operators as for `add_operator`. The default is all built-in ones. `kubeconfig` is the administrator's file."""
 
     def __init__(
         self, folder: str | os.PathLike[str] | None = None, *, controllers: tuple[str | Controller, ...] | None = None
     ) -> None:
         self._folder = Path(folder) if folder is not None else None
-        self._controllers = None if controllers is None else tuple(controllers)
+        self._controllers = None if controllers is None else _checked_controllers(controllers)
+        self._operators: list[StrictOperator] = []
+        self._operator_settings: dict[str, Any] = {}
         self._server: ApiServer | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
@@ -84,10 +94,15 @@ class Cluster:
         return self.start()
 
     def __exit__(self, *exc: object) -> None:
+        if len(exc) > 1 and isinstance(exc[1], BaseException):
+            for operator in self._operators:
+                operator.annotate(exc[1])
         self.stop()
 
     def start(self) -> Cluster:
         """Returns when a Pod can be created. Raises OpenError, OSError, RuntimeError."""
+        if self._loop is not None:
+            return self
         if set(_cluster_pids) - {os.getpid()}:  # The parent's threads may have held locks, such as an import's.
             raise RuntimeError("a Cluster cannot start in a fork of a process in which one runs: use `spawn` instead")
         with contextlib.ExitStack() as cleanup:
@@ -113,11 +128,16 @@ class Cluster:
             kubeconfig.write_standalone_kubeconfig(config, self.kubeconfig, f"server: {config.server_url}")
             self._start_loop(config)
             cleanup.callback(self._stop_loop)
+            cleanup.callback(self._stop_operators)
+            _running_clusters.append(self)
+            cleanup.callback(_running_clusters.remove, self)
+            if operators := [each for each in load(self._controllers) if not is_knarrs_own(each)]:
+                self.add_operator(*operators)
             self._cleanup = cleanup.pop_all()
         return self
 
     def stop(self) -> None:
-        """Stop the cluster. Data in memory is lost."""
+        """Stop the cluster. Data in memory is lost. Raises OperatorError for a mistake that was not reported yet."""
         for client in self._clients:
             client.close()
         self._clients.clear()
@@ -129,18 +149,24 @@ class Cluster:
         self._running()
         if not self._clients:
             self._clients.append(SyncClient(self.kubeconfig))
+            self._clients[0]._client.http.wire = InterruptibleBlocking(self._operators)
         return self._clients[0]
 
     def connect(self) -> Client:
         """An asynchronous client, which the caller must close."""
         self._running()
-        return Client(self.kubeconfig)
+        return Client(self.kubeconfig, wire=InterruptibleAsyncio(self._operators))
 
     def add_nodes(self, count: int, *, cpu: int | str = 8, memory: str = "32Gi", pods: int = 110) -> list[str]:
         """Add nodes on which pods become Ready without running anything. Returns their names once they accept pods,
         or at once if the controller node_lifecycle does not run. Raises ApiError, TimeoutError."""
         from knarr.load.nodes import HollowNodes
 
+        self._running()
+        if isinstance(count, bool) or not hasattr(count, "__index__") or count < 0:
+            raise wrong_shape("count", "a number of nodes", count)
+        if 0 < quantity(str(memory)) < _NODE_MEMORY_MIN:
+            raise ValueError(f"memory={memory!r} is less than 1Mi; write it with a unit, such as '32Gi' or '512Mi'")
         if self._nodes is None:
             self._nodes = HollowNodes(HttpClient(load_kubeconfig(self.kubeconfig), user_agent="knarr-hollow"))
             self.run(self._nodes.start())
@@ -151,13 +177,37 @@ class Cluster:
                 _await_untainted(self._running()[0], name)
         return names
 
-    def add_operator(self, *controllers: Controller) -> None:
-        """Run your own controllers beside the built-in ones, until the cluster stops."""
-        loop, stop = self._running()[1], asyncio.Event()
-        config = RunConfig(kubeconfig=self.kubeconfig, controllers=controllers, own_accounts=False)
-        operator = asyncio.run_coroutine_threadsafe(serve(config, stop), loop)
-        self._cleanup.callback(operator.result)
-        self._cleanup.callback(loop.call_soon_threadsafe, stop.set)
+    def add_operator(self, *controllers: Controller, watch_namespace: str = "") -> RunningOperator:
+        """Run your own controllers with exactly their generated roles, until the result or the cluster is stopped.
+
+        They replace a running operator that has a controller of the same name, unless the two watch different
+        namespaces. Raises OperatorError for a mistake that shows at once; the cluster's clients raise later ones.
+        """
+        from knarr.operators.declarations import check_operator
+        from knarr.testing.operator import RunningOperator, StrictOperator
+
+        loop, loaded = self._running()[1], load(controllers)
+        check_operator(loaded, watch_namespace)
+        for other in list(self._operators):
+            overlaps = not watch_namespace or other.namespace in ("", watch_namespace)
+            if not other.is_running or (overlaps and other.names & {each.name for each in loaded}):
+                self._operators.remove(other)
+                other.stop()
+        account = "-".join(re.findall("[a-z0-9]+", loaded[0].account.lower())) or "operator"
+        while any(other.account == account for other in self._operators):  # They would share their permissions.
+            account += "-2"
+        operator = StrictOperator(loaded, load_kubeconfig(self.kubeconfig), watch_namespace, account)
+        with contextlib.ExitStack() as on_error:
+            on_error.callback(operator.stop)
+            operator.start(loop, self._operator_settings)
+            on_error.pop_all()
+        self._operators.append(operator)
+        return RunningOperator(operator)
+
+    def _stop_operators(self) -> None:
+        with contextlib.ExitStack() as stops:
+            while self._operators:
+                stops.callback(self._operators.pop().stop)
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Skip a period of time within a moment: Events expire, back-offs and deadlines end, nodes stay Ready.
@@ -166,6 +216,8 @@ class Cluster:
         may therefore be half an hour late. All clusters of one process share their clock.
         """
         left = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds).total_seconds()
+        if left < 0:
+            raise ValueError("the clock cannot go back")
         server, loop = self._running()
         self._wait_until_idle(server)
         for jumps in range(_JUMPS_MAX, 0, -1):
@@ -180,6 +232,7 @@ class Cluster:
                 self.run(self._nodes.advance(step))
             loop.call_soon_threadsafe(lambda: None)  # Wake the loop, whose timers are now overdue.
             self._wait_until_idle(server)
+        raise_mistakes(self._operators)
 
     def _wait_until_idle(self, server: ApiServer) -> None:
         """Wait until nothing has been written for a moment and no write is pending."""
@@ -217,13 +270,14 @@ class Cluster:
             kubeconfig=self.kubeconfig,
             root_ca=config.paths.pki / "ca.crt",
             # Imported in this thread: pytest's import hook fails on Python 3.11 if two threads use it at once.
-            controllers=tuple(load(self._controllers)),
+            controllers=tuple(filter(is_knarrs_own, load(self._controllers))),
             own_accounts=False,
             settings={
                 "node_grace_seconds": _NEVER,  # hollow nodes stay alive, however far the clock jumps
                 "signing_key": (config.paths.pki / "ca.key").read_text(),
             },
         )
+        self._operator_settings = run.settings | {"root_ca": (config.paths.pki / "ca.crt").read_text()}
         work: Callable[[], Any] = lambda: loop.run_until_complete(serve(run, self._stop))  # noqa: E731
         self._thread = threading.Thread(target=work, name="knarr-cluster", daemon=True)
         self._thread.start()
@@ -238,6 +292,21 @@ class Cluster:
         self._thread.join()
         self._loop.close()
         self._loop = None
+
+
+def _checked_controllers(controllers: Any) -> tuple[str | Controller, ...]:
+    if isinstance(controllers, (str, Mapping)) or not isinstance(controllers, Iterable):
+        raise wrong_shape("controllers", "a list or tuple", controllers)
+    chosen = tuple(controllers)
+    for each in chosen:
+        if not isinstance(each, (str, Controller)):
+            raise wrong_shape("each item of controllers", "a name or a Controller", each)
+    return tuple(each for at, each in enumerate(chosen) if each not in chosen[:at])
+
+
+def running_operators() -> list[StrictOperator]:
+    """The operators of all clusters in this process."""
+    return [operator for cluster in _running_clusters for operator in cluster._operators]
 
 
 class _Loop(asyncio.SelectorEventLoop):

@@ -2,13 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+import sys
+from collections.abc import Generator, Iterator
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
 if TYPE_CHECKING:
     from knarr.testing.cluster import Cluster
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_call() -> Generator[None, Any, None]:
+    """Fail the test during which an operator made a mistake, not a later one."""
+    outcome = yield
+    if "knarr.testing.operator" not in sys.modules:
+        return
+    from knarr.testing.cluster import running_operators
+    from knarr.testing.operator import OperatorError
+
+    error = outcome.excinfo[1] if outcome.excinfo else None
+    for operator in running_operators():
+        try:
+            operator.raise_mistake()
+        except OperatorError as mistake:
+            if error is None:
+                outcome.force_exception(error := mistake)
+            else:
+                error.add_note(str(mistake))
+        if error is not None:
+            operator.annotate(error)
 
 
 @pytest.fixture(scope="module")

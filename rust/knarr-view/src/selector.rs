@@ -11,7 +11,7 @@ enum Requirement {
     NotIn(Box<str>, Vec<Box<str>>),
     Exists(Box<str>),
     Absent(Box<str>),
-    /// An unknown operator: matches nothing, like an invalid selector in Kubernetes' controllers.
+    /// An unknown operator or key: matches nothing, like an invalid selector in Kubernetes' controllers.
     Never,
 }
 
@@ -68,7 +68,12 @@ impl Selector {
                     });
                     Ok(())
                 }),
-                _ => at.skip().map(drop),
+                b"matchLabels" | b"matchExpressions" => at.skip().map(drop),
+                _ => {
+                    // Probably a map of labels. Ignoring its keys would select everything.
+                    requirements.push(Requirement::Never);
+                    at.skip().map(drop)
+                }
             }
         });
         if outcome.is_err() { Self::nothing() } else { Self { requirements } }
@@ -108,6 +113,7 @@ mod tests {
     fn matches_as_kubernetes_does() {
         check("{}", "{}", true);
         check("", "{}", false);
+        check(r#"{"app":"web"}"#, r#"{"app":"db"}"#, false);
         check(r#"{"matchLabels":{"a":"1","c":"3"}}"#, r#"{"c":"3","b":"2","a":"1"}"#, true);
         check(r#"{"matchLabels":{"a":"1"}}"#, r#"{"a":"1","b":"2"}"#, true);
         check(r#"{"matchLabels":{"a":"1"}}"#, r#"{"a":"2"}"#, false);

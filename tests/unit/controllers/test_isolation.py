@@ -18,6 +18,7 @@ from knarr.controllers.runtime.sources import CatalogSources
 from knarr.controllers.runtime.wakes import Itself
 
 from tests.support.clusters import eventually, free_port
+from tests.support.operators import in_production
 
 
 class Panic(BaseException):
@@ -47,7 +48,7 @@ def test_a_failing_key_gets_an_event_and_the_others_are_reconciled() -> None:
     watches = (Watch(CONFIG_MAPS, Meta, (Itself(),)),)
     controller = Controller("faulty", "generic-garbage-collector", watches, (), reconcile, workers=1)
     bad = {"raises", "panics", "unencodable", "invalid"}
-    with Cluster(controllers=(controller,)) as cluster:
+    with Cluster(controllers=()) as cluster, in_production(cluster, controller):
         for name in bad:
             create_config_map(cluster, name=name)
         eventually(lambda: warned(cluster, "ReconcileFailed") == bad)

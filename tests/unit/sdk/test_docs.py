@@ -42,6 +42,8 @@ def examples() -> list[Any]:
     for name in PAGES:
         text, operator = (ROOT / name).read_text(), ""
         for match in re.finditer(r"^```python\n(.*?)^```", text, re.M | re.S):
+            if name == "docs/operators.md" and re.match(r"# \w+\.py\n", match[1]):
+                continue  # test_operator_example.py and test_operator_pod.py run these files together.
             line = text[: match.start()].count("\n") + 1
             found.append(pytest.param(operator + match[1], id=f"{name}:{line}"))
             operator += match[1] if "run(TEAMS" in match[1] else ""

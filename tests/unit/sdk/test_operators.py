@@ -21,7 +21,7 @@ from knarr.client.resources import CONFIG_MAPS
 from knarr.controllers.runtime import lease
 from knarr.controllers.runtime.declare import Meta
 from knarr.controllers.runtime.main import RunConfig, serve
-from knarr.operators import Controller, Itself, Plan, Views, Watch, Write
+from knarr.operators import Controller, Itself, Plan, Views, Watch, Write, Writes
 
 from tests.support.polling import DEADLINE_SECONDS, eventually
 
@@ -52,7 +52,8 @@ def controller(effect: Any, workers: int = 5) -> Controller:
         await effect(name)
         return Plan([Write("patch", CONFIG_MAPS, namespace, name, {"data": {"done": "yes"}})])
 
-    return Controller("effects", "effects", (Watch(CONFIG_MAPS, Meta, (Itself(),)),), (), reconcile, workers)
+    writes = (Writes(CONFIG_MAPS, ("patch",)),)
+    return Controller("effects", "effects", (Watch(CONFIG_MAPS, Meta, (Itself(),)),), writes, reconcile, workers)
 
 
 def elected(cluster: Cluster, operator: Controller) -> RunConfig:

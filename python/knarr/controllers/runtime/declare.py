@@ -61,20 +61,21 @@ R = TypeVar("R")
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """A kind that a controller reads."""
+    """A kind that a controller reads, and the keys that its changes wake: `Watch(PODS, Pod, (Itself(),))`."""
 
     resource: Resource
     row: type[Any]  # The row class, which declares the fields.
     wakes: tuple[Wakes, ...] = ()  # The keys that a change wakes. Without any, the kind is only read.
     indexes: tuple[str, ...] = ()  # The paths that `with_field` can look up.
     labels: bool = False  # Whether to index labels, which selectors need.
-    counts: tuple[type[Any], ...] = ()  # Classes that count groups of objects, like `Alike` above.
+    counts: tuple[type[Any], ...] = ()  # Classes that count groups of objects, for `views.counts`.
     deferred: bool = False  # The kind may not be served yet. This controller then waits, and the others start.
 
 
 @dataclass(frozen=True, slots=True)
 class Writes:
-    """The verbs that a controller uses on a resource or a subresource."""
+    """The verbs that a controller uses on a resource or a subresource: `Writes(PODS, ("patch",), "status")`. Its
+    roles allow only these."""
 
     resource: Resource
     verbs: tuple[str, ...]
@@ -88,10 +89,13 @@ class Writes:
 
 @dataclass(frozen=True, slots=True)
 class Controller:
-    """The declaration of a controller."""
+    """The declaration of a controller: what it reads, what it may write, and `reconcile(views, key, now) -> Plan`.
 
-    name: str  # As in kube-controller-manager, without the suffix "-controller".
-    account: str  # Its ServiceAccount in kube-system.
+    A key is `NAMESPACE/NAME`, or `/NAME` for a cluster-scoped object. `now` is the current time in UTC.
+    """
+
+    name: str  # Its name in logs and metrics, and the field manager of its applies.
+    account: str  # The name of its ServiceAccount.
     watches: tuple[Watch, ...]
     writes: tuple[Writes, ...]
     # A pure function, or a coroutine function if it has effects outside the cluster.
@@ -105,22 +109,51 @@ class Controller:
     extra_rules: tuple[dict[str, list[str]], ...] = ()
 
 
+def is_knarrs_own(controller: Controller) -> bool:
+    return (getattr(controller.reconcile, "__module__", None) or "").startswith("knarr.controllers.")
+
+
 class Lens(Protocol[R]):
-    """The rows of one kind (knarr._core.Lens). Cluster-scoped objects have the namespace "". Orders are stable."""
+    """The rows of one kind: `views[Pod]`. Cluster-scoped objects have the namespace "". Orders are stable."""
 
     def __len__(self) -> int: ...
-    def get(self, namespace: str, name: str) -> R | None: ...
-    def of_uid(self, uid: str) -> R | None: ...
-    def all(self) -> list[R]: ...
-    def in_namespace(self, namespace: str) -> list[R]: ...
-    def owned_by(self, uid: str) -> list[R]: ...
-    def controlled_by(self, uid: str) -> list[R]: ...
-    def orphans(self, selector: dict[str, Any] | None, namespace: str) -> list[R]: ...
-    def strays(self, uid: str, selector: dict[str, Any] | None) -> list[R]: ...
-    def with_field(self, field: str, value: str) -> list[R]: ...
-    def field_values(self, field: str) -> dict[str, int]: ...
-    def selected(self, selector: dict[str, Any] | None, namespace: str | None = None) -> list[R]: ...
-    def labelled(self, labels: dict[str, Any] | None, namespace: str) -> list[R]: ...
+
+    def get(self, namespace: str, name: str) -> R | None:
+        """The row of one object, or None."""
+
+    def of_uid(self, uid: str) -> R | None:
+        """The row with this uid, or None."""
+
+    def all(self) -> list[R]:
+        """All rows."""
+
+    def in_namespace(self, namespace: str) -> list[R]:
+        """The rows of one namespace."""
+
+    def owned_by(self, uid: str) -> list[R]:
+        """The rows with an owner reference to this uid."""
+
+    def controlled_by(self, uid: str) -> list[R]:
+        """The rows whose controlling owner has this uid."""
+
+    def orphans(self, selector: dict[str, Any] | None, namespace: str) -> list[R]:
+        """The rows without a controlling owner that match a LabelSelector."""
+
+    def strays(self, uid: str, selector: dict[str, Any] | None) -> list[R]:
+        """The rows with this controlling owner that do not match a LabelSelector."""
+
+    def with_field(self, field: str, value: str) -> list[R]:
+        """The rows with this string at a path of `Watch(indexes=...)`."""
+
+    def field_values(self, field: str) -> dict[str, int]:
+        """The strings at an indexed path, each with its number of rows."""
+
+    def selected(self, selector: dict[str, Any] | None, namespace: str | None = None) -> list[R]:
+        """The rows that match a LabelSelector, such as `{"matchLabels": {"app": "web"}}`, by default in all
+        namespaces. As in Kubernetes, `{}` matches all rows, and None matches none."""
+
+    def labelled(self, labels: dict[str, Any] | None, namespace: str) -> list[R]:
+        """The rows that have all of these labels, such as `{"app": "web"}`. An empty map matches none."""
 
 
 class Counts(Protocol[R]):
@@ -133,11 +166,11 @@ class Counts(Protocol[R]):
 class _InheritableTuple(type):
     """Makes a class a named tuple of its base's fields and its own. NamedTuple's subclasses cannot add fields."""
 
-    def __new__(cls, name: str, bases: tuple[Any, ...], body: dict[str, Any]) -> _InheritableTuple:
-        if "__annotate_func__" in body:  # Python 3.14 evaluates annotations lazily.
-            raise TypeError(f"the module of {name} needs `from __future__ import annotations`")
-        fields = [*(field for base in bases for field in base._fields), *body.get("__annotations__", ())]
-        return super().__new__(cls, name, (namedtuple(name, fields), *bases), body | {"__slots__": ()})
+    def __new__(cls, name: str, bases: tuple[Any, ...], body: dict[str, Any], **options: Any) -> _InheritableTuple:
+        annotate = body.get("__annotate_func__")  # Python 3.14 evaluates annotations lazily; 1 asks for their values.
+        own = annotate(1) if annotate else body.get("__annotations__", ())
+        fields = [*(field for base in bases for field in base._fields), *own]
+        return super().__new__(cls, name, (namedtuple(name, fields), *bases), body | {"__slots__": ()}, **options)
 
 
 class ObjectRow(metaclass=_InheritableTuple):
@@ -242,6 +275,7 @@ class Views:
         return cast("Lens[R]", self._lenses[row])
 
     def counts(self, row: type[R]) -> Counts[R]:
+        """The counts for a class of `Watch(counts=...)`, whose first field is `number`."""
         return cast("Counts[R]", self._lenses[row])
 
 
@@ -288,18 +322,32 @@ def paths_of(row: type[Any]) -> tuple[str, ...]:
     return _PATHS[row]
 
 
+def watched_paths(controller: Controller, watch: Watch) -> list[str]:
+    """Every path that a controller names in the objects of one of its watches."""
+    paths = [*(path for row in (watch.row, *watch.counts) for path in paths_of(row)), *watch.indexes]
+    for wakes in watch.wakes:
+        paths += [path for path in wakes.fields or () if path != "*"]
+        match wakes:
+            case Itself(containing=(path, _)) | ItsNamespace(containing=(path, _)) | NamedByField(path=path):
+                paths.append(path)
+    for wakes in (wakes for each in controller.watches for wakes in each.wakes):
+        match wakes:
+            case Every(row=row, with_field=(path, _)) | SelectedBy(row=row, path=path) if row is watch.row:
+                paths.append(path)
+    return paths
+
+
 def view_requirements(controllers: Iterable[Controller]) -> dict[Resource, tuple[list[str], list[str], bool]]:
     """What one shared view must store for each resource: paths, field indexes, whether labels are indexed."""
     kept: dict[Resource, tuple[dict[str, None], dict[str, None], bool]] = {}
     for controller in controllers:
         for watch in controller.watches:
             fields, indexes, labels = kept.get(watch.resource, ({}, {}, False))
-            for row in (watch.row, *watch.counts):
-                fields |= dict.fromkeys(paths_of(row))
+            fields |= dict.fromkeys(watched_paths(controller, watch))
             indexes |= dict.fromkeys(watch.indexes)
             for wakes in (wakes for each in controller.watches for wakes in each.wakes):
                 if isinstance(wakes, Every) and wakes.row is watch.row and wakes.with_field:
-                    fields[wakes.with_field[0]] = indexes[wakes.with_field[0]] = None
+                    indexes[wakes.with_field[0]] = None
             kept[watch.resource] = (fields, indexes, labels or watch.labels)
     return {
         resource: ([*dict.fromkeys([*META_PATHS, *fields])], [*indexes], labels)
@@ -350,7 +398,9 @@ def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tu
                 case NamedByLabel(label=label):
                     identity = view.subscribe("label", fields, argument=label)
                 case NamedByField(path=path):
-                    identity = view.subscribe("field", fields, argument=path)
+                    identity = view.subscribe(
+                        "field", [*fields, path] if wakes.fields is None else fields, argument=path
+                    )
                 case SelectedBy(row=row, path=path, plain=plain, orphans=orphans):
                     other = views[resource_of[row]]
                     identity = view.select(other, path, fields, plain=plain, orphans=orphans)

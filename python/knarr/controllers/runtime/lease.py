@@ -8,7 +8,6 @@ can take over. These times, and the algorithm, are those of client-go `tools/lea
 from __future__ import annotations
 
 import asyncio
-import logging
 import signal
 import threading
 import time
@@ -18,21 +17,22 @@ from contextlib import closing, suppress
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
+from knarr.client.errors import AlreadyExists, ApiError, Conflict, Forbidden, Invalid, NotFound
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import LEASES
+from knarr.kits.log_format import library_logger
 from knarr.kits.text.timestamps import format_micro_time
 
-_log = logging.getLogger(__name__)
+_log = library_logger(__name__)
 
-_NAMESPACE: Final = "kube-system"
+LEASE_NAMESPACE: Final = "kube-system"
 _DURATION_SECONDS: Final = 15
 _RENEW_DEADLINE: Final = 10.0  # seconds
 _RETRY: Final = 2.0  # seconds
 
 
 class LostLease(Exception):
-    """Somebody else holds the Lease, or it could not be renewed in time: stop at once."""
+    """Another process holds the Lease, or it could not be renewed in time. The controllers have stopped."""
 
 
 def stop_on_signals() -> asyncio.Event:
@@ -81,7 +81,9 @@ async def _run_until_stopped(stop: asyncio.Event, work: Coroutine[Any, Any, None
 class Election:
     """A candidate for a Lease. No other Python code may use `client`, because the renewal thread does."""
 
-    def __init__(self, client: Client, name: str, identity: str) -> None:
+    def __init__(self, client: Client, name: str, identity: str, namespace: str = "") -> None:
+        self.last_error = "it has not been read yet"  # Why the last attempt failed, or "".
+        self._namespace = namespace or LEASE_NAMESPACE
         self._client = client
         self._name = name
         self._identity = identity
@@ -130,38 +132,55 @@ class Election:
             _log.info("could not release the lease", extra={"lease": self._name, "error": str(error)})
 
     async def _clear_holder(self) -> None:
-        lease = await self._client.get(LEASES, self._name, _NAMESPACE)
+        lease = await self._client.get(LEASES, self._name, self._namespace)
         if lease["spec"].get("holderIdentity") == self._identity:
             lease["spec"] |= {"holderIdentity": "", "leaseDurationSeconds": 1}
-            await self._client.update(LEASES, self._name, lease, _NAMESPACE)
+            await self._client.update(LEASES, self._name, lease, self._namespace)
 
     async def _try_acquire_or_renew(self) -> bool:
         now, sent = format_micro_time(datetime.now(UTC)), time.monotonic()
         try:
             async with asyncio.timeout(_RENEW_DEADLINE / 2):
-                if not await self._acquire_or_renew(now):
-                    return False
-        except (AlreadyExists, Conflict, TimeoutError):
+                is_held = await self._acquire_or_renew(now)
+        except (AlreadyExists, Conflict):
+            return False
+        except TimeoutError:
+            self.last_error = "the server did not respond"
             return False
         except ApiError as error:
-            _log.warning("could not read the lease", extra={"lease": self._name, "error": str(error)})
+            self.last_error = str(error)
+            if isinstance(error, Forbidden):
+                self.last_error += f"; an operator gets this permission from roles(..., lease={self._name!r})"
+            _log.warning("could not read the lease", extra={"lease": self._name, "error": self.last_error})
             return False
-        self._valid_until = sent + _RENEW_DEADLINE
+        self.last_error = ""
+        if is_held:
+            self._valid_until = sent + _RENEW_DEADLINE
+        return is_held
+
+    async def _create(self, lease: Object) -> bool:
+        try:
+            await self._client.create(LEASES, lease, self._namespace)
+        except Forbidden:
+            # A rule with resourceNames never allows a POST, whose path has no name. A PUT creates a Lease too.
+            try:
+                await self._client.update(LEASES, self._name, lease, self._namespace)
+            except Invalid:  # Another candidate has created it, so the PUT needs a resourceVersion.
+                return False
         return True
 
     async def _acquire_or_renew(self, now: str) -> bool:
         ours = {"holderIdentity": self._identity, "leaseDurationSeconds": _DURATION_SECONDS, "renewTime": now}
         try:
-            lease = await self._client.get(LEASES, self._name, _NAMESPACE)
+            lease = await self._client.get(LEASES, self._name, self._namespace)
         except NotFound:
             body: Object = {
                 "apiVersion": LEASES.api_version,
                 "kind": LEASES.kind,
-                "metadata": {"name": self._name, "namespace": _NAMESPACE},
+                "metadata": {"name": self._name, "namespace": self._namespace},
                 "spec": ours | {"acquireTime": now, "leaseTransitions": 0},
             }
-            await self._client.create(LEASES, body, _NAMESPACE)
-            return True
+            return await self._create(body)
         spec = lease.setdefault("spec", {})
         holder = spec.get("holderIdentity") or ""
         if holder != self._identity:
@@ -174,5 +193,5 @@ class Election:
                 return False
             ours |= {"acquireTime": now, "leaseTransitions": (spec.get("leaseTransitions") or 0) + 1}
         lease["spec"] = spec | ours
-        await self._client.update(LEASES, self._name, lease, _NAMESPACE)
+        await self._client.update(LEASES, self._name, lease, self._namespace)
         return True

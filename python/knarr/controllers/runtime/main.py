@@ -24,9 +24,10 @@ from knarr.client.protocol import Resource
 from knarr.controllers import load
 from knarr.controllers.runtime.credentials import Credentials
 from knarr.controllers.runtime.declare import Controller, bind_views, subscribe, view_requirements
+from knarr.controllers.runtime.hooks import Hooks
 from knarr.controllers.runtime.leadership import HEADER, Leadership
 from knarr.controllers.runtime.lease import Election, run_as_leader, stop_on_signals
-from knarr.controllers.runtime.metrics import Metrics, serve_port, serve_socket
+from knarr.controllers.runtime.metrics import serve_port, serve_socket
 from knarr.controllers.runtime.runner import Runner
 from knarr.controllers.runtime.shares import NamespaceThrottle
 from knarr.controllers.runtime.sources import CatalogSources, Source
@@ -60,7 +61,7 @@ class RunConfig:
 
 def run(config: RunConfig) -> None:
     """Run the controllers until SIGTERM or SIGINT. Raises LostLease, OSError, ConfigError."""
-    _run(serve(config))
+    run_in_new_loop(serve(config))
 
 
 def run_until_outdated(configure: Callable[[], tuple[RunConfig, Coroutine[Any, Any, None]]]) -> None:
@@ -72,10 +73,10 @@ def run_until_outdated(configure: Callable[[], tuple[RunConfig, Coroutine[Any, A
             config, outdated = configure()
             await _run_until(outdated, serve(config, stop))
 
-    _run(serve_each())
+    run_in_new_loop(serve_each())
 
 
-def _run(work: Coroutine[Any, Any, None]) -> None:
+def run_in_new_loop(work: Coroutine[Any, Any, None]) -> None:
     try:
         import uvloop
     except ImportError:
@@ -84,9 +85,10 @@ def _run(work: Coroutine[Any, Any, None]) -> None:
         uvloop.run(work)
 
 
-async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
+async def serve(config: RunConfig, stop: asyncio.Event | None = None, hooks: Hooks | None = None) -> None:
     """Run the controllers in the current event loop until `stop` is set, or by default until a signal."""
-    connection = connect(config.kubeconfig)
+    hooks = hooks or Hooks()
+    connection = hooks.connection or connect(config.kubeconfig)
     if config.servers:
         connection = connection.with_servers(*config.servers)
     if stop is None:
@@ -94,17 +96,18 @@ async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
     async with HttpClient(connection, user_agent="knarr-controllers") as client:
         if not config.leader_elect:
             return await run_as_leader(
-                None, stop, lambda: _watch_and_reconcile(config, connection, client, lambda: True)
+                None, stop, lambda: _watch_and_reconcile(config, connection, client, lambda: True, hooks)
             )
         async with HttpClient(connection, user_agent="knarr-controllers") as lease_client:
-            election = Election(lease_client, config.lease, f"{socket.gethostname()}_{uuid.uuid4()}")
+            identity = f"{socket.gethostname()}_{uuid.uuid4()}"
+            election = hooks.election = Election(lease_client, config.lease, identity, hooks.namespace)
             await run_as_leader(
-                election, stop, lambda: _watch_and_reconcile(config, connection, client, election.is_held)
+                election, stop, lambda: _watch_and_reconcile(config, connection, client, election.is_held, hooks)
             )
 
 
 async def _watch_and_reconcile(
-    config: RunConfig, connection: Connection, client: HttpClient, may_act: Callable[[], bool]
+    config: RunConfig, connection: Connection, client: HttpClient, may_act: Callable[[], bool], hooks: Hooks
 ) -> None:
     """Keep the views up to date, and act on them: always, or while the server on this host leads."""
     controllers = load(config.controllers)
@@ -113,17 +116,17 @@ async def _watch_and_reconcile(
     if config.root_ca is not None:
         with open(config.root_ca, encoding="ascii") as file:  # noqa: ASYNC230 - a kilobyte, once
             settings["root_ca"] = file.read()
-    metrics = Metrics()
+    metrics, sources = hooks.metrics, hooks.sources
     for controller in controllers:
         metrics.queue(controller.name)  # a follower exports these metrics too
-    sources: dict[Resource, Source] = {}
     for resource, (fields, indexes, labels) in view_requirements(controllers).items():
-        sources[resource] = Source(client, resource, View(fields, indexes=indexes, label_index=labels))
+        view = View(fields, indexes=indexes, label_index=labels)
+        sources[resource] = Source(client, resource, view, namespace=hooks.namespace)
 
     async def run_controllers(connection: Connection) -> None:
         credentials = Credentials(connection, client, own_accounts=config.own_accounts)
         try:
-            await _run_controllers(controllers, operators, settings, client, sources, credentials, metrics, may_act)
+            await _run_controllers(controllers, operators, settings, client, credentials, hooks, may_act)
         finally:
             await credentials.close()
 
@@ -166,20 +169,21 @@ async def _run_controllers(
     operators: list[Controller],
     settings: dict[str, Any],
     client: HttpClient,
-    sources: dict[Resource, Source],
     credentials: Credentials,
-    metrics: Metrics,
+    hooks: Hooks,
     may_act: Callable[[], bool],
 ) -> None:
     """Reconcile until cancelled, beginning with all existing keys. `operators` are the users' own controllers. They get
     no spare workers, because they may rely on their declared number."""
+    sources = hooks.sources
     views = {resource: source.view for resource, source in sources.items()}
     runners: list[Runner] = []
     shares = NamespaceThrottle()
     try:
         for controller in controllers:
             bound, shared = bind_views(controller, views, settings), None if controller in operators else shares
-            runner = Runner(controller, bound, sources, credentials.client, metrics, may_act, shared)
+            runner = Runner(controller, bound, sources, credentials.client, hooks.metrics, may_act, shared, hooks)
+            hooks.queues[controller.name] = runner.queue
             for resource, subscription, wakes in subscribe(controller, views):
                 runner.connect(sources[resource], subscription, wakes)
             runners.append(runner)
@@ -196,6 +200,7 @@ async def _run_controllers(
                 await catalog.synced.wait()
                 for runner in readers:
                     group.create_task(runner.run())
+        await asyncio.Event().wait()  # There are no controllers. Returning would look like the end of a term.
     finally:
         for runner in runners:
             runner.leave()

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Final
@@ -20,6 +20,7 @@ from knarr.kits.system.paths import short_socket_path
 
 _log = logging.getLogger(__name__)
 
+_REQUEST_SECONDS_MAX: Final = 10.0
 _WAIT_BUCKETS: Final = exponential_buckets(1e-8, 10, 10)
 _HELP: Final = {
     "told": "Keys that changes have woken.",
@@ -81,7 +82,7 @@ class Metrics:
 
 async def serve_port(metrics: Metrics, port: int) -> None:
     """GET /metrics and /healthz on loopback; any other path is /metrics."""
-    async with await asyncio.start_server(_Responder(metrics, "process_"), "127.0.0.1", port) as server:
+    async with await asyncio.start_server(Responder(metrics, "process_"), "127.0.0.1", port) as server:
         await server.serve_forever()
 
 
@@ -94,7 +95,7 @@ async def serve_socket(metrics: Metrics, path: Path) -> None:
         except OSError as error:
             _log.warning("the controllers' metrics are not served", extra={"path": str(path), "error": str(error)})
             return
-        responder = _Responder(metrics, "knarr_controllers_process_")
+        responder = Responder(metrics, "knarr_controllers_process_")
         async with await asyncio.start_unix_server(responder, sock=listener) as server:
             await server.serve_forever()
 
@@ -107,16 +108,27 @@ def _bind(listener: socket.socket, path: Path) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class _Responder:
+class Responder:
+    """Answers one HTTP request: /healthz, /readyz, or the metrics for any other path."""
+
     metrics: Metrics
     process_prefix: str
+    why_unready: Callable[[], Awaitable[str]] | None = None
 
     async def __call__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
-            if b"/healthz" in await reader.readline():
-                body = b"ok"
-            else:
-                body = (self.metrics.render() + process_metrics().replace("process_", self.process_prefix)).encode()
-            head = f"HTTP/1.1 200 OK\r\nContent-Type: {CONTENT_TYPE}\r\nConnection: close\r\n"
-            writer.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-            await writer.drain()
+        # A line that is too long raises ValueError.
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError, TimeoutError, ValueError):
+            async with asyncio.timeout(_REQUEST_SECONDS_MAX):
+                status, text = await self._respond(await reader.readline())
+                body = text.encode()
+                head = f"HTTP/1.1 {status}\r\nContent-Type: {CONTENT_TYPE}\r\nConnection: close\r\n"
+                writer.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
+                await writer.drain()
+
+    async def _respond(self, request_line: bytes) -> tuple[str, str]:
+        if b"/healthz" in request_line:
+            return "200 OK", "ok"
+        if b"/readyz" in request_line and self.why_unready is not None:
+            cause = await self.why_unready()
+            return ("503 Service Unavailable", cause) if cause else ("200 OK", "ok")
+        return "200 OK", self.metrics.render() + process_metrics().replace("process_", self.process_prefix)

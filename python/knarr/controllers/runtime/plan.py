@@ -16,12 +16,23 @@ from knarr.client.protocol import Object, PatchType, Resource
 
 __all__ = ["Event", "Plan", "Verb", "Write", "reference", "slow_start"]
 
-Verb = Literal["create", "update", "patch", "delete", "deletecollection", "absent"]
+Verb = Literal["create", "update", "patch", "apply", "delete", "deletecollection", "absent"]
+
+
+class PermanentError(Exception):
+    """Raise it from a reconcile if a retry cannot help. The key's object gets a Warning Event `ReconcileFailed` with
+    the message, and is reconciled again when something that it depends on changes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """One request.
+    """One request of a plan: `Write("patch", PODS, pod.namespace, pod.name, {...}, uid=pod.uid)`.
+
+    `namespace` is "" for a cluster-scoped kind. `body` is the object or the patch. To write a status, pass
+    `subresource="status"`. `on_success` and `on_failure` are recorded after the request.
+
+    The verb `apply` is a server-side apply, with the controller's name as the field manager. It creates or corrects
+    the object, takes conflicting fields from other managers, and removes the fields that it no longer names.
 
     The verb `absent` writes nothing. It fails with a conflict if the server still has the object with this uid, which
     guards decisions about objects that no view has seen yet.
@@ -33,21 +44,26 @@ class Write:
     name: str = ""
     body: Any = None
     subresource: str = ""
-    patch_type: PatchType = "merge"
+    patch_type: PatchType | Literal["apply"] = "merge"
     uid: str = ""  # A precondition, unless it is empty.
     revision: int = 0  # A precondition, unless it is 0.
-    propagation: str = ""
-    grace_period: int | None = None
+    propagation: str = ""  # For `delete`: Background, Foreground or Orphan.
+    grace_period: int | None = None  # For `delete`, in seconds.
     group: int = 0  # The writes of a group are sent concurrently. After a failure, later groups are skipped.
     missing_ok: bool = False  # NotFound counts as success.
     exists_ok: bool = False  # AlreadyExists counts as success.
     on_success: Event | None = None
     on_failure: Event | None = None
 
+    @property
+    def is_apply(self) -> bool:
+        """Whether this is a server-side apply."""
+        return self.verb == "apply" or (self.verb == "patch" and self.patch_type == "apply")
+
 
 @dataclass(slots=True)
 class Plan:
-    """The result of one reconcile."""
+    """The result of one reconcile: the writes to send and the Events to record. `Plan()` does nothing."""
 
     writes: list[Write] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
@@ -31,17 +30,19 @@ from knarr.controllers.runtime.declare import (
     Views,
     keys_to_wake,
 )
+from knarr.controllers.runtime.hooks import Hooks
 from knarr.controllers.runtime.metrics import Metrics
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Event, PermanentError, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.shares import NamespaceThrottle, has_namespace_keys
 from knarr.controllers.runtime.sources import METADATA_ONLY, Source
 from knarr.controllers.runtime.steps import write_to_step
-from knarr.controllers.runtime.wakes import Every, Itself, Wakes
+from knarr.controllers.runtime.wakes import Every, ItsController, Itself, Wakes
 from knarr.kits import clock
+from knarr.kits.log_format import library_logger
 from knarr.kits.tasks import supervise
 
-_log = logging.getLogger(__name__)
+_log = library_logger(__name__)
 
 _EXPECTATION_TIMEOUT: Final = 300.0  # Seconds that a key waits to observe its own writes, as in Kubernetes.
 _STATUS_INTERVAL: Final = 0.1  # The minimum seconds between two status writes for one key.
@@ -76,7 +77,9 @@ class Runner:
         metrics: Metrics,
         may_act: Callable[[], bool] = lambda: True,
         shares: NamespaceThrottle | None = None,
+        hooks: Hooks | None = None,
     ) -> None:
+        self._hooks = hooks or Hooks()
         self._may_act = may_act
         self.controller = controller
         self.queue = WorkQueue(metrics.queue(controller.name), self._namespace_of, controller.workers)
@@ -109,8 +112,14 @@ class Runner:
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
             lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
             source.read(subscription, lambda keys: self._enqueue_keys(keys_to_wake(wakes, lens)))
+        elif isinstance(wakes, ItsController) and self._is_cluster_scoped(wakes.kind):
+            # The core gives the owner's key the namespace of its dependent.
+            source.read(subscription, lambda keys: self._enqueue_keys([key[key.index("/") :] for key in keys]))
         else:
             source.read(subscription, self._enqueue_keys)
+
+    def _is_cluster_scoped(self, kind: str) -> bool:
+        return {each.resource.namespaced for each in self.controller.watches if each.resource.kind == kind} == {False}
 
     def follow_ownership(self, source: Source) -> None:
         """Track the objects of a resource as owners and dependents."""
@@ -196,12 +205,20 @@ class Runner:
                         await self._process_key(key)
             except (GeneratorExit, KeyboardInterrupt, SystemExit):
                 raise
+            except PermanentError as error:
+                self._metrics.errors += 1
+                fields = {"controller": self.controller.name, "key": key, "error": str(error)}
+                _log.warning("reconcile failed permanently", extra=fields)
+                self._hooks.on_failure(self.controller.name, key, error)
+                self.queue.forget(key)
+                await self._report_failure(key, str(error))
             except BaseException as error:  # a panic in the core is no Exception
                 if worker.cancelling():
                     raise  # any other CancelledError comes from something that the reconcile has awaited
                 self._metrics.errors += 1
                 fields = {"controller": self.controller.name, "key": key, "error": str(error)}
                 _log.exception("reconcile failed", extra=fields)
+                self._hooks.on_failure(self.controller.name, key, error)
                 self.queue.retry(key)
                 await self._report_failure(key, f"{type(error).__name__}: {error}")
             finally:
@@ -258,6 +275,9 @@ class Runner:
         while isinstance(plan := await self._reconcile(key, answers), tuple):
             asked = time.perf_counter()
             answers |= zip(plan, await self._send_requests(plan), strict=True)
+            for question in plan:
+                if isinstance(answer := answers[question], ApiError):
+                    self._hooks.on_failure(self.controller.name, key, answer)
             if self._serial_lock is None:
                 await self._wait_for_share(key)
             started += time.perf_counter() - asked
@@ -373,20 +393,24 @@ class Runner:
     async def _execute_writes(self, client: HttpClient, key: str, writes: list[Write]) -> ApiError | None:
         """Sends the writes and records their Events. Returns the first failure."""
         self._metrics.writes += len(writes)
-        steps = [write_to_step(write) for write in writes]
+        steps = [write_to_step(write, self.controller.name, self._hooks.is_strict) for write in writes]
         if self._shares is None or self._serial_lock:
             outcomes = await client.execute(steps)
         else:
             outcomes = await self._shares.execute(self.queue.namespace(key), client, steps)
+        self._hooks.on_written(client)
         failure: ApiError | None = None
         newest: dict[Source, int] = {}
         for write, outcome in zip(writes, outcomes, strict=True):
             if isinstance(outcome, ApiError):
                 failure = failure or outcome
+                self._hooks.on_failure(self.controller.name, key, outcome)
                 if write.on_failure is not None and not isinstance(outcome, Conflict):
                     self._record_event(write.on_failure, {"error": outcome.message, "name": write.name})
             elif outcome is not None:
                 source = self._sources.get(write.resource)
+                if source is not None and source.namespace not in ("", write.namespace):
+                    source = None  # Its view will never see this write.
                 if source is not None and write.verb == "delete":
                     self._expect_write(key, source, 0, write.uid)
                 elif source is not None and write.verb != "deletecollection":

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
@@ -21,8 +20,9 @@ from knarr.client.protocol import Resource
 from knarr.client.resources import API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS
 from knarr.controllers.runtime.declare import META_PATHS, ApiService, Catalog, Lens, Meta, paths_of
 from knarr.controllers.runtime.plan import Event, reference
+from knarr.kits.log_format import library_logger
 
-_log = logging.getLogger(__name__)
+_log = library_logger(__name__)
 
 METADATA_ONLY: Final = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1,application/json"
 _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garbage collector
@@ -38,7 +38,10 @@ Reader = Callable[[list[str]], None]
 class Source:
     """The view of one resource, and the informer that updates it."""
 
-    def __init__(self, client: HttpClient, resource: Resource, view: View, *, metadata_only: bool = False) -> None:
+    def __init__(
+        self, client: HttpClient, resource: Resource, view: View, *, metadata_only: bool = False, namespace: str = ""
+    ) -> None:
+        self.namespace = namespace if resource.namespaced else ""  # "" means all.
         self.resource = resource
         self.view = view
         self._client = client
@@ -53,6 +56,7 @@ class Source:
             accept=METADATA_ONLY.format("") if metadata_only else "application/json",
             list_accept=METADATA_ONLY.format("List") if metadata_only else "",
             page=_LARGE_OBJECTS_PAGE if resource.group_resource in ("configmaps", "secrets") else _PAGE,
+            namespace=self.namespace,
         )
 
     async def run_once_served(self) -> None:
@@ -63,7 +67,7 @@ class Source:
 
     async def _is_missing(self) -> bool:
         try:
-            await self._client.request("GET", self.resource.path(), params={"limit": "1"})
+            await self._client.request("GET", self.resource.path(self.namespace), params={"limit": "1"})
         except ApiError as error:
             return isinstance(error, NotFound)  # The informer reports other errors.
         return False

@@ -16,7 +16,8 @@ from typing import Any
 class Wakes:
     """The base class of the mappings. Creations and deletions always wake their keys."""
 
-    fields: tuple[str, ...] | None = None  # The paths whose changes wake a key; by default, all of the row.
+    # The paths whose changes wake a key; by default, all of the row. `("*",)` means every change of the object.
+    fields: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)

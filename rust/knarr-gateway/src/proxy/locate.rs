@@ -141,17 +141,26 @@ pub fn pod_kubelet_address(machinery: &Machinery, pod: &Value) -> Result<Option<
 /// The address of a node's kubelet.
 pub fn kubelet_address(machinery: &Machinery, name: &str) -> Result<Address, Status> {
     let node = read_core_object(machinery, "nodes", "", name)?;
+    // An agent with the hollow runtime has a server, and states its port.
+    let is_hollow = node.str_at(&["status", "nodeInfo", "containerRuntimeVersion"]).starts_with("hollow:");
+    if is_hollow && stated_port(&node).is_none() {
+        let lacks = "it runs no containers, so it has no logs, exec, attach, port-forward or proxy";
+        return Err(Status::bad_request(format!("{name} is a hollow node: {lacks}")));
+    }
     address_of(&node).ok_or_else(|| {
         Status::other(500, "", format!("no preferred addresses found; known addresses: [] (node {name})"))
     })
+}
+
+fn stated_port(node: &Value) -> Option<i64> {
+    node.path(&["status", "daemonEndpoints", "kubeletEndpoint", "Port"])?.as_i64().filter(|port| *port > 0)
 }
 
 fn address_of(node: &Value) -> Option<Address> {
     let known = node.path(&["status", "addresses"]).and_then(Value::as_list)?;
     let of = |kind: &str| known.iter().find(|address| address.str_at(&["type"]) == kind);
     let found = ADDRESS_TYPES.iter().find_map(|kind| of(kind))?;
-    let port = node.path(&["status", "daemonEndpoints", "kubeletEndpoint", "Port"]).and_then(Value::as_i64);
-    let port = port.filter(|port| *port > 0).unwrap_or(KUBELET_PORT);
+    let port = stated_port(node).unwrap_or(KUBELET_PORT);
     Some(Address { host: found.str_at(&["address"]).to_owned(), port: u16::try_from(port).ok()? })
 }
 

@@ -4,6 +4,7 @@
 //! GIL, and no Python objects are created. A controller reads through a `Lens`. It returns rows (tuples of a NamedTuple
 //! class) with the fields that the controller declared, created on demand.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use knarr_view::{Atom, Error, Feed, Mapping, Receiver, Record, Selector, SubscriptionId, TextPool, Uid};
@@ -175,13 +176,21 @@ impl View {
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
         let slots = self.feed.view().slots(&fields).map_err(view_error)?;
         let make = row.py().get_type::<PyTuple>().getattr("__new__")?;
-        Ok(Lens { view: self.feed.shared_view().clone(), slots, row: row.clone().unbind(), make: make.unbind() })
+        Ok(Lens {
+            cache: PyDict::new(row.py()).unbind(),
+            cached_at: AtomicU64::new(0),
+            view: self.feed.shared_view().clone(),
+            slots,
+            row: row.clone().unbind(),
+            make: make.unbind(),
+        })
     }
 }
 
 fn add_subscription(view: &mut knarr_view::View, fields: &[String], mapping: Mapping) -> PyResult<usize> {
     let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-    view.subscribe(Some(&fields), mapping).map(|id| id.0).map_err(view_error)
+    let is_any_change = fields.contains(&"*");
+    view.subscribe((!is_any_change).then_some(&fields[..]), mapping).map(|id| id.0).map_err(view_error)
 }
 
 #[pyclass(frozen, module = "knarr._core")]
@@ -223,6 +232,9 @@ impl Counts {
 
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Lens {
+    cache: Py<PyDict>,
+    /// The view's change count for which `cache` is valid.
+    cached_at: AtomicU64,
     view: SharedView,
     slots: Vec<usize>,
     row: Py<PyType>,
@@ -265,6 +277,16 @@ impl Lens {
     fn get<'py>(&self, py: Python<'py>, namespace: &str, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
         let view = lock(&self.view);
         view.get(namespace, name).map(|record| self.build_row(py, &view, record)).transpose()
+    }
+
+    /// A dict for results that are computed from the rows. It is emptied when a row is added or removed, or a declared
+    /// field changes.
+    fn cache<'py>(&self, py: Python<'py>) -> Bound<'py, PyDict> {
+        let count = lock(&self.view).change_count(&self.slots);
+        if self.cached_at.swap(count, Ordering::Relaxed) != count {
+            self.cache.bind(py).clear();
+        }
+        self.cache.bind(py).clone()
     }
 
     fn of_uid<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Option<Bound<'py, PyAny>>> {

@@ -1,0 +1,31 @@
+"""Where `knarr.operators` confines and observes the runtime. The built-in controllers use the defaults."""
+
+from __future__ import annotations
+
+from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import Connection
+from knarr.client.protocol import Resource
+from knarr.controllers.runtime.lease import Election
+from knarr.controllers.runtime.metrics import Metrics
+from knarr.controllers.runtime.queue import WorkQueue
+from knarr.controllers.runtime.sources import Source
+
+
+class Hooks:
+    """The options and the visible state of one call of `serve`."""
+
+    is_strict = False  # Whether the server must reject unknown fields.
+
+    def __init__(self, connection: Connection | None = None, namespace: str = "") -> None:
+        self.connection = connection  # It replaces the kubeconfig.
+        self.namespace = namespace  # The only namespace to watch, which also has the Lease.
+        self.metrics = Metrics()
+        self.election: Election | None = None
+        self.sources: dict[Resource, Source] = {}
+        self.queues: dict[str, WorkQueue] = {}  # By controller, once they work.
+
+    def on_failure(self, controller: str, key: str, error: BaseException) -> None:
+        """A reconcile has raised, or one of its requests has failed."""
+
+    def on_written(self, client: HttpClient) -> None:
+        """The writes of a plan have been sent with this client."""

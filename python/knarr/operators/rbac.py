@@ -1,0 +1,79 @@
+"""The ServiceAccount and the roles of an operator."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from knarr.client.protocol import Object
+from knarr.client.resources import LEASES
+from knarr.controllers.runtime.declare import Controller, Writes
+from knarr.controllers.runtime.lease import LEASE_NAMESPACE
+from knarr.controllers.runtime.rbac import EVENTS_RULE, resource_rules, role_and_binding
+from knarr.controllers.runtime.wakes import Itself
+from knarr.operators.arguments import DNS_NAME, check_name
+from knarr.operators.declarations import PERMISSIONS, check_operator
+
+
+def roles(
+    *controllers: Controller, namespace: str = "", watch_namespace: str = "", lease: str | None = None
+) -> list[Object]:
+    """The ServiceAccount of a pod that runs these controllers, then each role and its binding, for `client.apply`.
+
+    They allow what the controllers declare, Events, and the Lease. The ServiceAccount is the first controller's, in
+    `namespace`; the default is `watch_namespace`, or else `default`.
+
+    Pass the same `watch_namespace` and `lease` as to `run`. With `watch_namespace`, only cluster-scoped kinds get a
+    ClusterRole. `lease` allows exactly that Lease, by a Role, and `""` allows none. By default, the operator's role
+    allows Leases with the name of one of the controllers or of their accounts.
+    """
+    check_operator(controllers, watch_namespace)
+    account, namespace = controllers[0].account, namespace or watch_namespace or "default"
+    check_name("Controller.account", account, DNS_NAME)
+    check_name("namespace", namespace)
+    rules = _declared_rules(controllers, watch_namespace)
+    if lease is None:
+        rules[watch_namespace].append(_lease_rule({name for each in controllers for name in (each.name, each.account)}))
+    elif lease != "":
+        check_name("lease", lease, DNS_NAME)
+        rules[watch_namespace or LEASE_NAMESPACE].append(_lease_rule({lease}))
+    identity = {"name": account, "namespace": namespace}
+    made: list[Object] = [{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": identity}]
+    for scope, listed in rules.items():
+        # The operator's installations for other namespaces need roles of their own.
+        name = account if scope == watch_namespace else f"{account}:{watch_namespace or namespace}"
+        # Callers may change the result, so it shares no list with the declarations.
+        copies = [{field: list(values) for field, values in rule.items()} for rule in listed]
+        unique = [rule for at, rule in enumerate(copies) if rule not in copies[:at]]
+        metadata = {"name": name, "namespace": scope} if scope else {"name": name}
+        made += role_and_binding(metadata, unique, {"kind": "ServiceAccount", **identity})
+    return made
+
+
+def _declared_rules(controllers: Sequence[Controller], watch_namespace: str) -> dict[str, list[Object]]:
+    """The PolicyRules by their namespace; "" is the whole cluster."""
+    watches = [watch for each in controllers for watch in each.watches]
+    uses = [Writes(watch.resource, ("get", "list", "watch")) for watch in watches]
+    for writes in (writes for each in controllers for writes in each.writes if writes.verbs):
+        verbs = {needed for verb in writes.verbs for needed in PERMISSIONS.get(verb, (verb,))}
+        uses.append(Writes(writes.resource, tuple(sorted(verbs)), writes.subresource))
+    by_scope: dict[str, list[Writes]] = {watch_namespace: []}
+    for use in dict.fromkeys(uses):
+        by_scope.setdefault(watch_namespace if use.resource.namespaced else "", []).append(use)
+    rules = defaultdict(list, {scope: resource_rules(each) for scope, each in by_scope.items()})
+    for rule in (rule for each in controllers for rule in each.extra_rules):
+        rules["" if "nonResourceURLs" in rule else watch_namespace].append(rule)
+    rules[watch_namespace].append(EVENTS_RULE)
+    keyed = [watch.resource for watch in watches if any(isinstance(wakes, Itself) for wakes in watch.wakes)]
+    if watch_namespace and not all(resource.namespaced for resource in keyed):
+        rules["default"].append(EVENTS_RULE)  # The Events of cluster-scoped objects are there.
+    return rules
+
+
+def _lease_rule(names: set[str]) -> Object:
+    return {
+        "apiGroups": [LEASES.group],
+        "resources": [LEASES.plural],
+        "resourceNames": sorted(names - {""}),
+        "verbs": ["create", "get", "update"],
+    }

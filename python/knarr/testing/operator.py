@@ -1,0 +1,170 @@
+"""An operator in a `Cluster`. It has exactly its generated roles, and its first mistake fails the test."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from typing import Any, Final
+
+from knarr.client.errors import ApiError, Conflict, NotFound
+from knarr.client.impersonation import with_impersonation
+from knarr.client.kubeconfig import Connection
+from knarr.controllers.runtime.declare import Controller
+from knarr.controllers.runtime.plan import Write
+from knarr.operators.arguments import UsageError
+from knarr.operators.rbac import roles
+from knarr.operators.running import Operator
+from knarr.sdk.sync import SyncClient
+
+__all__ = ["OperatorError", "RunningOperator"]
+
+_POLL_SECONDS: Final = 0.005
+_FIRST_PASS_SECONDS_MAX: Final = 5.0  # An operator may never be idle.
+_BUGS: Final = (TypeError, AttributeError, NameError)
+# A Status has no reason for these causes: quotas and webhooks respond with the same codes.
+_DENIED: Final = re.compile(r'User "[^"]*" cannot |attempting to grant RBAC permissions')
+_MALFORMED: Final = re.compile(
+    r"strict decoding.*|failed to create typed patch.*|cannot unmarshal.*|field not declared in schema", re.DOTALL
+)
+
+
+class OperatorError(Exception):
+    """An operator in a `Cluster` has made a mistake, such as an undeclared write or an unknown field, and has stopped.
+
+    It is raised once: by `add_operator`, by a current or later call of the cluster's clients, or at the test's end.
+    """
+
+
+class StrictOperator(Operator):
+    """Stops at its first mistake, and keeps it for the test's thread."""
+
+    is_strict = True
+
+    def __init__(self, controllers: Sequence[Controller], admin: Connection, namespace: str, account: str) -> None:
+        user = f"system:serviceaccount:{namespace or 'default'}:{account}"
+        super().__init__(controllers, replace(admin, headers=with_impersonation((), user, "", ())), namespace)
+        self.account = account
+        self.names = {each.name for each in controllers}
+        self.last_failure = ""
+        self._admin = admin
+        self._mistake: OperatorError | None = None
+        self._test_threads = (threading.current_thread(), threading.main_thread())
+        self._stop = asyncio.Event()
+        self._ended: Future[None] = Future()
+        self._cleanup = ExitStack()
+
+    def report(self, problem: str) -> None:
+        raise UsageError(problem)
+
+    def check_write(self, write: Write) -> None:
+        super().check_write(write)
+        if self.namespace and write.resource.namespaced and write.namespace != self.namespace:
+            self.report(f"it writes in the namespace {write.namespace}, but its roles are for {self.namespace}")
+
+    def on_failure(self, controller: str, key: str, error: BaseException) -> None:
+        if isinstance(error, Conflict):
+            return
+        where = f"operator {controller}, key {key}" if key else f"operator {controller}"
+        cause = _describe_mistake(error)
+        self.last_failure = f"{where}: {cause or error}"
+        if cause and not self._stop.is_set():
+            mistake = OperatorError(self.last_failure)
+            mistake.__cause__ = error
+            self._mistake = mistake
+            self._stop.set()
+
+    def start(self, loop: asyncio.AbstractEventLoop, settings: Mapping[str, Any]) -> None:
+        """Return once the existing objects have been reconciled, or the operator waits for something else."""
+        client = self._cleanup.enter_context(SyncClient(self._admin))
+        first = replace(self.controllers[0], account=self.account)
+        for item in roles(first, *self.controllers[1:], watch_namespace=self.namespace, lease="")[1:]:
+            for named in (item["metadata"], item.get("roleRef")):
+                if named:  # The test may apply the operator's roles itself.
+                    named["name"] = f"knarr:test:{named['name']}"
+            self._cleanup.callback(_delete, client, client.apply(item))
+        self._ended = asyncio.run_coroutine_threadsafe(self.serve(self._stop, settings=settings), loop)
+        self._cleanup.callback(self._ended.result)
+        self._cleanup.callback(loop.call_soon_threadsafe, self._stop.set)
+        while not self._ended.done() and not self.compared.is_set():
+            time.sleep(_POLL_SECONDS)
+        end = time.monotonic() + _FIRST_PASS_SECONDS_MAX
+        with suppress(TimeoutError):
+            while (left := end - time.monotonic()) > 0 and not self._ended.done():
+                if asyncio.run_coroutine_threadsafe(self._has_settled(), loop).result(left):
+                    break
+                time.sleep(_POLL_SECONDS)
+        self.raise_mistake()
+
+    async def _has_settled(self) -> bool:
+        watched = {watch.resource for each in self.controllers for watch in each.watches}
+        if watched - self.served.keys() or self.has_effects:  # The test may be about to provide what it waits for.
+            return True
+        return bool(self.queues) and all(queue.idle() for queue in self.queues.values())
+
+    @property
+    def is_running(self) -> bool:
+        return not self._stop.is_set()
+
+    def why_waiting(self) -> str:
+        """Names the kinds without which the operator cannot start."""
+        missing = () if self.queues else self.required - self.served.keys()
+        return "; ".join(f"operator {self.controllers[0].name}: the server has no {each}" for each in missing)
+
+    def raise_mistake(self) -> None:
+        """Only in the test's thread, because the operator's own code may use the cluster's client too."""
+        __tracebackhide__ = True
+        if self._mistake is not None and threading.current_thread() in self._test_threads:
+            mistake, self._mistake, self.last_failure = self._mistake, None, ""
+            raise mistake
+
+    def stop(self) -> None:
+        self._cleanup.close()
+        self.raise_mistake()
+
+    def annotate(self, error: BaseException) -> None:
+        """Add the operator's last failure to the exception of a failed test."""
+        note = self.last_failure or self.why_waiting()
+        if note and self.is_running and note not in getattr(error, "__notes__", ()):
+            error.add_note(note)
+
+
+def _delete(client: SyncClient, item: Any) -> None:
+    with suppress(NotFound):  # The test may have deleted its namespace.
+        client.delete(item)
+
+
+def _describe_mistake(error: BaseException) -> str:
+    """The cause, or "" for a failure that a correct operator can have too."""
+    if not isinstance(error, ApiError):
+        return f"{type(error).__name__}: {error}" if isinstance(error, _BUGS) else ""
+    if error.code == 403 and _DENIED.search(error.message):
+        return f"{error.message}; declare it in the controller's `writes`"
+    if malformed := _MALFORMED.search(error.message):
+        return malformed[0]  # The text before it may quote the whole object.
+    return error.message if error.code == 415 else ""
+
+
+class RunningOperator:
+    """The result of `Cluster.add_operator`. Use it in a `with` block to stop the operator at the end of a test."""
+
+    def __init__(self, operator: StrictOperator) -> None:
+        self._operator = operator
+
+    def __enter__(self) -> RunningOperator:
+        return self
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        if error is not None:
+            self._operator.annotate(error)
+        self.stop()
+
+    def stop(self) -> None:
+        """Cancel its reconciles, wait for their end, and remove its roles. Raises OperatorError for a mistake that has
+        not been reported yet. Later calls do nothing."""
+        self._operator.stop()
