@@ -13,6 +13,7 @@ import pytest
 from knarr import Cluster, operators
 from knarr.client.resources import NODES, PODS, SERVICES
 from knarr.controllers import load
+from knarr.controllers.runtime.declare import is_knarrs_own
 from knarr.operators import Controller, Itself, Plan, Resource, Row, Watch, Write, Writes, given, roles
 from knarr.operators.schemas import path_problems
 
@@ -164,6 +165,7 @@ def test_correct_calls_pass() -> None:
 
 def test_the_built_in_declarations_pass() -> None:
     for each in load():
+        assert is_knarrs_own(each)
         triggers = [trigger for watch in each.watches for trigger in watch.wakes]
         for part in (each, *each.watches, *each.writes, *triggers):
             getattr(operators, type(part).__name__)(**{field.name: getattr(part, field.name) for field in fields(part)})

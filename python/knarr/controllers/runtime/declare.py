@@ -110,7 +110,8 @@ class Controller:
 
 
 def is_knarrs_own(controller: Controller) -> bool:
-    return (getattr(controller.reconcile, "__module__", None) or "").startswith("knarr.controllers.")
+    function = getattr(controller.reconcile, "func", controller.reconcile)  # It may be a partial.
+    return (getattr(function, "__module__", None) or "").startswith("knarr.controllers.")
 
 
 class Lens(Protocol[R]):
