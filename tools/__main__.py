@@ -25,6 +25,7 @@ GENERATORS = {
     "types": ("tools.gen_types", "the fields of every stable kind, for editors and type checkers"),
     "endpoints": ("tools.gen_endpoints", "docs/reference/endpoints.md: every endpoint, and its language"),
     "reference": ("tools.gen_reference", "the other pages of docs/reference: kinds, commands and flags"),
+    "python": ("tools.gen_python", "the reference of the public Python API, from the docstrings"),
     "results": ("tools.gen_results", "the tables of measured figures and docs/scale.svg, from bench/results.json"),
     "public": ("tools.gen_public", "the public names, commands, flags and routes that no release has yet"),
 }

@@ -39,7 +39,13 @@ names are methods of dict, or keywords of Python, are not listed: use `[...]` fo
 from typing import Any
 
 from knarr.sdk.objects import Object
+
+class _Typed(Object):
+    # This hides the methods through which an Object has any attribute.
+    __getattr__: None  # type: ignore[assignment]
+    __setattr__: None  # type: ignore[assignment]
 '''
+ALIASES = "\nResourceResourceClaim = ResourceClaim  # its name in earlier releases\n"
 
 
 def run(check: bool) -> int:
@@ -48,8 +54,8 @@ def run(check: bool) -> int:
 
 
 def stub(table: dict[str, Any]) -> str:
-    """The stub's text. If two types have the same short name, the core group's type keeps it, and others get their
-    group's name as a prefix: `EventsEvent`."""
+    """The stub's text. If two types have the same short name, the kind that a server prefers keeps it, or else the
+    core group's type. Others get their group's name as a prefix: `EventsEvent`."""
     types = table["types"]
     wanted: dict[int, None] = {}
 
@@ -66,15 +72,21 @@ def stub(table: dict[str, Any]) -> str:
         if any(STABLE.fullmatch(version) and kind == short(each) for _, version, kind in each.get("k", ()))
         and not short(each).endswith("List")
     ]
-    # the core group first: it keeps the short names
-    for at in sorted(kinds, key=lambda at: (".core.v1." not in types[at]["n"], types[at]["n"])):
+    kinds.sort(key=lambda at: preference(types[at]["n"]))
+    for at in kinds:
         reach(at)
     names: dict[int, str] = {}
-    for at in wanted:
+    for at in dict.fromkeys(kinds) | wanted:
         name = short(types[at])
         names[at] = name if name not in names.values() else group(types[at]) + name
     classes = {names[at]: body(types[at], names) for at in wanted}
-    return HEAD + "".join(f"\nclass {name}(Object):\n{text}" for name, text in sorted(classes.items()))
+    return HEAD + "".join(f"\nclass {name}(_Typed):\n{text}" for name, text in sorted(classes.items())) + ALIASES
+
+
+def preference(name: str) -> tuple[bool, str, int, str]:
+    """Sorts the core group first, and in each group the newest version."""
+    package, version, kind = name.rsplit(".", 2)
+    return not package.endswith(".core"), package, -int(version[1:]) if STABLE.fullmatch(version) else 0, kind
 
 
 def short(each: dict[str, Any]) -> str:

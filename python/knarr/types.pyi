@@ -7,7 +7,12 @@ from typing import Any
 
 from knarr.sdk.objects import Object
 
-class APIGroup(Object):
+class _Typed(Object):
+    # This hides the methods through which an Object has any attribute.
+    __getattr__: None  # type: ignore[assignment]
+    __setattr__: None  # type: ignore[assignment]
+
+class APIGroup(_Typed):
     kind: str
     apiVersion: str
     name: str
@@ -15,13 +20,13 @@ class APIGroup(Object):
     preferredVersion: GroupVersionForDiscovery
     serverAddressByClientCIDRs: list[ServerAddressByClientCIDR]
 
-class APIGroupDiscovery(Object):
+class APIGroupDiscovery(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     versions: list[APIVersionDiscovery]
 
-class APIResourceDiscovery(Object):
+class APIResourceDiscovery(_Typed):
     resource: str
     responseKind: GroupVersionKind
     scope: str
@@ -31,21 +36,21 @@ class APIResourceDiscovery(Object):
     categories: list[str]
     subresources: list[APISubresourceDiscovery]
 
-class APIService(Object):
+class APIService(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: APIServiceSpec
     status: APIServiceStatus
 
-class APIServiceCondition(Object):
+class APIServiceCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
     reason: str
     message: str
 
-class APIServiceSpec(Object):
+class APIServiceSpec(_Typed):
     service: ApiregistrationServiceReference
     group: str
     version: str
@@ -54,33 +59,33 @@ class APIServiceSpec(Object):
     groupPriorityMinimum: int
     versionPriority: int
 
-class APIServiceStatus(Object):
+class APIServiceStatus(_Typed):
     conditions: list[APIServiceCondition]
 
-class APISubresourceDiscovery(Object):
+class APISubresourceDiscovery(_Typed):
     subresource: str
     responseKind: GroupVersionKind
     acceptedTypes: list[GroupVersionKind]
     verbs: list[str]
 
-class APIVersionDiscovery(Object):
+class APIVersionDiscovery(_Typed):
     version: str
     resources: list[APIResourceDiscovery]
     freshness: str
 
-class APIVersions(Object):
+class APIVersions(_Typed):
     kind: str
     apiVersion: str
     versions: list[str]
     serverAddressByClientCIDRs: list[ServerAddressByClientCIDR]
 
-class AWSElasticBlockStoreVolumeSource(Object):
+class AWSElasticBlockStoreVolumeSource(_Typed):
     volumeID: str
     fsType: str
     partition: int
     readOnly: bool
 
-class AdmissionRequest(Object):
+class AdmissionRequest(_Typed):
     uid: str
     kind: GroupVersionKind
     resource: GroupVersionResource
@@ -97,7 +102,7 @@ class AdmissionRequest(Object):
     dryRun: bool
     options: dict[str, Any]
 
-class AdmissionResponse(Object):
+class AdmissionResponse(_Typed):
     uid: str
     allowed: bool
     status: Status
@@ -106,21 +111,21 @@ class AdmissionResponse(Object):
     auditAnnotations: dict[str, str]
     warnings: list[str]
 
-class AdmissionReview(Object):
+class AdmissionReview(_Typed):
     kind: str
     apiVersion: str
     request: AdmissionRequest
     response: AdmissionResponse
 
-class Affinity(Object):
+class Affinity(_Typed):
     nodeAffinity: NodeAffinity
     podAffinity: PodAffinity
     podAntiAffinity: PodAntiAffinity
 
-class AggregationRule(Object):
+class AggregationRule(_Typed):
     clusterRoleSelectors: list[LabelSelector]
 
-class AllocatedDeviceStatus(Object):
+class AllocatedDeviceStatus(_Typed):
     driver: str
     pool: str
     device: str
@@ -129,70 +134,68 @@ class AllocatedDeviceStatus(Object):
     data: dict[str, Any]
     networkData: NetworkDeviceData
 
-class AllocationResult(Object):
+class AllocationResult(_Typed):
     devices: DeviceAllocationResult
     nodeSelector: NodeSelector
     allocationTimestamp: str
 
-class ApiextensionsServiceReference(Object):
+class ApiextensionsServiceReference(_Typed):
     namespace: str
     name: str
     path: str
     port: int
 
-class ApiextensionsWebhookClientConfig(Object):
+class ApiextensionsWebhookClientConfig(_Typed):
     url: str
     service: ApiextensionsServiceReference
     caBundle: str
 
-class ApiregistrationServiceReference(Object):
+class ApiregistrationServiceReference(_Typed):
     namespace: str
     name: str
     port: int
 
-class AppArmorProfile(Object):
+class AppArmorProfile(_Typed):
     type: str
     localhostProfile: str
 
-class ApplyConfiguration(Object):
+class ApplyConfiguration(_Typed):
     expression: str
 
-class AttachedVolume(Object):
+class AttachedVolume(_Typed):
     name: str
     devicePath: str
 
-class AuditAnnotation(Object):
+class AuditAnnotation(_Typed):
     key: str
     valueExpression: str
 
-class AutoscalingCrossVersionObjectReference(Object):
+class AutoscalingCrossVersionObjectReference(_Typed):
     kind: str
     name: str
     apiVersion: str
 
-class AutoscalingHorizontalPodAutoscaler(Object):
+class AutoscalingHorizontalPodAutoscaler(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: AutoscalingHorizontalPodAutoscalerSpec
     status: AutoscalingHorizontalPodAutoscalerStatus
 
-class AutoscalingHorizontalPodAutoscalerSpec(Object):
+class AutoscalingHorizontalPodAutoscalerSpec(_Typed):
     scaleTargetRef: AutoscalingCrossVersionObjectReference
     minReplicas: int
     maxReplicas: int
-    metrics: list[MetricSpec]
-    behavior: HorizontalPodAutoscalerBehavior
+    targetCPUUtilizationPercentage: int
 
-class AutoscalingHorizontalPodAutoscalerStatus(Object):
+class AutoscalingHorizontalPodAutoscalerStatus(_Typed):
     observedGeneration: int
     lastScaleTime: str
     currentReplicas: int
     desiredReplicas: int
-    currentMetrics: list[MetricStatus]
-    conditions: list[HorizontalPodAutoscalerCondition]
+    currentCPUUtilizationPercentage: int
 
-class AzureDiskVolumeSource(Object):
+class AzureDiskVolumeSource(_Typed):
     diskName: str
     diskURI: str
     cachingMode: str
@@ -200,39 +203,39 @@ class AzureDiskVolumeSource(Object):
     readOnly: bool
     kind: str
 
-class AzureFilePersistentVolumeSource(Object):
+class AzureFilePersistentVolumeSource(_Typed):
     secretName: str
     shareName: str
     readOnly: bool
     secretNamespace: str
 
-class AzureFileVolumeSource(Object):
+class AzureFileVolumeSource(_Typed):
     secretName: str
     shareName: str
     readOnly: bool
 
-class Binding(Object):
+class Binding(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     target: ObjectReference
 
-class BoundObjectReference(Object):
+class BoundObjectReference(_Typed):
     kind: str
     apiVersion: str
     name: str
     uid: str
 
-class CELDeviceSelector(Object):
+class CELDeviceSelector(_Typed):
     expression: str
 
-class CSIDriver(Object):
+class CSIDriver(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: CSIDriverSpec
 
-class CSIDriverSpec(Object):
+class CSIDriverSpec(_Typed):
     attachRequired: bool
     podInfoOnMount: bool
     volumeLifecycleModes: list[str]
@@ -245,26 +248,26 @@ class CSIDriverSpec(Object):
     serviceAccountTokenInSecrets: bool
     preventPodSchedulingIfMissing: bool
 
-class CSINode(Object):
+class CSINode(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: CSINodeSpec
     status: CSINodeStatus
 
-class CSINodeDriver(Object):
+class CSINodeDriver(_Typed):
     name: str
     nodeID: str
     topologyKeys: list[str]
     allocatable: VolumeNodeResources
 
-class CSINodeSpec(Object):
+class CSINodeSpec(_Typed):
     drivers: list[CSINodeDriver]
 
-class CSINodeStatus(Object):
+class CSINodeStatus(_Typed):
     storageHealth: list[StorageHealth]
 
-class CSIPersistentVolumeSource(Object):
+class CSIPersistentVolumeSource(_Typed):
     driver: str
     volumeHandle: str
     readOnly: bool
@@ -276,7 +279,7 @@ class CSIPersistentVolumeSource(Object):
     controllerExpandSecretRef: SecretReference
     nodeExpandSecretRef: SecretReference
 
-class CSIStorageCapacity(Object):
+class CSIStorageCapacity(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -285,31 +288,31 @@ class CSIStorageCapacity(Object):
     capacity: str
     maximumVolumeSize: str
 
-class CSIVolumeSource(Object):
+class CSIVolumeSource(_Typed):
     driver: str
     readOnly: bool
     fsType: str
     volumeAttributes: dict[str, str]
     nodePublishSecretRef: LocalObjectReference
 
-class Capabilities(Object):
+class Capabilities(_Typed):
     add: list[str]
     drop: list[str]
 
-class CapacityRequestPolicy(Object):
+class CapacityRequestPolicy(_Typed):
     default: str
     validValues: list[str]
     validRange: CapacityRequestPolicyRange
 
-class CapacityRequestPolicyRange(Object):
+class CapacityRequestPolicyRange(_Typed):
     min: str
     max: str
     step: str
 
-class CapacityRequirements(Object):
+class CapacityRequirements(_Typed):
     requests: dict[str, str]
 
-class CephFSPersistentVolumeSource(Object):
+class CephFSPersistentVolumeSource(_Typed):
     monitors: list[str]
     path: str
     user: str
@@ -317,7 +320,7 @@ class CephFSPersistentVolumeSource(Object):
     secretRef: SecretReference
     readOnly: bool
 
-class CephFSVolumeSource(Object):
+class CephFSVolumeSource(_Typed):
     monitors: list[str]
     path: str
     user: str
@@ -325,14 +328,14 @@ class CephFSVolumeSource(Object):
     secretRef: LocalObjectReference
     readOnly: bool
 
-class CertificateSigningRequest(Object):
+class CertificateSigningRequest(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: CertificateSigningRequestSpec
     status: CertificateSigningRequestStatus
 
-class CertificateSigningRequestCondition(Object):
+class CertificateSigningRequestCondition(_Typed):
     type: str
     status: str
     reason: str
@@ -340,7 +343,7 @@ class CertificateSigningRequestCondition(Object):
     lastUpdateTime: str
     lastTransitionTime: str
 
-class CertificateSigningRequestSpec(Object):
+class CertificateSigningRequestSpec(_Typed):
     request: str
     signerName: str
     expirationSeconds: int
@@ -350,46 +353,46 @@ class CertificateSigningRequestSpec(Object):
     groups: list[str]
     extra: dict[str, list[str]]
 
-class CertificateSigningRequestStatus(Object):
+class CertificateSigningRequestStatus(_Typed):
     conditions: list[CertificateSigningRequestCondition]
     certificate: str
 
-class CinderPersistentVolumeSource(Object):
+class CinderPersistentVolumeSource(_Typed):
     volumeID: str
     fsType: str
     readOnly: bool
     secretRef: SecretReference
 
-class CinderVolumeSource(Object):
+class CinderVolumeSource(_Typed):
     volumeID: str
     fsType: str
     readOnly: bool
     secretRef: LocalObjectReference
 
-class ClientIPConfig(Object):
+class ClientIPConfig(_Typed):
     timeoutSeconds: int
 
-class ClusterRole(Object):
+class ClusterRole(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     rules: list[PolicyRule]
     aggregationRule: AggregationRule
 
-class ClusterRoleBinding(Object):
+class ClusterRoleBinding(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     subjects: list[RbacSubject]
     roleRef: RoleRef
 
-class ClusterTrustBundle(Object):
+class ClusterTrustBundle(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ClusterTrustBundleSpec
 
-class ClusterTrustBundleProjection(Object):
+class ClusterTrustBundleProjection(_Typed):
     name: str
     signerName: str
     labelSelector: LabelSelector
@@ -397,23 +400,23 @@ class ClusterTrustBundleProjection(Object):
     path: str
     user: int
 
-class ClusterTrustBundleSpec(Object):
+class ClusterTrustBundleSpec(_Typed):
     signerName: str
     trustBundle: str
 
-class ComponentCondition(Object):
+class ComponentCondition(_Typed):
     type: str
     status: str
     message: str
     error: str
 
-class ComponentStatus(Object):
+class ComponentStatus(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     conditions: list[ComponentCondition]
 
-class Condition(Object):
+class Condition(_Typed):
     type: str
     status: str
     observedGeneration: int
@@ -421,7 +424,7 @@ class Condition(Object):
     reason: str
     message: str
 
-class ConfigMap(Object):
+class ConfigMap(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -429,33 +432,33 @@ class ConfigMap(Object):
     data: dict[str, str]
     binaryData: dict[str, str]
 
-class ConfigMapEnvSource(Object):
+class ConfigMapEnvSource(_Typed):
     name: str
     optional: bool
 
-class ConfigMapKeySelector(Object):
+class ConfigMapKeySelector(_Typed):
     name: str
     key: str
     optional: bool
 
-class ConfigMapNodeConfigSource(Object):
+class ConfigMapNodeConfigSource(_Typed):
     namespace: str
     name: str
     uid: str
     resourceVersion: str
     kubeletConfigKey: str
 
-class ConfigMapProjection(Object):
+class ConfigMapProjection(_Typed):
     name: str
     optional: bool
 
-class ConfigMapVolumeSource(Object):
+class ConfigMapVolumeSource(_Typed):
     name: str
     defaultMode: int
     optional: bool
     defaultUser: int
 
-class Container(Object):
+class Container(_Typed):
     name: str
     image: str
     command: list[str]
@@ -482,56 +485,56 @@ class Container(Object):
     stdinOnce: bool
     tty: bool
 
-class ContainerExtendedResourceRequest(Object):
+class ContainerExtendedResourceRequest(_Typed):
     containerName: str
     resourceName: str
     requestName: str
 
-class ContainerImage(Object):
+class ContainerImage(_Typed):
     names: list[str]
     sizeBytes: int
 
-class ContainerMetrics(Object):
+class ContainerMetrics(_Typed):
     name: str
     usage: dict[str, str]
 
-class ContainerPort(Object):
+class ContainerPort(_Typed):
     name: str
     hostPort: int
     containerPort: int
     protocol: str
     hostIP: str
 
-class ContainerResizePolicy(Object):
+class ContainerResizePolicy(_Typed):
     resourceName: str
     restartPolicy: str
 
-class ContainerResourceMetricSource(Object):
+class ContainerResourceMetricSource(_Typed):
     name: str
     target: MetricTarget
     container: str
 
-class ContainerResourceMetricStatus(Object):
+class ContainerResourceMetricStatus(_Typed):
     name: str
     current: MetricValueStatus
     container: str
 
-class ContainerRestartRule(Object):
+class ContainerRestartRule(_Typed):
     action: str
     exitCodes: ContainerRestartRuleOnExitCodes
 
-class ContainerRestartRuleOnExitCodes(Object):
+class ContainerRestartRuleOnExitCodes(_Typed):
     operator: str
 
-class ContainerState(Object):
+class ContainerState(_Typed):
     waiting: ContainerStateWaiting
     running: ContainerStateRunning
     terminated: ContainerStateTerminated
 
-class ContainerStateRunning(Object):
+class ContainerStateRunning(_Typed):
     startedAt: str
 
-class ContainerStateTerminated(Object):
+class ContainerStateTerminated(_Typed):
     exitCode: int
     signal: int
     reason: str
@@ -540,11 +543,11 @@ class ContainerStateTerminated(Object):
     finishedAt: str
     containerID: str
 
-class ContainerStateWaiting(Object):
+class ContainerStateWaiting(_Typed):
     reason: str
     message: str
 
-class ContainerStatus(Object):
+class ContainerStatus(_Typed):
     name: str
     state: ContainerState
     lastState: ContainerState
@@ -561,54 +564,58 @@ class ContainerStatus(Object):
     allocatedResourcesStatus: list[ResourceStatus]
     stopSignal: str
 
-class ContainerUser(Object):
+class ContainerUser(_Typed):
     linux: LinuxContainerUser
 
-class ControllerRevision(Object):
+class ControllerRevision(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     data: dict[str, Any]
     revision: int
 
-class ConversionRequest(Object):
+class ConversionRequest(_Typed):
     uid: str
     desiredAPIVersion: str
     objects: list[dict[str, Any]]
 
-class ConversionResponse(Object):
+class ConversionResponse(_Typed):
     uid: str
     convertedObjects: list[dict[str, Any]]
     result: Status
 
-class ConversionReview(Object):
+class ConversionReview(_Typed):
     kind: str
     apiVersion: str
     request: ConversionRequest
     response: ConversionResponse
 
-class Counter(Object):
+class CoreResourceClaim(_Typed):
+    name: str
+    request: str
+
+class Counter(_Typed):
     value: str
 
-class CounterSet(Object):
+class CounterSet(_Typed):
     name: str
     counters: dict[str, Counter]
 
-class CreateOptions(Object):
+class CreateOptions(_Typed):
     kind: str
     apiVersion: str
     dryRun: list[str]
     fieldManager: str
     fieldValidation: str
 
-class CronJob(Object):
+class CronJob(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: CronJobSpec
     status: CronJobStatus
 
-class CronJobSpec(Object):
+class CronJobSpec(_Typed):
     schedule: str
     timeZone: str
     startingDeadlineSeconds: int
@@ -618,17 +625,17 @@ class CronJobSpec(Object):
     successfulJobsHistoryLimit: int
     failedJobsHistoryLimit: int
 
-class CronJobStatus(Object):
+class CronJobStatus(_Typed):
     active: list[ObjectReference]
     lastScheduleTime: str
     lastSuccessfulTime: str
 
-class CrossVersionObjectReference(Object):
+class CrossVersionObjectReference(_Typed):
     kind: str
     name: str
     apiVersion: str
 
-class CustomResourceColumnDefinition(Object):
+class CustomResourceColumnDefinition(_Typed):
     name: str
     type: str
     format: str
@@ -636,18 +643,18 @@ class CustomResourceColumnDefinition(Object):
     priority: int
     jsonPath: str
 
-class CustomResourceConversion(Object):
+class CustomResourceConversion(_Typed):
     strategy: str
     webhook: WebhookConversion
 
-class CustomResourceDefinition(Object):
+class CustomResourceDefinition(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: CustomResourceDefinitionSpec
     status: CustomResourceDefinitionStatus
 
-class CustomResourceDefinitionCondition(Object):
+class CustomResourceDefinitionCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
@@ -655,7 +662,7 @@ class CustomResourceDefinitionCondition(Object):
     message: str
     observedGeneration: int
 
-class CustomResourceDefinitionNames(Object):
+class CustomResourceDefinitionNames(_Typed):
     plural: str
     singular: str
     shortNames: list[str]
@@ -663,7 +670,7 @@ class CustomResourceDefinitionNames(Object):
     listKind: str
     categories: list[str]
 
-class CustomResourceDefinitionSpec(Object):
+class CustomResourceDefinitionSpec(_Typed):
     group: str
     names: CustomResourceDefinitionNames
     scope: str
@@ -671,13 +678,13 @@ class CustomResourceDefinitionSpec(Object):
     conversion: CustomResourceConversion
     preserveUnknownFields: bool
 
-class CustomResourceDefinitionStatus(Object):
+class CustomResourceDefinitionStatus(_Typed):
     conditions: list[CustomResourceDefinitionCondition]
     acceptedNames: CustomResourceDefinitionNames
     storedVersions: list[str]
     observedGeneration: int
 
-class CustomResourceDefinitionVersion(Object):
+class CustomResourceDefinitionVersion(_Typed):
     name: str
     served: bool
     storage: bool
@@ -688,46 +695,46 @@ class CustomResourceDefinitionVersion(Object):
     additionalPrinterColumns: list[CustomResourceColumnDefinition]
     selectableFields: list[SelectableField]
 
-class CustomResourceSubresourceScale(Object):
+class CustomResourceSubresourceScale(_Typed):
     specReplicasPath: str
     statusReplicasPath: str
     labelSelectorPath: str
 
-class CustomResourceSubresourceStatus(Object):
+class CustomResourceSubresourceStatus(_Typed):
     pass
 
-class CustomResourceSubresources(Object):
+class CustomResourceSubresources(_Typed):
     status: CustomResourceSubresourceStatus
     scale: CustomResourceSubresourceScale
 
-class CustomResourceValidation(Object):
+class CustomResourceValidation(_Typed):
     openAPIV3Schema: JSONSchemaProps
 
-class DaemonEndpoint(Object):
+class DaemonEndpoint(_Typed):
     Port: int
 
-class DaemonSet(Object):
+class DaemonSet(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: DaemonSetSpec
     status: DaemonSetStatus
 
-class DaemonSetCondition(Object):
+class DaemonSetCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
     reason: str
     message: str
 
-class DaemonSetSpec(Object):
+class DaemonSetSpec(_Typed):
     selector: LabelSelector
     template: PodTemplateSpec
     updateStrategy: DaemonSetUpdateStrategy
     minReadySeconds: int
     revisionHistoryLimit: int
 
-class DaemonSetStatus(Object):
+class DaemonSetStatus(_Typed):
     currentNumberScheduled: int
     numberMisscheduled: int
     desiredNumberScheduled: int
@@ -739,11 +746,11 @@ class DaemonSetStatus(Object):
     collisionCount: int
     conditions: list[DaemonSetCondition]
 
-class DaemonSetUpdateStrategy(Object):
+class DaemonSetUpdateStrategy(_Typed):
     type: str
     rollingUpdate: RollingUpdateDaemonSet
 
-class DeleteOptions(Object):
+class DeleteOptions(_Typed):
     kind: str
     apiVersion: str
     gracePeriodSeconds: int
@@ -753,14 +760,14 @@ class DeleteOptions(Object):
     dryRun: list[str]
     ignoreStoreReadErrorWithClusterBreakingPotential: bool
 
-class Deployment(Object):
+class Deployment(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: DeploymentSpec
     status: DeploymentStatus
 
-class DeploymentCondition(Object):
+class DeploymentCondition(_Typed):
     type: str
     status: str
     lastUpdateTime: str
@@ -768,7 +775,7 @@ class DeploymentCondition(Object):
     reason: str
     message: str
 
-class DeploymentSpec(Object):
+class DeploymentSpec(_Typed):
     replicas: int
     selector: LabelSelector
     template: PodTemplateSpec
@@ -778,7 +785,7 @@ class DeploymentSpec(Object):
     paused: bool
     progressDeadlineSeconds: int
 
-class DeploymentStatus(Object):
+class DeploymentStatus(_Typed):
     observedGeneration: int
     replicas: int
     updatedReplicas: int
@@ -789,11 +796,11 @@ class DeploymentStatus(Object):
     conditions: list[DeploymentCondition]
     collisionCount: int
 
-class DeploymentStrategy(Object):
+class DeploymentStrategy(_Typed):
     type: str
     rollingUpdate: RollingUpdateDeployment
 
-class Device(Object):
+class Device(_Typed):
     name: str
     attributes: dict[str, DeviceAttribute]
     capacity: dict[str, DeviceCapacity]
@@ -808,16 +815,16 @@ class Device(Object):
     allowMultipleAllocations: bool
     nodeAllocatableResources: dict[str, NodeAllocatableResource]
 
-class DeviceAllocationConfiguration(Object):
+class DeviceAllocationConfiguration(_Typed):
     source: str
     requests: list[str]
     opaque: OpaqueDeviceConfiguration
 
-class DeviceAllocationResult(Object):
+class DeviceAllocationResult(_Typed):
     results: list[DeviceRequestAllocationResult]
     config: list[DeviceAllocationConfiguration]
 
-class DeviceAttribute(Object):
+class DeviceAttribute(_Typed):
     string: str
     version: str
     ints: list[int]
@@ -827,53 +834,53 @@ class DeviceAttribute(Object):
     int: int
     bool: bool
 
-class DeviceCapacity(Object):
+class DeviceCapacity(_Typed):
     value: str
     requestPolicy: CapacityRequestPolicy
 
-class DeviceClaim(Object):
+class DeviceClaim(_Typed):
     requests: list[DeviceRequest]
     constraints: list[DeviceConstraint]
     config: list[DeviceClaimConfiguration]
 
-class DeviceClaimConfiguration(Object):
+class DeviceClaimConfiguration(_Typed):
     requests: list[str]
     opaque: OpaqueDeviceConfiguration
 
-class DeviceClass(Object):
+class DeviceClass(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: DeviceClassSpec
 
-class DeviceClassConfiguration(Object):
+class DeviceClassConfiguration(_Typed):
     opaque: OpaqueDeviceConfiguration
 
-class DeviceClassSpec(Object):
+class DeviceClassSpec(_Typed):
     selectors: list[DeviceSelector]
     config: list[DeviceClassConfiguration]
     extendedResourceName: str
 
-class DeviceConstraint(Object):
+class DeviceConstraint(_Typed):
     requests: list[str]
     matchAttribute: str
     distinctAttribute: str
 
-class DeviceCounterConsumption(Object):
+class DeviceCounterConsumption(_Typed):
     counterSet: str
     counters: dict[str, Counter]
     compatibilityGroups: list[str]
 
-class DeviceDerivedAttribute(Object):
+class DeviceDerivedAttribute(_Typed):
     name: str
     expression: str
 
-class DeviceRequest(Object):
+class DeviceRequest(_Typed):
     name: str
     exactly: ExactDeviceRequest
     firstAvailable: list[DeviceSubRequest]
 
-class DeviceRequestAllocationResult(Object):
+class DeviceRequestAllocationResult(_Typed):
     request: str
     driver: str
     pool: str
@@ -886,10 +893,10 @@ class DeviceRequestAllocationResult(Object):
     consumedCapacity: dict[str, str]
     skipNodeOperations: list[str]
 
-class DeviceSelector(Object):
+class DeviceSelector(_Typed):
     cel: CELDeviceSelector
 
-class DeviceSubRequest(Object):
+class DeviceSubRequest(_Typed):
     name: str
     deviceClassName: str
     selectors: list[DeviceSelector]
@@ -899,64 +906,64 @@ class DeviceSubRequest(Object):
     capacity: CapacityRequirements
     derivedAttributes: list[DeviceDerivedAttribute]
 
-class DeviceTaint(Object):
+class DeviceTaint(_Typed):
     key: str
     value: str
     effect: str
     timeAdded: str
 
-class DeviceTaintRule(Object):
+class DeviceTaintRule(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: DeviceTaintRuleSpec
     status: DeviceTaintRuleStatus
 
-class DeviceTaintRuleSpec(Object):
+class DeviceTaintRuleSpec(_Typed):
     deviceSelector: DeviceTaintSelector
     taint: DeviceTaint
 
-class DeviceTaintRuleStatus(Object):
+class DeviceTaintRuleStatus(_Typed):
     conditions: list[Condition]
 
-class DeviceTaintSelector(Object):
+class DeviceTaintSelector(_Typed):
     driver: str
     pool: str
     device: str
 
-class DeviceToleration(Object):
+class DeviceToleration(_Typed):
     key: str
     operator: str
     value: str
     effect: str
     tolerationSeconds: int
 
-class DiscoveryEndpointPort(Object):
+class DiscoveryEndpointPort(_Typed):
     name: str
     protocol: str
     port: int
     appProtocol: str
 
-class DownwardAPIProjection(Object):
+class DownwardAPIProjection(_Typed):
     pass
 
-class DownwardAPIVolumeFile(Object):
+class DownwardAPIVolumeFile(_Typed):
     path: str
     fieldRef: ObjectFieldSelector
     resourceFieldRef: ResourceFieldSelector
     mode: int
     user: int
 
-class DownwardAPIVolumeSource(Object):
+class DownwardAPIVolumeSource(_Typed):
     defaultMode: int
     defaultUser: int
 
-class EmptyDirVolumeSource(Object):
+class EmptyDirVolumeSource(_Typed):
     medium: str
     sizeLimit: str
     mode: int
 
-class Endpoint(Object):
+class Endpoint(_Typed):
     addresses: list[str]
     conditions: EndpointConditions
     hostname: str
@@ -966,28 +973,28 @@ class Endpoint(Object):
     zone: str
     hints: EndpointHints
 
-class EndpointAddress(Object):
+class EndpointAddress(_Typed):
     ip: str
     hostname: str
     nodeName: str
     targetRef: ObjectReference
 
-class EndpointConditions(Object):
+class EndpointConditions(_Typed):
     ready: bool
     serving: bool
     terminating: bool
 
-class EndpointHints(Object):
+class EndpointHints(_Typed):
     forZones: list[ForZone]
     forNodes: list[ForNode]
 
-class EndpointPort(Object):
+class EndpointPort(_Typed):
     name: str
     port: int
     protocol: str
     appProtocol: str
 
-class EndpointSlice(Object):
+class EndpointSlice(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -995,35 +1002,35 @@ class EndpointSlice(Object):
     endpoints: list[Endpoint]
     ports: list[DiscoveryEndpointPort]
 
-class EndpointSubset(Object):
+class EndpointSubset(_Typed):
     addresses: list[EndpointAddress]
     notReadyAddresses: list[EndpointAddress]
     ports: list[EndpointPort]
 
-class Endpoints(Object):
+class Endpoints(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     subsets: list[EndpointSubset]
 
-class EnvFromSource(Object):
+class EnvFromSource(_Typed):
     prefix: str
     configMapRef: ConfigMapEnvSource
     secretRef: SecretEnvSource
 
-class EnvVar(Object):
+class EnvVar(_Typed):
     name: str
     value: str
     valueFrom: EnvVarSource
 
-class EnvVarSource(Object):
+class EnvVarSource(_Typed):
     fieldRef: ObjectFieldSelector
     resourceFieldRef: ResourceFieldSelector
     configMapKeyRef: ConfigMapKeySelector
     secretKeyRef: SecretKeySelector
     fileKeyRef: FileKeySelector
 
-class EphemeralContainer(Object):
+class EphemeralContainer(_Typed):
     name: str
     image: str
     command: list[str]
@@ -1051,10 +1058,10 @@ class EphemeralContainer(Object):
     tty: bool
     targetContainerName: str
 
-class EphemeralVolumeSource(Object):
+class EphemeralVolumeSource(_Typed):
     volumeClaimTemplate: PersistentVolumeClaimTemplate
 
-class Event(Object):
+class Event(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -1073,15 +1080,15 @@ class Event(Object):
     reportingComponent: str
     reportingInstance: str
 
-class EventSeries(Object):
+class EventSeries(_Typed):
     count: int
     lastObservedTime: str
 
-class EventSource(Object):
+class EventSource(_Typed):
     component: str
     host: str
 
-class EventsEvent(Object):
+class EventsEvent(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -1100,21 +1107,21 @@ class EventsEvent(Object):
     deprecatedLastTimestamp: str
     deprecatedCount: int
 
-class EventsEventSeries(Object):
+class EventsEventSeries(_Typed):
     count: int
     lastObservedTime: str
 
-class Eviction(Object):
+class Eviction(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     deleteOptions: DeleteOptions
 
-class EvictionResponder(Object):
+class EvictionResponder(_Typed):
     name: str
     priority: int
 
-class ExactDeviceRequest(Object):
+class ExactDeviceRequest(_Typed):
     deviceClassName: str
     selectors: list[DeviceSelector]
     allocationMode: str
@@ -1124,165 +1131,165 @@ class ExactDeviceRequest(Object):
     capacity: CapacityRequirements
     derivedAttributes: list[DeviceDerivedAttribute]
 
-class ExecAction(Object):
+class ExecAction(_Typed):
     command: list[str]
 
-class ExemptPriorityLevelConfiguration(Object):
+class ExemptPriorityLevelConfiguration(_Typed):
     nominalConcurrencyShares: int
     lendablePercent: int
 
-class ExpressionWarning(Object):
+class ExpressionWarning(_Typed):
     fieldRef: str
     warning: str
 
-class ExternalDocumentation(Object):
+class ExternalDocumentation(_Typed):
     description: str
     url: str
 
-class ExternalMetricSource(Object):
+class ExternalMetricSource(_Typed):
     metric: MetricIdentifier
     target: MetricTarget
 
-class ExternalMetricStatus(Object):
+class ExternalMetricStatus(_Typed):
     metric: MetricIdentifier
     current: MetricValueStatus
 
-class FCVolumeSource(Object):
+class FCVolumeSource(_Typed):
     targetWWNs: list[str]
     lun: int
     fsType: str
     readOnly: bool
     wwids: list[str]
 
-class FieldSelectorAttributes(Object):
+class FieldSelectorAttributes(_Typed):
     rawSelector: str
     requirements: list[FieldSelectorRequirement]
 
-class FieldSelectorRequirement(Object):
+class FieldSelectorRequirement(_Typed):
     key: str
     operator: str
 
-class FileKeySelector(Object):
+class FileKeySelector(_Typed):
     volumeName: str
     path: str
     key: str
     optional: bool
 
-class FlexPersistentVolumeSource(Object):
+class FlexPersistentVolumeSource(_Typed):
     driver: str
     fsType: str
     secretRef: SecretReference
     readOnly: bool
     options: dict[str, str]
 
-class FlexVolumeSource(Object):
+class FlexVolumeSource(_Typed):
     driver: str
     fsType: str
     secretRef: LocalObjectReference
     readOnly: bool
     options: dict[str, str]
 
-class FlockerVolumeSource(Object):
+class FlockerVolumeSource(_Typed):
     datasetName: str
     datasetUUID: str
 
-class FlowDistinguisherMethod(Object):
+class FlowDistinguisherMethod(_Typed):
     type: str
 
-class FlowSchema(Object):
+class FlowSchema(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: FlowSchemaSpec
     status: FlowSchemaStatus
 
-class FlowSchemaCondition(Object):
+class FlowSchemaCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
     reason: str
     message: str
 
-class FlowSchemaSpec(Object):
+class FlowSchemaSpec(_Typed):
     priorityLevelConfiguration: PriorityLevelConfigurationReference
     matchingPrecedence: int
     distinguisherMethod: FlowDistinguisherMethod
     rules: list[PolicyRulesWithSubjects]
 
-class FlowSchemaStatus(Object):
+class FlowSchemaStatus(_Typed):
     conditions: list[FlowSchemaCondition]
 
-class ForNode(Object):
+class ForNode(_Typed):
     name: str
 
-class ForZone(Object):
+class ForZone(_Typed):
     name: str
 
-class GCEPersistentDiskVolumeSource(Object):
+class GCEPersistentDiskVolumeSource(_Typed):
     pdName: str
     fsType: str
     partition: int
     readOnly: bool
 
-class GRPCAction(Object):
+class GRPCAction(_Typed):
     port: int
     service: str
     mode: str
 
-class GetOptions(Object):
+class GetOptions(_Typed):
     kind: str
     apiVersion: str
     resourceVersion: str
 
-class GitRepoVolumeSource(Object):
+class GitRepoVolumeSource(_Typed):
     repository: str
     revision: str
     directory: str
 
-class GlusterfsPersistentVolumeSource(Object):
+class GlusterfsPersistentVolumeSource(_Typed):
     endpoints: str
     path: str
     readOnly: bool
     endpointsNamespace: str
 
-class GlusterfsVolumeSource(Object):
+class GlusterfsVolumeSource(_Typed):
     endpoints: str
     path: str
     readOnly: bool
 
-class GroupResource(Object):
+class GroupResource(_Typed):
     group: str
     resource: str
 
-class GroupSubject(Object):
+class GroupSubject(_Typed):
     name: str
 
-class GroupVersionForDiscovery(Object):
+class GroupVersionForDiscovery(_Typed):
     groupVersion: str
     version: str
 
-class GroupVersionKind(Object):
+class GroupVersionKind(_Typed):
     group: str
     version: str
     kind: str
 
-class GroupVersionResource(Object):
+class GroupVersionResource(_Typed):
     group: str
     version: str
     resource: str
 
-class HPAScalingPolicy(Object):
+class HPAScalingPolicy(_Typed):
     type: str
     value: int
     periodSeconds: int
 
-class HPAScalingRules(Object):
+class HPAScalingRules(_Typed):
     stabilizationWindowSeconds: int
     selectPolicy: str
     policies: list[HPAScalingPolicy]
     tolerance: str
 
-class HTTPGetAction(Object):
+class HTTPGetAction(_Typed):
     path: str
     port: int | str
     host: str
@@ -1290,30 +1297,30 @@ class HTTPGetAction(Object):
     httpHeaders: list[HTTPHeader]
     protocol: str
 
-class HTTPHeader(Object):
+class HTTPHeader(_Typed):
     name: str
     value: str
 
-class HTTPIngressPath(Object):
+class HTTPIngressPath(_Typed):
     path: str
     pathType: str
     backend: IngressBackend
 
-class HTTPIngressRuleValue(Object):
+class HTTPIngressRuleValue(_Typed):
     paths: list[HTTPIngressPath]
 
-class HorizontalPodAutoscaler(Object):
+class HorizontalPodAutoscaler(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: HorizontalPodAutoscalerSpec
     status: HorizontalPodAutoscalerStatus
 
-class HorizontalPodAutoscalerBehavior(Object):
+class HorizontalPodAutoscalerBehavior(_Typed):
     scaleUp: HPAScalingRules
     scaleDown: HPAScalingRules
 
-class HorizontalPodAutoscalerCondition(Object):
+class HorizontalPodAutoscalerCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
@@ -1321,43 +1328,45 @@ class HorizontalPodAutoscalerCondition(Object):
     message: str
     observedGeneration: int
 
-class HorizontalPodAutoscalerSpec(Object):
+class HorizontalPodAutoscalerSpec(_Typed):
     scaleTargetRef: CrossVersionObjectReference
     minReplicas: int
     maxReplicas: int
-    targetCPUUtilizationPercentage: int
+    metrics: list[MetricSpec]
+    behavior: HorizontalPodAutoscalerBehavior
 
-class HorizontalPodAutoscalerStatus(Object):
+class HorizontalPodAutoscalerStatus(_Typed):
     observedGeneration: int
     lastScaleTime: str
     currentReplicas: int
     desiredReplicas: int
-    currentCPUUtilizationPercentage: int
+    currentMetrics: list[MetricStatus]
+    conditions: list[HorizontalPodAutoscalerCondition]
 
-class HostAlias(Object):
+class HostAlias(_Typed):
     ip: str
     hostnames: list[str]
 
-class HostIP(Object):
+class HostIP(_Typed):
     ip: str
 
-class HostPathVolumeSource(Object):
+class HostPathVolumeSource(_Typed):
     path: str
     type: str
 
-class IPAddress(Object):
+class IPAddress(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: IPAddressSpec
 
-class IPAddressSpec(Object):
+class IPAddressSpec(_Typed):
     parentRef: ParentReference
 
-class IPBlock(Object):
+class IPBlock(_Typed):
     cidr: str
 
-class ISCSIPersistentVolumeSource(Object):
+class ISCSIPersistentVolumeSource(_Typed):
     targetPortal: str
     iqn: str
     lun: int
@@ -1370,7 +1379,7 @@ class ISCSIPersistentVolumeSource(Object):
     secretRef: SecretReference
     initiatorName: str
 
-class ISCSIVolumeSource(Object):
+class ISCSIVolumeSource(_Typed):
     targetPortal: str
     iqn: str
     lun: int
@@ -1383,79 +1392,79 @@ class ISCSIVolumeSource(Object):
     secretRef: LocalObjectReference
     initiatorName: str
 
-class ImageVolumeSource(Object):
+class ImageVolumeSource(_Typed):
     reference: str
     pullPolicy: str
 
-class ImageVolumeStatus(Object):
+class ImageVolumeStatus(_Typed):
     imageRef: str
 
-class Ingress(Object):
+class Ingress(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: IngressSpec
     status: IngressStatus
 
-class IngressBackend(Object):
+class IngressBackend(_Typed):
     service: IngressServiceBackend
     resource: TypedLocalObjectReference
 
-class IngressClass(Object):
+class IngressClass(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: IngressClassSpec
 
-class IngressClassParametersReference(Object):
+class IngressClassParametersReference(_Typed):
     apiGroup: str
     kind: str
     name: str
     scope: str
     namespace: str
 
-class IngressClassSpec(Object):
+class IngressClassSpec(_Typed):
     controller: str
     parameters: IngressClassParametersReference
 
-class IngressLoadBalancerIngress(Object):
+class IngressLoadBalancerIngress(_Typed):
     ip: str
     hostname: str
     ports: list[IngressPortStatus]
 
-class IngressLoadBalancerStatus(Object):
+class IngressLoadBalancerStatus(_Typed):
     ingress: list[IngressLoadBalancerIngress]
 
-class IngressPortStatus(Object):
+class IngressPortStatus(_Typed):
     port: int
     protocol: str
     error: str
 
-class IngressRule(Object):
+class IngressRule(_Typed):
     host: str
     http: HTTPIngressRuleValue
 
-class IngressServiceBackend(Object):
+class IngressServiceBackend(_Typed):
     name: str
     port: ServiceBackendPort
 
-class IngressSpec(Object):
+class IngressSpec(_Typed):
     ingressClassName: str
     defaultBackend: IngressBackend
     tls: list[IngressTLS]
     rules: list[IngressRule]
 
-class IngressStatus(Object):
+class IngressStatus(_Typed):
     loadBalancer: IngressLoadBalancerStatus
 
-class IngressTLS(Object):
+class IngressTLS(_Typed):
     hosts: list[str]
     secretName: str
 
-class JSONPatch(Object):
+class JSONPatch(_Typed):
     expression: str
 
-class JSONSchemaProps(Object):
+class JSONSchemaProps(_Typed):
     id: str
     description: str
     type: str
@@ -1490,14 +1499,14 @@ class JSONSchemaProps(Object):
     example: Any
     nullable: bool
 
-class Job(Object):
+class Job(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: JobSpec
     status: JobStatus
 
-class JobCondition(Object):
+class JobCondition(_Typed):
     type: str
     status: str
     lastProbeTime: str
@@ -1505,13 +1514,13 @@ class JobCondition(Object):
     reason: str
     message: str
 
-class JobSchedulingConfiguration(Object):
+class JobSchedulingConfiguration(_Typed):
     schedulingPolicy: WorkloadPodGroupSchedulingPolicy
     schedulingConstraints: WorkloadPodGroupSchedulingConstraints
     disruptionMode: WorkloadPodGroupDisruptionMode
     resourceClaims: list[WorkloadPodGroupResourceClaim]
 
-class JobSpec(Object):
+class JobSpec(_Typed):
     parallelism: int
     completions: int
     activeDeadlineSeconds: int
@@ -1530,7 +1539,7 @@ class JobSpec(Object):
     managedBy: str
     scheduling: JobSchedulingConfiguration
 
-class JobStatus(Object):
+class JobStatus(_Typed):
     conditions: list[JobCondition]
     startTime: str
     completionTime: str
@@ -1543,35 +1552,35 @@ class JobStatus(Object):
     uncountedTerminatedPods: UncountedTerminatedPods
     ready: int
 
-class JobTemplateSpec(Object):
+class JobTemplateSpec(_Typed):
     metadata: ObjectMeta
     spec: JobSpec
 
-class KeyToPath(Object):
+class KeyToPath(_Typed):
     key: str
     path: str
     mode: int
     user: int
 
-class LabelSelector(Object):
+class LabelSelector(_Typed):
     matchLabels: dict[str, str]
     matchExpressions: list[LabelSelectorRequirement]
 
-class LabelSelectorAttributes(Object):
+class LabelSelectorAttributes(_Typed):
     rawSelector: str
     requirements: list[LabelSelectorRequirement]
 
-class LabelSelectorRequirement(Object):
+class LabelSelectorRequirement(_Typed):
     key: str
     operator: str
 
-class Lease(Object):
+class Lease(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: LeaseSpec
 
-class LeaseSpec(Object):
+class LeaseSpec(_Typed):
     holderIdentity: str
     leaseDurationSeconds: int
     acquireTime: str
@@ -1580,24 +1589,24 @@ class LeaseSpec(Object):
     strategy: str
     preferredHolder: str
 
-class Lifecycle(Object):
+class Lifecycle(_Typed):
     postStart: LifecycleHandler
     preStop: LifecycleHandler
     stopSignal: str
 
-class LifecycleHandler(Object):
+class LifecycleHandler(_Typed):
     exec: ExecAction
     httpGet: HTTPGetAction
     tcpSocket: TCPSocketAction
     sleep: SleepAction
 
-class LimitRange(Object):
+class LimitRange(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: LimitRangeSpec
 
-class LimitRangeItem(Object):
+class LimitRangeItem(_Typed):
     type: str
     max: dict[str, str]
     min: dict[str, str]
@@ -1605,31 +1614,31 @@ class LimitRangeItem(Object):
     defaultRequest: dict[str, str]
     maxLimitRequestRatio: dict[str, str]
 
-class LimitRangeSpec(Object):
+class LimitRangeSpec(_Typed):
     limits: list[LimitRangeItem]
 
-class LimitResponse(Object):
+class LimitResponse(_Typed):
     type: str
     queuing: QueuingConfiguration
 
-class LimitedPriorityLevelConfiguration(Object):
+class LimitedPriorityLevelConfiguration(_Typed):
     nominalConcurrencyShares: int
     limitResponse: LimitResponse
     lendablePercent: int
     borrowingLimitPercent: int
 
-class LinuxContainerUser(Object):
+class LinuxContainerUser(_Typed):
     uid: int
     gid: int
     supplementalGroups: list[int]
 
-class ListMeta(Object):
+class ListMeta(_Typed):
     selfLink: str
     resourceVersion: str
     remainingItemCount: int
     shardInfo: ShardInfo
 
-class ListOptions(Object):
+class ListOptions(_Typed):
     kind: str
     apiVersion: str
     labelSelector: str
@@ -1643,30 +1652,30 @@ class ListOptions(Object):
     sendInitialEvents: bool
     shardSelector: str
 
-class LoadBalancerIngress(Object):
+class LoadBalancerIngress(_Typed):
     ip: str
     hostname: str
     ipMode: str
     ports: list[PortStatus]
 
-class LoadBalancerStatus(Object):
+class LoadBalancerStatus(_Typed):
     ingress: list[LoadBalancerIngress]
 
-class LocalObjectReference(Object):
+class LocalObjectReference(_Typed):
     name: str
 
-class LocalSubjectAccessReview(Object):
+class LocalSubjectAccessReview(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: SubjectAccessReviewSpec
     status: SubjectAccessReviewStatus
 
-class LocalVolumeSource(Object):
+class LocalVolumeSource(_Typed):
     path: str
     fsType: str
 
-class ManagedFieldsEntry(Object):
+class ManagedFieldsEntry(_Typed):
     manager: str
     operation: str
     apiVersion: str
@@ -1675,22 +1684,22 @@ class ManagedFieldsEntry(Object):
     fieldsV1: dict[str, Any]
     subresource: str
 
-class MatchCondition(Object):
+class MatchCondition(_Typed):
     name: str
     expression: str
 
-class MatchResources(Object):
+class MatchResources(_Typed):
     namespaceSelector: LabelSelector
     objectSelector: LabelSelector
     resourceRules: list[NamedRuleWithOperations]
     excludeResourceRules: list[NamedRuleWithOperations]
     matchPolicy: str
 
-class MetricIdentifier(Object):
+class MetricIdentifier(_Typed):
     name: str
     selector: LabelSelector
 
-class MetricSpec(Object):
+class MetricSpec(_Typed):
     type: str
     object: ObjectMetricSource
     pods: PodsMetricSource
@@ -1698,7 +1707,7 @@ class MetricSpec(Object):
     containerResource: ContainerResourceMetricSource
     external: ExternalMetricSource
 
-class MetricStatus(Object):
+class MetricStatus(_Typed):
     type: str
     object: ObjectMetricStatus
     pods: PodsMetricStatus
@@ -1706,39 +1715,39 @@ class MetricStatus(Object):
     containerResource: ContainerResourceMetricStatus
     external: ExternalMetricStatus
 
-class MetricTarget(Object):
+class MetricTarget(_Typed):
     type: str
     value: str
     averageValue: str
     averageUtilization: int
 
-class MetricValueStatus(Object):
+class MetricValueStatus(_Typed):
     value: str
     averageValue: str
     averageUtilization: int
 
-class ModifyVolumeStatus(Object):
+class ModifyVolumeStatus(_Typed):
     targetVolumeAttributesClassName: str
     status: str
 
-class MutatingAdmissionPolicy(Object):
+class MutatingAdmissionPolicy(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: MutatingAdmissionPolicySpec
 
-class MutatingAdmissionPolicyBinding(Object):
+class MutatingAdmissionPolicyBinding(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: MutatingAdmissionPolicyBindingSpec
 
-class MutatingAdmissionPolicyBindingSpec(Object):
+class MutatingAdmissionPolicyBindingSpec(_Typed):
     policyName: str
     paramRef: ParamRef
     matchResources: MatchResources
 
-class MutatingAdmissionPolicySpec(Object):
+class MutatingAdmissionPolicySpec(_Typed):
     paramKind: ParamKind
     matchConstraints: MatchResources
     variables: list[Variable]
@@ -1747,7 +1756,7 @@ class MutatingAdmissionPolicySpec(Object):
     matchConditions: list[MatchCondition]
     reinvocationPolicy: str
 
-class MutatingWebhook(Object):
+class MutatingWebhook(_Typed):
     name: str
     clientConfig: WebhookClientConfig
     rules: list[RuleWithOperations]
@@ -1761,23 +1770,23 @@ class MutatingWebhook(Object):
     reinvocationPolicy: str
     matchConditions: list[MatchCondition]
 
-class MutatingWebhookConfiguration(Object):
+class MutatingWebhookConfiguration(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     webhooks: list[MutatingWebhook]
 
-class Mutation(Object):
+class Mutation(_Typed):
     patchType: str
     applyConfiguration: ApplyConfiguration
     jsonPatch: JSONPatch
 
-class NFSVolumeSource(Object):
+class NFSVolumeSource(_Typed):
     server: str
     path: str
     readOnly: bool
 
-class NamedRuleWithOperations(Object):
+class NamedRuleWithOperations(_Typed):
     resourceNames: list[str]
     operations: list[str]
     apiGroups: list[str]
@@ -1785,105 +1794,105 @@ class NamedRuleWithOperations(Object):
     resources: list[str]
     scope: str
 
-class Namespace(Object):
+class Namespace(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: NamespaceSpec
     status: NamespaceStatus
 
-class NamespaceCondition(Object):
+class NamespaceCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
     reason: str
     message: str
 
-class NamespaceSpec(Object):
+class NamespaceSpec(_Typed):
     finalizers: list[str]
 
-class NamespaceStatus(Object):
+class NamespaceStatus(_Typed):
     phase: str
     conditions: list[NamespaceCondition]
 
-class NetworkDeviceData(Object):
+class NetworkDeviceData(_Typed):
     interfaceName: str
     ips: list[str]
     hardwareAddress: str
 
-class NetworkPolicy(Object):
+class NetworkPolicy(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: NetworkPolicySpec
 
-class NetworkPolicyEgressRule(Object):
+class NetworkPolicyEgressRule(_Typed):
     ports: list[NetworkPolicyPort]
     to: list[NetworkPolicyPeer]
 
-class NetworkPolicyIngressRule(Object):
+class NetworkPolicyIngressRule(_Typed):
     ports: list[NetworkPolicyPort]
 
-class NetworkPolicyPeer(Object):
+class NetworkPolicyPeer(_Typed):
     podSelector: LabelSelector
     namespaceSelector: LabelSelector
     ipBlock: IPBlock
 
-class NetworkPolicyPort(Object):
+class NetworkPolicyPort(_Typed):
     protocol: str
     port: int | str
     endPort: int
 
-class NetworkPolicySpec(Object):
+class NetworkPolicySpec(_Typed):
     podSelector: LabelSelector
     ingress: list[NetworkPolicyIngressRule]
     egress: list[NetworkPolicyEgressRule]
     policyTypes: list[str]
 
-class Node(Object):
+class Node(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: NodeSpec
     status: NodeStatus
 
-class NodeAddress(Object):
+class NodeAddress(_Typed):
     type: str
     address: str
 
-class NodeAffinity(Object):
+class NodeAffinity(_Typed):
     requiredDuringSchedulingIgnoredDuringExecution: NodeSelector
     preferredDuringSchedulingIgnoredDuringExecution: list[PreferredSchedulingTerm]
 
-class NodeAllocatableMappedResources(Object):
+class NodeAllocatableMappedResources(_Typed):
     name: str
     quantity: str
 
-class NodeAllocatableMapping(Object):
+class NodeAllocatableMapping(_Typed):
     capacityKey: str
     capacityMultiplier: str
     deviceMultiplier: str
 
-class NodeAllocatableOverhead(Object):
+class NodeAllocatableOverhead(_Typed):
     perPod: str
     perContainer: str
 
-class NodeAllocatableOverheadResources(Object):
+class NodeAllocatableOverheadResources(_Typed):
     name: str
     perPod: str
     perContainer: str
 
-class NodeAllocatableResource(Object):
+class NodeAllocatableResource(_Typed):
     mapping: NodeAllocatableMapping
     overhead: NodeAllocatableOverhead
 
-class NodeAllocatableResourceClaimStatus(Object):
+class NodeAllocatableResourceClaimStatus(_Typed):
     resourceClaimName: str
     containers: list[str]
     mapping: list[NodeAllocatableMappedResources]
     overhead: list[NodeAllocatableOverheadResources]
 
-class NodeCondition(Object):
+class NodeCondition(_Typed):
     type: str
     status: str
     lastHeartbeatTime: str
@@ -1891,22 +1900,22 @@ class NodeCondition(Object):
     reason: str
     message: str
 
-class NodeConfigSource(Object):
+class NodeConfigSource(_Typed):
     configMap: ConfigMapNodeConfigSource
 
-class NodeConfigStatus(Object):
+class NodeConfigStatus(_Typed):
     assigned: NodeConfigSource
     active: NodeConfigSource
     lastKnownGood: NodeConfigSource
     error: str
 
-class NodeDaemonEndpoints(Object):
+class NodeDaemonEndpoints(_Typed):
     kubeletEndpoint: DaemonEndpoint
 
-class NodeFeatures(Object):
+class NodeFeatures(_Typed):
     supplementalGroupsPolicy: bool
 
-class NodeMetrics(Object):
+class NodeMetrics(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -1914,34 +1923,34 @@ class NodeMetrics(Object):
     window: str
     usage: dict[str, str]
 
-class NodePodPreemptionPolicy(Object):
+class NodePodPreemptionPolicy(_Typed):
     disableResizePreemption: list[str]
 
-class NodeProxyOptions(Object):
+class NodeProxyOptions(_Typed):
     kind: str
     apiVersion: str
     path: str
 
-class NodeRuntimeHandler(Object):
+class NodeRuntimeHandler(_Typed):
     name: str
     features: NodeRuntimeHandlerFeatures
 
-class NodeRuntimeHandlerFeatures(Object):
+class NodeRuntimeHandlerFeatures(_Typed):
     recursiveReadOnlyMounts: bool
     userNamespaces: bool
 
-class NodeSelector(Object):
+class NodeSelector(_Typed):
     nodeSelectorTerms: list[NodeSelectorTerm]
 
-class NodeSelectorRequirement(Object):
+class NodeSelectorRequirement(_Typed):
     key: str
     operator: str
 
-class NodeSelectorTerm(Object):
+class NodeSelectorTerm(_Typed):
     matchExpressions: list[NodeSelectorRequirement]
     matchFields: list[NodeSelectorRequirement]
 
-class NodeSpec(Object):
+class NodeSpec(_Typed):
     podCIDR: str
     podCIDRs: list[str]
     providerID: str
@@ -1951,7 +1960,7 @@ class NodeSpec(Object):
     externalID: str
     podPreemptionPolicy: NodePodPreemptionPolicy
 
-class NodeStatus(Object):
+class NodeStatus(_Typed):
     capacity: dict[str, str]
     allocatable: dict[str, str]
     phase: str
@@ -1967,10 +1976,10 @@ class NodeStatus(Object):
     features: NodeFeatures
     declaredFeatures: list[str]
 
-class NodeSwapStatus(Object):
+class NodeSwapStatus(_Typed):
     capacity: int
 
-class NodeSystemInfo(Object):
+class NodeSystemInfo(_Typed):
     machineID: str
     systemUUID: str
     bootID: str
@@ -1984,23 +1993,23 @@ class NodeSystemInfo(Object):
     swap: NodeSwapStatus
     runningInUserNamespace: bool
 
-class NonResourceAttributes(Object):
+class NonResourceAttributes(_Typed):
     path: str
     verb: str
 
-class NonResourcePolicyRule(Object):
+class NonResourcePolicyRule(_Typed):
     verbs: list[str]
     nonResourceURLs: list[str]
 
-class NonResourceRule(Object):
+class NonResourceRule(_Typed):
     verbs: list[str]
     nonResourceURLs: list[str]
 
-class ObjectFieldSelector(Object):
+class ObjectFieldSelector(_Typed):
     apiVersion: str
     fieldPath: str
 
-class ObjectMeta(Object):
+class ObjectMeta(_Typed):
     name: str
     generateName: str
     namespace: str
@@ -2017,17 +2026,17 @@ class ObjectMeta(Object):
     finalizers: list[str]
     managedFields: list[ManagedFieldsEntry]
 
-class ObjectMetricSource(Object):
-    describedObject: AutoscalingCrossVersionObjectReference
+class ObjectMetricSource(_Typed):
+    describedObject: CrossVersionObjectReference
     target: MetricTarget
     metric: MetricIdentifier
 
-class ObjectMetricStatus(Object):
+class ObjectMetricStatus(_Typed):
     metric: MetricIdentifier
     current: MetricValueStatus
-    describedObject: AutoscalingCrossVersionObjectReference
+    describedObject: CrossVersionObjectReference
 
-class ObjectReference(Object):
+class ObjectReference(_Typed):
     kind: str
     namespace: str
     name: str
@@ -2036,14 +2045,14 @@ class ObjectReference(Object):
     resourceVersion: str
     fieldPath: str
 
-class OpaqueDeviceConfiguration(Object):
+class OpaqueDeviceConfiguration(_Typed):
     driver: str
     parameters: dict[str, Any]
 
-class Overhead(Object):
+class Overhead(_Typed):
     podFixed: dict[str, str]
 
-class OwnerReference(Object):
+class OwnerReference(_Typed):
     apiVersion: str
     kind: str
     name: str
@@ -2051,28 +2060,28 @@ class OwnerReference(Object):
     controller: bool
     blockOwnerDeletion: bool
 
-class ParamKind(Object):
+class ParamKind(_Typed):
     apiVersion: str
     kind: str
 
-class ParamRef(Object):
+class ParamRef(_Typed):
     name: str
     namespace: str
     selector: LabelSelector
     parameterNotFoundAction: str
 
-class ParentReference(Object):
+class ParentReference(_Typed):
     group: str
     resource: str
     namespace: str
     name: str
 
-class PartialObjectMetadata(Object):
+class PartialObjectMetadata(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
 
-class PatchOptions(Object):
+class PatchOptions(_Typed):
     kind: str
     apiVersion: str
     dryRun: list[str]
@@ -2080,21 +2089,21 @@ class PatchOptions(Object):
     fieldManager: str
     fieldValidation: str
 
-class PersistentVolume(Object):
+class PersistentVolume(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: PersistentVolumeSpec
     status: PersistentVolumeStatus
 
-class PersistentVolumeClaim(Object):
+class PersistentVolumeClaim(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: PersistentVolumeClaimSpec
     status: PersistentVolumeClaimStatus
 
-class PersistentVolumeClaimCondition(Object):
+class PersistentVolumeClaimCondition(_Typed):
     type: str
     status: str
     lastProbeTime: str
@@ -2102,7 +2111,7 @@ class PersistentVolumeClaimCondition(Object):
     reason: str
     message: str
 
-class PersistentVolumeClaimSpec(Object):
+class PersistentVolumeClaimSpec(_Typed):
     accessModes: list[str]
     selector: LabelSelector
     resources: VolumeResourceRequirements
@@ -2113,7 +2122,7 @@ class PersistentVolumeClaimSpec(Object):
     dataSourceRef: TypedObjectReference
     volumeAttributesClassName: str
 
-class PersistentVolumeClaimStatus(Object):
+class PersistentVolumeClaimStatus(_Typed):
     phase: str
     accessModes: list[str]
     capacity: dict[str, str]
@@ -2124,15 +2133,15 @@ class PersistentVolumeClaimStatus(Object):
     modifyVolumeStatus: ModifyVolumeStatus
     healthStatus: VolumeHealthStatus
 
-class PersistentVolumeClaimTemplate(Object):
+class PersistentVolumeClaimTemplate(_Typed):
     metadata: ObjectMeta
     spec: PersistentVolumeClaimSpec
 
-class PersistentVolumeClaimVolumeSource(Object):
+class PersistentVolumeClaimVolumeSource(_Typed):
     claimName: str
     readOnly: bool
 
-class PersistentVolumeSpec(Object):
+class PersistentVolumeSpec(_Typed):
     capacity: dict[str, str]
     gcePersistentDisk: GCEPersistentDiskVolumeSource
     awsElasticBlockStore: AWSElasticBlockStoreVolumeSource
@@ -2165,28 +2174,28 @@ class PersistentVolumeSpec(Object):
     nodeAffinity: VolumeNodeAffinity
     volumeAttributesClassName: str
 
-class PersistentVolumeStatus(Object):
+class PersistentVolumeStatus(_Typed):
     phase: str
     message: str
     reason: str
     lastPhaseTransitionTime: str
 
-class PhotonPersistentDiskVolumeSource(Object):
+class PhotonPersistentDiskVolumeSource(_Typed):
     pdID: str
     fsType: str
 
-class Pod(Object):
+class Pod(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: PodSpec
     status: PodStatus
 
-class PodAffinity(Object):
+class PodAffinity(_Typed):
     requiredDuringSchedulingIgnoredDuringExecution: list[PodAffinityTerm]
     preferredDuringSchedulingIgnoredDuringExecution: list[WeightedPodAffinityTerm]
 
-class PodAffinityTerm(Object):
+class PodAffinityTerm(_Typed):
     labelSelector: LabelSelector
     namespaces: list[str]
     topologyKey: str
@@ -2194,11 +2203,11 @@ class PodAffinityTerm(Object):
     matchLabelKeys: list[str]
     mismatchLabelKeys: list[str]
 
-class PodAntiAffinity(Object):
+class PodAntiAffinity(_Typed):
     requiredDuringSchedulingIgnoredDuringExecution: list[PodAffinityTerm]
     preferredDuringSchedulingIgnoredDuringExecution: list[WeightedPodAffinityTerm]
 
-class PodAttachOptions(Object):
+class PodAttachOptions(_Typed):
     kind: str
     apiVersion: str
     stdin: bool
@@ -2207,7 +2216,7 @@ class PodAttachOptions(Object):
     tty: bool
     container: str
 
-class PodCertificateProjection(Object):
+class PodCertificateProjection(_Typed):
     signerName: str
     keyType: str
     maxExpirationSeconds: int
@@ -2217,14 +2226,14 @@ class PodCertificateProjection(Object):
     userAnnotations: dict[str, str]
     user: int
 
-class PodCertificateRequest(Object):
+class PodCertificateRequest(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: PodCertificateRequestSpec
     status: PodCertificateRequestStatus
 
-class PodCertificateRequestSpec(Object):
+class PodCertificateRequestSpec(_Typed):
     signerName: str
     podName: str
     podUID: str
@@ -2236,14 +2245,14 @@ class PodCertificateRequestSpec(Object):
     stubPKCS10Request: str
     unverifiedUserAnnotations: dict[str, str]
 
-class PodCertificateRequestStatus(Object):
+class PodCertificateRequestStatus(_Typed):
     conditions: list[Condition]
     certificateChain: str
     notBefore: str
     beginRefreshAt: str
     notAfter: str
 
-class PodCondition(Object):
+class PodCondition(_Typed):
     type: str
     observedGeneration: int
     status: str
@@ -2252,29 +2261,29 @@ class PodCondition(Object):
     reason: str
     message: str
 
-class PodDNSConfig(Object):
+class PodDNSConfig(_Typed):
     nameservers: list[str]
     searches: list[str]
     options: list[PodDNSConfigOption]
 
-class PodDNSConfigOption(Object):
+class PodDNSConfigOption(_Typed):
     name: str
     value: str
 
-class PodDisruptionBudget(Object):
+class PodDisruptionBudget(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: PodDisruptionBudgetSpec
     status: PodDisruptionBudgetStatus
 
-class PodDisruptionBudgetSpec(Object):
+class PodDisruptionBudgetSpec(_Typed):
     minAvailable: int | str
     selector: LabelSelector
     maxUnavailable: int | str
     unhealthyPodEvictionPolicy: str
 
-class PodDisruptionBudgetStatus(Object):
+class PodDisruptionBudgetStatus(_Typed):
     observedGeneration: int
     disruptedPods: dict[str, str]
     disruptionsAllowed: int
@@ -2283,7 +2292,7 @@ class PodDisruptionBudgetStatus(Object):
     expectedPods: int
     conditions: list[Condition]
 
-class PodExecOptions(Object):
+class PodExecOptions(_Typed):
     kind: str
     apiVersion: str
     stdin: bool
@@ -2293,30 +2302,30 @@ class PodExecOptions(Object):
     container: str
     command: list[str]
 
-class PodExtendedResourceClaimStatus(Object):
+class PodExtendedResourceClaimStatus(_Typed):
     requestMappings: list[ContainerExtendedResourceRequest]
     resourceClaimName: str
 
-class PodFailurePolicy(Object):
+class PodFailurePolicy(_Typed):
     rules: list[PodFailurePolicyRule]
 
-class PodFailurePolicyOnExitCodesRequirement(Object):
+class PodFailurePolicyOnExitCodesRequirement(_Typed):
     containerName: str
     operator: str
 
-class PodFailurePolicyOnPodConditionsPattern(Object):
+class PodFailurePolicyOnPodConditionsPattern(_Typed):
     type: str
     status: str
 
-class PodFailurePolicyRule(Object):
+class PodFailurePolicyRule(_Typed):
     action: str
     onExitCodes: PodFailurePolicyOnExitCodesRequirement
     onPodConditions: list[PodFailurePolicyOnPodConditionsPattern]
 
-class PodIP(Object):
+class PodIP(_Typed):
     ip: str
 
-class PodLogOptions(Object):
+class PodLogOptions(_Typed):
     kind: str
     apiVersion: str
     container: str
@@ -2330,7 +2339,7 @@ class PodLogOptions(Object):
     insecureSkipTLSVerifyBackend: bool
     stream: str
 
-class PodMetrics(Object):
+class PodMetrics(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -2338,38 +2347,38 @@ class PodMetrics(Object):
     window: str
     containers: list[ContainerMetrics]
 
-class PodOS(Object):
+class PodOS(_Typed):
     name: str
 
-class PodPortForwardOptions(Object):
+class PodPortForwardOptions(_Typed):
     kind: str
     apiVersion: str
     ports: list[int]
 
-class PodProxyOptions(Object):
+class PodProxyOptions(_Typed):
     kind: str
     apiVersion: str
     path: str
 
-class PodReadinessGate(Object):
+class PodReadinessGate(_Typed):
     conditionType: str
 
-class PodResourceClaim(Object):
+class PodResourceClaim(_Typed):
     name: str
     resourceClaimName: str
     resourceClaimTemplateName: str
 
-class PodResourceClaimStatus(Object):
+class PodResourceClaimStatus(_Typed):
     name: str
     resourceClaimName: str
 
-class PodSchedulingGate(Object):
+class PodSchedulingGate(_Typed):
     name: str
 
-class PodSchedulingGroup(Object):
+class PodSchedulingGroup(_Typed):
     podGroupName: str
 
-class PodSecurityContext(Object):
+class PodSecurityContext(_Typed):
     seLinuxOptions: SELinuxOptions
     windowsOptions: WindowsSecurityContextOptions
     runAsUser: int
@@ -2384,7 +2393,7 @@ class PodSecurityContext(Object):
     appArmorProfile: AppArmorProfile
     seLinuxChangePolicy: str
 
-class PodSpec(Object):
+class PodSpec(_Typed):
     volumes: list[Volume]
     initContainers: list[Container]
     containers: list[Container]
@@ -2429,7 +2438,7 @@ class PodSpec(Object):
     schedulingGroup: PodSchedulingGroup
     evictionResponders: list[EvictionResponder]
 
-class PodStatus(Object):
+class PodStatus(_Typed):
     observedGeneration: int
     phase: str
     conditions: list[PodCondition]
@@ -2453,60 +2462,60 @@ class PodStatus(Object):
     nodeAllocatableResourceClaimStatuses: list[NodeAllocatableResourceClaimStatus]
     volumeHealth: list[PodVolumeHealth]
 
-class PodTemplate(Object):
+class PodTemplate(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     template: PodTemplateSpec
 
-class PodTemplateSpec(Object):
+class PodTemplateSpec(_Typed):
     metadata: ObjectMeta
     spec: PodSpec
 
-class PodVolumeHealth(Object):
+class PodVolumeHealth(_Typed):
     name: str
     healthConditions: list[VolumeHealthCondition]
     lastTransitionTime: str
 
-class PodsMetricSource(Object):
+class PodsMetricSource(_Typed):
     metric: MetricIdentifier
     target: MetricTarget
 
-class PodsMetricStatus(Object):
+class PodsMetricStatus(_Typed):
     metric: MetricIdentifier
     current: MetricValueStatus
 
-class PolicyRule(Object):
+class PolicyRule(_Typed):
     verbs: list[str]
     apiGroups: list[str]
     resources: list[str]
     resourceNames: list[str]
     nonResourceURLs: list[str]
 
-class PolicyRulesWithSubjects(Object):
+class PolicyRulesWithSubjects(_Typed):
     subjects: list[Subject]
     resourceRules: list[ResourcePolicyRule]
     nonResourceRules: list[NonResourcePolicyRule]
 
-class PortStatus(Object):
+class PortStatus(_Typed):
     port: int
     protocol: str
     error: str
 
-class PortworxVolumeSource(Object):
+class PortworxVolumeSource(_Typed):
     volumeID: str
     fsType: str
     readOnly: bool
 
-class Preconditions(Object):
+class Preconditions(_Typed):
     uid: str
     resourceVersion: str
 
-class PreferredSchedulingTerm(Object):
+class PreferredSchedulingTerm(_Typed):
     weight: int
     preference: NodeSelectorTerm
 
-class PriorityClass(Object):
+class PriorityClass(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -2515,32 +2524,32 @@ class PriorityClass(Object):
     description: str
     preemptionPolicy: str
 
-class PriorityLevelConfiguration(Object):
+class PriorityLevelConfiguration(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: PriorityLevelConfigurationSpec
     status: PriorityLevelConfigurationStatus
 
-class PriorityLevelConfigurationCondition(Object):
+class PriorityLevelConfigurationCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
     reason: str
     message: str
 
-class PriorityLevelConfigurationReference(Object):
+class PriorityLevelConfigurationReference(_Typed):
     name: str
 
-class PriorityLevelConfigurationSpec(Object):
+class PriorityLevelConfigurationSpec(_Typed):
     type: str
     limited: LimitedPriorityLevelConfiguration
     exempt: ExemptPriorityLevelConfiguration
 
-class PriorityLevelConfigurationStatus(Object):
+class PriorityLevelConfigurationStatus(_Typed):
     conditions: list[PriorityLevelConfigurationCondition]
 
-class Probe(Object):
+class Probe(_Typed):
     exec: ExecAction
     httpGet: HTTPGetAction
     tcpSocket: TCPSocketAction
@@ -2552,17 +2561,17 @@ class Probe(Object):
     failureThreshold: int
     terminationGracePeriodSeconds: int
 
-class ProjectedVolumeSource(Object):
+class ProjectedVolumeSource(_Typed):
     sources: list[VolumeProjection]
     defaultMode: int
     defaultUser: int
 
-class QueuingConfiguration(Object):
+class QueuingConfiguration(_Typed):
     queues: int
     handSize: int
     queueLengthLimit: int
 
-class QuobyteVolumeSource(Object):
+class QuobyteVolumeSource(_Typed):
     registry: str
     volume: str
     readOnly: bool
@@ -2570,7 +2579,7 @@ class QuobyteVolumeSource(Object):
     group: str
     tenant: str
 
-class RBDPersistentVolumeSource(Object):
+class RBDPersistentVolumeSource(_Typed):
     monitors: list[str]
     image: str
     fsType: str
@@ -2580,7 +2589,7 @@ class RBDPersistentVolumeSource(Object):
     secretRef: SecretReference
     readOnly: bool
 
-class RBDVolumeSource(Object):
+class RBDVolumeSource(_Typed):
     monitors: list[str]
     image: str
     fsType: str
@@ -2590,40 +2599,40 @@ class RBDVolumeSource(Object):
     secretRef: LocalObjectReference
     readOnly: bool
 
-class RangeAllocation(Object):
+class RangeAllocation(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     range: str
     data: str
 
-class RbacSubject(Object):
+class RbacSubject(_Typed):
     kind: str
     apiGroup: str
     name: str
     namespace: str
 
-class ReplicaSet(Object):
+class ReplicaSet(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ReplicaSetSpec
     status: ReplicaSetStatus
 
-class ReplicaSetCondition(Object):
+class ReplicaSetCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
     reason: str
     message: str
 
-class ReplicaSetSpec(Object):
+class ReplicaSetSpec(_Typed):
     replicas: int
     minReadySeconds: int
     selector: LabelSelector
     template: PodTemplateSpec
 
-class ReplicaSetStatus(Object):
+class ReplicaSetStatus(_Typed):
     replicas: int
     fullyLabeledReplicas: int
     readyReplicas: int
@@ -2632,27 +2641,27 @@ class ReplicaSetStatus(Object):
     observedGeneration: int
     conditions: list[ReplicaSetCondition]
 
-class ReplicationController(Object):
+class ReplicationController(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ReplicationControllerSpec
     status: ReplicationControllerStatus
 
-class ReplicationControllerCondition(Object):
+class ReplicationControllerCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
     reason: str
     message: str
 
-class ReplicationControllerSpec(Object):
+class ReplicationControllerSpec(_Typed):
     replicas: int
     minReadySeconds: int
     selector: dict[str, str]
     template: PodTemplateSpec
 
-class ReplicationControllerStatus(Object):
+class ReplicationControllerStatus(_Typed):
     replicas: int
     fullyLabeledReplicas: int
     readyReplicas: int
@@ -2660,7 +2669,7 @@ class ReplicationControllerStatus(Object):
     observedGeneration: int
     conditions: list[ReplicationControllerCondition]
 
-class ResourceAttributes(Object):
+class ResourceAttributes(_Typed):
     namespace: str
     verb: str
     group: str
@@ -2671,105 +2680,101 @@ class ResourceAttributes(Object):
     fieldSelector: FieldSelectorAttributes
     labelSelector: LabelSelectorAttributes
 
-class ResourceClaim(Object):
-    name: str
-    request: str
-
-class ResourceClaimConsumerReference(Object):
-    apiGroup: str
-    resource: str
-    name: str
-    uid: str
-
-class ResourceClaimSpec(Object):
-    devices: DeviceClaim
-
-class ResourceClaimStatus(Object):
-    allocation: AllocationResult
-    reservedFor: list[ResourceClaimConsumerReference]
-    devices: list[AllocatedDeviceStatus]
-
-class ResourceClaimTemplate(Object):
-    kind: str
-    apiVersion: str
-    metadata: ObjectMeta
-    spec: ResourceClaimTemplateSpec
-
-class ResourceClaimTemplateSpec(Object):
-    metadata: ObjectMeta
-    spec: ResourceClaimSpec
-
-class ResourceFieldSelector(Object):
-    containerName: str
-    resource: str
-    divisor: str
-
-class ResourceHealth(Object):
-    resourceID: str
-    health: str
-    message: str
-
-class ResourceMetricSource(Object):
-    name: str
-    target: MetricTarget
-
-class ResourceMetricStatus(Object):
-    name: str
-    current: MetricValueStatus
-
-class ResourcePolicyRule(Object):
-    verbs: list[str]
-    apiGroups: list[str]
-    resources: list[str]
-    clusterScope: bool
-    namespaces: list[str]
-
-class ResourcePool(Object):
-    name: str
-    generation: int
-    resourceSliceCount: int
-
-class ResourceQuota(Object):
-    kind: str
-    apiVersion: str
-    metadata: ObjectMeta
-    spec: ResourceQuotaSpec
-    status: ResourceQuotaStatus
-
-class ResourceQuotaSpec(Object):
-    hard: dict[str, str]
-    scopes: list[str]
-    scopeSelector: ScopeSelector
-
-class ResourceQuotaStatus(Object):
-    hard: dict[str, str]
-    used: dict[str, str]
-
-class ResourceRequirements(Object):
-    limits: dict[str, str]
-    requests: dict[str, str]
-    claims: list[ResourceClaim]
-
-class ResourceResourceClaim(Object):
+class ResourceClaim(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ResourceClaimSpec
     status: ResourceClaimStatus
 
-class ResourceRule(Object):
+class ResourceClaimConsumerReference(_Typed):
+    apiGroup: str
+    resource: str
+    name: str
+    uid: str
+
+class ResourceClaimSpec(_Typed):
+    devices: DeviceClaim
+
+class ResourceClaimStatus(_Typed):
+    allocation: AllocationResult
+    reservedFor: list[ResourceClaimConsumerReference]
+    devices: list[AllocatedDeviceStatus]
+
+class ResourceClaimTemplate(_Typed):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    spec: ResourceClaimTemplateSpec
+
+class ResourceClaimTemplateSpec(_Typed):
+    metadata: ObjectMeta
+    spec: ResourceClaimSpec
+
+class ResourceFieldSelector(_Typed):
+    containerName: str
+    resource: str
+    divisor: str
+
+class ResourceHealth(_Typed):
+    resourceID: str
+    health: str
+    message: str
+
+class ResourceMetricSource(_Typed):
+    name: str
+    target: MetricTarget
+
+class ResourceMetricStatus(_Typed):
+    name: str
+    current: MetricValueStatus
+
+class ResourcePolicyRule(_Typed):
+    verbs: list[str]
+    apiGroups: list[str]
+    resources: list[str]
+    clusterScope: bool
+    namespaces: list[str]
+
+class ResourcePool(_Typed):
+    name: str
+    generation: int
+    resourceSliceCount: int
+
+class ResourceQuota(_Typed):
+    kind: str
+    apiVersion: str
+    metadata: ObjectMeta
+    spec: ResourceQuotaSpec
+    status: ResourceQuotaStatus
+
+class ResourceQuotaSpec(_Typed):
+    hard: dict[str, str]
+    scopes: list[str]
+    scopeSelector: ScopeSelector
+
+class ResourceQuotaStatus(_Typed):
+    hard: dict[str, str]
+    used: dict[str, str]
+
+class ResourceRequirements(_Typed):
+    limits: dict[str, str]
+    requests: dict[str, str]
+    claims: list[CoreResourceClaim]
+
+class ResourceRule(_Typed):
     verbs: list[str]
     apiGroups: list[str]
     resources: list[str]
     resourceNames: list[str]
 
-class ResourceSlice(Object):
+class ResourceSlice(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ResourceSliceSpec
 
-class ResourceSliceSpec(Object):
+class ResourceSliceSpec(_Typed):
     driver: str
     pool: ResourcePool
     nodeName: str
@@ -2781,48 +2786,48 @@ class ResourceSliceSpec(Object):
     partitionTypeAttribute: str
     skipNodeOperations: list[str]
 
-class ResourceStatus(Object):
+class ResourceStatus(_Typed):
     name: str
     resources: list[ResourceHealth]
 
-class Role(Object):
+class Role(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     rules: list[PolicyRule]
 
-class RoleBinding(Object):
+class RoleBinding(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     subjects: list[RbacSubject]
     roleRef: RoleRef
 
-class RoleRef(Object):
+class RoleRef(_Typed):
     apiGroup: str
     kind: str
     name: str
 
-class RollingUpdateDaemonSet(Object):
+class RollingUpdateDaemonSet(_Typed):
     maxUnavailable: int | str
     maxSurge: int | str
 
-class RollingUpdateDeployment(Object):
+class RollingUpdateDeployment(_Typed):
     maxUnavailable: int | str
     maxSurge: int | str
 
-class RollingUpdateStatefulSetStrategy(Object):
+class RollingUpdateStatefulSetStrategy(_Typed):
     partition: int
     maxUnavailable: int | str
 
-class RuleWithOperations(Object):
+class RuleWithOperations(_Typed):
     operations: list[str]
     apiGroups: list[str]
     apiVersions: list[str]
     resources: list[str]
     scope: str
 
-class RuntimeClass(Object):
+class RuntimeClass(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -2830,20 +2835,20 @@ class RuntimeClass(Object):
     overhead: Overhead
     scheduling: Scheduling
 
-class SELinuxOptions(Object):
+class SELinuxOptions(_Typed):
     user: str
     role: str
     type: str
     level: str
 
-class Scale(Object):
+class Scale(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ScaleSpec
     status: ScaleStatus
 
-class ScaleIOPersistentVolumeSource(Object):
+class ScaleIOPersistentVolumeSource(_Typed):
     gateway: str
     system: str
     secretRef: SecretReference
@@ -2855,7 +2860,7 @@ class ScaleIOPersistentVolumeSource(Object):
     fsType: str
     readOnly: bool
 
-class ScaleIOVolumeSource(Object):
+class ScaleIOVolumeSource(_Typed):
     gateway: str
     system: str
     secretRef: LocalObjectReference
@@ -2867,29 +2872,29 @@ class ScaleIOVolumeSource(Object):
     fsType: str
     readOnly: bool
 
-class ScaleSpec(Object):
+class ScaleSpec(_Typed):
     replicas: int
 
-class ScaleStatus(Object):
+class ScaleStatus(_Typed):
     replicas: int
     selector: str
 
-class Scheduling(Object):
+class Scheduling(_Typed):
     nodeSelector: dict[str, str]
     tolerations: list[Toleration]
 
-class ScopeSelector(Object):
+class ScopeSelector(_Typed):
     matchExpressions: list[ScopedResourceSelectorRequirement]
 
-class ScopedResourceSelectorRequirement(Object):
+class ScopedResourceSelectorRequirement(_Typed):
     scopeName: str
     operator: str
 
-class SeccompProfile(Object):
+class SeccompProfile(_Typed):
     type: str
     localhostProfile: str
 
-class Secret(Object):
+class Secret(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -2898,30 +2903,30 @@ class Secret(Object):
     stringData: dict[str, str]
     type: str
 
-class SecretEnvSource(Object):
+class SecretEnvSource(_Typed):
     name: str
     optional: bool
 
-class SecretKeySelector(Object):
+class SecretKeySelector(_Typed):
     name: str
     key: str
     optional: bool
 
-class SecretProjection(Object):
+class SecretProjection(_Typed):
     name: str
     optional: bool
 
-class SecretReference(Object):
+class SecretReference(_Typed):
     name: str
     namespace: str
 
-class SecretVolumeSource(Object):
+class SecretVolumeSource(_Typed):
     secretName: str
     defaultMode: int
     optional: bool
     defaultUser: int
 
-class SecurityContext(Object):
+class SecurityContext(_Typed):
     capabilities: Capabilities
     privileged: bool
     seLinuxOptions: SELinuxOptions
@@ -2935,56 +2940,56 @@ class SecurityContext(Object):
     seccompProfile: SeccompProfile
     appArmorProfile: AppArmorProfile
 
-class SelectableField(Object):
+class SelectableField(_Typed):
     jsonPath: str
 
-class SelfSubjectAccessReview(Object):
+class SelfSubjectAccessReview(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: SelfSubjectAccessReviewSpec
     status: SubjectAccessReviewStatus
 
-class SelfSubjectAccessReviewSpec(Object):
+class SelfSubjectAccessReviewSpec(_Typed):
     resourceAttributes: ResourceAttributes
     nonResourceAttributes: NonResourceAttributes
 
-class SelfSubjectReview(Object):
+class SelfSubjectReview(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     status: SelfSubjectReviewStatus
 
-class SelfSubjectReviewStatus(Object):
+class SelfSubjectReviewStatus(_Typed):
     userInfo: UserInfo
 
-class SelfSubjectRulesReview(Object):
+class SelfSubjectRulesReview(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: SelfSubjectRulesReviewSpec
     status: SubjectRulesReviewStatus
 
-class SelfSubjectRulesReviewSpec(Object):
+class SelfSubjectRulesReviewSpec(_Typed):
     namespace: str
 
-class SerializedReference(Object):
+class SerializedReference(_Typed):
     kind: str
     apiVersion: str
     reference: ObjectReference
 
-class ServerAddressByClientCIDR(Object):
+class ServerAddressByClientCIDR(_Typed):
     clientCIDR: str
     serverAddress: str
 
-class Service(Object):
+class Service(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ServiceSpec
     status: ServiceStatus
 
-class ServiceAccount(Object):
+class ServiceAccount(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -2992,34 +2997,34 @@ class ServiceAccount(Object):
     imagePullSecrets: list[LocalObjectReference]
     automountServiceAccountToken: bool
 
-class ServiceAccountSubject(Object):
+class ServiceAccountSubject(_Typed):
     namespace: str
     name: str
 
-class ServiceAccountTokenProjection(Object):
+class ServiceAccountTokenProjection(_Typed):
     audience: str
     expirationSeconds: int
     path: str
     user: int
 
-class ServiceBackendPort(Object):
+class ServiceBackendPort(_Typed):
     name: str
     number: int
 
-class ServiceCIDR(Object):
+class ServiceCIDR(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ServiceCIDRSpec
     status: ServiceCIDRStatus
 
-class ServiceCIDRSpec(Object):
+class ServiceCIDRSpec(_Typed):
     cidrs: list[str]
 
-class ServiceCIDRStatus(Object):
+class ServiceCIDRStatus(_Typed):
     conditions: list[Condition]
 
-class ServicePort(Object):
+class ServicePort(_Typed):
     name: str
     protocol: str
     appProtocol: str
@@ -3027,18 +3032,18 @@ class ServicePort(Object):
     targetPort: int | str
     nodePort: int
 
-class ServiceProxyOptions(Object):
+class ServiceProxyOptions(_Typed):
     kind: str
     apiVersion: str
     path: str
 
-class ServiceReference(Object):
+class ServiceReference(_Typed):
     namespace: str
     name: str
     path: str
     port: int
 
-class ServiceSpec(Object):
+class ServiceSpec(_Typed):
     ports: list[ServicePort]
     selector: dict[str, str]
     clusterIP: str
@@ -3060,41 +3065,41 @@ class ServiceSpec(Object):
     internalTrafficPolicy: str
     trafficDistribution: str
 
-class ServiceStatus(Object):
+class ServiceStatus(_Typed):
     loadBalancer: LoadBalancerStatus
     conditions: list[Condition]
 
-class SessionAffinityConfig(Object):
+class SessionAffinityConfig(_Typed):
     clientIP: ClientIPConfig
 
-class ShardInfo(Object):
+class ShardInfo(_Typed):
     selector: str
 
-class SleepAction(Object):
+class SleepAction(_Typed):
     seconds: int
 
-class StatefulSet(Object):
+class StatefulSet(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: StatefulSetSpec
     status: StatefulSetStatus
 
-class StatefulSetCondition(Object):
+class StatefulSetCondition(_Typed):
     type: str
     status: str
     lastTransitionTime: str
     reason: str
     message: str
 
-class StatefulSetOrdinals(Object):
+class StatefulSetOrdinals(_Typed):
     start: int
 
-class StatefulSetPersistentVolumeClaimRetentionPolicy(Object):
+class StatefulSetPersistentVolumeClaimRetentionPolicy(_Typed):
     whenDeleted: str
     whenScaled: str
 
-class StatefulSetSpec(Object):
+class StatefulSetSpec(_Typed):
     replicas: int
     selector: LabelSelector
     template: PodTemplateSpec
@@ -3107,7 +3112,7 @@ class StatefulSetSpec(Object):
     persistentVolumeClaimRetentionPolicy: StatefulSetPersistentVolumeClaimRetentionPolicy
     ordinals: StatefulSetOrdinals
 
-class StatefulSetStatus(Object):
+class StatefulSetStatus(_Typed):
     observedGeneration: int
     replicas: int
     readyReplicas: int
@@ -3119,11 +3124,11 @@ class StatefulSetStatus(Object):
     conditions: list[StatefulSetCondition]
     availableReplicas: int
 
-class StatefulSetUpdateStrategy(Object):
+class StatefulSetUpdateStrategy(_Typed):
     type: str
     rollingUpdate: RollingUpdateStatefulSetStrategy
 
-class Status(Object):
+class Status(_Typed):
     kind: str
     apiVersion: str
     metadata: ListMeta
@@ -3133,12 +3138,12 @@ class Status(Object):
     details: StatusDetails
     code: int
 
-class StatusCause(Object):
+class StatusCause(_Typed):
     reason: str
     message: str
     field: str
 
-class StatusDetails(Object):
+class StatusDetails(_Typed):
     name: str
     group: str
     kind: str
@@ -3146,7 +3151,7 @@ class StatusDetails(Object):
     causes: list[StatusCause]
     retryAfterSeconds: int
 
-class StorageClass(Object):
+class StorageClass(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
@@ -3158,11 +3163,11 @@ class StorageClass(Object):
     volumeBindingMode: str
     allowedTopologies: list[TopologySelectorTerm]
 
-class StorageHealth(Object):
+class StorageHealth(_Typed):
     name: str
     healthConditions: list[StorageHealthCondition]
 
-class StorageHealthCondition(Object):
+class StorageHealthCondition(_Typed):
     status: str
     reason: str
     message: str
@@ -3170,52 +3175,52 @@ class StorageHealthCondition(Object):
     volumeMode: str
     lastTransitionTime: str
 
-class StorageOSPersistentVolumeSource(Object):
+class StorageOSPersistentVolumeSource(_Typed):
     volumeName: str
     volumeNamespace: str
     fsType: str
     readOnly: bool
     secretRef: ObjectReference
 
-class StorageOSVolumeSource(Object):
+class StorageOSVolumeSource(_Typed):
     volumeName: str
     volumeNamespace: str
     fsType: str
     readOnly: bool
     secretRef: LocalObjectReference
 
-class StorageTokenRequest(Object):
+class StorageTokenRequest(_Typed):
     audience: str
     expirationSeconds: int
 
-class StorageVersionMigration(Object):
+class StorageVersionMigration(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: StorageVersionMigrationSpec
     status: StorageVersionMigrationStatus
 
-class StorageVersionMigrationSpec(Object):
+class StorageVersionMigrationSpec(_Typed):
     resource: GroupResource
 
-class StorageVersionMigrationStatus(Object):
+class StorageVersionMigrationStatus(_Typed):
     conditions: list[Condition]
     resourceVersion: str
 
-class Subject(Object):
+class Subject(_Typed):
     kind: str
     user: UserSubject
     group: GroupSubject
     serviceAccount: ServiceAccountSubject
 
-class SubjectAccessReview(Object):
+class SubjectAccessReview(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: SubjectAccessReviewSpec
     status: SubjectAccessReviewStatus
 
-class SubjectAccessReviewSpec(Object):
+class SubjectAccessReviewSpec(_Typed):
     resourceAttributes: ResourceAttributes
     nonResourceAttributes: NonResourceAttributes
     user: str
@@ -3223,120 +3228,120 @@ class SubjectAccessReviewSpec(Object):
     extra: dict[str, list[str]]
     uid: str
 
-class SubjectAccessReviewStatus(Object):
+class SubjectAccessReviewStatus(_Typed):
     allowed: bool
     denied: bool
     reason: str
     evaluationError: str
 
-class SubjectRulesReviewStatus(Object):
+class SubjectRulesReviewStatus(_Typed):
     resourceRules: list[ResourceRule]
     nonResourceRules: list[NonResourceRule]
     incomplete: bool
     evaluationError: str
 
-class SuccessPolicy(Object):
+class SuccessPolicy(_Typed):
     rules: list[SuccessPolicyRule]
 
-class SuccessPolicyRule(Object):
+class SuccessPolicyRule(_Typed):
     succeededIndexes: str
     succeededCount: int
 
-class Sysctl(Object):
+class Sysctl(_Typed):
     name: str
     value: str
 
-class TCPSocketAction(Object):
+class TCPSocketAction(_Typed):
     port: int | str
     host: str
 
-class Table(Object):
+class Table(_Typed):
     kind: str
     apiVersion: str
     metadata: ListMeta
     columnDefinitions: list[TableColumnDefinition]
     rows: list[TableRow]
 
-class TableColumnDefinition(Object):
+class TableColumnDefinition(_Typed):
     name: str
     type: str
     format: str
     description: str
     priority: int
 
-class TableOptions(Object):
+class TableOptions(_Typed):
     kind: str
     apiVersion: str
     includeObject: str
 
-class TableRow(Object):
+class TableRow(_Typed):
     cells: list[Any]
     conditions: list[TableRowCondition]
     object: dict[str, Any]
 
-class TableRowCondition(Object):
+class TableRowCondition(_Typed):
     type: str
     status: str
     reason: str
     message: str
 
-class Taint(Object):
+class Taint(_Typed):
     key: str
     value: str
     effect: str
     timeAdded: str
 
-class TokenRequest(Object):
+class TokenRequest(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: TokenRequestSpec
     status: TokenRequestStatus
 
-class TokenRequestSpec(Object):
+class TokenRequestSpec(_Typed):
     audiences: list[str]
     expirationSeconds: int
     boundObjectRef: BoundObjectReference
     attestations: dict[str, list[str]]
 
-class TokenRequestStatus(Object):
+class TokenRequestStatus(_Typed):
     token: str
     expirationTimestamp: str
 
-class TokenReview(Object):
+class TokenReview(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: TokenReviewSpec
     status: TokenReviewStatus
 
-class TokenReviewSpec(Object):
+class TokenReviewSpec(_Typed):
     token: str
     audiences: list[str]
 
-class TokenReviewStatus(Object):
+class TokenReviewStatus(_Typed):
     authenticated: bool
     user: UserInfo
     audiences: list[str]
     error: str
 
-class Toleration(Object):
+class Toleration(_Typed):
     key: str
     operator: str
     value: str
     effect: str
     tolerationSeconds: int
 
-class TopologyConstraint(Object):
+class TopologyConstraint(_Typed):
     key: str
 
-class TopologySelectorLabelRequirement(Object):
+class TopologySelectorLabelRequirement(_Typed):
     key: str
 
-class TopologySelectorTerm(Object):
+class TopologySelectorTerm(_Typed):
     matchLabelExpressions: list[TopologySelectorLabelRequirement]
 
-class TopologySpreadConstraint(Object):
+class TopologySpreadConstraint(_Typed):
     maxSkew: int
     topologyKey: str
     whenUnsatisfiable: str
@@ -3346,60 +3351,60 @@ class TopologySpreadConstraint(Object):
     nodeTaintsPolicy: str
     matchLabelKeys: list[str]
 
-class TypeChecking(Object):
+class TypeChecking(_Typed):
     expressionWarnings: list[ExpressionWarning]
 
-class TypedLocalObjectReference(Object):
+class TypedLocalObjectReference(_Typed):
     apiGroup: str
     kind: str
     name: str
 
-class TypedObjectReference(Object):
+class TypedObjectReference(_Typed):
     apiGroup: str
     kind: str
     name: str
     namespace: str
 
-class UncountedTerminatedPods(Object):
+class UncountedTerminatedPods(_Typed):
     succeeded: list[str]
     failed: list[str]
 
-class UpdateOptions(Object):
+class UpdateOptions(_Typed):
     kind: str
     apiVersion: str
     dryRun: list[str]
     fieldManager: str
     fieldValidation: str
 
-class UserInfo(Object):
+class UserInfo(_Typed):
     username: str
     uid: str
     groups: list[str]
     extra: dict[str, list[str]]
 
-class UserSubject(Object):
+class UserSubject(_Typed):
     name: str
 
-class ValidatingAdmissionPolicy(Object):
+class ValidatingAdmissionPolicy(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ValidatingAdmissionPolicySpec
     status: ValidatingAdmissionPolicyStatus
 
-class ValidatingAdmissionPolicyBinding(Object):
+class ValidatingAdmissionPolicyBinding(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: ValidatingAdmissionPolicyBindingSpec
 
-class ValidatingAdmissionPolicyBindingSpec(Object):
+class ValidatingAdmissionPolicyBindingSpec(_Typed):
     policyName: str
     paramRef: ParamRef
     matchResources: MatchResources
     validationActions: list[str]
 
-class ValidatingAdmissionPolicySpec(Object):
+class ValidatingAdmissionPolicySpec(_Typed):
     paramKind: ParamKind
     matchConstraints: MatchResources
     validations: list[Validation]
@@ -3408,12 +3413,12 @@ class ValidatingAdmissionPolicySpec(Object):
     matchConditions: list[MatchCondition]
     variables: list[Variable]
 
-class ValidatingAdmissionPolicyStatus(Object):
+class ValidatingAdmissionPolicyStatus(_Typed):
     observedGeneration: int
     typeChecking: TypeChecking
     conditions: list[Condition]
 
-class ValidatingWebhook(Object):
+class ValidatingWebhook(_Typed):
     name: str
     clientConfig: WebhookClientConfig
     rules: list[RuleWithOperations]
@@ -3426,19 +3431,19 @@ class ValidatingWebhook(Object):
     admissionReviewVersions: list[str]
     matchConditions: list[MatchCondition]
 
-class ValidatingWebhookConfiguration(Object):
+class ValidatingWebhookConfiguration(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     webhooks: list[ValidatingWebhook]
 
-class Validation(Object):
+class Validation(_Typed):
     expression: str
     message: str
     reason: str
     messageExpression: str
 
-class ValidationRule(Object):
+class ValidationRule(_Typed):
     rule: str
     message: str
     messageExpression: str
@@ -3446,11 +3451,11 @@ class ValidationRule(Object):
     fieldPath: str
     optionalOldSelf: bool
 
-class Variable(Object):
+class Variable(_Typed):
     name: str
     expression: str
 
-class Volume(Object):
+class Volume(_Typed):
     name: str
     hostPath: HostPathVolumeSource
     emptyDir: EmptyDirVolumeSource
@@ -3483,54 +3488,54 @@ class Volume(Object):
     ephemeral: EphemeralVolumeSource
     image: ImageVolumeSource
 
-class VolumeAttachment(Object):
+class VolumeAttachment(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     spec: VolumeAttachmentSpec
     status: VolumeAttachmentStatus
 
-class VolumeAttachmentSource(Object):
+class VolumeAttachmentSource(_Typed):
     persistentVolumeName: str
     inlineVolumeSpec: PersistentVolumeSpec
 
-class VolumeAttachmentSpec(Object):
+class VolumeAttachmentSpec(_Typed):
     attacher: str
     source: VolumeAttachmentSource
     nodeName: str
 
-class VolumeAttachmentStatus(Object):
+class VolumeAttachmentStatus(_Typed):
     attached: bool
     attachmentMetadata: dict[str, str]
     attachError: VolumeError
     detachError: VolumeError
 
-class VolumeAttributesClass(Object):
+class VolumeAttributesClass(_Typed):
     kind: str
     apiVersion: str
     metadata: ObjectMeta
     driverName: str
     parameters: dict[str, str]
 
-class VolumeDevice(Object):
+class VolumeDevice(_Typed):
     name: str
     devicePath: str
 
-class VolumeError(Object):
+class VolumeError(_Typed):
     time: str
     message: str
     errorCode: int
 
-class VolumeHealthCondition(Object):
+class VolumeHealthCondition(_Typed):
     status: str
     reason: str
     message: str
 
-class VolumeHealthStatus(Object):
+class VolumeHealthStatus(_Typed):
     healthConditions: list[VolumeHealthCondition]
     lastTransitionTime: str
 
-class VolumeMount(Object):
+class VolumeMount(_Typed):
     name: str
     readOnly: bool
     recursiveReadOnly: str
@@ -3540,20 +3545,20 @@ class VolumeMount(Object):
     subPathExpr: str
     bindMountOptions: list[str]
 
-class VolumeMountStatus(Object):
+class VolumeMountStatus(_Typed):
     name: str
     mountPath: str
     readOnly: bool
     recursiveReadOnly: str
     volumeStatus: VolumeStatus
 
-class VolumeNodeAffinity(Object):
+class VolumeNodeAffinity(_Typed):
     required: NodeSelector
 
-class VolumeNodeResources(Object):
+class VolumeNodeResources(_Typed):
     count: int
 
-class VolumeProjection(Object):
+class VolumeProjection(_Typed):
     secret: SecretProjection
     downwardAPI: DownwardAPIProjection
     configMap: ConfigMapProjection
@@ -3561,66 +3566,68 @@ class VolumeProjection(Object):
     clusterTrustBundle: ClusterTrustBundleProjection
     podCertificate: PodCertificateProjection
 
-class VolumeResourceRequirements(Object):
+class VolumeResourceRequirements(_Typed):
     limits: dict[str, str]
     requests: dict[str, str]
 
-class VolumeStatus(Object):
+class VolumeStatus(_Typed):
     image: ImageVolumeStatus
 
-class VsphereVirtualDiskVolumeSource(Object):
+class VsphereVirtualDiskVolumeSource(_Typed):
     volumePath: str
     fsType: str
     storagePolicyName: str
     storagePolicyID: str
 
-class WatchEvent(Object):
+class WatchEvent(_Typed):
     type: str
     object: dict[str, Any]
 
-class WebhookClientConfig(Object):
+class WebhookClientConfig(_Typed):
     url: str
     service: ServiceReference
     caBundle: str
 
-class WebhookConversion(Object):
+class WebhookConversion(_Typed):
     clientConfig: ApiextensionsWebhookClientConfig
     conversionReviewVersions: list[str]
 
-class WeightedPodAffinityTerm(Object):
+class WeightedPodAffinityTerm(_Typed):
     weight: int
     podAffinityTerm: PodAffinityTerm
 
-class WindowsSecurityContextOptions(Object):
+class WindowsSecurityContextOptions(_Typed):
     gmsaCredentialSpecName: str
     gmsaCredentialSpec: str
     runAsUserName: str
     hostProcess: bool
 
-class WorkloadPodGroupAllDisruptionMode(Object):
+class WorkloadPodGroupAllDisruptionMode(_Typed):
     pass
 
-class WorkloadPodGroupBasicSchedulingPolicy(Object):
+class WorkloadPodGroupBasicSchedulingPolicy(_Typed):
     pass
 
-class WorkloadPodGroupDisruptionMode(Object):
+class WorkloadPodGroupDisruptionMode(_Typed):
     single: WorkloadPodGroupSingleDisruptionMode
     all: WorkloadPodGroupAllDisruptionMode
 
-class WorkloadPodGroupGangSchedulingPolicy(Object):
+class WorkloadPodGroupGangSchedulingPolicy(_Typed):
     minCount: int
 
-class WorkloadPodGroupResourceClaim(Object):
+class WorkloadPodGroupResourceClaim(_Typed):
     name: str
     resourceClaimName: str
     resourceClaimTemplateName: str
 
-class WorkloadPodGroupSchedulingConstraints(Object):
+class WorkloadPodGroupSchedulingConstraints(_Typed):
     topology: list[TopologyConstraint]
 
-class WorkloadPodGroupSchedulingPolicy(Object):
+class WorkloadPodGroupSchedulingPolicy(_Typed):
     basic: WorkloadPodGroupBasicSchedulingPolicy
     gang: WorkloadPodGroupGangSchedulingPolicy
 
-class WorkloadPodGroupSingleDisruptionMode(Object):
+class WorkloadPodGroupSingleDisruptionMode(_Typed):
     pass
+
+ResourceResourceClaim = ResourceClaim  # its name in earlier releases

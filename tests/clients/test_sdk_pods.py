@@ -85,6 +85,11 @@ async def test_a_log_is_read_by_the_line(real: Cluster, client: SyncClient) -> N
             break
 
 
+async def test_a_session_gets_the_given_input(real: Cluster, client: SyncClient) -> None:
+    async with Client(real.kubeconfig) as asking, asking.exec("talk", ["cat"], stdin="hello") as session:
+        assert [message async for message in session] == [(STDOUT, b"hello")]
+
+
 def test_a_port_of_a_pod_is_one_of_this_machine(client: SyncClient) -> None:
     with client.port_forward("talk", 8080) as port:
         for _ in range(3):
@@ -96,7 +101,7 @@ def test_a_port_of_a_pod_is_one_of_this_machine(client: SyncClient) -> None:
 
 @pytest.mark.parametrize("port, local", [(99999, 0), ("http", 0), (8080, 99999)])
 def test_a_port_out_of_range_is_rejected(client, port, local):
-    with pytest.raises(InputError, match="a port is a number"), client.port_forward("talk", port, local_port=local):
+    with pytest.raises(InputError, match="port must be a number"), client.port_forward("talk", port, local_port=local):
         pass
 
 

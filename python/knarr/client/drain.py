@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from knarr.client.errors import ApiError, NotFound, TooManyRequests
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.protocol import Object
-from knarr.client.resources import DAEMON_SETS, PODS
+from knarr.client.resources import DAEMON_SETS, NODES, PODS
 from knarr.kits.objects import find_controller
 from knarr.kits.text.gofmt import format_go_duration
 from knarr.kits.text.timestamps import parse_time
@@ -105,7 +105,7 @@ async def cordon(http: HttpClient, node: str, *, unschedulable: bool = True, dry
     """Keep new pods away from a node, or allow them again."""
     patch = {"spec": {"unschedulable": unschedulable or None}}
     params = {"dryRun": "All"} if dry_run else None
-    await http.call("PATCH", f"/api/v1/nodes/{node}", params, patch, PATCH_TYPES["strategic"])
+    await http.call("PATCH", NODES.path(name=node), params, patch, PATCH_TYPES["strategic"])
 
 
 async def evict(http: HttpClient, namespace: str, name: str, options: DrainOptions) -> None:

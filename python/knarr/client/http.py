@@ -18,7 +18,7 @@ from urllib.parse import quote, urlencode
 from weakref import WeakSet
 
 from knarr._core import Transport
-from knarr.client.errors import ApiError, ConnectionFailed, error_from_response, error_from_status
+from knarr.client.errors import ApiError, ConnectionFailed, InputError, error_from_response, error_from_status
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.protocol import Object, Params, PatchBody, PatchType, Preconditions, Resource, WatchEvent
 from knarr.client.wire import Blocking, Wire
@@ -235,6 +235,8 @@ class HttpClient:
         propagation: str = "",
         preconditions: Preconditions | None = None,
     ) -> Object:
+        if not name:
+            raise InputError(f"name is {name!r}, which would delete all {resource.plural}")
         options = delete_options(grace_period, propagation, preconditions or Preconditions())
         return await self.call("DELETE", resource.path(namespace, name), None, options)
 
@@ -340,9 +342,18 @@ def delete_options(grace_period: int | None, propagation: str, preconditions: Pr
 
 def _merge_params(params: Params | None, **given: str) -> dict[str, str]:
     query = dict(params or {})
-    query.update((key, value) for key, value in given.items() if value)
+    for key, value in given.items():
+        if key.endswith("Selector") and not isinstance(value, str | None):
+            raise InputError(f"{key} must be a string such as 'a=b', not {value!r:.60}")
+        if value:
+            query[key] = value
     return query
 
 
 def _with_query(path: str, params: Params | None) -> str:
-    return f"{path}?{urlencode(params, quote_via=quote)}" if params else path
+    if not params:
+        return path
+    for key, value in dict(params).items():
+        if value is None or isinstance(value, dict | list | tuple):
+            raise InputError(f"params[{key!r}] must be a string, not {value!r:.60}; pass an object as body=")
+    return f"{path}{'&' if '?' in path else '?'}{urlencode(params, quote_via=quote)}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from knarr.client.containers.forward import Forwarder, check_access, listen
-from knarr.client.errors import ConnectionFailed, InputError
+from knarr.client.errors import ConnectionFailed
 from knarr.client.http import HttpClient
 from knarr.sdk.kinds import Target
 
@@ -22,9 +22,6 @@ class Forward:
 
     async def __aenter__(self) -> int:
         found = await self._target()
-        for port, lowest in ((self.remote_port, 1), (self._local, 0)):
-            if not str(port).isdecimal() or not lowest <= int(port) <= 65535:
-                raise InputError(f"a port is a number from {lowest} to 65535, not {port!r}")
         path = found.resource.path(found.namespace, found.name, "portforward")
         await check_access(self._http, path)
         try:

@@ -4,34 +4,36 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set, ValuesView
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Generic, Protocol, cast
 
+from knarr._core import check
+from knarr.client.errors import ApiError, BadRequest, Forbidden, Unauthorized
 from knarr.client.http import HttpClient
 from knarr.client.informer import Informer as BaseInformer
 from knarr.client.informer import ObjectSink
+from knarr.client.protocol import Resource
+from knarr.sdk.arguments import ONE_NAMESPACE
 from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError, Object
-
-Index = str | Callable[[Any], Any]
-"""`spec.nodeName`, or a function that returns an object's key, several of them, or None."""
+from knarr.sdk.signatures import Index, Item
 
 
 class _Client(Protocol):
     """What an informer needs of the SDK's client."""
 
     _kinds: Kinds
-    namespace: str
 
     @property
     def http(self) -> HttpClient: ...
 
 
-class Informer:
-    """Starts with `async with`, which waits for the first list. on_change(type, new, old) is called for each change."""
+class Informer(Generic[Item]):
+    """Starts with `async with`, which waits for the first list. on_change(type, new, old) is called for each change.
+    An exception in it or in an index function stops the informer, and is raised by each read and at the block's end."""
 
     def __init__(
         self,
@@ -47,40 +49,90 @@ class Informer:
         self._selection = (kind, namespace, labels, fields)
         self._keys = {name: _index_function(given) for name, given in index.items()}
         self._indexes: dict[str, dict[Any, dict[tuple[str, str], Any]]] = {name: {} for name in index}
+        self._paths = [given for given in index.values() if isinstance(given, str)]
+        self._is_started = False
         self._on_change = on_change
         self._sink = ObjectSink(self._handle_change, Object)
         self._namespace = ""
         self._task: asyncio.Task[None] | None = None
 
-    async def __aenter__(self) -> Informer:
+    async def __aenter__(self) -> Informer[Item]:
         kind, namespace, labels, fields = self._selection
         resource = (await self._client._kinds.find(kind)).resource
         scope = self._client._kinds.search_namespace(resource, namespace)
-        self._namespace = scope or (self._client.namespace if resource.namespaced else "")
-        informer = BaseInformer(
-            self._client.http, resource, self._sink, namespace=scope, label_selector=labels, field_selector=fields
+        self._namespace = scope or (self._client._kinds.default_namespace if resource.namespaced else "")
+        for path in self._paths:
+            _check_path(resource, path)
+
+        def give_up_if_denied() -> None:
+            if isinstance(informer.error, Forbidden | Unauthorized) and not informer.synced.is_set():
+                raise informer.error
+
+        informer: BaseInformer = BaseInformer(
+            self._client.http,
+            resource,
+            self._sink,
+            namespace=scope,
+            label_selector=labels,
+            field_selector=fields,
+            on_error_change=give_up_if_denied,
         )
+        self._task, self._is_started = None, True
+        try:
+            await informer.list()
+        except ApiError as error:
+            if isinstance(error, BadRequest):  # A wrong selector. The task retries after other errors.
+                raise
         self._task = asyncio.create_task(informer.run())
-        await informer.synced.wait()
+        synced = asyncio.create_task(informer.synced.wait())
+        try:
+            await asyncio.wait((self._task, synced), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            synced.cancel()
+            if not informer.synced.is_set():
+                self._task.cancel()
+        self._check_running()
         return self
 
     async def __aexit__(self, *exc: object) -> None:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
+            if not any(exc):
+                self._check_running()
+
+    def _check_running(self) -> None:
+        """A cache that is not being updated must not look like an empty or a current one."""
+        if not self._is_started:
+            raise InputError("the informer has not started: use it in `async with`")
+        if self._task is not None and self._task.done() and not self._task.cancelled():
+            self._task.result()
 
     def __len__(self) -> int:
+        self._check_running()
         return len(self._sink.objects)
 
-    def __iter__(self) -> Iterator[Any]:
-        return iter(list(self._sink.objects.values()))
+    def __iter__(self) -> Iterator[Item]:
+        self._check_running()
+        return iter(cast("list[Item]", list(self._sink.objects.values())))
 
-    def get(self, name: str, namespace: str | None = None) -> Any:
+    def __contains__(self, item: object) -> bool:
+        if not isinstance(item, Mapping):
+            raise InputError(f"an informer contains objects, not {item!r:.60}: look up a name with get()")
+        return item in iter(self)
+
+    def get(self, name: str, namespace: str | None = None) -> Item | None:
         """Return one object, or None. `namespace` defaults to the informer's."""
-        return self._sink.objects.get((self._namespace if namespace is None else namespace, name))
+        self._check_running()
+        if not isinstance(name, str | None) or "/" in (name or ""):
+            raise InputError(f"name must be an object's name, without kind or namespace, not {name!r:.60}")
+        ONE_NAMESPACE("namespace", namespace)
+        scope = (namespace or self._namespace) if self._namespace else ""
+        return cast("Item | None", self._sink.objects.get((scope, name)))
 
-    def by(self, index: str, key: Any) -> list[Any]:
+    def by(self, index: str, key: Any) -> list[Item]:
         """The objects with this key."""
+        self._check_running()
         if index not in self._indexes:
             raise InputError(f"there is no index {index!r}: it has {', '.join(self._indexes) or 'none'}")
         return list(self._indexes[index].get(key, {}).values())
@@ -100,6 +152,15 @@ class Informer:
             self._on_change(kind, new, old)
 
 
+def _check_path(resource: Resource, path: str) -> None:
+    """Raise InputError if no object of a built-in kind can have a value there."""
+    sample: Any = None
+    for name in reversed(path.split(".")):
+        sample = {name: sample}
+    if problem := check(sample | {"apiVersion": resource.api_version, "kind": resource.kind}):
+        raise InputError(f"index {path!r}: {problem} (a list, or a key with dots, needs a function)")
+
+
 def _index_function(index: Index) -> Callable[[Any], Iterable[Any]]:
     def read(item: Any) -> Iterable[Any]:
         if callable(index):
@@ -110,21 +171,21 @@ def _index_function(index: Index) -> Callable[[Any], Iterable[Any]]:
                 found = found.get(name) if isinstance(found, Mapping) else None
         if found is None:
             return ()
-        return found if isinstance(found, list | tuple | set | frozenset) else (found,)
+        return found if isinstance(found, list | tuple | Set | Iterator | ValuesView) else (found,)
 
     return read
 
 
-class SyncInformer:
+class SyncInformer(Generic[Item]):
     """An Informer whose event loop runs in its own thread. `make` is called in that thread."""
 
-    def __init__(self, make: Callable[[], tuple[AbstractAsyncContextManager[object], Informer]]) -> None:
+    def __init__(self, make: Callable[[], tuple[AbstractAsyncContextManager[object], Informer[Item]]]) -> None:
         self._make = make
-        self._started: Future[Informer] = Future()
+        self._started: Future[Informer[Item]] = Future()
         self._request_stop: Callable[[], object] | None = None
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()), name="knarr-informer", daemon=True)
 
-    def __enter__(self) -> Informer:
+    def __enter__(self) -> Informer[Item]:
         self._thread.start()
         return self._started.result()
 
@@ -132,6 +193,8 @@ class SyncInformer:
         if self._request_stop is not None:
             self._request_stop()
         self._thread.join()
+        if not any(exc):
+            self._started.result()._check_running()
 
     async def _run(self) -> None:
         loop, stop = asyncio.get_running_loop(), asyncio.Event()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import time
+import warnings
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +16,12 @@ from knarr.sdk.objects import InputError, Object
 
 ALL: Final = "*"
 _POLL_SECONDS: Final = 0.05
+#: The classes of knarr.types whose kind's name belongs to another group or version.
+_PREFIXED_CLASSES: Final = {
+    "AutoscalingHorizontalPodAutoscaler": "autoscaling/v1/HorizontalPodAutoscaler",
+    "EventsEvent": "events.k8s.io/v1/Event",
+    "ResourceResourceClaim": "ResourceClaim",  # its name in earlier releases
+}
 
 
 class Target(NamedTuple):
@@ -33,7 +41,7 @@ class Kinds:
 
     def __init__(self, client: HttpClient, namespace: str) -> None:
         self._client = client
-        self._namespace = namespace
+        self.default_namespace = namespace
         self._served: list[ServedResource] = []
         self._found: dict[str, ServedResource] = {}
 
@@ -42,11 +50,13 @@ class Kinds:
         if isinstance(kind, Resource):
             word = f"{kind.api_version}/{kind.kind}"
         elif isinstance(kind, Mapping):
+            if not kind.get("apiVersion") or not kind.get("kind"):
+                raise InputError(f"an object needs apiVersion and kind, but this is {kind!r:.60}")
             word = f"{kind.get('apiVersion')}/{kind.get('kind')}"
         elif isinstance(kind, str):
             word = kind
         elif isinstance(kind, type) and issubclass(kind, Object):
-            word = kind.__name__
+            word = _PREFIXED_CLASSES.get(kind.__name__, kind.__name__)
         else:
             raise InputError(f"a kind is a word such as 'pod' or 'deployments.apps', not {kind!r}")
         found = self._found.get(word)
@@ -75,7 +85,9 @@ class Kinds:
 
     def _suggestion(self, word: str) -> str:
         if "/" in word:
-            kind = word.rpartition("/")[2]
+            before, _, kind = word.rpartition("/")
+            if find_by_name(self._served, before):
+                return f"; that is one object: write {before!r} for its kind, and pass a namespace as namespace="
             elsewhere = [each.resource for each in self._served if each.resource.kind == kind]
             if elsewhere:
                 return f"; its {kind} is of apiVersion {elsewhere[0].api_version!r}"
@@ -89,8 +101,12 @@ class Kinds:
             return what
         if isinstance(what, Mapping):
             meta = what.get("metadata") or {}
+            if not isinstance(meta, Mapping):
+                raise InputError(f"metadata must be an object, not {meta!r:.40}")
+            if name and meta.get("name") not in (None, "", name):
+                raise InputError(f"the object's name is {meta['name']!r}, not {name!r}; pass a namespace as namespace=")
             name = name or meta.get("name") or ""
-            namespace = namespace if namespace is not None else meta.get("namespace")
+            namespace = namespace or meta.get("namespace")
         elif isinstance(what, str) and not name:
             kind, _, name = what.rpartition("/")
             if not kind and not default:
@@ -98,8 +114,17 @@ class Kinds:
             what = kind or default
         found = (await self.find(what)).resource
         if not name:
-            raise InputError(f"this {found.kind} has no metadata.name")
+            lacks = "metadata.name" if isinstance(what, Mapping) else f"name: write '{found.kind.lower()}/NAME'"
+            raise InputError(f"this {found.kind} has no {lacks}")
+        _check_name(found, name)
         return Target(found, self.namespace(found, namespace), name)
+
+    async def target_of_kind(self, resource: Resource, what: Any, namespace: str | None = None) -> Target:
+        """Like `target`, for a method that works on only one kind."""
+        found = await self.target(what, "", namespace, resource.plural)
+        if found.resource != resource:
+            raise InputError(f"{found} is not a {resource.kind}")
+        return found
 
     def namespace(self, resource: Resource, given: str | None) -> str:
         """The namespace of an object: the given one, or the client's default; "" for cluster-scoped kinds."""
@@ -107,15 +132,21 @@ class Kinds:
             return ""
         if given == ALL:
             raise InputError(f"one {resource.kind} is in one namespace: name that instead of '*'")
-        return given or self._namespace
+        return given or self.default_namespace
 
     def search_namespace(self, resource: Resource, given: str | None) -> str:
         """Where to search: like `namespace`, but `*` means all namespaces, which is "" for the server."""
+        if not resource.namespaced and given not in (None, "", ALL, self.default_namespace):
+            # Not an error, because a loop over kinds may pass one namespace for all.
+            warnings.warn(f"{resource.plural} have no namespace, so {given!r} selects all of them", stacklevel=2)
         return "" if given == ALL else self.namespace(resource, given)
 
 
-def format_selector(given: str | Mapping[str, Any] | None) -> str:
-    """Format a selector: a str is used unchanged, and {"app": "web"} becomes `app=web`."""
-    if not given:
-        return ""
-    return given if isinstance(given, str) else ",".join(f"{key}={value}" for key, value in given.items())
+def _check_name(resource: Resource, name: object) -> None:
+    """Reject what cannot be a name. With `missing_ok`, or in a wait for deletion, it would count as a success."""
+    if not isinstance(name, str) or name in (".", "..") or "/" in name:
+        raise InputError(f"{name!r} is not the name of a {resource.kind}")
+    # Some other kinds, such as roles, allow nearly any name.
+    if resource.group in ("", "apps", "batch") and resource.kind != "Event" and re.search(r"[=*,\s]", name):
+        hint = "to select several, use list or delete_collection with labels="
+        raise InputError(f"{name!r} is not the name of a {resource.kind}; {hint}")

@@ -11,16 +11,18 @@ from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.client.log_search import LogLine, LogNotice, Moment, pod_or_workload, search, to_unix_nanoseconds
 from knarr.logs.query import LogQuery
-from knarr.sdk.kinds import ALL, Kinds, format_selector
+from knarr.sdk.arguments import NODE_NAME, checked, optional_reference
+from knarr.sdk.kinds import ALL, Kinds
+from knarr.sdk.selectors import label_selector
 
 
 class LogSearch:
     """The part of `Client` that only a knarr cluster serves."""
 
-    namespace: str
     _http: HttpClient
     _kinds: Kinds
 
+    @checked(target=optional_reference, node=NODE_NAME)
     async def search_logs(
         self,
         target: Any = None,
@@ -58,11 +60,11 @@ class LogSearch:
         if system and namespace is not None:
             raise InputError("knarr's own logs have no namespace, pod or workload")
         query = LogQuery(
-            namespace="" if system or namespace == ALL else namespace or self.namespace,
+            namespace="" if system or namespace == ALL else namespace or self._kinds.default_namespace,
             pod=pod,
             workload=workload,
             container=container,
-            label_selector=format_selector(labels),
+            label_selector=label_selector(labels),
             node=node,
             system=system,
             component=component,
@@ -85,10 +87,16 @@ class LogSearch:
 
 def _where_conditions(where: str | Iterable[str] | Mapping[str, str | int | bool]) -> tuple[str, ...]:
     if isinstance(where, Mapping):
+        for key, value in where.items():
+            if value is None or isinstance(value, bytes | Mapping | list | tuple | set):
+                raise InputError(f"where[{key!r}] must be a string, a number or a bool, not {value!r:.60}")
         return tuple(
             f"{key}={str(value).lower() if isinstance(value, bool) else value}" for key, value in where.items()
         )
-    return (where,) if isinstance(where, str) else tuple(where)
+    conditions = (where,) if isinstance(where, str) else tuple(where)
+    if not all(isinstance(each, str) for each in conditions):
+        raise InputError(f"where must have strings such as 'level=error', not {conditions!r:.60}")
+    return conditions
 
 
 def _warn(notice: LogNotice) -> None:

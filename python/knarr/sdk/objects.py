@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ from knarr.client.errors import ApiError
 from knarr.client.errors import InputError as InputError
 from knarr.client.kubeconfig import did_you_mean
 from knarr.files.documents import SUFFIXES, documents, flatten_lists, manifest_files
+from knarr.kits.type_tables import load_type_table
 
 
 class Object(dict[str, Any]):
@@ -28,8 +31,7 @@ class Object(dict[str, Any]):
         try:
             return self[name]
         except KeyError:
-            near = did_you_mean(name, self) or f"; if a field may be absent, read it with .get({name!r})"
-            raise AttributeError(f"{_display_name(self)} has no field {name!r}{near}") from None
+            raise AttributeError(f"{_display_name(self)} has no field {name!r}{_absence_hint(name, self)}") from None
 
     def __setattr__(self, name: str, value: Any) -> None:
         self[name] = wrap_dicts(value)
@@ -42,6 +44,30 @@ class Object(dict[str, Any]):
 
     def __repr__(self) -> str:
         return dict.__repr__(self) if "kind" not in self else f"<{_display_name(self)}>"
+
+
+@cache
+def _fields_by_type() -> set[frozenset[str]]:
+    return {frozenset(field["n"] for field in each["f"]) for each in load_type_table("types")["types"]}
+
+
+def _absence_hint(name: str, item: Object) -> str:
+    """The API omits empty fields, so a name that it knows is no typo, however similar to one that is present."""
+    hint = f"if a field may be absent, read it with .get({name!r})"
+    if not did_you_mean(name, item) or any(name in fields for fields in _fields_by_type()):
+        return f"; {hint}"
+    possible = set(item).union(*(fields for fields in _fields_by_type() if item.keys() <= fields))
+    return f"{did_you_mean(name, possible)} Otherwise, {hint}"
+
+
+def reject_model(value: object) -> None:
+    """Raise InputError for an object of another client library. Some of them are iterable, like a list."""
+    cls = type(value)
+    if not isinstance(value, Mapping) and (hasattr(cls, "to_dict") or hasattr(cls, "model_dump")):
+        hint = "convert it to one with the API's field names"
+        if cls.__module__.startswith("kubernetes"):  # Its to_dict() has other names.
+            hint = "convert it with kubernetes.client.ApiClient().sanitize_for_serialization(...)"
+        raise InputError(f"an object is a dict, not a {cls.__name__}: {hint}")
 
 
 def _display_name(item: Mapping[str, Any]) -> str:
@@ -81,11 +107,12 @@ def read_objects(what: Any) -> list[Object]:
             raise InputError(f"{error.filename or what}: {error.strerror}") from None
     if isinstance(what, str | bytes):
         text = what if isinstance(what, str) else what.decode(errors="replace")
-        if "\n" not in text and text.endswith(SUFFIXES):
+        if "\n" not in text and (text.endswith(SUFFIXES) or re.fullmatch(r"[\w~./-]*[./][\w./-]*", text)):
             raise InputError(f"{text!r} is parsed as YAML; for a file, write Path({text!r})")
         return _parse_documents(what, "the YAML")
     if isinstance(what, Mapping):
         return _unpack_lists(what, "the object")
+    reject_model(what)
     if isinstance(what, Iterable):
         return [each for item in what for each in read_objects(item)]
     raise InputError(f"an object is a dict, a YAML text or a Path, not {type(what).__name__}")

@@ -90,6 +90,9 @@ class Command:
 
     async def __aenter__(self) -> Session:
         self._session = await self._begin()
+        if self._stdin:
+            await self._session.write(self._stdin)
+            await self._session.close_stdin()
         return self._session
 
     async def __aexit__(self, *exc: object) -> None:

@@ -2,23 +2,48 @@
 
 from __future__ import annotations
 
+import builtins
 import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import wraps
-from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, Unpack, overload
 
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
-from knarr.client.protocol import Params
+from knarr.client.protocol import Params, PatchBody, PatchType
 from knarr.client.wire import Blocking, Wire, finish, iterate_blocking
-from knarr.sdk.client import PAGE, Client, Event, K, Selector
-from knarr.sdk.informer import Index, SyncInformer
+from knarr.sdk.arguments import (
+    check_arguments,
+)
+from knarr.sdk.client import PAGE, Client, Event
+from knarr.sdk.informer import SyncInformer
+from knarr.sdk.selectors import Selector
+from knarr.sdk.signatures import (
+    ApplyOptions,
+    AttachOptions,
+    CreateOptions,
+    ExecOptions,
+    Index,
+    InformerOptions,
+    Items,
+    K,
+    ListOptions,
+    LogsOptions,
+    PatchOptions,
+    RequestOptions,
+    StreamOptions,
+    Untyped,
+    UpdateOptions,
+    WaitOptions,
+    WatchOptions,
+)
 from knarr.sdk.streams import Ended, Session
+from knarr.sdk.wait import Condition
+from knarr.sdk.writing import Manifest
 
 P = ParamSpec("P")
 T = TypeVar("T")
-Items = list[Any]
 
 
 class SyncContext(Generic[T]):
@@ -72,7 +97,7 @@ class SyncHttp:
     def __init__(self, http: HttpClient) -> None:
         self._http = http
 
-    def request(self, method: str, path: str, **options: Any) -> bytes:
+    def request(self, method: str, path: str, **options: Unpack[RequestOptions]) -> bytes:
         return finish(self._http.request(method, path, **options))
 
     def call(
@@ -85,7 +110,7 @@ class SyncHttp:
     ) -> Any:
         return finish(self._http.call(method, path, params, body, content_type))
 
-    def stream(self, path: str, **options: Any) -> Iterator[bytes]:
+    def stream(self, path: str, **options: Unpack[StreamOptions]) -> Iterator[bytes]:
         return iterate_blocking(self._http.stream(path, **options))
 
 
@@ -130,8 +155,15 @@ class SyncClient:
 
         self._make = make
         self._client = make(Blocking())
-        self.namespace = self._client.namespace
         self.http = SyncHttp(self._client.http)
+
+    @property
+    def namespace(self) -> str:
+        return self._client.namespace
+
+    @namespace.setter
+    def namespace(self, namespace: str) -> None:
+        self._client.namespace = namespace
 
     def __enter__(self) -> SyncClient:
         return self
@@ -145,13 +177,31 @@ class SyncClient:
     @overload
     def get(self, kind: type[K], name: str, namespace: str | None = None) -> K: ...
     @overload
-    def get(self, kind: Any, name: str = "", namespace: str | None = None) -> Any: ...
+    def get(self, kind: K, name: str = "", namespace: str | None = None) -> K: ...
+    @overload
+    def get(self, kind: Untyped, name: str = "", namespace: str | None = None) -> Any: ...
     def get(self, kind: Any, name: str = "", namespace: str | None = None) -> Any:
         return finish(self._client.get(kind, name, namespace))
 
-    def watch(self, kind: Any, namespace: str | None = None, **options: Any) -> Iterator[Event]:
+    @overload
+    def watch(
+        self, kind: type[K], namespace: str | None = None, **options: Unpack[WatchOptions]
+    ) -> Iterator[Event[K]]: ...
+    @overload
+    def watch(
+        self, kind: Untyped, namespace: str | None = None, **options: Unpack[WatchOptions]
+    ) -> Iterator[Event[Any]]: ...
+    def watch(self, kind: Any, namespace: str | None = None, **options: Unpack[WatchOptions]) -> Iterator[Event]:
         return iterate_blocking(self._client.watch(kind, namespace, **options))
 
+    @overload
+    def informer(
+        self, kind: type[K], namespace: str | None = None, **options: Unpack[InformerOptions]
+    ) -> SyncInformer[K]: ...
+    @overload
+    def informer(
+        self, kind: Untyped, namespace: str | None = None, **options: Unpack[InformerOptions]
+    ) -> SyncInformer[Any]: ...
     def informer(
         self,
         kind: Any,
@@ -163,29 +213,103 @@ class SyncClient:
         on_change: Callable[[str, Any, Any], None] | None = None,
     ) -> SyncInformer:
         """Like `Client.informer`. on_change is called in the informer's own thread."""
+        check_arguments(kind=kind, namespace=namespace, labels=labels, fields=fields, index=index, on_change=on_change)
 
         def make() -> tuple[Client, Any]:
             client = self._make()
+            client.namespace = self.namespace
             informer = client.informer(kind, namespace, labels=labels, fields=fields, index=index, on_change=on_change)
             return client, informer
 
         return SyncInformer(make)
 
     @overload
-    def logs(self, pod: Any, container: str = "", *, follow: Literal[True], **options: Any) -> Iterator[str]: ...
+    def logs(
+        self, pod: Any, container: str = "", *, follow: Literal[True], **options: Unpack[LogsOptions]
+    ) -> Iterator[str]: ...
     @overload
-    def logs(self, pod: Any, container: str = "", *, follow: Literal[False] = False, **options: Any) -> str: ...
-    def logs(self, pod: Any, container: str = "", *, follow: bool = False, **options: Any) -> str | Iterator[str]:
+    def logs(
+        self, pod: Any, container: str = "", *, follow: Literal[False] = False, **options: Unpack[LogsOptions]
+    ) -> str: ...
+    @overload
+    def logs(
+        self, pod: Any, container: str = "", *, follow: bool, **options: Unpack[LogsOptions]
+    ) -> str | Iterator[str]: ...
+    def logs(
+        self, pod: Any, container: str = "", *, follow: bool = False, **options: Unpack[LogsOptions]
+    ) -> str | Iterator[str]:
         """The text, or with `follow` the lines as they arrive."""
         logs = self._client.logs(pod, container, follow=follow, **options)
         return iterate_blocking(aiter(logs)) if follow else finish(logs._all())
 
-    wait = _blocking(Client.wait)
+    @overload
+    def wait(self, target: type[K] | K, condition: Literal["delete"], **options: Unpack[WaitOptions]) -> K | None: ...
+    @overload
+    def wait(
+        self, target: type[K] | K, condition: str | Callable[[K], object] | None = None, **options: Unpack[WaitOptions]
+    ) -> K: ...
+    @overload
+    def wait(self, target: Untyped, condition: Condition | None = None, **options: Unpack[WaitOptions]) -> Any: ...
+    def wait(
+        self,
+        target: Any,
+        condition: Condition | None = None,
+        *,
+        name: str = "",
+        namespace: str | None = None,
+        timeout: float | None = 60,
+    ) -> Any:
+        return finish(self._client.wait(target, condition, name=name, namespace=namespace, timeout=timeout))
+
+    @overload
+    def create(self, what: K, **options: Unpack[CreateOptions]) -> K: ...
+    @overload
+    def create(self, what: builtins.list[K], **options: Unpack[CreateOptions]) -> builtins.list[K]: ...
+    @overload
+    def create(self, what: Manifest, **options: Unpack[CreateOptions]) -> Any: ...
+    def create(self, what: Manifest, *, namespace: str | None = None, dry_run: bool = False) -> Any:
+        return finish(self._client.create(what, namespace=namespace, dry_run=dry_run))
+
+    @overload
+    def apply(self, what: K, **options: Unpack[ApplyOptions]) -> K: ...
+    @overload
+    def apply(self, what: builtins.list[K], **options: Unpack[ApplyOptions]) -> builtins.list[K]: ...
+    @overload
+    def apply(self, what: Manifest, **options: Unpack[ApplyOptions]) -> Any: ...
+    def apply(self, what: Manifest, *, namespace: str | None = None, force: bool = True, dry_run: bool = False) -> Any:
+        return finish(self._client.apply(what, namespace=namespace, force=force, dry_run=dry_run))
+
+    @overload
+    def update(self, item: K, **options: Unpack[UpdateOptions]) -> K: ...
+    @overload
+    def update(self, item: Mapping[str, Any], **options: Unpack[UpdateOptions]) -> Any: ...
+    def update(self, item: Mapping[str, Any], *, subresource: str = "", dry_run: bool = False) -> Any:
+        return finish(self._client.update(item, subresource=subresource, dry_run=dry_run))
+
+    @overload
+    def patch(self, target: K, patch: PatchBody, **options: Unpack[PatchOptions]) -> K: ...
+    @overload
+    def patch(self, target: Untyped, patch: PatchBody, **options: Unpack[PatchOptions]) -> Any: ...
+    def patch(
+        self,
+        target: Any,
+        patch: PatchBody,
+        *,
+        namespace: str | None = None,
+        type: PatchType = "merge",
+        subresource: str = "",
+        dry_run: bool = False,
+    ) -> Any:
+        return finish(
+            self._client.patch(target, patch, namespace=namespace, type=type, subresource=subresource, dry_run=dry_run)
+        )
+
     why = _blocking(Client.why)
-    create = _blocking(Client.create)
-    apply = _blocking(Client.apply)
-    update = _blocking(Client.update)
-    patch = _blocking(Client.patch)
+    cordon = _blocking(Client.cordon)
+    uncordon = _blocking(Client.uncordon)
+    taint = _blocking(Client.taint)
+    untaint = _blocking(Client.untaint)
+    delete_collection = _blocking(Client.delete_collection)
     delete = _blocking(Client.delete)
     scale = _blocking(Client.scale)
     evict = _blocking(Client.evict)
@@ -194,7 +318,13 @@ class SyncClient:
 
     @overload
     def exec(
-        self, pod: Any, command: str | Iterable[str], container: str = "", *, stdin: Literal[True], **options: Any
+        self,
+        pod: Any,
+        command: str | Iterable[str],
+        container: str = "",
+        *,
+        stdin: Literal[True],
+        **options: Unpack[ExecOptions],
     ) -> SyncSession: ...
     @overload
     def exec(
@@ -203,8 +333,8 @@ class SyncClient:
         command: str | Iterable[str],
         container: str = "",
         *,
-        stdin: str | bytes | None = None,
-        **options: Any,
+        stdin: str | bytes | Literal[False] | None = None,
+        **options: Unpack[ExecOptions],
     ) -> Ended: ...
     def exec(
         self,
@@ -213,13 +343,13 @@ class SyncClient:
         container: str = "",
         *,
         stdin: str | bytes | bool | None = None,
-        **options: Any,
+        **options: Unpack[ExecOptions],
     ) -> Ended | SyncSession:
         """(exit_code, stdout, stderr), or with stdin=True an interactive session."""
         pending = self._client.exec(pod, command, container, stdin=stdin, **options)
         return SyncSession(finish(pending.__aenter__())) if stdin is True else finish(pending._run())
 
-    def attach(self, pod: Any, container: str = "", **options: Any) -> SyncSession:
+    def attach(self, pod: Any, container: str = "", **options: Unpack[AttachOptions]) -> SyncSession:
         return SyncSession(finish(self._client.attach(pod, container, **options).__aenter__()))
 
     def port_forward(
@@ -227,7 +357,12 @@ class SyncClient:
     ) -> SyncContext[int]:
         return SyncContext(self._client.port_forward(pod, port, namespace=namespace, local_port=local_port))
 
-    # Defined last, because it would shadow the built-in `list` in the other methods' annotations.
+    @overload
+    def list(self, kind: type[K], namespace: str | None = None, **options: Unpack[ListOptions]) -> builtins.list[K]: ...
+    @overload
+    def list(
+        self, kind: Untyped, namespace: str | None = None, **options: Unpack[ListOptions]
+    ) -> builtins.list[Any]: ...
     def list(
         self,
         kind: Any,
@@ -239,5 +374,9 @@ class SyncClient:
     ) -> Items:
         return finish(self._client.list(kind, namespace, labels=labels, fields=fields, page=page)._all())
 
+
+for _name, _member in vars(SyncClient).items():  # for help()
+    if not _name.startswith("_") and not _member.__doc__:
+        _member.__doc__ = getattr(Client, _name).__doc__
 
 Within = SyncContext  # The name in releases 0.2 and 0.3.

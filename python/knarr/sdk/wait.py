@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from knarr.client.conditions import Predicate, parse_condition
 from knarr.client.errors import InputError
 from knarr.client.kubeconfig import did_you_mean
+from knarr.client.protocol import Resource
+from knarr.client.rollouts import rollout_status
 
-Condition = str | Callable[[Any], bool]
+Condition = str | Callable[[Any], object]
 
-_WORDS: Final = ("condition=Ready", "delete", "create", "jsonpath={.status.phase}=Running")
+_WORDS: Final = ("condition=Ready", "rollout", "delete", "create", "jsonpath={.status.phase}=Running")
 
 
 class WaitTimeout(TimeoutError):
@@ -26,10 +29,12 @@ class WaitTimeout(TimeoutError):
 
 
 def parse(condition: Condition) -> Predicate:
-    """The test for `condition=TYPE[=STATUS]`, `jsonpath={.a.b}[=VALUE]` or a function. The caller handles `delete` and
-    `create`. Raises InputError."""
+    """The test for `condition=TYPE[=STATUS]`, `jsonpath={.a.b}[=VALUE]`, `rollout` or a function. The caller handles
+    `delete` and `create`. Raises InputError."""
     if callable(condition):
-        return condition
+        return lambda item: _verdict(condition(item))
+    if condition == "rollout":
+        return lambda item: rollout_status(dict(item))[1]
     test = parse_condition(condition, lenient=True) if condition.partition("=")[2] else None
     if test is None:
         hint = did_you_mean(condition, _WORDS) or f"; write one of {', '.join(map(repr, _WORDS))}, or give a function"
@@ -37,7 +42,17 @@ def parse(condition: Condition) -> Predicate:
     return test
 
 
-def describe_unmet_condition(item: Mapping[str, Any] | None) -> str:
+def _verdict(result: object) -> bool:
+    if inspect.isawaitable(result) or inspect.isgenerator(result):
+        raise InputError(f"the condition returned a {type(result).__name__}, which is always true")
+    return bool(result)
+
+
+def has_rollouts(resource: Resource) -> bool:
+    return resource.group == "apps" and resource.kind in ("Deployment", "StatefulSet", "DaemonSet")
+
+
+def describe_unmet_condition(item: Mapping[str, Any] | None, condition: Condition) -> str:
     """Parts of an object's status that may explain why the condition is not met."""
     if item is None:
         return "it does not exist"
@@ -47,6 +62,13 @@ def describe_unmet_condition(item: Mapping[str, Any] | None) -> str:
         for each in status.get("conditions") or []
         if each.get("status") != "True" and (each.get("message") or each.get("reason"))
     ]
+    if condition == "rollout":
+        text.insert(0, rollout_status(dict(item))[0].rpartition(": ")[2].rstrip("."))
+    elif isinstance(condition, str) and condition.startswith("condition="):
+        existing = [f"{each.get('type')}={each.get('status')}" for each in status.get("conditions") or []]
+        text.append(f"its conditions are {', '.join(existing)}" if existing else "it has no conditions")
+        if not existing and status.get("phase"):
+            text.append(f"its phase is {status['phase']}")
     if text:
         return "; ".join(text)
     return f"its phase is {status['phase']}" if status.get("phase") else "its status does not say why"

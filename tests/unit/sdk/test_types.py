@@ -1,34 +1,140 @@
-"""Goal: editors and type checkers know the fields of objects, without a cost at run time. Method: mypy on a correct
-and on an incorrect program, and a check of the loaded modules."""
+"""Goal: type checkers know the fields of objects and the results of methods, without a cost at run time.
+
+Method: mypy and pyright check one program for both clients. They must report exactly the lines marked as wrong.
+"""
 
 from __future__ import annotations
 
+import ast
+import inspect
+import json
+import re
+import shutil
 import subprocess
 import sys
+import typing
+from importlib.resources import files
+
+import pytest
+from knarr import Client, types
+from knarr.client.discovery import discover
+from knarr.sdk import signatures
+from knarr.sdk.kinds import Kinds
+from knarr.sdk.sync import SyncClient
+
+IMPORTS = """
+from collections.abc import Iterator
 from pathlib import Path
-
-PROGRAM = """
+from typing import Any, assert_type
 from knarr import Client
-from knarr.types import Deployment, Pod
+from knarr.sdk.client import Event
+from knarr.sdk.objects import Object
+from knarr.types import Deployment, HorizontalPodAutoscaler, Pod, ResourceClaim
 
-async def look(client: Client) -> int:
-    pod = await client.get(Pod, "web-0")
-    names: list[str] = [container.name for container in pod.spec.containers]
-    async for each in client.list(Deployment):
-        return each.spec.replicas + len(names)
-    return 0
+class CronTab(Object): ...
+
+def untyped(event: Event, item: Object, pod: Pod) -> Object:
+    item.anything = event.object.anything + item.other
+    return pod
+
+assert_type(Client.sync().logs("a", follow=True), Iterator[str])
+Client.sync().http.request("GET", "/", parms={})  # wrong
 """
+CALLS = """
+    pod = await client.get(Pod, "web-0")
+    assert_type(pod.spec.containers[0].image, str)
+    assert_type(await client.get(pod), Pod)
+    assert_type(await client.list(Pod, "*", labels={"a": "b"}), list[Pod])
+    assert_type(await client.list("pods"), list[Any])
+    assert_type(await client.wait(pod, timeout=1), Pod)
+    assert_type(await client.wait(pod, "delete"), Pod | None)
+    assert_type(await client.wait(Deployment, "rollout", name="web"), Deployment)
+    assert_type(await client.wait(Pod, lambda each: each.spec.nodeName, name="a"), Pod)
+    assert_type(await client.create(Pod({"kind": "Pod"})), Pod)
+    assert_type(await client.create([pod]), list[Pod])
+    assert_type(await client.apply(pod, force=False), Pod)
+    assert_type(await client.update(pod), Pod)
+    assert_type(await client.patch(pod, {}), Pod)
+    assert_type(await client.logs(pod, tail=3), str)
+    assert_type((await client.exec(pod, ["ls"])).stdout, str)
+    assert_type(await client.delete_collection(Pod, labels="a=b"), list[str])
+    async for event in client.watch(Pod, timeout=1):
+        assert_type(event.object, Pod)
+    async with client.informer(Pod) as pods:
+        assert_type(pods.get("a"), Pod | None)
+        assert_type(pods.by("node", "a"), list[Pod])
+    print((await client.get(CronTab, "a")).spec.anything, (await client.wait("crontab/a")).anything)
+    print((await client.create({"kind": "CronTab"})).anything, (await client.apply(Path("a")))[0])
+    print((await client.get(HorizontalPodAutoscaler, "a")).spec.metrics)
+    print((await client.get(ResourceClaim, "a")).spec.devices)
+    print(pod.spec.volumes[0].configMap.name, pod.spec.containers[0].livenessProbe.httpGet, pod["spec"].get("x"))
+    pod.spec.nodeName = "a"
+    print(pod.spec.containres)  # wrong
+    pod.spec.nodeNmae = "a"  # wrong
+    pod.spec.nodeName = 1  # wrong
+    print((await client.list(Pod))[0].staus)  # wrong
+    await client.wait(Pod, lambda each: each.staus, name="a")  # wrong
+    await client.logs("a", tial=3)  # wrong
+    await client.logs("a", tail="3")  # wrong
+    await client.exec("a", "ls", namepsace="b")  # wrong
+    await client.attach("a", stdn=True)  # wrong
+    await client.list(Pod, label="a=b")  # wrong
+    await client.list(Pod, labels=["a=b"])  # wrong
+    await client.wait(pod, timeot=1)  # wrong
+    await client.create(pod, dryrun=True)  # wrong
+    await client.patch(pod, {}, type="stratgic")  # wrong
+    await client.delete(pod, missing=True)  # wrong
+    await client.scale("deploy/a", "3")  # wrong
+    client.watch(Pod, lables="a=b")  # wrong
+    client.search_logs(gerp="a")  # wrong
+"""
+PROGRAM = f"""{IMPORTS}
+async def with_loop(client: Client) -> None:{CALLS}
+def without_loop() -> None:
+    client = Client.sync(){re.sub("await |async ", "", CALLS)}"""
 
 
-def test_mypy_knows_the_fields(tmp_path: Path) -> None:
-    (tmp_path / "right.py").write_text(PROGRAM)
-    (tmp_path / "wrong.py").write_text(
-        PROGRAM.replace("container.name", "container.image.tag").replace(".replicas", ".image")
-    )
-    command = [sys.executable, "-m", "mypy", "--strict", "right.py", "wrong.py"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert 'wrong.py:7: error: "str" has no attribute "tag"' in done.stdout, done.stdout + done.stderr
-    assert "Found 1 error" not in done.stdout and "right.py" not in done.stdout
+@pytest.mark.parametrize("checker", ["mypy", "pyright"])
+def test_a_type_checker_reports_exactly_the_mistakes(checker, tmp_path):
+    (tmp_path / "program.py").write_text(PROGRAM)
+    command = [sys.executable, "-m", "mypy", "--strict"]
+    if checker == "pyright":
+        if not shutil.which("node"):
+            pytest.skip("pyright needs Node.js")
+        (tmp_path / "pyrightconfig.json").write_text(json.dumps({"typeCheckingMode": "standard"}))
+        # The package's own command would look for updates.
+        command = ["node", files("pyright") / "dist" / "index.js", "--pythonpath", sys.executable]
+    done = subprocess.run([*command, "program.py"], cwd=tmp_path, capture_output=True, text=True, check=False)
+    reported = set(map(int, re.findall(r"program\.py:(\d+):(?:\d+ -)? error", done.stdout)))
+    lines = enumerate(PROGRAM.splitlines(), 1)
+    misjudged = [(number, line) for number, line in lines if line.endswith("# wrong") != (number in reported)]
+    assert not misjudged, f"{misjudged}\n{done.stdout}{done.stderr}"
+
+
+@pytest.mark.parametrize("name", ["list", "watch", "informer", "wait", "create", "apply", "update", "patch", "attach"])
+def test_overloads_and_the_sync_client_have_the_options_of_the_method(name):
+    def options(cls):
+        parameters = inspect.signature(getattr(cls, name)).parameters.values()
+        return {each.name: each.default for each in parameters if each.kind is each.KEYWORD_ONLY}
+
+    assert typing.get_type_hints(getattr(signatures, f"{name.capitalize()}Options")).keys() == options(Client).keys()
+    assert options(SyncClient) in ({}, options(Client))
+
+
+async def test_the_class_of_each_served_kind_has_metadata_and_selects_it(knarr_cluster):
+    stub = ast.parse((files("knarr") / "types.pyi").read_text())
+    classes = {node.name: ast.unparse(node) for node in stub.body if isinstance(node, ast.ClassDef)}
+    async with Client(knarr_cluster.kubeconfig) as client:
+        served = {each.resource for each in (await discover(client.http))[0] if each.resource.kind in classes}
+        served = {each for each in served if re.fullmatch(r"v\d+", each.version)}
+        assert not [each.kind for each in served if "metadata: ObjectMeta" not in classes[each.kind]]
+        names = {prefix + each.kind for each in served for prefix in ("", each.group.split(".")[0].capitalize())}
+        kinds = Kinds(client.http, "")
+        assert {(await kinds.find(getattr(types, name))).resource for name in names & classes.keys()} == served
+
+
+def test_a_class_gives_a_manifest_attributes():
+    assert types.Pod({"spec": {"containers": [{"name": "c"}]}}).spec.containers[0].name == "c"
 
 
 def test_the_stubs_are_never_loaded() -> None:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final
 from urllib.parse import urlencode
 
-from knarr.client.errors import ApiError
+from knarr.client.errors import ApiError, InputError
 from knarr.client.http import HttpClient
 from knarr.client.wire import Wire
 
@@ -34,6 +34,8 @@ class Session:
 
     async def write(self, data: str | bytes) -> None:
         """Write to the command's standard input."""
+        if not isinstance(data, str | bytes | bytearray | memoryview):
+            raise InputError(f"data must be a string or bytes, not {data!r:.60}")
         raw = data.encode() if isinstance(data, str) else data
         for start in range(0, len(raw), _PIECE_BYTES):
             await self._wire.do(self._channels.send, STDIN, raw[start : start + _PIECE_BYTES])
@@ -43,6 +45,9 @@ class Session:
         await self._wire.do(self._channels.close_channel, STDIN)
 
     async def resize(self, columns: int, rows: int) -> None:
+        """Set the size of the terminal."""
+        if not all(type(each) is int and 0 <= each <= 0xFFFF for each in (columns, rows)):
+            raise InputError(f"columns and rows must be numbers from 0 to 65535, not {columns!r} and {rows!r}")
         size = json.dumps({"Width": columns, "Height": rows}).encode()
         await self._wire.do(self._channels.send, _RESIZE, size)
 

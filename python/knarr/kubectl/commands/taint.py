@@ -4,20 +4,18 @@ from __future__ import annotations
 
 from copy import deepcopy
 from dataclasses import replace
-from typing import Final
 
+from knarr.client.errors import InputError
+from knarr.client.taints import parse_taint, taint_matches
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import non_empty, typed_printer
+from knarr.kubectl.generators.objects import typed_printer
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, name_of, result_printer
 from knarr.kubectl.resource.builder import ALL, SELECTOR, Item, for_each_object
 from knarr.kubectl.resource.mutation import VALIDATE, field_manager_flag, mutation_params
 from knarr.kubectl.resource.update import strategic_diff
 from knarr.kubectl.session import Object, Session
-from knarr.values import label_value, qualified_name
-
-_EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 
 
 def _taint(session: Session, line: Line) -> None:
@@ -95,7 +93,10 @@ def parse_taints(words: list[str]) -> tuple[list[Object], list[Object]]:
     wanted: list[Object] = []
     removed = []
     for word in words:
-        taint = _parse_taint(word.removesuffix("-"))
+        try:
+            taint = parse_taint(word.removesuffix("-"))
+        except InputError as error:
+            raise CommandError(str(error)) from None
         if word.endswith("-"):
             removed.append({key: value for key, value in taint.items() if key != "value"})
             continue
@@ -108,20 +109,6 @@ def parse_taints(words: list[str]) -> tuple[list[Object], list[Object]]:
     return wanted, removed
 
 
-def _parse_taint(text: str) -> Object:
-    pair, colon, effect = text.partition(":")
-    key, equals, value = pair.partition("=") if colon else (text, "", "")
-    if ":" in effect:
-        raise CommandError(f"invalid taint spec: {text}")
-    if colon and effect not in _EFFECTS:
-        raise CommandError(f"invalid taint effect: {effect}, unsupported taint effect")
-    if "=" in value:
-        raise CommandError(f"invalid taint spec: {text}")
-    if problems := (label_value(value) if equals else []) or qualified_name(key):
-        raise CommandError(f"invalid taint spec: {text}, {'; '.join(problems)}")
-    return {"key": key} | non_empty(value=value, effect=effect)
-
-
 def apply_taints(
     known: list[Object], wanted: list[Object], removed: list[Object], *, overwrite: bool
 ) -> tuple[str, list[Object]]:
@@ -132,7 +119,7 @@ def apply_taints(
     errors: list[Exception] = []
     deleted = False
     for each in removed:
-        kept = [taint for taint in taints if not _taint_matches(each, taint)]
+        kept = [taint for taint in taints if not taint_matches(each, taint)]
         deleted = len(kept) != len(taints)
         if not deleted:
             name = ":".join(filter(None, (each["key"], each.get("effect"))))
@@ -145,12 +132,7 @@ def apply_taints(
 
 
 def _has_matching_taint(taints: list[Object], wanted: Object) -> bool:
-    return any(_taint_matches(wanted, taint) for taint in taints)
-
-
-def _taint_matches(wanted: Object, taint: Object) -> bool:
-    """Whether a taint has the wanted key and effect. A missing effect matches any."""
-    return bool(taint["key"] == wanted["key"] and taint["effect"] == wanted.get("effect", taint["effect"]))
+    return any(taint_matches(wanted, taint) for taint in taints)
 
 
 COMMAND = Command(

@@ -1,0 +1,97 @@
+"""How far a rollout is. Source: kubectl `pkg/polymorphichelpers/rollout_status.go`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client.errors import InputError
+from knarr.client.protocol import Object
+
+REVISION: Final = "deployment.kubernetes.io/revision"
+
+
+class RolloutFailed(Exception):
+    """A Deployment made no progress for its `progressDeadlineSeconds`."""
+
+
+def rollout_status(item: Object, revision: int = 0) -> tuple[str, bool]:
+    """The rollout's status message, and whether it is complete. Raises RolloutFailed, or InputError if it is not at
+    `revision` (0: any)."""
+    match item["kind"]:
+        case "Deployment":
+            return _deployment_status(item, revision)
+        case "DaemonSet":
+            return _daemon_set_status(item)
+        case "StatefulSet":
+            return _stateful_set_status(item)
+    group = item["apiVersion"].rpartition("/")[0]
+    kind = ".".join(filter(None, (item["kind"], group)))
+    raise InputError(f"no status viewer has been implemented for {kind}")
+
+
+def _deployment_status(item: Object, revision: int) -> tuple[str, bool]:
+    meta, spec, found = item["metadata"], item["spec"], item.get("status") or {}
+    name = f'deployment "{meta["name"]}"'
+    running = int((meta.get("annotations") or {}).get(REVISION) or 0)
+    if revision and revision != running:
+        raise InputError(f"desired revision ({revision}) is different from the running revision ({running})")
+    if meta.get("generation", 0) > found.get("observedGeneration", 0):
+        return "Waiting for deployment spec update to be observed...", False
+    conditions = {each["type"]: each.get("reason") for each in found.get("conditions") or ()}
+    if conditions.get("Progressing") == "ProgressDeadlineExceeded":
+        raise RolloutFailed(f"{name} exceeded its progress deadline")
+    wanted = spec.get("replicas", 1)
+    total, updated, available = (found.get(key, 0) for key in ("replicas", "updatedReplicas", "availableReplicas"))
+    waiting = f"Waiting for {name} rollout to finish: "
+    if updated < wanted:
+        return f"{waiting}{updated} out of {wanted} new replicas have been updated...", False
+    if total > updated:
+        return f"{waiting}{total - updated} old replicas are pending termination...", False
+    if available < updated:
+        return f"{waiting}{available} of {updated} updated replicas are available...", False
+    return f"{name} successfully rolled out", True
+
+
+def _daemon_set_status(item: Object) -> tuple[str, bool]:
+    meta, found = item["metadata"], item.get("status") or {}
+    _check_strategy(item)
+    if meta.get("generation", 0) > found.get("observedGeneration", 0):
+        return "Waiting for daemon set spec update to be observed...", False
+    name = f'daemon set "{meta["name"]}"'
+    fields = ("desiredNumberScheduled", "updatedNumberScheduled", "numberAvailable")
+    wanted, updated, available = (found.get(key, 0) for key in fields)
+    waiting = f"Waiting for {name} rollout to finish: "
+    if updated < wanted:
+        return f"{waiting}{updated} out of {wanted} new pods have been updated...", False
+    if available < wanted:
+        return f"{waiting}{available} of {wanted} updated pods are available...", False
+    return f"{name} successfully rolled out", True
+
+
+def _stateful_set_status(item: Object) -> tuple[str, bool]:
+    spec, found = item["spec"], item.get("status") or {}
+    _check_strategy(item)
+    observed = found.get("observedGeneration", 0)
+    if not observed or item["metadata"].get("generation", 0) > observed:
+        return "Waiting for statefulset spec update to be observed...", False
+    wanted, ready, updated = spec.get("replicas", 1), found.get("readyReplicas", 0), found.get("updatedReplicas", 0)
+    if ready < wanted:
+        return f"Waiting for {wanted - ready} pods to be ready...", False
+    rolling = spec["updateStrategy"].get("rollingUpdate")
+    if rolling is not None:
+        new = wanted - rolling.get("partition", wanted)
+        if updated < new:
+            waiting = "Waiting for partitioned roll out to finish: "
+            return f"{waiting}{updated} out of {new} new pods have been updated...", False
+        return f"partitioned roll out complete: {updated} new pods have been updated...", True
+    current, update = found.get("currentRevision", ""), found.get("updateRevision", "")
+    if current != update:
+        waiting = "waiting for statefulset rolling update to complete "
+        return f"{waiting}{updated} pods at revision {update}...", False
+    pods = found.get("currentReplicas", 0)
+    return f"statefulset rolling update complete {pods} pods at revision {current}...", True
+
+
+def _check_strategy(item: Object) -> None:
+    if item["spec"]["updateStrategy"].get("type") != "RollingUpdate":
+        raise InputError("rollout status is only available for RollingUpdate strategy type")

@@ -1,0 +1,54 @@
+"""The arguments `labels` and `fields`, as the server reads them. No mistake may select more than was meant."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from knarr.client.errors import InputError
+from knarr.values import label_value, qualified_name
+
+Selector = str | Mapping[str, Any] | None
+
+# No object has these as labels, so `status.phase!=Running` would select all.
+_FIELD_AS_LABEL: Final = re.compile(r"(?:^|,)\s*!?(metadata\.name(?:space)?|status\.phase|spec\.nodeName)(?![\w./-])")
+
+
+def label_selector(given: Selector) -> str:
+    """`{"app": "web"}` becomes `app=web`. The server checks the syntax of a string. Raises InputError."""
+    if not isinstance(given, str):
+        pairs = list(_pairs("labels", given))
+        for key, value in pairs:
+            if problems := qualified_name(key) or label_value(value):
+                raise InputError(f"labels: {key!r}: {value!r} is not a label: {problems[0]}")
+        given = ",".join(map("=".join, pairs))
+    if field := _FIELD_AS_LABEL.search(given):
+        raise InputError(f"labels: {field[1]} is a field: pass it in fields=")
+    return given
+
+
+def field_selector(given: Selector) -> str:
+    """`{"spec.nodeName": "a"}` becomes `spec.nodeName=a`. Raises InputError."""
+    if isinstance(given, str):
+        if given and "=" not in given:
+            raise InputError(f"fields must be a selector such as 'status.phase=Running', not {given!r}")
+        return given
+    pairs = list(_pairs("fields", given))
+    for key, _ in pairs:
+        if not re.fullmatch(r"[^\s,=!]+", key):
+            raise InputError(f"fields: {key!r} is not a field such as 'status.phase'")
+    return ",".join(key + "=" + re.sub(r"[\\,=]", r"\\\g<0>", value) for key, value in pairs)
+
+
+def _pairs(argument: str, given: object) -> Iterator[tuple[str, str]]:
+    if given is None:
+        return
+    if not isinstance(given, Mapping):
+        raise InputError(f"{argument} must be a dict or a string such as 'a=b,c!=d', not {given!r:.60}")
+    for key, value in given.items():
+        if key in ("matchLabels", "matchExpressions") and not isinstance(value, str):
+            raise InputError(f"{argument} is a LabelSelector: pass its matchLabels, or a string such as 'a in (b,c)'")
+        if not isinstance(key, str) or value is None or isinstance(value, bool | bytes | Mapping | list | tuple | set):
+            raise InputError(f"{argument} must map strings to strings, not {key!r} to {value!r:.60}")
+        yield key, value if isinstance(value, str) else str(value)

@@ -1,0 +1,356 @@
+"""The methods of `Client` that create, change and delete objects."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Unpack, overload
+
+from knarr._core import check
+from knarr.client import drain
+from knarr.client.errors import Conflict, Forbidden, Invalid, NotFound
+from knarr.client.http import PATCH_TYPES, HttpClient, delete_options
+from knarr.client.protocol import PatchBody, PatchType, Preconditions
+from knarr.client.resources import NODES, PODS
+from knarr.client.taints import parse_taint, taint_matches
+from knarr.files.documents import SUFFIXES
+from knarr.sdk.arguments import (
+    ONE_NAMESPACE,
+    checked,
+    manifest,
+)
+from knarr.sdk.kinds import Kinds, Target
+from knarr.sdk.objects import InputError, Object, read_objects, reject_model, wrap_dicts
+from knarr.sdk.selectors import Selector, field_selector, label_selector
+from knarr.sdk.signatures import (
+    ApplyOptions,
+    CreateOptions,
+    Items,
+    K,
+    PatchOptions,
+    Propagation,
+    Untyped,
+    UpdateOptions,
+)
+
+if TYPE_CHECKING:
+    pass
+
+Manifest = Mapping[str, Any] | str | bytes | Path | Iterable[Any]
+"""A dict, a list of them, a YAML text, or the Path of a file or directory."""
+
+_PREREQUISITE_SECONDS: Final = 60.0  # the wait for a new CRD's kind, or a new namespace's ServiceAccount
+_TAINT_ATTEMPTS: Final = 10
+
+
+class Writing:
+    """The part of `Client` that writes."""
+
+    _manager: str
+    _http: HttpClient
+    _kinds: Kinds
+
+    @overload
+    async def create(self, what: K, **options: Unpack[CreateOptions]) -> K: ...
+    @overload
+    async def create(self, what: list[K], **options: Unpack[CreateOptions]) -> list[K]: ...
+    @overload
+    async def create(self, what: Manifest, **options: Unpack[CreateOptions]) -> Any: ...
+    @checked()
+    async def create(self, what: Manifest, *, namespace: str | None = None, dry_run: bool = False) -> Any:
+        """Create objects; returns one object, or a list for several. Raises AlreadyExists, Invalid."""
+        return await self._write_all(what, namespace, dry_run, lambda item, target: self._create(item, target, dry_run))
+
+    async def _create(self, item: Object, target: Target, dry_run: bool) -> Any:
+        path = target.resource.path(target.namespace)
+        return await self._http.call("POST", path, self._write_params(dry_run), item)
+
+    @overload
+    async def apply(self, what: K, **options: Unpack[ApplyOptions]) -> K: ...
+    @overload
+    async def apply(self, what: list[K], **options: Unpack[ApplyOptions]) -> list[K]: ...
+    @overload
+    async def apply(self, what: Manifest, **options: Unpack[ApplyOptions]) -> Any: ...
+    @checked()
+    async def apply(
+        self, what: Manifest, *, namespace: str | None = None, force: bool = True, dry_run: bool = False
+    ) -> Any:
+        """Create or update objects with server-side apply; returns one object, or a list for several. Fields that only
+        others set are not changed. By default it takes over the fields that others set too, such as an autoscaler's
+        `replicas`; force=False raises Conflict instead."""
+
+        async def apply_object(item: Object, target: Target) -> Any:
+            if not target.name:
+                raise InputError(f"this {item.kind} has no metadata.name; generateName works only with create")
+            params = self._write_params(dry_run) | {"force": "true" if force else "false"}
+            path = target.resource.path(target.namespace, target.name)
+            meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
+            return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
+
+        return await self._write_all(what, namespace, dry_run, apply_object)
+
+    @overload
+    async def update(self, item: K, **options: Unpack[UpdateOptions]) -> K: ...
+    @overload
+    async def update(self, item: Mapping[str, Any], **options: Unpack[UpdateOptions]) -> Any: ...
+    @checked()
+    async def update(self, item: Mapping[str, Any], *, subresource: str = "", dry_run: bool = False) -> Any:
+        """Replace an object that you have read and changed. Raises Conflict if somebody else changed it meanwhile."""
+        found = self._validate(item)
+        target = await self._kinds.target(found)
+        path = target.resource.path(target.namespace, target.name, subresource)
+        return await self._http.call("PUT", path, self._write_params(dry_run), found)
+
+    @overload
+    async def patch(self, target: K, patch: PatchBody, **options: Unpack[PatchOptions]) -> K: ...
+    @overload
+    async def patch(self, target: Untyped, patch: PatchBody, **options: Unpack[PatchOptions]) -> Any: ...
+    @checked()
+    async def patch(
+        self,
+        target: Any,
+        patch: PatchBody,
+        *,
+        namespace: str | None = None,
+        type: PatchType = "merge",
+        subresource: str = "",
+        dry_run: bool = False,
+    ) -> Any:
+        """Change some fields: `{"spec": {"replicas": 3}}`. type: merge, strategic, or json for a list of operations."""
+        if isinstance(patch, list) != (type == "json"):
+            raise InputError("type='json' needs a list of operations; all other types need an object")
+        found = await self._kinds.target(target, "", namespace)
+        path = found.resource.path(found.namespace, found.name, subresource)
+        is_status = isinstance(patch, Mapping) and patch.keys() == {"status"}
+        if is_status and not subresource and "status" in (await self._kinds.find(found.resource)).subresources:
+            raise InputError(f"{found}: the server ignores a patch of the status without subresource='status'")
+        try:
+            return await self._http.call("PATCH", path, self._write_params(dry_run), patch, PATCH_TYPES[type])
+        except Invalid as error:
+            raise _without_quoted_object(error, found, patch, subresource) from None
+
+    @checked(target=manifest)
+    async def delete(
+        self,
+        target: Any,
+        name: str = "",
+        namespace: str | None = None,
+        *,
+        grace_period: int | None = None,
+        propagation: Propagation = "",
+        missing_ok: bool = False,
+    ) -> None:
+        """Delete one object, a list of them, or those of a YAML text or a Path. `wait(target, "delete")` waits until
+        one is gone. Raises NotFound, unless missing_ok."""
+        items = _references(target, name, namespace)
+        for found in [await self._kinds.target(item, name, namespace) for item in items]:
+            try:
+                await self._http.delete(
+                    found.resource, found.name, found.namespace, grace_period=grace_period, propagation=propagation
+                )
+            except NotFound:
+                if not missing_ok:
+                    raise
+
+    @checked(namespace=ONE_NAMESPACE)
+    async def delete_collection(
+        self,
+        kind: Untyped | type[Object],
+        *,
+        namespace: str | None = None,
+        labels: Selector = None,
+        fields: Selector = None,
+        all: bool = False,
+        grace_period: int | None = None,
+        propagation: Propagation = "",
+        dry_run: bool = False,
+    ) -> list[str]:
+        """Delete the selected objects of one namespace with one request, and return their names. An empty selector
+        raises InputError: to delete every object, pass all=True."""
+        params = {"labelSelector": label_selector(labels).strip(), "fieldSelector": field_selector(fields)}
+        for argument, given, text in (
+            ("labels", labels, params["labelSelector"]),
+            ("fields", fields, params["fieldSelector"].strip("=, ")),
+            ("namespace", namespace, namespace),
+        ):
+            if given is not None and not text:
+                raise InputError(f"{argument} is empty, which could delete more than you meant")
+        if bool(all) == any(params.values()):
+            raise InputError("pass either a selector (labels= or fields=), or all=True")
+        served = await self._kinds.find(kind)
+        resource = served.resource
+        if "deletecollection" not in served.verbs:
+            raise InputError(f"{resource.plural} can only be deleted one by one")
+        if namespace and not resource.namespaced:
+            raise InputError(f"{resource.plural} have no namespace, so {namespace!r} would not limit the deletion")
+        options = delete_options(grace_period, propagation, Preconditions()) | ({"dryRun": ["All"]} if dry_run else {})
+        path = resource.path(self._kinds.namespace(resource, namespace))
+        deleted = await self._http.call("DELETE", path, params, options)
+        return [item["metadata"]["name"] for item in deleted.get("items") or []]
+
+    @checked()
+    async def scale(self, target: Any, replicas: int, *, namespace: str | None = None) -> None:
+        """Set the number of replicas, for any kind with a scale subresource."""
+        found = await self._kinds.target(target, "", namespace)
+        if "scale" not in (await self._kinds.find(found.resource)).subresources:
+            raise InputError(f"a {found.resource.kind} cannot be scaled")
+        await self.patch(target, {"spec": {"replicas": replicas}}, namespace=namespace, subresource="scale")
+
+    @checked()
+    async def evict(self, pod: Any, *, namespace: str | None = None, grace_period: int | None = None) -> None:
+        """Evict a pod, like draining a node does. Raises TooManyRequests if a disruption budget forbids it now."""
+        found = await self._kinds.target_of_kind(PODS, pod, namespace)
+        await drain.evict(self._http, found.namespace, found.name, drain.DrainOptions(grace_period=grace_period))
+
+    @checked()
+    async def cordon(self, node: str | Mapping[str, Any]) -> None:
+        """Keep new pods away from a node. Its pods keep running."""
+        await drain.cordon(self._http, (await self._kinds.target_of_kind(NODES, node)).name)
+
+    @checked()
+    async def uncordon(self, node: str | Mapping[str, Any]) -> None:
+        """Allow new pods on a node again."""
+        await drain.cordon(self._http, (await self._kinds.target_of_kind(NODES, node)).name, unschedulable=False)
+
+    @checked()
+    async def taint(self, node: str | Mapping[str, Any], taint: str) -> None:
+        """Give a node the taint `KEY[=VALUE]:EFFECT`. It replaces one with the same key and effect."""
+        parsed = parse_taint(taint)
+        if "effect" not in parsed:
+            raise InputError(f"taint {taint!r} has no effect: append :NoSchedule, :PreferNoSchedule or :NoExecute")
+        await self._replace_taints(node, parsed, [parsed])
+
+    @checked()
+    async def untaint(self, node: str | Mapping[str, Any], taint: str) -> None:
+        """Remove the taint `KEY:EFFECT`, or with `KEY` those of all effects, if the node has any."""
+        await self._replace_taints(node, parse_taint(taint), [])
+
+    async def _replace_taints(self, node: object, pattern: dict[str, Any], new: Items) -> None:
+        """Taints are written as a whole list. The resourceVersion protects those that others add meanwhile."""
+        name = (await self._kinds.target_of_kind(NODES, node)).name
+        for attempts_left in reversed(range(_TAINT_ATTEMPTS)):
+            current = await self._http.get(NODES, name)
+            kept = [each for each in current["spec"].get("taints") or [] if not taint_matches(pattern, each)]
+            meta = {"resourceVersion": current["metadata"]["resourceVersion"]}
+            try:
+                await self._http.patch(NODES, name, {"metadata": meta, "spec": {"taints": kept + new}})
+                return
+            except Conflict:
+                if not attempts_left:
+                    raise
+
+    def _write_params(self, dry_run: bool) -> dict[str, str]:
+        params = {"fieldManager": self._manager, "fieldValidation": "Strict"}
+        return params | {"dryRun": "All"} if dry_run else params
+
+    def _validate(self, item: Mapping[str, Any]) -> Object:
+        found: Object = wrap_dicts(dict(item))
+        problem = check(found)
+        if problem is not None:
+            raise InputError(problem)
+        return found
+
+    async def _write_all(
+        self, what: Manifest, namespace: str | None, dry_run: bool, write: Callable[[Object, Target], Any]
+    ) -> Any:
+        """Validate all objects, then write them one by one, namespaces and CRDs first."""
+        items = [self._validate(item) for item in _read_manifest(what, namespace)]
+        for item in items:
+            meta = item.get("metadata") or {}
+            if not meta.get("name") and not meta.get("generateName"):
+                raise InputError(f"this {item.kind} has no metadata.name")
+        results: dict[int, Any] = {}
+        prerequisites: Items = []
+        for index, item in sorted(enumerate(items), key=lambda pair: not _is_prerequisite(pair[1])):
+            await self._wait_for_kind(item, prerequisites)
+            resource = (await self._kinds.find(item)).resource
+            scope = self._kinds.namespace(resource, namespace or item.metadata.get("namespace"))
+            target = Target(resource, scope, item.metadata.get("name") or "")
+            results[index] = await self._retry_in_new_namespace(partial(write, item, target))
+            if _is_prerequisite(item) and not dry_run:
+                prerequisites.append(results[index])
+        done = [results[index] for index in range(len(items))]
+        return done if len(done) != 1 or isinstance(what, list) else done[0]
+
+    async def _wait_for_kind(self, item: Object, prerequisites: Items) -> None:
+        """If one of these CRDs defines the object's kind, wait until the server serves it."""
+        for crd in prerequisites:
+            if crd.kind == "Namespace" or crd.spec.names.kind != item.kind:
+                continue
+            if any(f"{crd.spec.group}/{each.name}" == item.apiVersion and each.served for each in crd.spec.versions):
+                await self._kinds.wait_for(item, _PREREQUISITE_SECONDS)
+
+    async def _retry_in_new_namespace(self, write: Callable[[], Awaitable[Any]]) -> Any:
+        """A pod is rejected until a controller has created its namespace's default ServiceAccount. Retrying needs no
+        right to read that. Only the message tells this error from other denials."""
+        deadline, pause = time.monotonic() + _PREREQUISITE_SECONDS, 0.02
+        while True:
+            try:
+                return await write()
+            except Forbidden as error:
+                if 'serviceaccount "default" not found' not in error.message or time.monotonic() > deadline:
+                    raise
+            await self._http.wire.sleep(pause)
+            pause = min(2 * pause, 1.0)
+
+
+def _is_prerequisite(item: Object) -> bool:
+    """Whether other objects may need this one to exist."""
+    group = item.apiVersion.rpartition("/")[0]
+    return (group, item.kind) in (("", "Namespace"), ("apiextensions.k8s.io", "CustomResourceDefinition"))
+
+
+def _check_namespace(item: Object, namespace: str | None) -> None:
+    meta = item.get("metadata") or {}
+    if namespace and meta.get("namespace") not in (None, "", namespace):
+        raise InputError(f"{item.kind} {meta.get('name')} says namespace {meta['namespace']!r}, not {namespace!r}")
+
+
+def _is_manifest(target: object) -> bool:
+    """Whether this is a document with objects, and not a reference to one."""
+    if isinstance(target, str):
+        return bool(re.search(r"""\bkind["']?\s*:[\s"']""", target))
+    if isinstance(target, Mapping):
+        return str(target.get("kind")).endswith("List") and "items" in target
+    return isinstance(target, Path | bytes)
+
+
+def _references(target: Any, name: str, namespace: str | None) -> Items:
+    """What `delete` was given, one entry for each object. A manifest's namespaces and CRDs come last."""
+    reject_model(target)
+    is_list = isinstance(target, Iterable) and not isinstance(target, str | bytes | Mapping | Target)
+    if not is_list and not _is_manifest(target):
+        if isinstance(target, str) and not name and "/" not in target and target.endswith(SUFFIXES):
+            raise InputError(f"for a file, write Path({target!r})")
+        return [target]
+    if name:
+        raise InputError(f"these objects have their own names, not {name!r}; pass a namespace as namespace=")
+    if is_list:
+        return [each for item in target for each in _references(item, "", namespace)]
+    items = _read_manifest(target, namespace)
+    return sorted(items, key=_is_prerequisite)
+
+
+def _read_manifest(what: Manifest, namespace: str | None) -> list[Object]:
+    items = read_objects(what)
+    if not items and isinstance(what, Path):
+        raise InputError(f"{what} contains no objects")
+    for item in items:
+        _check_namespace(item, namespace)
+    return items
+
+
+def _without_quoted_object(error: Invalid, target: Target, patch: PatchBody, subresource: str) -> Invalid:
+    """If a patched object cannot be decoded, the server quotes all of it before the cause. Keep only the cause."""
+    quoted = re.search(r'patch: Invalid value: "(?:[^"\\]|\\.)*": ', error.message)
+    if quoted is None:
+        return error
+    cause = error.message[quoted.end() :]
+    if isinstance(patch, dict) and subresource != "scale":
+        problem = check(patch | {"apiVersion": target.resource.api_version, "kind": target.resource.kind})
+        if problem and "$" not in problem:  # `$patch` and other directives are no mistakes.
+            cause = problem.partition(": ")[2]
+    return Invalid(error.code, error.reason, f"{target}: {cause}", error.details)

@@ -1,0 +1,103 @@
+"""Goal: rollouts, deletions, field ownership and changes of nodes work as docs/python.md says. Method: a `Cluster`."""
+
+import asyncio
+
+import pytest
+import yaml
+from knarr import Client
+from knarr.client import Conflict, Forbidden
+from knarr.sdk.client import RolloutFailed, WaitTimeout
+from knarr.types import Deployment
+
+from tests.support.polling import DEADLINE_SECONDS
+from tests.unit.sdk.test_client import pod
+
+
+@pytest.fixture
+def client(knarr_cluster):
+    """In a namespace that was created a moment ago."""
+    with Client.sync(knarr_cluster.kubeconfig) as made:
+        namespace = made.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"generateName": "writing-"}})
+        made.namespace = namespace.metadata.name
+        yield made
+        made.delete(namespace)
+
+
+def workload(kind):
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": pod("")["spec"]}
+    spec = {"selector": {"matchLabels": {"app": "web"}}, "template": template}
+    return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "web"}, "spec": spec}
+
+
+def secret(name, **labels):
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": labels}}
+
+
+@pytest.mark.parametrize("verb", ["create", "apply"])
+def test_a_pod_waits_only_for_the_default_service_account(client, verb):
+    assert getattr(client, verb)(pod("a")).spec.serviceAccountName == "default"
+    with pytest.raises(Forbidden, match='"other" not found'):
+        client.create(pod("b") | {"spec": pod("")["spec"] | {"serviceAccountName": "other"}})
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
+def test_a_wait_for_a_workload_ends_with_its_rollout(client, kind):
+    status = client.wait(client.create(workload(kind)), timeout=DEADLINE_SECONDS).status
+    assert status.get("readyReplicas") or status.numberReady
+
+
+def test_an_update_whose_pod_fits_no_node_is_no_rollout(client):
+    web = client.wait(client.create(workload("Deployment")), timeout=DEADLINE_SECONDS)
+    client.patch(web, {"spec": {"template": {"spec": {"nodeSelector": {"no": "where"}}}}})
+    client.wait(web, "jsonpath={.status.replicas}=2", timeout=DEADLINE_SECONDS)
+    with pytest.raises(WaitTimeout, match="no rollout within 0 s: 1 old replicas"):
+        client.wait(Deployment, "rollout", name="web", timeout=0)
+    with pytest.raises(WaitTimeout, match=r"its conditions are .*Available=True"):
+        client.wait(web, "condition=Ready", timeout=0)
+    client.patch(web, {"spec": {"progressDeadlineSeconds": 1}})
+    with pytest.raises(RolloutFailed, match="progress deadline"):
+        client.wait(web, "rollout", timeout=DEADLINE_SECONDS)
+
+
+def test_apply_takes_over_fields_unless_force_is_off(client):
+    client.create(secret("a", owner="other"))
+    with pytest.raises(Conflict):
+        client.apply(secret("a", owner="me"), force=False)
+    assert client.apply(secret("a", owner="me")).metadata.labels.owner == "me"
+
+
+@pytest.mark.parametrize("form", [list, yaml.dump_all, lambda items: {"kind": "List", "items": items}])
+def test_delete_takes_what_apply_takes(client, form):
+    manifest = form([secret("a"), secret("b")])
+    client.apply([manifest, secret("c")])
+    client.delete(manifest)
+    assert [each.metadata.name for each in client.list("secrets")] == ["c"]
+
+
+def test_delete_collection_deletes_only_the_selection(client):
+    client.create([secret("a", app="web"), secret("b"), secret("c")])
+    assert sorted(client.delete_collection("secrets", all=True, dry_run=True)) == ["a", "b", "c"]
+    assert client.delete_collection("secrets", fields={"metadata.name": "a,"}) == []
+    assert client.delete_collection("secrets", labels={"app": "web"}) == ["a"]
+    assert client.delete_collection("secrets", fields={"metadata.name": "b"}) == ["b"]
+    assert client.delete_collection("secrets", all=True) == ["c"]
+
+
+async def test_a_node_is_cordoned_and_concurrent_taints_are_all_kept(knarr_cluster):
+    async with Client(knarr_cluster.kubeconfig) as client:
+        node = (await client.list("nodes"))[0]
+
+        async def taints():
+            found = (await client.get(node)).spec.get("taints", [])
+            return sorted((each.key, each.value) for each in found if "/" not in each.key)
+
+        await client.cordon(node.metadata.name)
+        assert (await client.get(node)).spec.unschedulable
+        await client.uncordon(node)
+        assert "unschedulable" not in (await client.get(node)).spec
+        await asyncio.gather(*(client.taint(node, f"{key}=1:NoSchedule") for key in "abc"))
+        await client.taint(node, "a=2:NoSchedule")
+        await client.untaint(node, "b:NoExecute")
+        assert await taints() == [("a", "2"), ("b", "1"), ("c", "1")]
+        await asyncio.gather(*(client.untaint(node, each) for each in ("a", "b:NoSchedule", "c")))
+        assert await taints() == []
