@@ -137,15 +137,13 @@ class Custom(CheckedFields):
     webhook: Mapping[str, Any] | None = None  # `spec.conversion.webhook`
 
 
-def _substitute_kind(value: Any, kind: str) -> Any:
-    """Return a copy of the JSON with `{kind}` replaced by the kind's name in every string."""
-    if isinstance(value, str):
-        return value.replace("{kind}", kind)
-    if isinstance(value, (list, tuple)):
-        return [_substitute_kind(inner, kind) for inner in value]
-    if isinstance(value, (dict, Mapping)):  # the check for a dict is much faster
-        return {key: _substitute_kind(inner, kind) for key, inner in value.items()}
-    return value
+def _encode_mapping(value: object) -> dict[str, Any]:
+    if not isinstance(value, Mapping):
+        raise TypeError(f"a declaration cannot contain {type(value).__name__} {value!r}")
+    return dict(value)
+
+
+_encode_json = json.JSONEncoder(separators=(",", ":"), sort_keys=True, default=_encode_mapping).encode
 
 
 @accepts_legacy_order(
@@ -219,6 +217,18 @@ class Kind(CheckedFields):
     def document(self, plugins: Sequence[Plugin] = (), settings: Mapping[str, Any] = _NO_SETTINGS) -> dict[str, Any]:
         """Return the JSON document that the core compiles. It includes the `plugins` that apply to this kind, in order.
         `settings` are the cluster settings that behaviors need (`serviceCidr`, `podRanges`)."""
+        named: dict[str, Any] = json.loads(self._encode_declared(plugins, settings))
+        if self.custom:
+            own = self.custom
+            named["custom"] = {"schema": own.schema, "stored": own.stored, "served": own.served}
+            if own.webhook:
+                named["custom"]["webhook"] = own.webhook
+            if own.defined_by:
+                named["definedBy"] = dict(zip(("group", "plural", "name"), own.defined_by, strict=True))
+        return named
+
+    def _encode_declared(self, plugins: Sequence[Plugin], settings: Mapping[str, Any]) -> str:
+        """The document without a custom schema, with `{kind}` replaced by the kind's name."""
         rules = {one.name: list(one.rules) for one in self.type_rules() if one.rules}
         defaults: dict[str, list[Node]] = {}
         if self.defaults:
@@ -283,16 +293,10 @@ class Kind(CheckedFields):
             out["listKind"] = self.list_kind
         if self.deprecation:
             out["deprecation"] = self.deprecation
-        named: dict[str, Any] = _substitute_kind(out, self.kind)
-        if self.custom:
-            own = self.custom
-            named["custom"] = {"schema": own.schema, "stored": own.stored, "served": own.served}
-            if own.webhook:
-                named["custom"]["webhook"] = own.webhook
-            if own.defined_by:
-                named["definedBy"] = dict(zip(("group", "plural", "name"), own.defined_by, strict=True))
-        return named
+        return _encode_json(out).replace("{kind}", json.dumps(self.kind)[1:-1])
 
     def encode(self, plugins: Sequence[Plugin] = (), settings: Mapping[str, Any] = _NO_SETTINGS) -> bytes:
         """`document` encoded as the bytes for `Machinery.add_kinds`."""
-        return json.dumps(self.document(plugins, settings), separators=(",", ":"), sort_keys=True).encode()
+        if self.custom:
+            return _encode_json(self.document(plugins, settings)).encode()
+        return self._encode_declared(plugins, settings).encode()
