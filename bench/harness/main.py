@@ -27,6 +27,7 @@ PARTS = {
     "etcd": "bench.etcd:measure",
     "masters": "bench.masters:measure",
     "embedded": "bench.embedded:measure",
+    "envtest": "bench.envtest.measure:measure",
     "deployment": "bench.deployment:measure",
     "clients": "bench.clients:measure",
     "operators": "bench.operators.measure:measure",

@@ -3,6 +3,7 @@ knarr does about each gate. It fails if a gate is on and has no line in verdicts
 
 from __future__ import annotations
 
+import json
 import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -18,6 +19,7 @@ from tools.gen_schema import sources
 VERDICTS = Path(__file__).with_name("verdicts.txt")
 PAGE = ROOT / "docs" / "reference" / "feature-gates.md"
 FIELDS = ROOT / "rust" / "knarr-kinds" / "src" / "disabled_fields.rs"
+STATES = ROOT / "python" / "knarr" / "testing" / "envtest" / "feature_gates.json"
 MEANINGS = {
     "implemented": "works as in Kubernetes; the note names a file that tests it",
     "different": "missing, or works differently",
@@ -105,8 +107,14 @@ def page(gates: Mapping[str, Gate], verdicts: Mapping[str, Verdict], fields: Seq
     return "\n".join(lines) + "\n"
 
 
+def states(gates: Mapping[str, Gate], verdicts: Mapping[str, Verdict]) -> str:
+    """The table with which `knarr envtest` checks --feature-gates."""
+    enabled = {name: "different" if each.verdict == "different" else "on" for name, each in verdicts.items()}
+    return json.dumps(dict.fromkeys(gates, "off") | enabled, indent=0, sort_keys=True) + "\n"
+
+
 def run(check: bool) -> int:
-    """Write both files, or compare them. Returns the exit code."""
+    """Write the files, or compare them. Returns the exit code."""
     try:
         modules = sources.fetch()
         gates = read_gates(modules)
@@ -120,4 +128,5 @@ def run(check: bool) -> int:
             *(f"error: {each}" for each in found), "hint: edit tools/gen_gates/verdicts.txt", sep="\n", file=sys.stderr
         )
         return 1
+    code = max(code, write_or_compare(STATES, states(gates, verdicts), "gates", check))
     return max(code, write_or_compare(PAGE, page(gates, verdicts, fields), "gates", check))

@@ -16,6 +16,17 @@ from knarr.declare import Plugin
 
 __all__ = ["all_plugins"]
 
+#: The plugins that always run, because they are built into the server.
+BUILT_IN = (
+    "CertificateApproval",
+    "CertificateSigning",
+    "CertificateSubjectRestriction",
+    "MutatingAdmissionPolicy",
+    "MutatingAdmissionWebhook",
+    "ValidatingAdmissionPolicy",
+    "ValidatingAdmissionWebhook",
+)
+
 
 def all_plugins() -> tuple[Plugin, ...]:
     """The plugins that always run, in execution order."""

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from knarr import _core
 from knarr.apiserver import bootstrap
-from knarr.apiserver.bootstrap.objects import publish_client_ca
+from knarr.apiserver.bootstrap.objects import ensure_bare, publish_client_ca
 from knarr.apiserver.local import Local, fenced_client
 from knarr.apiserver.membership import api_addresses
 from knarr.apiserver.options import Options
@@ -101,9 +101,11 @@ class LeaderTasks:
                     log.warning("could not write a bootstrap object", extra={"error": str(error)})
 
     def _ensure_objects(self, local: Local, options: Options) -> None:
-        bootstrap.ensure(
-            local, ipaddress.ip_network(options.service_cidr), options.port, disabled=self.settings.get("disable", ())
-        )
+        services = ipaddress.ip_network(options.service_cidr)
+        if options.bare:
+            ensure_bare(local, services, options.port)
+        else:
+            bootstrap.ensure(local, services, options.port, disabled=self.settings.get("disable", ()))
 
     def _publish_client_ca(self, local: Local, options: Options) -> None:
         authority, front_proxy = (Path(options.pki_dir, name) for name in ("ca.crt", "front-proxy-ca.crt"))

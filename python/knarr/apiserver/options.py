@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
+from knarr._arguments import CheckedFields
 from knarr._released import accepts_legacy_order
 from knarr.apiserver.audit import AuditOptions
 from knarr.apiserver.quota import MasterQuota
@@ -29,7 +30,7 @@ class HostHooks:
 
 @accepts_legacy_order(5, "fsync", when=lambda value: isinstance(value, int))
 @dataclass(frozen=True, slots=True)
-class Options:
+class Options(CheckedFields):
     """The settings of one server.
 
     `pki_dir` contains the ca, apiserver, kubelet-client and sa files (.crt, .key). Aggregated APIs also need
@@ -66,3 +67,7 @@ class Options:
     jwks_uri: str = ""  # The public address of the tokens' keys; by default, below the issuer.
     controllers_in_process: bool = False
     flags: Mapping[str, str] = field(default_factory=dict)  # What /flagz shows.
+    disabled_plugins: Sequence[str] = ()  # The admission plugins that do not run.
+    schedules: bool = True  # Whether `start` starts the scheduler.
+    listens: bool = True  # Whether `start` opens the port. Otherwise the caller uses `gateway.serve`.
+    bare: bool = False  # Whether to create only those initial objects that kube-apiserver creates.

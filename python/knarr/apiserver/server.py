@@ -158,6 +158,9 @@ class ApiServer:
         """A server on a directory, with the built-in kinds, all plugins and all routes. Raises OpenError."""
         from knarr.api import all_kinds
 
+        plugins = configured_plugins(options.admission)
+        if unknown := set(options.disabled_plugins) - {each.name for each in plugins}:
+            raise OpenError(f"disabled_plugins: {min(unknown)} is not an enabled admission plugin")
         key_file = KeyFile(Path(options.pki_dir), options.encryption_file)
         with translate_key_errors():
             key_file.load()  # Check the key file before the store is touched.
@@ -190,7 +193,7 @@ class ApiServer:
             store,
             all_kinds(),
             authn,
-            configured_plugins(options.admission),
+            [each for each in plugins if each.name not in options.disabled_plugins],
             routes.all_routes(),
             options.service_cidr,
             options.pod_ranges,
@@ -218,9 +221,10 @@ class ApiServer:
         self._health.done("definitions")
         self.aggregator.start()
         self._health.done("aggregator")
-        self.scheduler = self._start_scheduler(options.scheduler_config)
+        if options.schedules:
+            self.scheduler = self._start_scheduler(options.scheduler_config)
         pki = Path(options.pki_dir)
-        for host in dict.fromkeys((options.address, "127.0.0.1")):
+        for host in dict.fromkeys((options.address, "127.0.0.1")) if options.listens else ():
             try:
                 port = self.port or options.port  # 0 means any port; all addresses then use the same one
                 self.port = self.gateway.serve(host, port, pki / "apiserver.crt", pki / "apiserver.key")
@@ -231,7 +235,7 @@ class ApiServer:
         self.definitions.start()
         if self.encryption is not None:
             self.encryption.start(self.local)
-        log.info("serving", extra={"address": options.address, "port": self.port})
+        log.info("serving", extra={"address": options.address, "port": self.port or options.port})
 
     def _start_scheduler(self, file: str | None) -> _core.Scheduler:
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import importlib
 import re
+import sys
 from typing import Any, Final
 
 import click
@@ -19,8 +20,10 @@ GROUPS: Final = {
     "Run applications": "image apply get logs exec why ingress dashboard",
     "Add and remove hosts": "init join token leave host member ranges",
     "Protect and repair": "snapshot certs keys secrets store recover reset",
-    "Advanced": "unit loglevel load server controllers scheduler agent",
+    "Advanced": "unit loglevel envtest load server controllers scheduler agent",
 }
+#: These work on any system, as kubectl's commands do. All others manage or measure a Linux host.
+CLIENT_VERBS: Final = ("dashboard", "envtest", "why")
 _KUBECTL_SUMMARIES: Final = {
     "apply": "Create or update the objects in a manifest.",
     "get": "List objects, such as pods.",
@@ -49,7 +52,7 @@ class Verbs(click.Group):
     """A group whose commands are the modules of `knarr.cli.verbs`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return verb_names()
+        return [name for name in verb_names() if not _lacks_linux(name)]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self.list_commands(ctx):
@@ -62,6 +65,9 @@ class Verbs(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        if _lacks_linux(args[0]) and not ctx.resilient_parsing:
+            hint = "run it on a Linux host; `knarr --help` lists the commands that work here"
+            raise Refusal(f"`knarr {args[0]}` needs Linux", hint)
         if args[0] not in verb_names() and not args[0].startswith("-") and not ctx.resilient_parsing:
             from knarr.kubectl.help import similar_commands
             from knarr.kubectl.main import command_names as kubectl_names
@@ -79,8 +85,8 @@ class Verbs(click.Group):
         groups = {title: names.split() for title, names in GROUPS.items()}
         groups["Other commands"] = sorted(set(verb_names()).difference(*groups.values()))
         width = max(map(len, verb_names()))
-        for title, names in groups.items():
-            if names:
+        for title, members in groups.items():
+            if names := [name for name in members if not _lacks_linux(name)]:
                 with formatter.section(title):
                     formatter.write_dl([(name.ljust(width), self._summary(ctx, name)) for name in names])
 
@@ -93,12 +99,20 @@ class Verbs(click.Group):
 
         with formatter.section("All of kubectl's commands"):
             formatter.write_text(", ".join(kubectl_names()))
+        if unavailable := list(filter(_lacks_linux, verb_names())):
+            with formatter.section("Only on Linux"):
+                formatter.write_text(", ".join(unavailable))
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:
             raise Refusal("interrupted", "run the command again to continue") from None
+
+
+def _lacks_linux(name: str) -> bool:
+    """Whether this is a command for Linux hosts, on another system. Its module may not even be importable there."""
+    return sys.platform != "linux" and name not in CLIENT_VERBS and name in verb_names()
 
 
 def _first_sentence(text: str) -> str:

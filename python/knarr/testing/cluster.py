@@ -16,9 +16,6 @@ import asyncio
 import contextlib
 import os
 import re
-import shutil
-import subprocess
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
@@ -31,16 +28,15 @@ from knarr.apiserver import ApiServer, Options
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.cluster.config import Config
-from knarr.cluster.pki import host_certificates, kubeconfig
 from knarr.controllers import load
 from knarr.controllers.runtime import RunConfig
 from knarr.controllers.runtime.declare import Controller, is_knarrs_own
 from knarr.controllers.runtime.main import serve
 from knarr.kits import clock
-from knarr.kits.crypto.certificates import CertificateSpec
 from knarr.kits.text.quantity import quantity
 from knarr.sdk.client import Client
 from knarr.sdk.sync import SyncClient
+from knarr.testing import assembly
 from knarr.testing.wires import InterruptibleAsyncio, InterruptibleBlocking, raise_mistakes
 
 if TYPE_CHECKING:
@@ -49,21 +45,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _HOST: Final = "127.0.0.1"
-_TMPFS: Final = "/dev/shm"
-_NEVER: Final = 100 * 365 * 86400  # seconds
 _JUMPS_MAX: Final = 50
-_NOT_READY: Final = "node.kubernetes.io/not-ready"
-_UNTAINT_SECONDS_MAX: Final = 60
 _POLL_SECONDS: Final = 0.002
 _QUIET_POLLS: Final = 3  # the cluster is idle after this many checks in a row without a write
 _IDLE_WAIT_SECONDS_MAX: Final = 1.0
 _PENDING_TIMER_SECONDS: Final = 0.2  # Controllers delay a status write by half of this.
-_NAMES: Final = ("localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", _HOST, "10.96.0.1")
-_CERTIFICATE_SPECS: Final = (
-    CertificateSpec("apiserver", "kube-apiserver", names=_NAMES),
-    CertificateSpec("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
-    CertificateSpec("admin", "kubernetes-admin", "system:masters"),
-)
 _cluster_pids: list[int] = []  # the process of each running Cluster
 _running_clusters: list[Cluster] = []
 _NODE_MEMORY_MIN: Final = 2**20
@@ -108,8 +94,8 @@ class Cluster:
         with contextlib.ExitStack() as cleanup:
             _cluster_pids.append(os.getpid())
             cleanup.callback(_cluster_pids.remove, os.getpid())
-            folder = self._folder or cleanup.enter_context(temporary_folder())
-            config = self._create_certificates(folder)
+            folder = self._folder or cleanup.enter_context(assembly.temporary_folder())
+            config = assembly.create_certificates(folder)
             options = Options(
                 str(config.paths.store),
                 str(config.paths.pki),
@@ -122,10 +108,9 @@ class Cluster:
             self._server = server = ApiServer.open(options)
             cleanup.callback(server.stop)
             server.start(options)
-            ensure_account(server)
+            assembly.ensure_account(server)
             self.kubeconfig = config.paths.admin_kubeconfig
-            config = Config(str(folder), "none", _HOST, server.port)
-            kubeconfig.write_standalone_kubeconfig(config, self.kubeconfig, f"server: {config.server_url}")
+            assembly.write_kubeconfig(folder, server.port, self.kubeconfig)
             self._start_loop(config)
             cleanup.callback(self._stop_loop)
             cleanup.callback(self._stop_operators)
@@ -174,7 +159,7 @@ class Cluster:
         names = self.run(self._nodes.add(count, {"status": {"capacity": capacity}}))
         if any(each.name == "node-lifecycle" for each in load(self._controllers)):
             for name in names:
-                _await_untainted(self._running()[0], name)
+                assembly.await_untainted(self._running()[0], name)
         return names
 
     def add_operator(self, *controllers: Controller, watch_namespace: str = "") -> RunningOperator:
@@ -252,16 +237,6 @@ class Cluster:
         """Run a coroutine in the controllers' loop and wait for it."""
         return asyncio.run_coroutine_threadsafe(work, self._running()[1]).result()
 
-    def _create_certificates(self, folder: Path) -> Config:
-        config = Config(str(folder), "none", _HOST, 0)
-        config.paths.pki.mkdir(mode=0o700, parents=True, exist_ok=True)
-        authority, key = host_certificates.ensure_authority(config.paths.pki)
-        host_certificates.ensure_token_key(config.paths.pki)
-        for spec in _CERTIFICATE_SPECS:
-            host_certificates.ensure_certificate(config.paths.pki, spec, authority, key)
-        host_certificates.ensure_front_proxy(config.paths.pki, authority, key)
-        return config
-
     def _start_loop(self, config: Config) -> None:
         """Start the loop of controllers and nodes. The controllers catch up on their own."""
         self._stop = asyncio.Event()
@@ -272,10 +247,7 @@ class Cluster:
             # Imported in this thread: pytest's import hook fails on Python 3.11 if two threads use it at once.
             controllers=tuple(filter(is_knarrs_own, load(self._controllers))),
             own_accounts=False,
-            settings={
-                "node_grace_seconds": _NEVER,  # hollow nodes stay alive, however far the clock jumps
-                "signing_key": (config.paths.pki / "ca.key").read_text(),
-            },
+            settings=assembly.controller_settings(config.paths.pki),
         )
         self._operator_settings = run.settings | {"root_ca": (config.paths.pki / "ca.crt").read_text()}
         work: Callable[[], Any] = lambda: loop.run_until_complete(serve(run, self._stop))  # noqa: E731
@@ -321,37 +293,3 @@ async def _until_next_timer() -> float:
     loop = asyncio.get_running_loop()
     timers: list[asyncio.TimerHandle] = getattr(loop, "_scheduled", [])
     return min((timer.when() for timer in timers if not timer.cancelled()), default=float("inf")) - loop.time()
-
-
-def _await_untainted(server: ApiServer, name: str) -> None:
-    """Wait until the controller has removed a new Node's not-ready taint."""
-    end = time.monotonic() + _UNTAINT_SECONDS_MAX
-    while node := server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}}):
-        if all(taint["key"] != _NOT_READY for taint in node["spec"].get("taints", ())):
-            return
-        if time.monotonic() > end:
-            raise TimeoutError(f"node {name} still has the taint {_NOT_READY} after {_UNTAINT_SECONDS_MAX} s")
-        time.sleep(_POLL_SECONDS)
-
-
-def ensure_account(server: ApiServer) -> None:
-    """Create the default namespace's ServiceAccount, so that tests need not wait for its controller."""
-    account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default", "namespace": "default"}}
-    if server.local.get(account) is None:
-        server.local.create(account)
-
-
-@contextlib.contextmanager
-def temporary_folder() -> Any:
-    """A folder that is deleted at the end, even if this process is killed."""
-    parent = _TMPFS if os.access(_TMPFS, os.W_OK) else None
-    folder = tempfile.mkdtemp(prefix="knarr-", dir=parent)
-    # The shell waits until the pipe is closed, which the kernel does however this process ends.
-    watcher = subprocess.Popen(
-        ["/bin/sh", "-c", 'read -r _; rm -rf "$1"', "sh", folder], stdin=subprocess.PIPE, start_new_session=True
-    )
-    try:
-        yield Path(folder)
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
-        watcher.communicate(b"\n")  # a forked child may keep the pipe open

@@ -1,4 +1,4 @@
-"""The clusters that the suites expect: an API server as envtest starts it, or a whole cluster with a few images."""
+"""What the suites expect: the programs that envtest starts, or a whole cluster with a few images."""
 
 from __future__ import annotations
 
@@ -8,19 +8,17 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from unittest.mock import patch
 
-from knarr.admission import configured_plugins
 from knarr.agent import AgentConfig
 from knarr.agent.daemons.containerd import Containerd, import_images, pause_archive
-from knarr.testing.cluster import Cluster
+from knarr.testing.envtest import assets
 
 from deploy.images.build import busybox_files, find_busybox
 from tests.peers.conformance.images import HTDOCS, files
 from tests.support.hosts import ip
-from tests.support.peer import APISERVER, Peer
+from tests.support.peer import APISERVER, ETCD, Peer
 from tests.support.polling import eventually
-from tests.support.programs import KNARR
+from tests.support.programs import KNARR, program
 from tests.support.sides import NODE, Knarr, Side
 
 # The tests name images without a tag, which would be pulled.
@@ -45,15 +43,32 @@ spec: {policyName: local-images}
 
 
 @contextmanager
-def cluster_for(side: str, needs_node: bool) -> Iterator[Path]:
-    """Yields the kubeconfig of a new cluster. Call it in a new network namespace."""
+def environment_for(side: str, uses_envtest: bool) -> Iterator[dict[str, str]]:
+    """Yields the variables that lead a suite to envtest's programs or to a new cluster. Call it in a new network
+    namespace."""
     _create_network()
     with tempfile.TemporaryDirectory(prefix="knarr-suite-") as scratch:
-        directory = Path(scratch, "cluster")
-        with (_whole_cluster if needs_node else _bare_server)(side, directory) as kubeconfig:
+        directory, kubeconfig = Path(scratch, "cluster"), Path(scratch, "config")
+        environment = {key: os.environ[key] for key in ("PATH", "KUBECTL")} | {"HOME": scratch, "TMPDIR": scratch}
+        if uses_envtest:
+            yield environment | envtest_variables(side, directory)
+            return
+        with _whole_cluster(side, directory) as original:
             # Some tests expect embedded certificates, and change the file.
-            Path(scratch, "config").write_bytes(_kubectl(kubeconfig, "config", "view", "--flatten"))
-            yield Path(scratch, "config")
+            kubeconfig.write_bytes(_kubectl(original, "config", "view", "--flatten"))
+            yield environment | {"KUBECONFIG": str(kubeconfig)}
+
+
+def envtest_variables(side: str, directory: Path) -> dict[str, str]:
+    """Put knarr's stand-ins or the real programs into a new directory."""
+    if side == KNARR:
+        assets.write(directory)
+    else:
+        directory.mkdir()
+        for name in (ETCD, APISERVER, "kubectl"):
+            (directory / name).symlink_to(program(name))
+    timeouts = {f"KUBEBUILDER_CONTROLPLANE_{step}_TIMEOUT": "3m" for step in ("START", "STOP")}  # for slow machines
+    return {"KUBEBUILDER_ASSETS": str(directory), **timeouts}
 
 
 def _create_network() -> None:
@@ -66,24 +81,6 @@ def _create_network() -> None:
 
 def _kubectl(kubeconfig: Path, *arguments: str, stdin: bytes = b"") -> bytes:
     return subprocess.check_output([os.environ["KUBECTL"], "--kubeconfig", kubeconfig, *arguments], input=stdin)
-
-
-@contextmanager
-def _bare_server(side: str, directory: Path) -> Iterator[Path]:
-    if side != KNARR:
-        flags = {APISERVER: ["--disable-admission-plugins=ServiceAccount"]}
-        with Peer(directory, controllers=False, flags=flags).running() as peer:
-            yield peer.kubeconfig
-        return
-    plugins = [each for each in configured_plugins({}) if each.name != "ServiceAccount"]
-    with (
-        patch("knarr.apiserver.server.configured_plugins", return_value=plugins),
-        patch("knarr.apiserver.server.ApiServer._start_scheduler", return_value=None),
-        patch("knarr.testing.cluster.ensure_account"),
-        Cluster(directory, controllers=()) as cluster,
-    ):
-        _kubectl(cluster.kubeconfig, "delete", "service", "kube-dns", "-n", "kube-system")
-        yield cluster.kubeconfig
 
 
 @contextmanager

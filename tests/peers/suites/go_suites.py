@@ -18,8 +18,10 @@ from tests.support.programs import ROOT
 
 CACHE = ROOT / ".cache" / "suites"
 # The flags and versions of tests/programs/get.sh, so that the libraries of Kubernetes are compiled only once.
-BUILD_FLAGS = ("-vet=off", "-gcflags", "all=-N -l -dwarf=false", "-gcflags", "std=-dwarf=false", "-ldflags", "-s -w")
+BUILD_FLAGS = ("-gcflags", "all=-N -l -dwarf=false", "-gcflags", "std=-dwarf=false", "-ldflags", "-s -w")
 LIBRARY = re.compile(r"^\t(k8s\.io/[a-z-]+) v0\.[1-9]\d\.\d+\b", re.M)
+REQUIREMENT = re.compile(r"^\t(\S+) (v\S+)", re.M)
+CONTROLLER_RUNTIME = "sigs.k8s.io/controller-runtime@v0.25.3"
 VERDICT = re.compile(r"^\s*--- (PASS|FAIL): (\S+)", re.M)
 
 
@@ -33,14 +35,28 @@ def _go(directory: Path, *arguments: str | Path) -> str:
     return subprocess.check_output([_go_path(), *arguments], cwd=directory, env=environment, text=True)
 
 
+def build_program(source: Path, program: Path) -> None:
+    """Build one Go file that uses controller-runtime."""
+    _go(GoSuite(CONTROLLER_RUNTIME, ".").download(), "build", *BUILD_FLAGS, "-o", program, source)
+
+
+def _shared_versions() -> str:
+    """Lines for an operator's go.mod, with which it shares the compiled libraries of controller-runtime's suites."""
+    source = GoSuite(CONTROLLER_RUNTIME, ".").download()
+    targets = {path: f"{path} {version}" for path, version in REQUIREMENT.findall((source / "go.mod").read_text())}
+    targets[CONTROLLER_RUNTIME.partition("@")[0]] = f"../{source.name}"
+    return "".join(f"\nreplace {path} => {target}" for path, target in targets.items()) + "\n"
+
+
 @dataclass(frozen=True)
 class GoSuite:
-    """The tests of one package. They expect an API server without controllers, scheduler or nodes."""
+    """The tests of one package. They start their own API server with envtest."""
 
     module: str  # PATH@VERSION
     package: str
     uses_ginkgo: bool = True
-    needs_node = False
+    is_operator: bool = False
+    skipped: str = ""  # a pattern for -test.skip
 
     @property
     def _source(self) -> Path:
@@ -51,19 +67,21 @@ class GoSuite:
         return self._source / self.package / "suite.test"
 
     def prepare(self) -> None:
-        if not self._source.exists():
-            self._download()
+        self.download()
         if not self._program.exists():
-            _go(self._source, "test", "-c", *BUILD_FLAGS, "-o", self._program, f"./{self.package}")
+            _go(self._source, "test", "-c", "-vet=off", *BUILD_FLAGS, "-o", self._program, f"./{self.package}")
 
-    def _download(self) -> None:
+    def download(self) -> Path:
+        if self._source.exists():
+            return self._source
+        replacements = _shared_versions() if self.is_operator else ""
         copy = CACHE / "download"
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(json.loads(_go(ROOT, "mod", "download", "-json", self.module))["Dir"], copy)
         subprocess.run(["chmod", "-R", "u+w", copy], check=True)
         version = "v0." + KUBERNETES.partition(".")[2]
-        (copy / "go.mod").write_text(LIBRARY.sub(rf"\t\1 {version}", (copy / "go.mod").read_text()))
-        copy.rename(self._source)
+        (copy / "go.mod").write_text(LIBRARY.sub(rf"\t\1 {version}", (copy / "go.mod").read_text()) + replacements)
+        return copy.rename(self._source)
 
     def run(self, environment: Mapping[str, str], log: Path) -> dict[str, bool]:
         """Whether each test passed, by name. Tests that were skipped or not reached are absent."""
@@ -72,9 +90,9 @@ class GoSuite:
         ginkgo = ["-ginkgo.seed=1", "-ginkgo.no-color", f"-ginkgo.json-report={report}"] if self.uses_ginkgo else []
         with log.open("wb") as output:
             ended = subprocess.run(
-                [self._program, "-test.v", "-test.timeout=20m", *ginkgo],
+                [self._program, "-test.v", "-test.timeout=20m", f"-test.skip={self.skipped}", *ginkgo],
                 cwd=self._program.parent,
-                env={**environment, "USE_EXISTING_CLUSTER": "true"},
+                env=environment,
                 stdout=output,
                 stderr=output,
             )

@@ -30,7 +30,6 @@ class PythonSuite:
 
     package: str
     paths: tuple[str, ...]
-    needs_node = True
 
     @property
     def _source(self) -> Path:

@@ -5,25 +5,36 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
 
-from tests.peers.suites.clusters import cluster_for
-from tests.peers.suites.go_suites import CACHE, GoSuite
+from tests.peers.suites.clusters import environment_for
+from tests.peers.suites.go_suites import CACHE, CONTROLLER_RUNTIME, GoSuite
 from tests.peers.suites.python_suites import PythonSuite
 from tests.support.peer import CONTROL_PLANE, KUBELET, PROXY
 from tests.support.processes import exit_on_sigterm
 from tests.support.programs import KNARR, KUBERNETES, program
 
-CONTROLLER_RUNTIME = "sigs.k8s.io/controller-runtime@v0.25.3"
+# All of controller-runtime's Ginkgo suites that start etcd or an API server.
+PACKAGES = (
+    "builder cache client cluster controller controller/controllerutil envtest handler internal/controller "
+    "internal/recorder internal/testing/controlplane manager manager/internal/integration metrics/filters reconcile "
+    "source webhook"
+)
 FLUX = "github.com/fluxcd/pkg/ssa@v0.78.0"
 SUITES: dict[str, GoSuite | PythonSuite] = {
     **{
-        f"controller-runtime-{name}": GoSuite(CONTROLLER_RUNTIME, f"pkg/{name}")
-        for name in ("client", "cache", "webhook", "builder")
+        f"controller-runtime-{name.replace('/', '-')}": GoSuite(CONTROLLER_RUNTIME, f"pkg/{name}")
+        for name in PACKAGES.split()
     },
+    # The skipped tests download an old kube-apiserver, whatever KUBEBUILDER_ASSETS says.
+    "controller-runtime-client-apiutil": GoSuite(
+        CONTROLLER_RUNTIME, "pkg/client/apiutil", uses_ginkgo=False, skipped="/aggregatedDiscovery=false"
+    ),
+    "metallb": GoSuite("go.universe.tf/metallb@v0.16.2", "internal/k8s/controllers", is_operator=True),
+    "frr-k8s": GoSuite("github.com/metallb/frr-k8s@v0.0.27", "internal/controller", is_operator=True),
+    "kuberay": GoSuite("github.com/ray-project/kuberay/ray-operator@v1.5.0", "controllers/ray", is_operator=True),
     "flux-ssa": GoSuite(FLUX, ".", uses_ginkgo=False),
     "flux-jsondiff": GoSuite(FLUX, "jsondiff", uses_ginkgo=False),
     "python-client": PythonSuite("kubernetes", ("kubernetes/dynamic", "kubernetes/aio/dynamic")),
@@ -43,9 +54,7 @@ def _log(name: str, side: str) -> Path:
 
 def _run_here(name: str, side: str) -> None:
     suite, log = SUITES[name], _log(name, side)
-    with cluster_for(side, suite.needs_node) as kubeconfig:
-        environment = {key: os.environ[key] for key in ("PATH", "KUBECTL")}
-        environment |= {"KUBECONFIG": str(kubeconfig), **dict.fromkeys(("HOME", "TMPDIR"), str(kubeconfig.parent))}
+    with environment_for(side, isinstance(suite, GoSuite)) as environment:
         log.with_suffix(".results").write_text(json.dumps(suite.run(environment, log)))
 
 
@@ -54,17 +63,17 @@ def _run_offline(name: str, side: str) -> dict[str, bool]:
     return json.loads(_log(name, side).with_suffix(".results").read_bytes())
 
 
-def check(name: str) -> bool:
+def check(name: str, always_compare: bool) -> bool:
     SUITES[name].prepare()
     ours = _run_offline(name, KNARR)
     print(f"{name}: {sum(ours.values())} of {len(ours)} pass", flush=True)
-    if all(ours.values()):
+    if all(ours.values()) and not always_compare:
         return bool(ours)
-    for each in (*CONTROL_PLANE, KUBELET, PROXY):
+    for each in (*CONTROL_PLANE, KUBELET, PROXY, "kubectl"):
         program(each)  # while there is a network
     theirs = _run_offline(name, KUBERNETES)
     faults = [test for test in ours | theirs if not ours.get(test) and theirs.get(test, True)]
-    print(f"  on Kubernetes: {sum(theirs.values())} of {len(theirs)}")
+    print(f"  on Kubernetes: {sum(theirs.values())} of {len(theirs)}", flush=True)
     for test in faults:
         print(f"  {'a documented difference' if test in KEPT_DIFFERENCES else 'fails only on knarr'}: {test}")
     return any(ours.values()) and set(faults) <= set(KEPT_DIFFERENCES)
@@ -73,6 +82,7 @@ def check(name: str) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="sh tests/manual.sh suites", description=__doc__)
     parser.add_argument("suites", nargs="*", metavar="SUITE", help=f"of {', '.join(SUITES)}; the default is all")
+    parser.add_argument("--compare", action="store_true", help="run on Kubernetes even if all tests pass on knarr")
     parser.add_argument("--inside", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if unknown := set(options.suites) - set(SUITES):
@@ -82,7 +92,7 @@ def main() -> int:
     if options.inside:
         _run_here(options.suites[0], options.inside)
         return 0
-    failed = [name for name in options.suites or SUITES if not check(name)]
+    failed = [name for name in options.suites or SUITES if not check(name, options.compare)]
     return 1 if failed else 0
 
 

@@ -47,6 +47,14 @@ def ensure(local: Local, services: IPv4Network | IPv6Network, port: int, *, disa
     _sync_dns_service(local, dns_service(str(services[10])), "dns" not in disabled)
 
 
+def ensure_bare(local: Local, services: IPv4Network | IPv6Network, port: int) -> None:
+    """Like `ensure`, but without the objects that only knarr has."""
+    _ensure_namespaces_and_classes(local)
+    _ensure_roles(local, [each for each in policy.objects() if not each["metadata"]["name"].startswith("knarr:")])
+    _ensure_service_range(local, services)
+    create_missing(local, kubernetes_service(str(services[1]), port))
+
+
 def _sync_dns_service(local: Local, wanted: Object, enabled: bool) -> None:
     """Create the Service kube-dns, or delete it unless it is a replacement's."""
     if enabled:
@@ -60,12 +68,16 @@ def _sync_dns_service(local: Local, wanted: Object, enabled: bool) -> None:
                 local.request("delete", *local.of(wanted), meta["name"], body=options)
 
 
-def _ensure_defaults(local: Local, disabled: Collection[str] = ()) -> None:
-    """Create the objects that depend on no address."""
+def _ensure_namespaces_and_classes(local: Local) -> None:
     for name in NAMESPACES:
         create_missing(local, {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
     for wanted in [*priority_classes(), *flow.objects()]:
         create_missing(local, wanted)
+
+
+def _ensure_defaults(local: Local, disabled: Collection[str] = ()) -> None:
+    """Create the objects that depend on no address."""
+    _ensure_namespaces_and_classes(local)
     ensure_policy(local, skipped=(optional.METRICS_ROLE,) if "metrics" in disabled else ())
     optional.free_metrics_server_role(local)
     if "metrics" in disabled:
@@ -105,15 +117,18 @@ def priority_classes() -> list[Object]:
 
 
 def ensure_policy(local: Local, skipped: Collection[str] = ()) -> None:
+    objects = [*policy.objects(), *policy.controller_roles()]
+    _ensure_roles(local, [each for each in objects if each["metadata"]["name"] not in skipped])
+
+
+def _ensure_roles(local: Local, roles_and_bindings: Iterable[Object]) -> None:
     present: dict[tuple[str, str, str], Object] = {}
     for plural in ("clusterroles", "clusterrolebindings", "roles", "rolebindings"):
         for item in local.list(policy.GROUP, "v1", plural):
             meta = item["metadata"]
             present[plural, meta.get("namespace", ""), meta["name"]] = item
-    for wanted in [*policy.objects(), *policy.controller_roles()]:
+    for wanted in roles_and_bindings:
         meta = wanted["metadata"]
-        if meta["name"] in skipped:
-            continue
         plural = wanted["kind"].lower() + "s"
         found = present.get((plural, meta.get("namespace", ""), meta["name"]))
         if found is None:

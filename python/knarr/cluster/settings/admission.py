@@ -16,13 +16,6 @@ from knarr.files.kube_file import FieldSteps, KubeFile, OneOf, Required, Unsuppo
 from knarr.kits.api_level import MAJOR, MINOR
 
 POD_SECURITY: Final = "PodSecurity"
-# Admission plugins that always run, because they are built into the server.
-_BUILT_IN: Final = (
-    "CertificateApproval",
-    "CertificateSigning",
-    "CertificateSubjectRestriction",
-    *PLUGINS,
-)
 
 _VERSIONS: Final = ("apiserver.config.k8s.io/v1",)
 _PLUGIN: Final = {"name": Required(str), "path": str, "configuration": object}
@@ -95,11 +88,11 @@ def check(config: Config) -> None:
     """Raises Refusal for a plugin that knarr lacks."""
     if not config.enable_admission_plugins:
         return
-    from knarr.admission import all_plugins, optional_plugins
+    from knarr.admission import BUILT_IN, all_plugins, optional_plugins
 
     optional = [plugin.name for plugin in optional_plugins()]
     for name in config.enable_admission_plugins:
-        if name not in (*optional, *_BUILT_IN, *(plugin.name for plugin in all_plugins())):
+        if name not in (*optional, *BUILT_IN, *(plugin.name for plugin in all_plugins())):
             hint = f"Kubernetes' default plugins and NodeRestriction always run; you can add {', '.join(optional)}"
             raise Refusal(f"--enable-admission-plugins {name!r} is not supported", hint)
 

@@ -1,0 +1,1 @@
+"""Start time and memory of `knarr envtest`."""

@@ -1,0 +1,37 @@
+"""The duration of envtest's `Environment.Start`, and the memory of the two processes that it starts. knarr's stand-ins
+and the real programs take turns."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+from bench.harness.results import KNARR, KUBERNETES, Figure, Unavailable
+from tests.peers.suites.clusters import envtest_variables
+from tests.peers.suites.go_suites import build_program
+from tests.support.processes import MB, cpu_seconds, median, settled_bytes, with_children
+
+ROUNDS = 5
+ROWS = (("start", "s"), ("CPU time of the start", "s"), ("memory", "MB"))
+
+
+def measure(directory: Path) -> list[Figure]:
+    program = directory / "start"
+    build_program(Path(__file__).with_name("main.go"), program)
+    variables = {side: envtest_variables(side, directory / side) for side in (KUBERNETES, KNARR)}
+    rounds = [{side: start_once(program, variables[side]) for side in variables} for _ in range(ROUNDS)]
+    return [
+        Figure(label, unit, {side: median(each[side][row] for each in rounds) for side in variables})
+        for row, (label, unit) in enumerate(ROWS)
+    ]
+
+
+def start_once(program: Path, variables: Mapping[str, str]) -> tuple[float, float, float]:
+    """One value for each of ROWS."""
+    with subprocess.Popen([program], env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as suite:
+        assert suite.stdout is not None
+        if not (seconds := suite.stdout.readline()):
+            raise Unavailable(f"envtest cannot start the programs in {variables['KUBEBUILDER_ASSETS']}")
+        pids = [pid for pid in with_children([suite.pid]) if pid != suite.pid]
+        return float(seconds), cpu_seconds(pids), settled_bytes(pids) / MB

@@ -1,0 +1,57 @@
+"""The stand-in for kube-apiserver."""
+
+from __future__ import annotations
+
+import gc
+import os
+import time
+from collections.abc import Callable
+
+from knarr.cluster.refusal import Refusal
+from knarr.testing.envtest.etcd import fetch_data_directory
+from knarr.testing.envtest.flags import Flags
+from knarr.testing.envtest.process import PARENT_POLL_SECONDS, run_stand_in
+
+
+def main() -> None:
+    gc.disable()  # Nearly everything that the start creates stays in use.
+    run_stand_in(_serve)
+
+
+def _serve(flags: Flags, is_suite_running: Callable[[], bool]) -> None:
+    # Imported here, so that a broken installation is reported too.
+    import dataclasses
+    import shutil
+    from pathlib import Path
+
+    from knarr.kits.log_format import log_to_stderr
+    from knarr.testing.envtest.control_plane import control_plane
+    from knarr.testing.envtest.credentials import Credentials
+    from knarr.testing.envtest.parts import chosen_parts
+    from knarr.testing.envtest.server_flags import read_address, read_options
+
+    log_to_stderr("debug" if flags.number("v", 0) >= 4 else "info")
+    parts, etcd = chosen_parts(), flags.http_address("etcd-servers")
+    address, credentials = read_address(flags, "bind-address"), Credentials(flags)
+    options = read_options(flags, address)
+    flags.reject_unread()
+    directory = Path(fetch_data_directory(*etcd), "knarr")
+    scratch = directory / f"server-{os.getpid()}"
+    options = dataclasses.replace(options, store_dir=str(directory / "store"), pki_dir=str(scratch / "pki"))
+    shutil.rmtree(scratch, ignore_errors=True)
+    try:
+        credentials.install(scratch, for_controllers=bool(parts.controllers))
+        with control_plane(options, parts) as plane:
+            try:  # The port opens last, because envtest takes the first response for readiness.
+                plane.server.port = plane.server.gateway.serve(address, options.port, *credentials.serving)
+            except OSError as error:
+                raise Refusal(f"--secure-port: cannot listen on {address}:{options.port}: {error}") from None
+            except ValueError as error:
+                raise Refusal(f"--cert-dir or --tls-cert-file: {error}") from None
+            gc.freeze()
+            gc.enable()
+            while is_suite_running():
+                time.sleep(PARENT_POLL_SECONDS)
+                plane.check()
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)

@@ -1,0 +1,53 @@
+"""The life of a stand-in's process: it ends with its parent, and its errors reach the user."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from knarr.cluster.refusal import Refusal, os_error_refusal
+from knarr.testing.envtest.flags import Flags
+
+PARENT_POLL_SECONDS: Final = 1.0
+
+
+def run_stand_in(serve: Callable[[Flags, Callable[[], bool]], None]) -> None:
+    """`serve` gets a function that tells whether the suite still runs. envtest starts its programs in process groups
+    of their own, so Ctrl-C does not reach them."""
+    parent = os.getppid()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: sys.exit(0))
+    try:
+        return serve(Flags(sys.argv[1:]), lambda: os.getppid() == parent)
+    except Refusal as refusal:
+        message = refusal.text()
+    except OSError as error:
+        message = os_error_refusal(error).text()
+    except Exception:  # noqa: BLE001 - nobody would see Python's own report
+        import traceback
+
+        message = traceback.format_exc()
+    _report(f"{os.path.basename(sys.argv[0])} (knarr envtest): {message}\n", parent)
+    sys.exit(1)
+
+
+def _report(text: str, parent: int) -> None:
+    """By default, envtest discards our output and reports a timeout. Then the text goes to the suite's own standard
+    error where the system offers that, or else to the terminal."""
+    sys.stderr.write(text)
+    if os.path.samestat(os.fstat(2), os.stat(os.devnull)):
+        _write(os.path.join(os.path.dirname(sys.argv[0]), "last-error.txt"), text, os.O_CREAT | os.O_TRUNC)
+        if not _write(f"/proc/{parent}/fd/2", text, os.O_APPEND):
+            _write("/dev/tty", text, os.O_APPEND)
+
+
+def _write(path: str, text: str, mode: int) -> bool:
+    with suppress(OSError):
+        with open(os.open(path, os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY | mode, 0o644), "wb") as file:
+            file.write(os.fsencode(text))
+        return True
+    return False
