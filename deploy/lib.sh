@@ -6,6 +6,7 @@
 . deploy/lib/rust.sh
 
 MATURIN_REQUIREMENT='maturin>=1.16,<2'
+ZIG_REQUIREMENT='ziglang==0.15.2'
 
 # local_images: $images is an archive of the images that the examples run, built on this machine
 local_images() {

@@ -61,7 +61,7 @@ else
     : "${targets:=x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu}"
     for target in $targets; do need_target "$target"; done
     # zig compiles C and links for either architecture against glibc 2.28, whichever glibc this machine has.
-    need_tools "$UV_REQUIREMENT" "$MATURIN_REQUIREMENT" 'ziglang==0.15.2'
+    need_tools "$UV_REQUIREMENT" "$MATURIN_REQUIREMENT" "$ZIG_REQUIREMENT"
     staging=$(mktemp -d)
     trap 'rm -rf "$staging"' EXIT
     trap 'exit 130' INT TERM HUP

@@ -4,7 +4,7 @@
 #   addons, backups, csi, dashboard, encryption, ingress, keys, login, odd, runtimes, vm      the arguments are pytest's
 #   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
 #   tutorial                                                                 likewise; -s prints the session
-#   helm, metrics_server, monitoring                                         no arguments
+#   helm, macos, metrics_server, monitoring                                  no arguments
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
 #   authorization, clients, conformance, drill, fuzz, histories, kubelet, packages, record, scheduler, services, suites, upgrade

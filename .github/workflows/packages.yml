@@ -46,3 +46,22 @@ jobs:
           name: packages
           path: dist
       - run: sudo sh tests/manual.sh packages ${{ matrix.stages }}
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: rustup toolchain install
+      - run: . deploy/lib.sh && stamp_build
+      - run: python -m pip wheel --no-deps --wheel-dir dist .
+      - run: python -m venv venv && venv/bin/pip install --only-binary ':all:' dist/*.whl
+      - run: venv/bin/python tests/manual/packages/client_smoke.py
+      - uses: actions/upload-artifact@v6
+        with:
+          name: macos-wheel
+          path: dist
+          if-no-files-found: error

@@ -35,6 +35,7 @@ jobs:
           - keys
           - kubelet
           - login
+          - macos
           - manifests
           - metrics_server
           - addons

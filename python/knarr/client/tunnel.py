@@ -9,6 +9,7 @@ import os
 import socket
 import ssl
 import subprocess
+import sys
 from base64 import b64encode
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -99,7 +100,11 @@ class Tunnel:
         if self._keepalive_seconds > 0:
             tcp = writer.get_extra_info("socket")
             tcp.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
+            if sys.platform == "darwin":
+                idle_option = socket.TCP_KEEPALIVE
+            else:
+                idle_option = socket.TCP_KEEPIDLE
+            for option in (idle_option, socket.TCP_KEEPINTVL):
                 tcp.setsockopt(socket.IPPROTO_TCP, option, self._keepalive_seconds)
         headers = list(self._connection.headers)
         if login.token:
