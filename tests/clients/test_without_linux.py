@@ -21,7 +21,8 @@ LINUX_ONLY = re.compile(
             *(rf"\b{module}\.({names})\b" for module, names in without_linux.NAMES.items()),
             r'"/(proc|sys|dev/shm)\b[^"]*',
             r"\b(ctypes|run_role)\b",
-            r"(from|import) knarr\.(agent(?!\.node\.features)|kits\.tree|kits\.system\.(process|netns)|cluster\.(child|supervision))\b",
+            r"(from|import) knarr\.(agent(?!\.node\.features)"
+            r"|kits\.tree|kits\.system\.(process|netns)|cluster\.(child|supervision))\b",
         )
     )
 )

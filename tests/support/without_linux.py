@@ -23,7 +23,8 @@ NAMES = {
     "resource": r"prlimit|RUSAGE_THREAD",
     "select": r"epoll|EPOLL\w+|POLLRDHUP",
     "signal": r"sigtimedwait|sigwaitinfo|pidfd_send_signal|SIGRT\w+|SIGPWR",
-    "socket": r"AF_(NETLINK|PACKET)|SOCK_(CLOEXEC|NONBLOCK)|SO_(PEERCRED|MARK)|TCP_(KEEPIDLE|USER_TIMEOUT|QUICKACK|CORK)",
+    "socket": r"AF_(NETLINK|PACKET)|SOCK_(CLOEXEC|NONBLOCK)|SO_(PEERCRED|MARK)"
+    r"|TCP_(KEEPIDLE|USER_TIMEOUT|QUICKACK|CORK)",
     "time": r"CLOCK_BOOTTIME|pthread_getcpuclockid",
 }
 PATHS = re.compile(r"/(proc|sys|run|dev/shm)(/|$)")
