@@ -10,6 +10,7 @@ import re
 import textwrap
 from collections.abc import Iterator
 from functools import cache
+from importlib import import_module
 from importlib.util import resolve_name
 from typing import NamedTuple
 
@@ -57,9 +58,9 @@ def find(module: str, name: str) -> Definition | None:
     for node in reversed(body):
         if defined_name(node) == name:
             value = ast.unparse(node.value) if isinstance(node, ast.Assign) else ""
-            home = "knarr._core" if value.startswith("_core.") else module
-            original = value.removeprefix("_core.")
-            return (find(home, original) if original.isidentifier() else None) or Definition(module, node)
+            owner, _, original = value.rpartition(".")
+            home = getattr(vars(import_module(module)).get(owner), "__name__", owner) if owner else module
+            return (find(home, original) if re.fullmatch(r"[\w.]+", value) else None) or Definition(module, node)
         if isinstance(node, ast.ImportFrom) and node.module and node.module != module:
             for alias in node.names:
                 if (alias.asname or alias.name) == name:

@@ -92,6 +92,13 @@ def test_the_reference_names_every_command_and_flag() -> None:
             assert not [flag for flag in flags if not re.search(rf"{flag}[ `]", own)], verb
 
 
+def test_the_python_reference_follows_aliases_and_base_classes() -> None:
+    text = "".join(page.read_text() for page in (REFERENCE / "python").iterdir())
+    for name in ("knarr.Cluster", "knarr.operators.Write", "knarr.operators.Event", "knarr.operators.Controller"):
+        assert f"### {name}\n\n```python\nclass " in text
+    assert not [name for name in ("Client.apply", "Lens.selected") if f"#### {name}\n" not in text]
+
+
 def test_the_reference_names_every_kind() -> None:
     from knarr.api import all_kinds
 

@@ -145,8 +145,8 @@ class Kinds:
 def _check_name(resource: Resource, name: object) -> None:
     """Reject what cannot be a name. With `missing_ok`, or in a wait for deletion, it would count as a success."""
     if not isinstance(name, str) or name in (".", "..") or "/" in name:
-        raise InputError(f"{name!r} is not the name of a {resource.kind}")
+        raise InputError(f"{name!r} is not a valid name for a {resource.kind}")
     # Some other kinds, such as roles, allow nearly any name.
     if resource.group in ("", "apps", "batch") and resource.kind != "Event" and re.search(r"[=*,\s]", name):
         hint = "to select several, use list or delete_collection with labels="
-        raise InputError(f"{name!r} is not the name of a {resource.kind}; {hint}")
+        raise InputError(f"{name!r} is not a valid name for a {resource.kind}; {hint}")
