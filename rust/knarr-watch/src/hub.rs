@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::class::{Key, WatcherClasses};
 use crate::event::{Encoder, EncodingId, HubEvent, Kind, RingEntry};
+use crate::history_index::HistoryIndex;
 use crate::index::FieldValueIndex;
 use crate::occurrences::PositionIndex;
 use crate::replays::ReplayCache;
@@ -88,6 +89,7 @@ pub(crate) struct Resource {
     /// Serializes loads from the store's history.
     history_lock: Mutex<()>,
     pub replays: ReplayCache,
+    pub history_index: HistoryIndex,
 }
 
 pub(crate) struct ResourceWatchState {
@@ -256,7 +258,7 @@ impl Hub {
         let mut due = Vec::new();
         let mut unused = Vec::new(); // freed at the end, without a lock that writes wait for
         self.for_each_resource(|resource, state, _| {
-            unused.extend(resource.replays.take_unused(now));
+            unused.push((resource.replays.take_unused(now), resource.history_index.take_unused(now)));
             state.occurrences.remove_evicted(&state.ring);
             while let Some((second, watchers)) = state.wheel.pop(now) {
                 for watcher in watchers {
@@ -363,6 +365,7 @@ impl Resource {
             bookmark: Mutex::default(),
             history_lock: Mutex::default(),
             replays: ReplayCache::default(),
+            history_index: HistoryIndex::default(),
         }
     }
 

@@ -21,6 +21,7 @@ mod class;
 mod convert;
 mod encoding;
 mod event;
+mod history_index;
 mod hub;
 mod index;
 mod labels;

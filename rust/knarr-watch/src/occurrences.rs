@@ -1,14 +1,16 @@
 //! Indexes ring positions by object name or field value.
 //!
-//! A node's watches end every few minutes and start again, and after a failover those of thousands of nodes do so at
+//! A kubelet's watches end every few minutes and start again, and after a failover those of thousands of nodes do so at
 //! once. Each would otherwise look at every change of the last minute, of which there may be tens of thousands. The
 //! index is built when a watch asks, so writes pay nothing for it.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 use std::ops::Range;
+use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashMap};
+use knarr_store::Record;
 use knarr_value::{Str, stored};
 
 use crate::class::{Key, OBJECT_NAME_FIELD, selectable_field_value};
@@ -30,6 +32,21 @@ struct Positions {
     by_hash: BTreeSet<(u64, u64)>,
 }
 
+/// Visits the values that a field has in the two states of a change.
+pub(crate) fn for_each_value(
+    field: &str,
+    key: Key<'_>,
+    states: [&Option<Arc<Record>>; 2],
+    mut visit: impl FnMut(&str),
+) {
+    if field == OBJECT_NAME_FIELD {
+        return visit(key.name);
+    }
+    for object in states.into_iter().flatten().filter_map(|record| stored::decode(&record.value).ok()) {
+        visit(&selectable_field_value(&object, key, field));
+    }
+}
+
 impl PositionIndex {
     /// Returns the sorted positions, from `start` on, of the changes in which a field has this value. Hash collisions
     /// may add others. `prefix` is the length of the resource's key prefix.
@@ -45,16 +62,9 @@ impl PositionIndex {
             ring.range(start..known.covered.start).chain(ring.range(known.covered.end..ring.end_position()))
         {
             let key = Key::parse(&entry.key[prefix..]);
-            let mut add = |value: &str| known.by_hash.insert((self.hasher.hash_one(value), position));
-            if field == OBJECT_NAME_FIELD {
-                add(key.name);
-                continue;
-            }
-            for record in entry.record.iter().chain(&entry.previous) {
-                if let Ok(object) = stored::decode(&record.value) {
-                    add(&selectable_field_value(&object, key, field));
-                }
-            }
+            for_each_value(field, key, [&entry.record, &entry.previous], |value| {
+                known.by_hash.insert((self.hasher.hash_one(value), position));
+            });
         }
         known.covered = known.covered.start.min(start)..ring.end_position();
         if known.by_hash.len() > 4 * ring.len() + STALE_MIN {

@@ -2,8 +2,8 @@
 //!
 //! It delivers, in this order: the initial objects (if requested), the changes between its start revision and the
 //! moment when it joined its class (`backlog`), then the log of its class. If the ring no longer has the next change,
-//! it continues from the store's history, at the last delivered revision. If that has been compacted too, or is long
-//! and the watch narrow, the stream ends with a 410.
+//! it continues from the store's history, at the last delivered revision. If that has been compacted too, or is too
+//! long to index at once, the stream ends with a 410.
 
 mod resume;
 

@@ -405,21 +405,35 @@ fn beyond_history_the_stream_ends_with_410() {
 }
 
 #[test]
-fn a_watch_of_one_node_that_is_far_behind_ends_and_one_of_all_catches_up() {
+fn nodes_resume_from_far_behind_and_share_one_pass_over_the_history() {
     let world = World::new(600);
     let from = world.store.revision(KeySpace::Cluster).0;
-    for _ in 0..10_001 {
-        world.put("core/pods/ns0/p1", object(1, 1));
+    let own = [0, 1].map(|node| world.put(&format!("core/pods/ns0/p{node}"), object(1, node)));
+    let other = object(1, 2);
+    for number in 0..32_000 {
+        world.put(&format!("core/pods/ns1/p{number}"), other.clone());
     }
-    let mut every = world.watch(&all(), from, None);
-    assert!(next(&mut every).is_some_and(|frame| frame.starts_with("Added")));
-    let mut one_node = world.watch(&Selects { node: Some(1), ..all() }, from, None);
-    let Poll::Ready(Some(WatchItem::End(frame))) = one_node.poll_next(&mut Context::from_waker(Waker::noop())) else {
-        panic!("no end")
-    };
-    assert!(String::from_utf8_lossy(&frame).starts_with("Expired"));
-    let mut close = world.watch(&Selects { node: Some(1), ..all() }, from + 100, None);
-    assert!(next(&mut close).is_some_and(|frame| frame.starts_with("Modified")));
+    let restarted = World::over(Arc::clone(&world.store), Arc::clone(&world.clock), 1 << 20);
+    for world in [&world, &restarted] {
+        let watch = |node, from| world.watch(&Selects { node: Some(node), ..all() }, from, None);
+        // The history is too long for one watch. The others succeed only because they continue its work.
+        let first = watch(0, from).poll_next(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(first, Poll::Ready(Some(WatchItem::End(frame))) if frame.starts_with(b"Expired")));
+        for (node, revision) in (0..).zip(own) {
+            let mut watcher = watch(node, from);
+            assert_eq!(next(&mut watcher), Some(format!("Added core/pods/ns0/p{node} {revision} c1,n{node}")));
+            assert_eq!(next(&mut watcher), None);
+        }
+    }
+    assert!(next(&mut world.watch(&all(), from, None)).is_some_and(|frame| frame.starts_with("Added")));
+    // The index outlives a compaction, but a watch from before it must still end.
+    world.store.machine().compact(KeySpace::Cluster, Revision(from + 31_000));
+    let late = world.put("core/pods/ns0/p0", object(2, 0));
+    world.put("core/pods/ns0/p2", other);
+    let watch = |from| world.watch(&Selects { node: Some(0), ..all() }, from, None);
+    assert_eq!(next(&mut watch(from + 31_000)), Some(format!("Modified core/pods/ns0/p0 {late} c2,n0")));
+    let expired = watch(from + 30_999).poll_next(&mut Context::from_waker(Waker::noop()));
+    assert!(matches!(expired, Poll::Ready(Some(WatchItem::End(_)))));
 }
 
 #[test]

@@ -4,17 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use knarr_base::Revision;
-use knarr_store::{KeySpace, StoreError};
+use knarr_store::{Change, KeySpace, StoreError};
+use knarr_value::Str;
 
 use super::{Backlog, Events, Watcher};
 use crate::class::{DecodedChange, Key, Selection};
 use crate::event::{Kind, RingEntry};
 use crate::hub::ResourceWatchState;
 use crate::replays::Replay;
-
-/// Maximum revisions of store history to replay for a watch of one name or node. Beyond this, the client must relist by
-/// index, which is far cheaper when thousands of nodes catch up.
-const NARROW_HISTORY_MAX: u64 = 10_000;
 
 /// A change in the ring that may concern a class: its position, and its effect if that is already known.
 type Candidate = (u64, Arc<RingEntry>, Option<Kind>);
@@ -60,15 +57,15 @@ impl Watcher {
                 };
                 return Ok(());
             }
+            let indexed = state.classes.indexed();
+            let required = state.classes.get_mut(self.class).required_field(&indexed);
+            let required = required.map(|(field, value)| (Str::from(field), Str::from(value)));
             drop(state);
-            if history.is_none() && !std::mem::replace(&mut history_loaded, true) {
+            if !narrow && history.is_none() && !std::mem::replace(&mut history_loaded, true) {
                 resource.load_history(&self.shared, from);
                 continue;
             }
-            if narrow && self.shared.seen_revision().0.saturating_sub(from.0) > NARROW_HISTORY_MAX {
-                return Err(floor);
-            }
-            let (entries, newest) = self.read_history(&selection, (!narrow).then_some(floor))?;
+            let (entries, newest) = self.read_history(&selection, required, floor)?;
             // Loop again, because the ring may have evicted more events during the read.
             history = Some(entries);
             reached = newest;
@@ -109,25 +106,36 @@ impl Watcher {
     }
 
     /// Reads this watcher's events after `last` from the store's history, and the revision up to which they are
-    /// complete. With `share_to`, reuses another watcher's replay if it reaches that revision.
-    fn read_history(&self, selection: &Selection, share_to: Option<Revision>) -> Result<(Events, Revision), Revision> {
+    /// complete. `required` is the field and value of a narrow watch. Others share a replay that reaches `floor`.
+    fn read_history(
+        &self,
+        selection: &Selection,
+        required: Option<(Str, Str)>,
+        floor: Revision,
+    ) -> Result<(Events, Revision), Revision> {
         let (store, prefix) = (&self.shared.store, &self.resource.prefix);
         // Read the hub's revision first, so that the history is complete up to that revision.
         let newest = self.shared.seen_revision();
         let from = Revision(self.last.0 + u64::from(self.last_count == 0));
-        let read = || {
-            let events =
-                store.history_of(KeySpace::Cluster, (from, newest), prefix)?.into_iter().filter_map(|change| {
-                    let entry = RingEntry::new(change, 0);
-                    let kind =
-                        DecodedChange::new(&entry).event_kind_for(Key::parse(&entry.key[prefix.len()..]), selection)?;
-                    Some((Arc::new(entry), kind))
-                });
-            Ok(Replay { from, to: newest, events: events.collect() })
+        let replay_of = |changes: Vec<Change>| {
+            let events = changes.into_iter().filter_map(|change| {
+                let entry = RingEntry::new(change, 0);
+                let kind =
+                    DecodedChange::new(&entry).event_kind_for(Key::parse(&entry.key[prefix.len()..]), selection)?;
+                Some((Arc::new(entry), kind))
+            });
+            Replay { from, to: newest, events: events.collect() }
         };
-        let replay = match share_to.filter(|_| from > store.compacted(KeySpace::Cluster)) {
-            Some(to) => self.resource.replays.get(selection.cache_key(), (from, to), self.shared.now_seconds(), read),
-            None => read().map(Arc::new),
+        let (now, compacted) = (self.shared.now_seconds(), store.compacted(KeySpace::Cluster));
+        let replay = if let Some((field, value)) = required {
+            let (index, required) = (&self.resource.history_index, (field.as_str(), value.as_str()));
+            let changes = index.changes(&**store, prefix, required, from.0..newest.0 + 1, now);
+            changes.transpose().ok_or(floor)?.map(replay_of).map(Arc::new)
+        } else if from > compacted {
+            let read = || store.history_of(KeySpace::Cluster, (from, newest), prefix).map(replay_of);
+            self.resource.replays.get(selection.cache_key(), (from, floor), now, read)
+        } else {
+            return Err(compacted);
         };
         let replay = match replay {
             Ok(replay) => replay,
