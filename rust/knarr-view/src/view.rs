@@ -63,6 +63,10 @@ pub struct View {
     /// The slots that a garbage collector watches, and its pending changes. None without a garbage collector.
     ownership_changes: Option<([usize; 3], OwnershipChanges)>,
     revision: u64,
+    /// The number of insertions and removals.
+    membership_changes: u64,
+    /// The number of updates that changed each slot.
+    slot_changes: Map<usize, u64>,
     generation: u32,
     held: u32,
     waiting: Vec<PendingStep>,
@@ -98,6 +102,11 @@ impl View {
     /// The newest applied revision. A list's own revision is applied when the list finishes.
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// A number that grows when a record is added or removed, or one of these slots changes.
+    pub fn change_count(&self, slots: &[usize]) -> u64 {
+        self.membership_changes + slots.iter().filter_map(|slot| self.slot_changes.get(slot)).sum::<u64>()
     }
 
     pub fn len(&self) -> usize {
@@ -369,6 +378,7 @@ impl View {
     }
 
     fn insert(&mut self, record: Record) {
+        self.membership_changes += 1;
         let id = self.free.pop().unwrap_or_else(|| {
             self.slab.push(None);
             u32::try_from(self.slab.len() - 1).expect("fewer than 2^32 records fit any memory")
@@ -401,6 +411,9 @@ impl View {
         if old.slots != record.slots {
             self.record_ownership_change(&old, &record);
             let same: Vec<usize> = (0..old.slots.len()).filter(|&i| old.slots[i] == record.slots[i]).collect();
+            for slot in (0..old.slots.len()).filter(|&i| old.slots[i] != record.slots[i]) {
+                *self.slot_changes.entry(slot).or_default() += 1;
+            }
             self.unindex(id, &old, &same);
             self.index(id, &record, &same);
         }
@@ -427,6 +440,7 @@ impl View {
         }
         self.drop_atoms(&old);
         self.free.push(id);
+        self.membership_changes += 1;
     }
 
     /// Adds a record to the indexes of the slots that are not in `same`.

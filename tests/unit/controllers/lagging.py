@@ -188,6 +188,8 @@ class Lagging(World):
             if (controller.name, watched) == (name, resource) and (keys := feed.view.take(subscription)):
                 if isinstance(wakes, Every):
                     keys = keys_to_wake(wakes, self.views[name][wakes.row])
+                if wakes.only_if is not None:
+                    keys = [key for key in keys if wakes.only_if(self.views[name], key)]
                 self._again |= {(name, key) for key in keys}
 
     def _begin(self, key: Key) -> None:

@@ -163,7 +163,7 @@ class World:
                     keys |= {
                         (controller.name, each) for each in keys_to_wake(wakes, self.views[controller.name][wakes.row])
                     }
-                else:
+                elif wakes.only_if is None or wakes.only_if(self.views[controller.name], key):
                     keys.add((controller.name, key))
         return sorted(keys)
 

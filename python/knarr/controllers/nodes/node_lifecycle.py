@@ -25,7 +25,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers._plans import patch_object, patch_status, reference_to
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
-from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, condition_status, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
@@ -90,6 +90,7 @@ class NodeHealth(NamedTuple):
     heartbeats: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
     received_at: datetime  # when the heartbeat arrived
     checked: datetime  # the time of the last check
+    settled_revision: int = 0  # the Node's revision, if it was Ready and needed no write
 
 
 class Lease(ObjectRow):
@@ -104,14 +105,16 @@ class Pod(ObjectRow):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Check a Node's heartbeat, and update its conditions, taints and pods. The key is its `/name`."""
     plan = Plan()
-    node = views[Node].get("", split(key)[1])
     health: dict[str, NodeHealth] = views.memory.setdefault("heartbeats", {})
+    if (left := _remaining_grace_if_settled(views, health, key, now)) >= 0:
+        return Plan(requeue_after=_next_check_seconds(views, left))
+    node = views[Node].get("", split(key)[1])
     if node is None:
         health.pop(key, None)
         return plan
     state = condition_status(node.conditions, "Ready")
     left = _remaining_grace(views, node, health, key, now)
-    plan.requeue_after = _POLL_SECONDS if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
+    plan.requeue_after = _next_check_seconds(views, left)
     if left < 0 and state != "Unknown":
         # Taints and pods are handled once the view has this write, because the node may report meanwhile.
         if _is_lease_current(views, node):
@@ -126,11 +129,31 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         patch["metadata"] = {"labels": labels}
     if patch:
         plan.writes.append(patch_object(NODES, node, patch, revision=node.revision, missing_ok=True))
+    elif state == "True":
+        health[key] = health[key]._replace(settled_revision=node.revision)
     if unhealthy:
         plan.requeue_after = min(plan.requeue_after, _POLL_SECONDS, wait + _MARGIN if wait else _POLL_SECONDS)
     if state == "Unknown":  # a node that still reports knows best whether its pods are ready
         plan.writes += _mark_pods_not_ready(views, node, now)
     return plan
+
+
+def _next_check_seconds(views: Views, left: float) -> float:
+    return _POLL_SECONDS if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
+
+
+def _remaining_grace_if_settled(views: Views, health: dict[str, NodeHealth], key: str, now: datetime) -> float:
+    """Like `_remaining_grace`, for the common case that a healthy node has only renewed its Lease. That needs none of
+    the Node's fields. Negative in other cases."""
+    before, node = health.get(key), views[Identity].get("", name := split(key)[1])
+    if before is None or node is None or (node.uid, node.revision) != (before.uid, before.settled_revision):
+        return -1.0
+    lease = views[Lease].get(_LEASE_NAMESPACE, name)
+    if lease is None or lease.renewed == before.heartbeats[0]:
+        return -1.0
+    received_at = _heartbeat_time(before, lease.renewed, now)
+    health[key] = NodeHealth(node.uid, (lease.renewed, before.heartbeats[1]), received_at, now, node.revision)
+    return _grace_seconds(views) - (now - received_at).total_seconds()
 
 
 def _is_lease_current(views: Views, node: Node) -> bool:
@@ -294,6 +317,7 @@ CONTROLLER = Controller(
     watches=(
         Watch(NODES, Node, (Itself(),)),
         Watch(NODES, ZoneMember),
+        Watch(NODES, Identity),
         Watch(LEASES, Lease),
         Watch(PODS, Pod, indexes=("spec.nodeName",)),
     ),

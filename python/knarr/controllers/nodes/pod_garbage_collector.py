@@ -18,6 +18,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PODS
 from knarr.controllers._plans import delete_object, patch_status
 from knarr.controllers.nodes._disruption_target import DisruptablePod, disruption_target
+from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
@@ -51,12 +52,12 @@ class Pod(DisruptablePod):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Check all pods, whatever the key. The deletion of a node only triggers the check earlier."""
     plan = Plan(requeue_after=_PERIOD) if key == _KEY else Plan()
-    if key != _KEY and views[Node].get("", key[1:]) is not None:
+    if key != _KEY and not _is_node_gone(views, key):
         return plan
     limit = int(views.settings.get("terminated_pod_gc_threshold", _FINISHED_MAX))
     # Only indexes are read, because there may be a million pods.
     nodes, pods = views[Node], views[Pod]
-    gone = {name for name in pods.field_values(_NODE) if name and nodes.get("", name) is None}
+    gone = pods.field_values(_NODE).keys() - from_all_rows(views, Node, _names) - {""}
     for name in _confirm_deleted_nodes(views, plan, sorted(gone), now):
         for pod in pods.with_field(_NODE, name):
             plan.writes += _fail_and_delete(pod, disruption_target(pod, "True", "DeletionByPodGC", _NODE_GONE, now))
@@ -70,6 +71,14 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         finished = [pod for pod in ended if pod.deleted is None and pod.node not in gone]
         plan.writes += map(_delete, _surplus_pods(finished, limit))
     return plan
+
+
+def _is_node_gone(views: Views, key: str) -> bool:
+    return views[Node].get("", key[1:]) is None
+
+
+def _names(nodes: list[Node]) -> set[str]:
+    return {node.name for node in nodes}
 
 
 def _surplus_pods(finished: list[Pod], limit: int) -> list[Pod]:
@@ -110,7 +119,10 @@ def _delete(pod: Pod, group: int = 0) -> Write:
 CONTROLLER = Controller(
     name="pod-garbage-collector",
     account="pod-garbage-collector",
-    watches=(Watch(NODES, Node, (Itself(fields=()),)), Watch(PODS, Pod, indexes=(_NODE, _DELETED, _PHASE))),
+    watches=(
+        Watch(NODES, Node, (Itself(fields=(), only_if=_is_node_gone),)),
+        Watch(PODS, Pod, indexes=(_NODE, _DELETED, _PHASE)),
+    ),
     writes=(Writes(PODS, ("delete",)), Writes(PODS, ("patch",), "status"), Writes(NODES, ("get",))),
     reconcile=reconcile,
     initial=(_KEY,),

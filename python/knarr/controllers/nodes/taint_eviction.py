@@ -39,11 +39,19 @@ class Pod(DisruptablePod):
     disruption: Annotated[str | None, "status.conditions[type=DisruptionTarget].reason"]
 
 
+def _eviction_taints(views: Views, key: str) -> list[dict[str, Any]]:
+    node = views[Node].get("", split(key)[1])
+    return [taint for taint in (node.taints if node else None) or () if taint.get("effect") == "NoExecute"]
+
+
+def _is_evicting(views: Views, key: str) -> bool:
+    return key in views.memory or bool(_eviction_taints(views, key))
+
+
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Evict the pods that do not tolerate a Node's NoExecute taints. The key is its `/name`."""
     plan = Plan()
-    node = views[Node].get("", split(key)[1])
-    taints = [taint for taint in (node.taints if node else None) or () if taint.get("effect") == "NoExecute"]
+    taints = _eviction_taints(views, key)
     old_deadlines: dict[str, float] = views.memory.pop(key, {})  # when pods must leave, by uid, as POSIX times
     if not taints and not old_deadlines:
         return plan
@@ -106,11 +114,11 @@ CONTROLLER = Controller(
     name="taint-eviction",
     account="taint-eviction-controller",
     watches=(
-        Watch(NODES, Node, (Itself(fields=("spec.taints",)),)),
+        Watch(NODES, Node, (Itself(fields=("spec.taints",), only_if=_is_evicting),)),
         Watch(
             PODS,
             Pod,
-            (NamedByField("spec.nodeName", fields=("spec.nodeName", "spec.tolerations")),),
+            (NamedByField("spec.nodeName", fields=("spec.nodeName", "spec.tolerations"), only_if=_is_evicting),),
             indexes=("spec.nodeName",),
         ),
     ),

@@ -12,6 +12,7 @@ import os
 import socket
 import uuid
 from collections.abc import Callable, Coroutine
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -21,6 +22,7 @@ from knarr._released import accepts_legacy_order
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import Resource
+from knarr.client.resources import LEASES
 from knarr.controllers import load
 from knarr.controllers.runtime.credentials import Credentials
 from knarr.controllers.runtime.declare import Controller, bind_views, subscribe, view_requirements
@@ -136,8 +138,12 @@ async def _watch_and_reconcile(
         if config.metrics_socket is not None:
             group.create_task(serve_socket(metrics, config.metrics_socket))
         required = {sources[watch.resource] for each in controllers for watch in each.watches if not watch.deferred}
+        # Nearly all changes of a quiet cluster are renewals of Leases, so only the leader watches those.
+        leases = sources.get(LEASES) if config.beside_server else None
+        required -= {leases}
         for source in sources.values():
-            group.create_task(source.informer.run() if source in required else source.run_once_served())
+            if source is not leases:
+                group.create_task(source.informer.run() if source in required else source.run_once_served())
         await asyncio.gather(*(source.informer.synced.wait() for source in required))
         if config.on_ready is not None:
             config.on_ready()
@@ -146,9 +152,10 @@ async def _watch_and_reconcile(
         leadership = Leadership(client)
         while True:
             term = await leadership.wait_until_leading(required)
-            await _run_until(
-                leadership.wait_until_lost(term), run_controllers(connection.with_headers(**{HEADER: str(term)}))
-            )
+            async with leases.running() if leases else nullcontext():
+                await _run_until(
+                    leadership.wait_until_lost(term), run_controllers(connection.with_headers(**{HEADER: str(term)}))
+                )
 
 
 async def _run_until(end: Coroutine[Any, Any, None], work: Coroutine[Any, Any, None]) -> None:

@@ -108,15 +108,19 @@ class Runner:
     def connect(self, source: Source, subscription: int, wakes: Wakes) -> None:
         """Queue the keys that a source's subscription reports, until `leave` is called."""
         self._subscriptions.append((source, subscription))
+
+        def enqueue(keys: list[str]) -> None:
+            self._enqueue_keys([key for key in keys if wakes.only_if(self._views, key)] if wakes.only_if else keys)
+
         if isinstance(wakes, Every):
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
             lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
-            source.read(subscription, lambda keys: self._enqueue_keys(keys_to_wake(wakes, lens)))
+            source.read(subscription, lambda keys: enqueue(keys_to_wake(wakes, lens)))
         elif isinstance(wakes, ItsController) and self._is_cluster_scoped(wakes.kind):
             # The core gives the owner's key the namespace of its dependent.
-            source.read(subscription, lambda keys: self._enqueue_keys([key[key.index("/") :] for key in keys]))
+            source.read(subscription, lambda keys: enqueue([key[key.index("/") :] for key in keys]))
         else:
-            source.read(subscription, self._enqueue_keys)
+            source.read(subscription, enqueue)
 
     def _is_cluster_scoped(self, kind: str) -> bool:
         return {each.resource.namespaced for each in self.controller.watches if each.resource.kind == kind} == {False}
@@ -178,8 +182,7 @@ class Runner:
         self._enqueue_keys(list(self.controller.initial))
         try:
             for watch in self.controller.watches:
-                if watch.deferred:
-                    await self._sources[watch.resource].informer.synced.wait()
+                await self._sources[watch.resource].informer.synced.wait()
             async with asyncio.TaskGroup() as group:
                 for _ in range(self.controller.workers + (_SPARE_WORKERS if self._shares else 0)):
                     group.create_task(self._run_worker())

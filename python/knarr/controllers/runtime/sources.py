@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final
 
 from knarr._core import View
@@ -58,6 +58,16 @@ class Source:
             page=_LARGE_OBJECTS_PAGE if resource.group_resource in ("configmaps", "secrets") else _PAGE,
             namespace=self.namespace,
         )
+
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Run the informer during the block. The view counts as synced only after a new list."""
+        self.informer.synced.clear()
+        self.informer.attempted.clear()
+        async with asyncio.TaskGroup() as group:
+            informer = group.create_task(self.informer.run())
+            yield
+            informer.cancel()
 
     async def run_once_served(self) -> None:
         """Wait until the server has the resource, without logging failures. Then run the informer."""

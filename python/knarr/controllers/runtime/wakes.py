@@ -8,6 +8,7 @@ Keys are `namespace/name`, or `/name` for cluster-scoped objects. The core evalu
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -18,6 +19,8 @@ class Wakes:
 
     # The paths whose changes wake a key; by default, all of the row. `("*",)` means every change of the object.
     fields: tuple[str, ...] | None = None
+    # Only for knarr's own controllers: gets the views and a key, and returns whether its reconcile may have work.
+    only_if: Callable[[Any, str], bool] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -67,7 +67,7 @@ def allocate(
     service: PoolService,
     pool: tuple[str, ...],
     services: Collection[PoolService],
-    nodes: Collection[PoolNode],
+    node_addresses: Collection[str],
     reserved: Reservations,
     now: datetime,
 ) -> Allocation:
@@ -84,7 +84,7 @@ def allocate(
         return Allocation(present)
     taken = {entry.get("ip") for each in others for entry in each.ingress or ()}
     taken.update(address for address, (uid, _) in reserved.items() if uid != service.uid)
-    taken.update(each.get("address") for node in nodes for each in node.addresses or ())
+    taken.update(node_addresses)
     if service.address and service.address not in pool:
         return Allocation(present, f"{service.address} is not in the pool of addresses")
     if service.address and service.address in taken:

@@ -23,6 +23,7 @@ _SERVICE: Final = "kube-dns"
 _LABELS: Final = {"kubernetes.io/service-name": _SERVICE, "endpointslice.kubernetes.io/managed-by": "dns.knarr.dev"}
 _PORTS: Final = [{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "dns-tcp", "port": 53, "protocol": "TCP"}]
 _NODE: Final = "knarr.dev/node"
+_MASTER: Final = "metadata.labels['node-role.kubernetes.io/control-plane']"
 _RECHECK_SECONDS: Final = 60.0
 """The polling interval. The Service is polled, because watching it would wake the keys of all nodes."""
 
@@ -30,7 +31,7 @@ _RECHECK_SECONDS: Final = 60.0
 class Node(ObjectRow):
     """A Node that may serve DNS."""
 
-    master: Annotated[str | None, "metadata.labels['node-role.kubernetes.io/control-plane']"]
+    master: Annotated[str | None, _MASTER]
     listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]  # only knarr's agent sets it
     pod_cidr: Annotated[str | None, "spec.podCIDR"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
@@ -91,7 +92,7 @@ CONTROLLER = Controller(
     name="dns-endpoints",
     account="dns-endpoints-controller",
     watches=(
-        Watch(NODES, Node, (Itself(),)),
+        Watch(NODES, Node, (Itself(containing=(_MASTER, '"')),)),  # Any string contains a quote.
         Watch(SERVICES, Service),
         Watch(ENDPOINT_SLICES, Slice, (NamedByField(f"metadata.annotations['{_NODE}']"),)),
     ),

@@ -18,6 +18,7 @@ from typing import Annotated, Any, Final
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers._plans import delete_object, reference_to, with_kind
+from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
@@ -156,7 +157,7 @@ def _add_zone_hints(
     views: Views, plan: Plan, service: Service, desired: dict[tuple[str, str], dict[str, Object]]
 ) -> None:
     """Adds hints to the ready endpoints. An Event tells when that begins, or why it is not possible."""
-    shares = zone_cpu_shares(views[Node].all())
+    shares = from_all_rows(views, Node, zone_cpu_shares)
     last_messages: dict[str, str] = views.memory.setdefault(f"{service.namespace}/{service.name}", {})
     about = reference_to(SERVICES, service)
     for family in sorted({family for family, _ in desired}):

@@ -16,7 +16,6 @@ Source for events and for which nodes count: k8s.io/cloud-provider `controllers/
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from typing import Annotated, Any, Final
@@ -24,18 +23,17 @@ from typing import Annotated, Any, Final
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.controllers._plans import patch_status, reference_to
+from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
 from knarr.controllers.services import _address_pool as pool_rules
+from knarr.controllers.services._balancer_nodes import BalancerNodes, Node
 from knarr.controllers.services._endpoints import SERVICE_NAME_LABEL
 from knarr.controllers.services._other_balancers import BalancerStatus, unless_replaced
-from knarr.kits.node_readiness import serves_traffic
-from knarr.network.values import parse_address
 from knarr.network.virtual.pool import parse_pool
 
-_EXCLUDED: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
 _BALANCERS: Final = ("spec.type", "LoadBalancer")
 _SYSTEM_NAMESPACES: Final = ("kube-system", "knarr-ingress")
 """Their Services count as the oldest. A status lists no ports while no node can serve it, as during a reboot."""
@@ -77,26 +75,6 @@ class Service(pool_rules.PoolService):
         return ports | {("TCP", self.health_port)} if self.health_port else ports
 
 
-class Node(pool_rules.PoolNode):
-    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
-    ready_reason: Annotated[str | None, "status.conditions[type=Ready].reason"]
-    listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]
-
-    @property
-    def is_eligible(self) -> bool:
-        return serves_traffic(self.ready, self.ready_reason) and _EXCLUDED not in (self.labels or {})
-
-    @property
-    def address(self) -> str:
-        """The address for external clients."""
-        found = {}
-        for each in reversed(self.addresses or []):
-            # Skip invalid addresses: a Node may list any text, but a Service status with it would be rejected.
-            with suppress(ValueError):
-                found[each["type"]] = str(parse_address(each["address"]))
-        return found.get("ExternalIP") or found.get("InternalIP") or ""
-
-
 class Slice(ObjectRow):
     endpoints: Annotated[list[dict[str, Any]] | None, "endpoints"]
 
@@ -112,12 +90,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             if service.type != "LoadBalancer" and (service.ingress or conditions):
                 plan.writes.append(_status_write(service, [], conditions))
         return plan
-    pool, nodes = _pool(views), views[Node].all()
+    pool = _pool(views)
+    nodes = from_all_rows(views, Node, partial(BalancerNodes, pool=pool), key=(BalancerNodes, pool))
     local = _nodes_with_endpoints(views, service) if service.policy == "Local" else None
     addresses: list[str] = []
     condition: Object = {}
     why, uses_nodes = "", service.uses_nodes(pool)
-    names_node = uses_nodes and service.address and any(node.address == service.address for node in nodes)
+    names_node = uses_nodes and service.address and service.address in nodes.external_addresses
     if pool and not names_node:
         (virtual, why), condition = _virtual_address(views, service, nodes, local, now)
         addresses, service = [virtual] if virtual else [], service._replace(address=None)
@@ -126,8 +105,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             service, pool_rules.Allocation("", "it asks for a node's address"), [], now
         )
     if uses_nodes:
-        nodes, obstacle = _usable_nodes(views, service, [node for node in nodes if node.is_eligible and node.address])
-        found = {node.address for node in nodes if local is None or node.name in local}
+        usable, obstacle = _usable_nodes(views, service, nodes)
+        found = set(usable.values()) if local is None else {usable[name] for name in local if name in usable}
         addresses += sorted(each for each in found if service.address in (None, "", each))
         why = why or obstacle
     if why:
@@ -153,33 +132,35 @@ def _pool(views: Views) -> tuple[str, ...]:
 
 
 def _virtual_address(
-    views: Views, service: Service, nodes: list[Node], local: set[str] | None, now: datetime
+    views: Views, service: Service, nodes: BalancerNodes, local: set[str] | None, now: datetime
 ) -> tuple[pool_rules.Allocation, Object]:
     """The Service's address from the pool, and its condition. local: the only nodes that can serve it."""
     pool, reserved = _pool(views), views.memory.setdefault("reserved", {})
-    allocation = pool_rules.allocate(service, pool, views[Service].with_field(*_BALANCERS), nodes, reserved, now)
-    able = [node for node in nodes if pool_rules.is_in_subnet(pool[0], node.subnet) and node.is_eligible]
+    balancers = views[Service].with_field(*_BALANCERS)
+    allocation = pool_rules.allocate(service, pool, balancers, nodes.pool_addresses, reserved, now)
+    able = nodes.in_pool_subnet
     if not able and not allocation.problem:
         allocation = allocation._replace(problem="no Ready node is in the subnet of the pool")
-    candidates = pool_rules.choose_candidates([node for node in able if local is None or node.name in local])
+    candidates = nodes.candidates(local)
     shown = allocation._replace(problem="") if able and allocation.address else allocation
     return allocation, pool_rules.new_condition(service, shown, candidates, now)
 
 
-def _usable_nodes(views: Views, service: Service, nodes: list[Node]) -> tuple[list[Node], str]:
-    """The nodes that can balance the Service, and why the others cannot."""
-    if service.address and all(node.address != service.address for node in nodes):
-        return [], f"no node has the address {service.address}"
+def _usable_nodes(views: Views, service: Service, nodes: BalancerNodes) -> tuple[dict[str, str], str]:
+    """The address of each node that can balance the Service, and why the others cannot."""
+    if service.address and service.address not in nodes.usable.values():
+        return {}, f"no node has the address {service.address}"
     wanted, held = service.wanted, service.held
     if conflict := min(_port_conflicts(views, service), default=None):
-        return [], _conflict_message(conflict[0], f"by Service {conflict[1]}")
+        return {}, _conflict_message(conflict[0], f"by Service {conflict[1]}")
     names = {f"{protocol}/{number}": (protocol, number) for protocol, number in wanted}
-    used = [(names[each], node.name) for node in nodes for each in (node.listening or "").split(",") if each in names]
+    used = [(port, node) for name, port in names.items() for node in nodes.listeners.get(name, ())]
     if not used:
-        return nodes, ""
+        return nodes.usable, ""
     new, busy = [each for each in used if each[0] not in held], {name for _, name in used}
     port, name = min(new or used)
-    return [] if new else [node for node in nodes if node.name not in busy], _conflict_message(port, f"on node {name}")
+    free = {} if new else {node: address for node, address in nodes.usable.items() if node not in busy}
+    return free, _conflict_message(port, f"on node {name}")
 
 
 def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]]:

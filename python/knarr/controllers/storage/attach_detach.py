@@ -39,6 +39,7 @@ VOLUME_KEY: Final = "knarr.dev/volume"
 UNMOUNT_SECONDS_MAX: Final = 360.0
 """How long a node that is not ready may keep a volume that no pod needs there."""
 _RETRY_SECONDS: Final = 1.0
+_CSI_DRIVER: Final = "spec.csi.driver"
 _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 
 
@@ -105,6 +106,14 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     _create_attachments(views, plan, key, all_desired)
     _update_node(views, plan, name, {desired.unique_name: desired for desired in all_desired}, now)
     return plan
+
+
+def _may_have_volumes(views: Views, key: str) -> bool:
+    """Whether a node's key can have work. Without CSI volumes, only what is left of earlier ones gives it some."""
+    if views.memory or len(views[Attachment]) or views[Volume].field_values(_CSI_DRIVER):
+        return True
+    node = views[Node].get("", split(key)[1])
+    return node is not None and bool(node.attached)
 
 
 def _pod_claims(views: Views, pod: Pod) -> Iterator[Claim]:
@@ -277,13 +286,16 @@ CONTROLLER = Controller(
     name="attach-detach",
     account="attachdetach-controller",
     watches=(
-        Watch(NODES, Node, (Itself(),)),
+        Watch(NODES, Node, (Itself(only_if=_may_have_volumes),)),
         Watch(
-            PODS, Pod, (NamedByField("spec.nodeName", fields=("spec.nodeName", "status.phase")),), ("spec.nodeName",)
+            PODS,
+            Pod,
+            (NamedByField("spec.nodeName", fields=("spec.nodeName", "status.phase"), only_if=_may_have_volumes),),
+            ("spec.nodeName",),
         ),
         Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Itself(fields=("status.phase",)),)),
-        Watch(PERSISTENT_VOLUMES, Volume),
-        Watch(CSI_DRIVERS, Driver, (Every(Node),)),
+        Watch(PERSISTENT_VOLUMES, Volume, indexes=(_CSI_DRIVER,)),
+        Watch(CSI_DRIVERS, Driver, (Every(Node, only_if=_may_have_volumes),)),
         Watch(
             VOLUME_ATTACHMENTS,
             Attachment,

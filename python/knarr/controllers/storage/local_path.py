@@ -21,6 +21,7 @@ from typing import Annotated, Any, Final
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES
 from knarr.controllers._plans import patch_object, reference_to
+from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -274,7 +275,11 @@ def _node_of(views: Views, volume: Volume) -> Node | None:
     named = views[Node].get("", host)
     if named is not None and _host_name(named) == host:
         return named
-    return next((node for node in views[Node].all() if _host_name(node) == host), None)
+    return views[Node].get("", from_all_rows(views, Node, _names_by_host).get(host, ""))
+
+
+def _names_by_host(nodes: list[Node]) -> dict[str, str]:
+    return {_host_name(node): node.name for node in reversed(nodes)}
 
 
 def _volume_host_name(volume: Volume) -> str:
@@ -306,7 +311,7 @@ CONTROLLER = Controller(
             NODES,
             Node,
             (
-                Itself(fields=("metadata.annotations['knarr.dev/created-volumes']",)),
+                Itself(fields=(), containing=("metadata.annotations['knarr.dev/created-volumes']", '"')),
                 Every(Claim, with_field=_PENDING, fields=("metadata.annotations['knarr.dev/volumes']",)),
             ),
         ),

@@ -11,7 +11,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
@@ -25,7 +25,7 @@ from knarr.controllers.runtime.objects import adopt, controller_reference, relea
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, ItsController, Itself
 from knarr.controllers.workloads import _revisions
-from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, Node, NodeFilter, Pod, new_pod
+from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, Node, Pod, new_pod, select_nodes
 from knarr.controllers.workloads._daemonset.rollout import (
     RolloutStep,
     allows_surge,
@@ -46,10 +46,10 @@ class _ReconcileState:
     found: DaemonSet
     newest: LatestRevision
     now: datetime
-    nodes: list[Node]
     pods: dict[str, list[Pod]]  # by their node
-    wanted: set[str] = field(default_factory=set)  # nodes that should run a pod
-    staying: set[str] = field(default_factory=set)  # nodes whose pods may stay
+    nodes: dict[str, int]  # all nodes, each with its position
+    wanted: set[str]  # nodes that should run a pod
+    staying: set[str]  # nodes whose pods may stay
 
     def add_event(self, reason: str, message: str, *, warning: bool) -> None:
         regarding = reference_to(DAEMON_SETS, self.found)
@@ -67,14 +67,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     revisions = _revisions.claim_revisions(views, plan, DAEMON_SETS, found)
     newest = _revisions.ensure_latest_revision(views, plan, DAEMON_SETS, found, revisions, REVISION)
     pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found))
-    state = _ReconcileState(views, plan, found, newest, now, views[Node].all(), _group_by_node(pods))
-    node_filter = NodeFilter(found)
-    for node in state.nodes:
-        wanted, stays = node_filter.should_run(node)
-        if wanted:
-            state.wanted.add(node.name)
-        if stays:
-            state.staying.add(node.name)
+    state = _ReconcileState(views, plan, found, newest, now, _group_by_node(pods), *select_nodes(views, found))
     rejections: Counter[str] = views.memory.get(key) or Counter()
     step = _sync_nodes(state)
     if found.rolling is not None and not step.delete and not step.create:
@@ -159,18 +152,16 @@ def _sync_nodes(state: _ReconcileState) -> RolloutStep:
     """Makes sure that each wanted node has one pod, and others none."""
     step = RolloutStep()
     _expire_backoffs(state)
-    for node in state.nodes:
-        pods = state.pods.get(node.name)
+    for node in sorted(state.wanted | (state.nodes.keys() & state.pods.keys()), key=state.nodes.__getitem__):
+        pods = state.pods.get(node)
         if pods is None:
-            if node.name in state.wanted:
-                step.create.append(node.name)
-        elif node.name in state.staying:
-            _delete_surplus(state, node.name, pods, step)
+            step.create.append(node)
+        elif node in state.staying:
+            _delete_surplus(state, node, pods, step)
         else:
             step.delete += [pod for pod in pods if pod.deleted is None]
-    existing = {node.name for node in state.nodes}
     # Delete unbound pods whose node is gone: they cannot be scheduled, and nothing else removes them.
-    stranded = (pod for node, pods in state.pods.items() if node not in existing for pod in pods)
+    stranded = (pod for node, pods in state.pods.items() if node not in state.nodes for pod in pods)
     step.delete += [pod for pod in stranded if not pod.node and pod.deleted is None]
     return step
 
@@ -243,7 +234,7 @@ def _plan_pod_writes(state: _ReconcileState, step: RolloutStep) -> None:
 
 def _write_status(state: _ReconcileState) -> None:
     found, before = state.found, state.found.status or {}
-    existing = {node.name for node in state.nodes} & state.pods.keys()
+    existing = state.nodes.keys() & state.pods.keys()
     first = [state.pods[node][0] for node in existing & state.wanted]
     # Check all pods, because a surge update waits for the second pod of a node.
     waits = {pod.uid: pod.seconds_until_available(found, state.now) for pods in state.pods.values() for pod in pods}

@@ -1,0 +1,98 @@
+"""Goal: the controllers do little for each of many healthy nodes. Method: counts of woken keys, of reads of all Nodes,
+and of the watches of a master that leads and stops leading."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import knarr.controllers
+import pytest
+from knarr import Cluster
+from knarr.client import HttpClient, load_kubeconfig
+from knarr.client.follow import Follower
+from knarr.client.resources import LEASES, NODES, PODS
+from knarr.controllers import load
+from knarr.controllers.runtime import main
+from knarr.controllers.runtime.cached import from_all_rows
+from knarr.controllers.runtime.hooks import Hooks
+from knarr.controllers.workloads._daemonset.nodes import Node
+
+from tests.support.polling import until
+from tests.unit.controllers.support import World
+
+
+def node(name: str, heartbeat: str = "", **labels: str) -> dict[str, Any]:
+    ready = {"type": "Ready", "status": "True", "lastHeartbeatTime": heartbeat}
+    return {"metadata": {"name": name, "labels": labels}, "status": {"conditions": [ready]}}
+
+
+def test_a_healthy_node_and_its_pods_wake_only_its_monitoring() -> None:
+    world = World(*load(None))
+    for name in "abc":
+        world.put(NODES, node(name))
+        world.put(PODS, {"metadata": {"name": name, "namespace": "n"}, "spec": {"nodeName": name}})
+    assert Counter(controller for controller, _ in world.told()) == {"node-lifecycle": 3}
+
+
+def test_all_nodes_are_read_again_only_after_a_change_of_a_declared_field() -> None:
+    world, compute = World(*load(None)), Mock(side_effect=lambda rows: [row.labels for row in rows])
+
+    def read() -> tuple[Any, int]:
+        return from_all_rows(world.views["daemonset"], Node, compute), compute.call_count
+
+    assert read() == ([], 1)
+    world.put(NODES, node("a", disk="hdd"))
+    assert read() == ([{"disk": "hdd"}], 2)
+    world.put(NODES, node("a", "2026-01-01T00:00:00Z", disk="hdd"))
+    assert read() == ([{"disk": "hdd"}], 2)
+    world.put(NODES, node("a", disk="ssd"))
+    assert read() == ([{"disk": "ssd"}], 3)
+    world.remove(NODES, "", "a")
+    assert read() == ([], 4)
+    for key in range(100):  # The number of results is limited.
+        from_all_rows(world.views["daemonset"], Node, len, key)
+    assert read() == ([], 5)
+
+
+def test_no_reconcile_reads_all_nodes_itself() -> None:
+    files = Path(knarr.controllers.__file__).parent.rglob("*.py")
+    assert [file.name for file in files if "Node].all()" in file.read_text()] == []
+
+
+def test_only_the_leader_watches_leases_and_lists_them_in_each_term(monkeypatch: pytest.MonkeyPatch) -> None:
+    watched, follow = set[object](), Follower.run
+
+    async def record(follower: Follower) -> None:
+        watched.add(follower.resource)
+        try:
+            await follow(follower)
+        finally:
+            watched.remove(follower.resource)
+
+    async def check(cluster: Cluster) -> None:
+        terms, stop, hooks = asyncio.Queue[tuple[int, int]](), asyncio.Event(), Hooks()
+        monkeypatch.setattr(main.Leadership, "_poll", lambda *_: terms.get())
+        names = ("node_lifecycle", "taint_eviction")
+        config = main.RunConfig(cluster.kubeconfig, controllers=names, beside_server=True, own_accounts=False)
+        serving = asyncio.create_task(main.serve(config, stop, hooks))
+        async with HttpClient(load_kubeconfig(cluster.kubeconfig)) as client:
+            await client.create(NODES, {"metadata": {"name": "a"}})
+            for term in (1, 2):
+                await until(lambda: watched == {NODES, PODS})
+                await client.create(LEASES, {"metadata": {"name": f"before-{term}"}}, "default")
+                before = hooks.metrics.of("node-lifecycle").reconciles
+                terms.put_nowait((term, 0))
+                await until(lambda before=before: hooks.metrics.of("node-lifecycle").reconciles > before)
+                assert hooks.sources[LEASES].meta.get("default", f"before-{term}")
+                terms.put_nowait((0, 0))
+        stop.set()
+        await serving
+        assert hooks.metrics.of("taint-eviction").reconciles == 0
+
+    with Cluster(controllers=()) as cluster:
+        monkeypatch.setattr(Follower, "run", record)
+        asyncio.run(check(cluster))
