@@ -85,6 +85,8 @@ class Store:
 
     def raise_level(self) -> None:
         """Make a single embedded member raise its feature level now, not after its next write. Raises OSError."""
+    def step_down(self) -> None:
+        """Ask another master to lead, because this one is about to stop. `standing` shows the result."""
     def expect_masters(self, names: list[str]) -> None:
         """Name the masters that must be running for the feature level on etcd to rise. An embedded store knows them."""
     def standing(self) -> dict[str, Any]:
@@ -420,6 +422,9 @@ class Gateway:
     def leads(self, known: int, seconds: float) -> int:
         """The term in which this server leads; 0 if it does not. Returns as soon as the term differs from `known`, or
         after `seconds` or a `stop`."""
+
+    def drain(self) -> int:
+        """Send this server's nodes to other masters, if they are many. Returns how many are still worth waiting for."""
 
     def has_controllers(self) -> bool:
         """Whether controllers follow the leadership of this server."""
@@ -809,6 +814,7 @@ class HollowNodes:
         watches: Sequence[str],
         connections: int,
         listed: bool = False,
+        agent_connections: Sequence[int] | None = None,
     ) -> HollowNodes: ...
     def add(self, on: _On, node: str, first: int, count: int) -> Any:
         """Register `count` nodes, starting with a number. node: the object, in JSON."""
@@ -911,6 +917,8 @@ class Chunks:
 
     def next(self, on: _On, timeout: float | None = None) -> Any:
         """Read the next piece. The result is empty after `timeout` seconds without data."""
+    def close(self) -> None:
+        """End the request now. A traceback may keep this object alive for long."""
 
 @final
 class Channels:
@@ -984,6 +992,7 @@ class Lens:
     def __len__(self) -> int: ...
     def get(self, namespace: str, name: str) -> Any | None: ...
     def of_uid(self, uid: str) -> Any | None: ...
+    def cache(self) -> dict[Any, Any]: ...
     def all(self) -> list[Any]: ...
     def in_namespace(self, namespace: str) -> list[Any]: ...
     def owned_by(self, uid: str) -> list[Any]: ...

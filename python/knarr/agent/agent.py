@@ -65,7 +65,7 @@ class Agent:
             supervise("runtime-monitor", parts.runtime_monitor.run)
             await parts.runtime_monitor.checked.wait(SLOW_SECONDS)  # A broken node must not begin as Ready.
         await self._wait_for("the API server to accept the node's status", node.report_first_status())
-        supervise("node-lease", partial(node.heartbeat.run, self._connection))
+        supervise("node-lease", partial(node.heartbeat.run, parts.lease_client))
         supervise(STATUS_TASK, node.run_status, critical=True)
         supervise("events", parts.recorder.run)
         supervise("runtime-events", parts.pleg.run_events)  # If it fails, "container-list" takes over.

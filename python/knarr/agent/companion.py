@@ -24,6 +24,7 @@ class Companion:
     tell_loaded: Callable[[Mapping[str, str]], Awaitable[None]]  # see `NodeStatus.report_loaded_images`
     credentials: Credentials
     sync_images: Callable[[], Awaitable[None]]  # keeps the images from `knarr image load` on this node
+    proxy_client: Callable[[], Client]  # returns the client with the service proxy's credentials
 
 
 CompanionTask = Callable[[Companion], Awaitable[None]]

@@ -11,14 +11,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from knarr.client import Connection, HttpClient, load_kubeconfig
-from knarr.client.informer import Informer, ObjectSink, VersionSink
+from knarr.client import Connection, HttpClient
+from knarr.client.informer import Informer, VersionSink
 from knarr.client.resources import NODES, PODS, SERVICES
 from knarr.kits.prometheus import render_text
 from knarr.kits.tasks import Latch, TaskFailure, TaskSet
 
 from .companion import Companion
 from .config import AgentConfig, instance_id
+from .connections import Connections
 from .credentials import Credentials
 from .daemons.containerd import Containerd
 from .devices.manager import DeviceManager
@@ -52,7 +53,7 @@ from .node.teardown import pods_on_disk
 from .node.used_ports import UsedPorts
 from .node.volume_report import VolumeReport
 from .pods import admission
-from .pods.env import LINKED_FIELDS, service_link_fields
+from .pods.env import LINKED_FIELDS, LinkedServices
 from .pods.manager import PodManager
 from .pods.pleg import Pleg
 from .pods.podspec import NodeFacts
@@ -61,7 +62,7 @@ from .pods.shared import WorkerContext
 from .pods.status import Host
 from .pods.table import PodTable
 from .pods.worker import PodWorker
-from .pools import USER_AGENT, FairClient, Pools
+from .pools import Pools
 from .runtime import CgroupDriver, Runtime
 from .runtime.gate import CallGate
 from .runtime.instrumented import instrument
@@ -113,6 +114,7 @@ class Parts:
     companion: Companion
     pod_watch: Informer
     service_watch: Informer
+    lease_client: HttpClient
     watch_node: Callable[[], Awaitable[None]]
 
 
@@ -124,8 +126,8 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         config, lambda: any(not w.pod["spec"].get("hostNetwork") and w.sandboxes for w in table.workers.values())
     )
     missing_paths = await asyncio.to_thread(_prepare_host, config, registries)
-    closing((client := FairClient(connection, share=64)).close)
-    closing((watch_client := HttpClient(connection, user_agent=USER_AGENT)).close)
+    closing((connections := Connections(connection, config.proxy_kubeconfig)).close)
+    client, watch_client = connections.requests, connections.own
     closing((tasks := TaskSet("agent")).close)
     used_ports = UsedPorts((config.port, *config.cluster_ports))
     started_runtime: asyncio.Future[Runtime] = asyncio.Future()
@@ -178,8 +180,8 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         )
         await qos.prepare()
         pid_shares = PidShares(cgroups, lambda: for_pods()["pid"], config.pod_max_pids, lambda: table.cgroups(facts()))
-    pools, services = Pools(node.machine.memory, config.max_pods), ObjectSink(keep=service_link_fields)
-    closing((objects := ObjectCache(FairClient(connection, share=8), table.objects_changed, pools)).close)
+    pools, services = Pools(node.machine.memory, config.max_pods), LinkedServices()
+    closing((objects := ObjectCache(connections.objects, table.objects_changed, pools)).close)
     closing((csi := CsiManager(client, name, kubelet_directories.root(config), config.pods_dir)).close)
     closing((trust_bundles := TrustBundles(watch_client, table.objects_changed)).close)
     closing((certificates := PodCertificates(client, lambda: node.node, table.objects_changed)).close)
@@ -192,7 +194,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         from .images.sync import create_loaded_images
         from .node.networking import Networking
 
-        closing((proxy := HttpClient(load_kubeconfig(config.proxy_kubeconfig))).close)
+        proxy = connections.proxy()
         network = Networking(
             config,
             proxy,
@@ -203,6 +205,10 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
             node.conflicts.report,
         )
         closing((images := create_loaded_images(config, client, proxy, node.report_loaded_images)).close)
+        service_watch = network.share_services(services.on_change)
+    else:
+        links = VersionSink(services.on_change)
+        service_watch = Informer(watch_client, SERVICES, links, changed_fields=LINKED_FIELDS, paced=True)
 
     async def sync_images() -> None:
         if images is not None:
@@ -306,11 +312,20 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     closing((api := NodeApi(config, handlers, Access(client, name))).close)
     credentials = Credentials(api, shared.tokens, table.workers)
     companion = Companion(
-        client, config, lambda: node.node, handlers, node.report_loaded_images, credentials, sync_images
+        client,
+        config,
+        lambda: node.node,
+        handlers,
+        node.report_loaded_images,
+        credentials,
+        sync_images,
+        connections.proxy,
     )
     # List consistently: pods missing from the first list are removed, so a stale list would kill pods.
     sink, selector = VersionSink(pods.on_change), f"spec.nodeName={name}"
-    pod_watch = Informer(watch_client, PODS, sink, field_selector=selector, consistent=True, paced=True)
+    pod_watch = Informer(
+        connections.pods, PODS, sink, field_selector=selector, consistent=True, paced=True, urgent=True
+    )
     return Parts(
         tasks=tasks,
         node=node,
@@ -339,7 +354,8 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         api=api,
         companion=companion,
         pod_watch=pod_watch,
-        service_watch=Informer(watch_client, SERVICES, services, changed_fields=LINKED_FIELDS, paced=True),
+        service_watch=service_watch,
+        lease_client=connections.own,
         watch_node=partial(node.watch, watch_client, (csi.on_update, volume_report.on_update, pod_cidrs.on_update)),
     )
 

@@ -5,10 +5,6 @@ A pod's worker names its namespace as the tenant of all its tasks (knarr.kits.sh
 
 from __future__ import annotations
 
-from typing import Any
-
-from knarr.client import Connection, HttpClient
-from knarr.client.protocol import Object
 from knarr.kits.shares import FairBudget, FairRate, FairSlots, FairThreads
 
 USER_AGENT = "knarr-agent"
@@ -50,20 +46,3 @@ def slots(share: int) -> FairSlots:
 
 def threads(share: int, name: str) -> FairThreads:
     return FairThreads(SHARES * share, share, name)
-
-
-class FairClient(HttpClient):
-    """Keeps a namespace's statuses, tokens and reads from using up the 500 requests that a node may have in progress.
-    share: one namespace's limit of concurrent requests, excluding watches."""
-
-    def __init__(self, connection: Connection, share: int) -> None:
-        super().__init__(connection, user_agent=USER_AGENT)
-        self._slots = slots(share)
-
-    async def call(self, *arguments: Any, **keywords: Any) -> Object:
-        async with self._slots.hold():
-            return await super().call(*arguments, **keywords)
-
-    async def request(self, *arguments: Any, **keywords: Any) -> bytes:
-        async with self._slots.hold():
-            return await super().request(*arguments, **keywords)

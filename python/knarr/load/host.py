@@ -19,6 +19,7 @@ from knarr.cluster.refusal import Refusal
 _RESERVED_FILES: Final = 128  # files that a run has open besides its connections
 _STREAMS_PER_CONNECTION: Final = 100  # requests and watches per connection
 _FILE_LIMIT_SHARE: Final = 0.75  # leaves room for the server's own files, as it often has the same limit
+_PORTS_MAX: Final = 24_000  # Linux has 28,232 source ports for the connections to one server
 _CPU_SATURATION: Final = 0.95  # of all cores
 _LOCAL: Final = re.compile(r"\|-- (\S+)\n\s+/32 host LOCAL")
 
@@ -57,9 +58,9 @@ def _local_addresses(proc: Path) -> set[str]:
     return found
 
 
-def connection_budget(nodes: int, watches: int, others: int) -> int:
-    """Return how many connections the nodes may use: one each, or fewer if the open-file limit is low. Each node holds
-    `watches`, and the run holds `others` more. Increases the limit, and raises Refusal if it stays too low."""
+def connection_budget(nodes: int, watches: int, others: int, each: int = 1) -> int:
+    """Return how many connections the nodes may use: `each` per node, or fewer if files or ports are few. Each node
+    holds `watches`, and the run `others` more. Increases the open-file limit, and raises Refusal if it is too low."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     least = -(-nodes * (watches + 1) // _STREAMS_PER_CONNECTION)
     needed = _RESERVED_FILES + least + others // _STREAMS_PER_CONNECTION
@@ -71,9 +72,10 @@ def connection_budget(nodes: int, watches: int, others: int) -> int:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         free = hard - _RESERVED_FILES - others // _STREAMS_PER_CONNECTION
     else:
-        free = nodes
-        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed + nodes), hard))
-    return max(1, least, min(nodes, int(free * _FILE_LIMIT_SHARE)))
+        free = nodes * each
+        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed + free), hard))
+    wanted = min(nodes * each, max(nodes, _PORTS_MAX))
+    return max(1, least, min(wanted, int(free * _FILE_LIMIT_SHARE)))
 
 
 class CpuUsage:

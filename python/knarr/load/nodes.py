@@ -39,20 +39,24 @@ _KUBELET_WATCHES: Final = (
 """Watches in addition to the one for a node's pods. Only those for single ConfigMaps are missing: a kubelet opens one
 for each ConfigMap that a pod names."""
 
-AGENT_WATCHES: Final = (
-    "/api/v1/services?changedFields=spec.clusterIP,spec.ports",
-    "/api/v1/services",
-    "/apis/discovery.k8s.io/v1/endpointslices",
-    "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io/service-name%3Dkubernetes",
-    f"/api/v1/nodes?{_OWN_NAME_SELECTOR}",
-    "/api/v1/nodes?changedFields=spec.podCIDR,spec.podCIDRs,status.addresses",
-    "/api/v1/namespaces",
-    "/api/v1/namespaces?fieldSelector=metadata.name%3Dkube-system",
-    "/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3Dknarr-images",
-    "/api/v1/namespaces/kube-system/secrets?fieldSelector=metadata.name%3Dknarr-keys",
-    "/apis/networking.k8s.io/v1/networkpolicies",
-)
-"""The watches of knarr's agent, if there is no NetworkPolicy and its pods use no ConfigMap or Secret."""
+AGENT_CONNECTIONS: Final = 4
+"""Those of knarr.agent.connections, and one for the forwarder's probes."""
+_OWN, _REQUESTS, _PROXY = range(3)
+
+AGENT_WATCHES: Final = {
+    f"/api/v1/nodes?{_OWN_NAME_SELECTOR}": _OWN,
+    "/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3Dknarr-images": _REQUESTS,
+    "/api/v1/namespaces/kube-system/secrets?fieldSelector=metadata.name%3Dknarr-keys": _REQUESTS,
+    "/api/v1/services": _PROXY,
+    "/apis/discovery.k8s.io/v1/endpointslices": _PROXY,
+    "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
+    "?labelSelector=kubernetes.io/service-name%3Dkubernetes": _PROXY,
+    "/api/v1/nodes?changedFields=spec.podCIDR,spec.podCIDRs,status.addresses": _PROXY,
+    "/api/v1/namespaces": _PROXY,
+    "/apis/networking.k8s.io/v1/networkpolicies": _PROXY,
+}
+"""The watches of knarr's agent besides its pods, each with its connection, if there is no NetworkPolicy and its pods
+use no ConfigMap or Secret."""
 
 _AGENT: Final = {"status": {"nodeInfo": {"containerRuntimeVersion": "hollow:agent"}}}
 """This runtime name gets the Node a pod range. It has no address, so real nodes get no route to it."""
@@ -78,7 +82,7 @@ class HollowNodes:
         watches: int = 1,  # per node, including the watch of its pods
         connections: int = 8,  # in total; nodes share them
         labels: Mapping[str, str] | None = None,  # for Nodes and Leases
-        agent: bool = False,  # use the watches of knarr's agent, and get pod ranges
+        agent: bool = False,  # use the watches and connections of knarr's agent, and get pod ranges
     ) -> None:
         self._agent = agent
         self.prefix = prefix
@@ -100,7 +104,8 @@ class HollowNodes:
             name=f"{self.prefix}$N",
             labels=json.dumps(self._labels),
             watches=paths,
-            connections=self._connections,
+            connections=self._connections // AGENT_CONNECTIONS if self._agent else self._connections,
+            agent_connections=list(AGENT_WATCHES.values()) if self._agent else None,
             listed=self._agent,
             **self._timing,
         )

@@ -114,9 +114,9 @@ def summary_lines(result: Result) -> list[str]:
         lines.append(f"{fault['fault']} at {fault['at']:.1f} s: {after}")
     if result["ready"] < result["nodes"]:
         lines.append(f"{result['nodes'] - result['ready']} of the nodes were not Ready when the run ended")
-    if result["connections"] < result["nodes"]:
+    if result["connections"] < result["nodes"] * result.get("connections_per_node", 1):
         lines.append(
-            f"the nodes shared {result['connections']} connections, because this machine may not open enough files"
+            f"the nodes shared {result['connections']} connections, because this machine has too few files or ports"
         )
     if harness["tired"]:
         advice = "the latencies include delays of the harness; try a lower --rate"

@@ -25,7 +25,7 @@ from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
 from knarr.load.host import CpuUsage, connection_budget
 from knarr.load.masters import with_all_masters
-from knarr.load.nodes import HollowNodes
+from knarr.load.nodes import AGENT_CONNECTIONS, HollowNodes
 from knarr.load.remove import remove_run_objects
 from knarr.load.report import INTERRUPTED, Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch
@@ -53,13 +53,17 @@ async def run(
     With `allow_remote`, hollow nodes may use masters on other machines. SIGINT and SIGTERM end the run early. Raises
     Refusal after everything is removed."""
     watches = sum(step.count for step in scenario.all_steps() if isinstance(step, Watch))
-    connections = connection_budget(scenario.nodes, scenario.watches, watches)
+    connections = connection_budget(scenario.nodes, scenario.watches, watches, _connections_per_node(scenario))
     async with HttpClient(connection, user_agent="knarr-load") as client:
         masters = await with_all_masters(client, connection, allow_remote) if scenario.nodes else connection
         if masters is not connection:
             say(f"the nodes use {len(masters.servers)} masters")
         async with HttpClient(masters, user_agent="knarr-load") as node_client:
             await _Run(scenario, client, node_client, connections, say).execute(show)
+
+
+def _connections_per_node(scenario: Scenario) -> int:
+    return AGENT_CONNECTIONS if scenario.profile == "agent" else 1
 
 
 class _Run:
@@ -146,6 +150,7 @@ class _Run:
             "nodes": nodes.count,
             "ready": ready,
             "connections": self._connections,
+            "connections_per_node": _connections_per_node(self._scenario),
             "watching": nodes.running.watching,
         }
 

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from knarr.client import Client
+from knarr.client import Client, Informer
 from knarr.client.resources import NAMESPACES
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, report_member_health, supervise
@@ -130,10 +130,26 @@ class NodeNetwork:
         self.cluster_cidr = config.cluster_cidr
         self._firewall_due, self._masquerading_due = Latch(), Latch()
         self._firewall_matches: firewall.Matches | None = None
-        system = f"metadata.name={pod_ranges.NAMESPACE}"
-        self._ranges = Watch(
-            client, NAMESPACES, record, Latch(), self._put_ranges, lambda _key: None, field_selector=system
+        # One watch serves the pod ranges and DNS. Only DNS needs the other namespaces.
+        self._names = self._dns if names_here else None
+        selector = "" if names_here else f"metadata.name={pod_ranges.NAMESPACE}"
+        self._namespaces = Watch(
+            client, NAMESPACES, record, Latch(), self._put_namespace, self._remove_namespace, field_selector=selector
         )
+
+    def share_services(self, handler: Callable[[Key, Object | None], None]) -> Informer:
+        """Pass each changed Service to `handler` too. Call it before `run`, and run the informer that it returns."""
+        return self._proxy.share_services(handler)
+
+    def _put_namespace(self, namespace: Object, warn: Warn) -> None:
+        if self._names is not None:
+            self._names.put_namespace(namespace["metadata"]["name"])
+        if namespace["metadata"]["name"] == pod_ranges.NAMESPACE:
+            self._put_ranges(namespace, warn)
+
+    def _remove_namespace(self, key: Key) -> None:
+        if self._names is not None:
+            self._names.remove_namespace(key[1])
 
     def _put_ranges(self, namespace: Object, warn: Warn) -> None:
         cluster_cidr = pod_ranges.combine_ranges(self._config.cluster_cidr, pod_ranges.added_ranges(namespace, warn))
@@ -157,9 +173,9 @@ class NodeNetwork:
             # Not critical with another pod network, which may have no bridge.
             start("kernel-settings", partial(reconcile, configure_kernel, kernel.HINT), critical=builtin)
             start("node-addresses", self._routes.nodes.informer.run)
-            start("pod-ranges", self._ranges.informer.run)
+            start("pod-ranges", self._namespaces.informer.run)
             # Wait for the added ranges, or the other tasks would remove their existing routes and rules.
-            await self._ranges.informer.synced.wait()
+            await self._namespaces.informer.synced.wait()
             hint = "check the output of `iptables -S`"
             start("firewall", partial(reconcile, self._open_firewall, hint, self._firewall_due))
             start("service-proxy", self._run_proxy)

@@ -61,7 +61,11 @@ class Watch:
         self._record, self._changed, self._put, self._remove = record, changed, put, remove
         self._warnings: dict[Key, list[str]] = {}
         self._conflicts: dict[Key, str] = {}
-        self.sink = VersionSink(self._handle if pacer is None else self._handle_or_delay)
+        self.handlers: list[Callable[[Key, Object | None], None]] = [
+            self._handle if pacer is None else self._handle_or_delay
+        ]
+        """Each gets every change. Others can add theirs before the informer runs, and so need no watch of their own."""
+        self.sink = VersionSink(self._dispatch)
         self.informer = Informer(client, resource, self.sink, on_error_change=changed.set, paced=True, **selection)
 
     async def wait_listed(self) -> None:
@@ -94,6 +98,10 @@ class Watch:
             if self._conflicts.get(key) != message and key in self.sink.versions:
                 self._warn(key, message)
         self._conflicts = conflicts
+
+    def _dispatch(self, key: Key, item: Object | None) -> None:
+        for handler in reversed(self.handlers):  # Ours is last, because it may change the object.
+            handler(key, item)
 
     def _handle_or_delay(self, key: Key, item: Object | None) -> None:
         namespace = key[0]

@@ -6,6 +6,7 @@
 //! if it can get any.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -34,6 +35,8 @@ const BROKEN_RETRIES: u32 = 3;
 const WARNINGS_MAX: usize = 100;
 /// A stream without data for this long is dead, because bookmarks arrive every minute.
 const SILENCE_MAX: Duration = Duration::from_secs(330);
+/// The response header with which a stopping master asks a node to move.
+const LEAVING: &str = "knarr-leaving";
 
 /// One request. Its path is percent-encoded and includes the query.
 #[derive(Clone, Debug)]
@@ -109,24 +112,55 @@ impl Client {
         self.with_servers(order_servers(number, self.inner.pool.servers.clone()))
     }
 
+    /// Creates a client with its own connections, which changes servers together with this one.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        self.with_pool(self.inner.pool.sibling())
+    }
+
     /// Whether the client uses a server other than its first.
     pub fn has_failed_over(&self) -> bool {
-        self.inner.pool.has_failed_over()
+        self.inner.pool.current_server() != 0
     }
 
     /// Sends new requests to the first server again, if that responds to `check` with success. Returns whether it did.
     pub async fn try_failback(&self, check: &ApiRequest) -> bool {
-        let first = self.with_servers(self.inner.pool.servers[..1].to_vec());
-        let works = first.request(check).await.is_ok_and(|answer| answer.code < 300);
+        self.try_server(0, check).await
+    }
+
+    /// Whether the last response came from a master that is handing over its nodes.
+    pub fn is_server_leaving(&self) -> bool {
+        self.inner.pool.is_server_leaving.load(Ordering::Relaxed)
+    }
+
+    /// Sends new requests to the first other server that responds to `check` with success. Returns whether one did.
+    pub async fn try_other_servers(&self, check: &ApiRequest) -> bool {
+        let current = self.inner.pool.current_server();
+        for server in (0..self.inner.pool.servers.len()).filter(|server| *server != current) {
+            if self.try_server(server, check).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn try_server(&self, server: usize, check: &ApiRequest) -> bool {
+        let only = self.with_servers(vec![self.inner.pool.servers[server].clone()]);
+        let works = only.request(check).await.is_ok_and(|answer| answer.code < 300);
         if works {
-            self.inner.pool.use_first_server();
+            self.inner.pool.use_server(server);
+            self.inner.pool.is_server_leaving.store(false, Ordering::Relaxed);
         }
         works
     }
 
     fn with_servers(&self, servers: Vec<ServerAddress>) -> Self {
-        let Inner { pool, credentials, headers, .. } = &*self.inner;
-        let pool = Arc::new(Pool::new(pool.dialer.clone(), servers));
+        self.with_pool(Pool::new(self.inner.pool.dialer.clone(), servers))
+    }
+
+    fn with_pool(&self, pool: Pool) -> Self {
+        let Inner { credentials, headers, .. } = &*self.inner;
+        let pool = Arc::new(pool);
         let (credentials, headers) = (credentials.clone(), headers.clone());
         Self { inner: Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() }) }
     }
@@ -168,6 +202,8 @@ impl Client {
             let code = response.status().as_u16();
             let retry_after = retry_after(&response);
             self.record_warnings(response.headers());
+            let is_leaving = response.headers().contains_key(LEAVING) && server == self.inner.pool.current_server();
+            self.inner.pool.is_server_leaving.store(is_leaving, Ordering::Relaxed);
             let body = match response.into_body().collect().await {
                 Ok(body) => body.to_bytes(),
                 Err(_) if call.method == Method::GET && broken < BROKEN_RETRIES => {

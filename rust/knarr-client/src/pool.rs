@@ -12,20 +12,22 @@ use crate::config::ServerAddress;
 use crate::dial::{Body, Dialer, Sender};
 
 /// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
-const STREAMS_MAX: usize = 100;
+pub const STREAMS_MAX: usize = 100;
 
 /// Opens and reuses the connections to a client's servers.
 pub struct Pool {
     pub dialer: Dialer,
     pub servers: Vec<ServerAddress>,
-    /// The index of the server that responded last.
-    current: AtomicUsize,
+    /// The index of the server that responded last. Sibling pools share it.
+    current: Arc<AtomicUsize>,
     shared: Mutex<Vec<SharedConnection>>,
     idle: Mutex<Vec<(http1::SendRequest<Body>, usize)>>,
     /// Held while a connection is opened, so that concurrent requests share it.
     opening: tokio::sync::Mutex<()>,
     /// The servers use HTTP/1.1, so connections cannot be shared.
     is_http1: AtomicBool,
+    /// Whether the last response said that its master is handing over its nodes.
+    pub is_server_leaving: AtomicBool,
     /// The number of connections opened so far.
     pub opened: watch::Sender<u64>,
 }
@@ -56,13 +58,19 @@ impl Pool {
         Self {
             dialer,
             servers,
-            current: AtomicUsize::new(0),
+            current: Arc::default(),
             shared: Mutex::default(),
             idle: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
             is_http1: AtomicBool::new(false),
+            is_server_leaving: AtomicBool::new(false),
             opened: watch::Sender::new(0),
         }
+    }
+
+    /// Creates a pool with its own connections, which changes servers together with this one.
+    pub fn sibling(&self) -> Self {
+        Self { current: self.current.clone(), ..Self::new(self.dialer.clone(), self.servers.clone()) }
     }
 
     /// Reuses or opens a connection for one request. Fails if no server is reachable.
@@ -101,20 +109,21 @@ impl Pool {
         }
     }
 
-    /// Whether another server than the first is in use.
-    pub fn has_failed_over(&self) -> bool {
-        self.current.load(Ordering::Relaxed) != 0
+    /// The index of the server in use.
+    pub fn current_server(&self) -> usize {
+        self.current.load(Ordering::Relaxed)
     }
 
-    /// Uses the first server again. Running requests continue.
-    pub fn use_first_server(&self) {
-        self.current.store(0, Ordering::Relaxed);
+    /// Sends new requests to this server. Running requests continue.
+    pub fn use_server(&self, server: usize) {
+        self.current.store(server, Ordering::Relaxed);
         self.clear_connections();
     }
 
     fn acquire_existing(&self) -> Option<PooledConnection> {
         let mut shared = self.shared.lock();
-        shared.retain(|each| !each.sender.is_closed());
+        let current = self.current.load(Ordering::Relaxed);
+        shared.retain(|each| each.server == current && !each.sender.is_closed());
         let free = shared.iter().find(|each| each.active.load(Ordering::Relaxed) < STREAMS_MAX);
         if let Some(SharedConnection { sender, active, server }) = free {
             active.fetch_add(1, Ordering::Relaxed);
@@ -127,7 +136,7 @@ impl Pool {
         drop(shared);
         let mut idle = self.idle.lock();
         while let Some((sender, server)) = idle.pop() {
-            if sender.is_ready() {
+            if server == current && sender.is_ready() {
                 return Some(PooledConnection::Http1 { sender, server });
             }
         }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use knarr_client::{Client, Stream};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::Template;
 use crate::sample::{RequestFailure, Sample, Samples, json_call, last_resource_version};
@@ -22,8 +22,23 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first back-off. It doubles, with jitter, as in client-go, so that hollow nodes reconnect like real ones.
 const PAUSE_FIRST: Duration = Duration::from_millis(800);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A watch that ends sooner than this counts as rejected.
+/// A watch that ends sooner than this is followed by a back-off.
 const LIFETIME_MIN: Duration = Duration::from_secs(1);
+
+/// The first back-off of an agent's watch that has worked.
+const AGENT_PAUSE_FIRST: Duration = Duration::from_millis(200);
+/// The longest back-off of an agent's pod watch while no server is available.
+const AGENT_PODS_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// How long an agent's other watches wait for its pod watch.
+const AGENT_PODS_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// Whose watch is simulated. The channel says whether the agent's pod watch is open.
+pub enum Role {
+    /// A reflector of client-go.
+    Reflector,
+    AgentPods(watch::Sender<bool>),
+    AgentOther(watch::Receiver<bool>),
+}
 
 /// The counters, samples and concurrency limit shared by a set of watches.
 #[derive(Debug)]
@@ -80,6 +95,7 @@ pub struct Watch {
     pub from: u64,
     /// Notified when the client has chosen another server; the watch then resumes there.
     pub moved: Option<Arc<Notify>>,
+    pub role: Role,
 }
 
 /// Receives the events of a watch.
@@ -96,6 +112,20 @@ pub struct NullListener;
 
 impl Listener for NullListener {}
 
+/// Why a watch has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    Closed,
+    Broken,
+    Moved,
+    Expired,
+}
+
+/// Whether the last line is an ERROR event.
+fn ends_with_error(lines: &[u8]) -> bool {
+    lines[memchr::memrchr(b'\n', lines).map_or(0, |at| at + 1)..].starts_with(br#"{"type":"ERROR""#)
+}
+
 impl Watch {
     /// Keeps the watch open until the future is dropped.
     pub async fn run(self, mut listener: impl Listener) {
@@ -105,30 +135,47 @@ impl Watch {
             if revision == 0 {
                 listener.on_reset();
             }
+            // Subscribe first, because the node may move while the watch is being opened.
+            let mut moved = pin!(self.wait_for_server_switch());
             match Box::pin(self.open(revision)).await {
                 Ok(mut stream) => {
                     let (_open, began) = (OpenGuard::new(&self.stats.watching), Instant::now());
                     listener.on_open();
-                    let mut moved = pin!(self.wait_for_server_switch());
-                    let was_moved = loop {
+                    self.report_open(true);
+                    let end = loop {
                         let chunk = tokio::select! {
-                            () = &mut moved => break true,
+                            () = &mut moved => break End::Moved,
                             chunk = stream.next() => chunk,
                         };
-                        let Ok(Some(chunk)) = chunk else { break false };
+                        let chunk = match chunk {
+                            Ok(Some(chunk)) => chunk,
+                            Ok(None) => break End::Closed,
+                            Err(_) => break End::Broken,
+                        };
                         let events = memchr::memchr_iter(b'\n', &chunk).count();
                         self.stats.changes.fetch_add(events as u64, Ordering::Relaxed);
                         let complete = memchr::memrchr(b'\n', &chunk).unwrap_or(0);
                         revision = last_resource_version(&chunk[..complete]).max(revision);
                         listener.on_chunk(&chunk);
+                        if ends_with_error(&chunk[..complete]) {
+                            break End::Expired;
+                        }
                     };
-                    if was_moved || began.elapsed() > LIFETIME_MIN {
-                        pause = PAUSE_FIRST;
-                        continue;
+                    self.report_open(false);
+                    let is_agent = !matches!(self.role, Role::Reflector);
+                    if end == End::Expired {
+                        revision = 0;
+                    } else if end == End::Moved || began.elapsed() > LIFETIME_MIN {
+                        pause = if is_agent { AGENT_PAUSE_FIRST } else { PAUSE_FIRST };
+                        if !is_agent || end == End::Closed {
+                            continue;
+                        }
                     }
-                    revision = 0;
                 }
                 Err(RequestFailure { code: 410, .. }) => revision = 0,
+                Err(RequestFailure { code: 0 | 503, .. }) if matches!(self.role, Role::AgentPods(_)) => {
+                    pause = pause.min(AGENT_PODS_PAUSE_MAX);
+                }
                 Err(_) => {}
             }
             tokio::time::sleep(pause.mul_f64(1.0 + random_below(1000) as f64 / 1000.0)).await;
@@ -136,21 +183,35 @@ impl Watch {
         }
     }
 
-    async fn wait_for_server_switch(&self) {
-        match &self.moved {
-            Some(moved) => moved.notified().await,
-            None => std::future::pending().await,
+    fn report_open(&self, is_open: bool) {
+        if let Role::AgentPods(state) = &self.role {
+            state.send_replace(is_open);
+        }
+    }
+
+    fn wait_for_server_switch(&self) -> impl Future<Output = ()> {
+        let moved = self.moved.as_deref().map(Notify::notified);
+        async {
+            match moved {
+                Some(moved) => moved.await,
+                None => std::future::pending().await,
+            }
         }
     }
 
     async fn open(&self, revision: u64) -> Result<Stream, RequestFailure> {
+        if let Role::AgentOther(pods) = &self.role {
+            // After the timeout, the watch opens anyway.
+            let _ = tokio::time::timeout(AGENT_PODS_WAIT_MAX, pods.clone().wait_for(|is_open| *is_open)).await;
+        }
         // The semaphore is never closed.
         let _permit = self.stats.opening.acquire().await;
         let mut path = self.path.fill(self.number);
         path.push(if path.contains('?') { '&' } else { '?' });
-        let seconds = WATCH_SECONDS + random_below(WATCH_SECONDS);
-        path.push_str("watch=true&allowWatchBookmarks=true");
-        path.push_str(&format!("&timeoutSeconds={seconds}&resourceVersion={revision}"));
+        path.push_str(&format!("watch=true&allowWatchBookmarks=true&resourceVersion={revision}"));
+        if matches!(self.role, Role::Reflector) {
+            path.push_str(&format!("&timeoutSeconds={}", WATCH_SECONDS + random_below(WATCH_SECONDS)));
+        }
         let began = Instant::now();
         let opened = match self.client.stream(&json_call(Method::GET, path, String::new(), OPEN_TIMEOUT)).await {
             Ok(Ok(stream)) => Ok(stream),

@@ -9,7 +9,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Template;
 use crate::sample::Sample;
-use crate::watch::{NullListener, Watch, WatchStats};
+use crate::watch::{NullListener, Role, Watch, WatchStats};
 
 /// Maximum number of watches that are opened at the same time.
 const CONCURRENCY_MAX: usize = 256;
@@ -46,7 +46,8 @@ impl Watches {
                 tokio::time::sleep_until((began + Duration::from_secs_f64(f64::from(number) / rate)).into()).await;
                 let path = paths[number as usize % paths.len()].clone();
                 let (client, stats) = (client.clone(), own.clone());
-                let watch = Watch { client, path, number, stats, measured: true, from: 0, moved: None };
+                let watch =
+                    Watch { client, path, number, stats, measured: true, from: 0, moved: None, role: Role::Reflector };
                 held.spawn(watch.run(NullListener));
                 counter.fetch_add(1, Ordering::Relaxed);
             }

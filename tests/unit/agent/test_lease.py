@@ -21,7 +21,7 @@ async def test_the_lease_is_renewed_beside_a_blocked_loop_until_the_grace_period
         monkeypatch.setattr(lease, name, seconds)
     monkeypatch.setattr(lease.HttpClient, "call", calls := AsyncMock(return_value={"metadata": {}}))
     heartbeat = lease.Heartbeat(config_for(tmp_path), lambda: "uid")
-    task = asyncio.create_task(heartbeat.run(Connection(("http://127.0.0.1:1",))))
+    task = asyncio.create_task(heartbeat.run(lease.HttpClient(Connection(("http://127.0.0.1:1",)))))
     await asyncio.sleep(0)
     try:
         eventually(lambda: calls.await_count > 5)

@@ -8,23 +8,24 @@ import json
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, urlsplit
 
 import knarr
 import pytest
 from knarr.agent.images.sync import LoadedImages
-from knarr.client import Connection, Informer
+from knarr.agent.node.lease import Heartbeat
+from knarr.client import Client, Connection, Informer
 from knarr.cluster.api import masters as known_masters
 from knarr.cluster.roles import node_key_follower
 from knarr.load import masters
-from knarr.load.nodes import AGENT_WATCHES
+from knarr.load.nodes import AGENT_CONNECTIONS, AGENT_WATCHES
 from knarr.network.node import NetworkConfig, NodeNetwork
 
 from tests.cluster.agent.node import NODE, TestNode
 from tests.support.polling import until
 
 
-def network_of(directory: Path) -> NodeNetwork:
+def network_of(directory: Path, client: Client) -> NodeNetwork:
     config = NetworkConfig(
         node_name=NODE,
         cluster_cidr="10.244.0.0/16",
@@ -37,42 +38,72 @@ def network_of(directory: Path) -> NodeNetwork:
         cni_bin_dirs=(),
         dns_address="10.96.0.10",
     )
-    return NodeNetwork(config, Mock(), record=Mock(), pod_cidrs=tuple, pods=list)
+    return NodeNetwork(config, client, record=Mock(), pod_cidrs=tuple, pods=list)
 
 
-async def test_the_profile_has_the_watches_of_the_agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    started, follow = list[tuple[str, list[tuple[str, str]]]](), Informer.run
+async def test_the_profile_has_the_watches_and_connections_of_the_agent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started, follow = list[Any](), Informer.run
 
     async def forever(*_arguments: object) -> None:
         await asyncio.Future()
 
     async def record(informer: Informer) -> None:
-        started.append((informer._path, sorted(informer._params(changedFields=informer._changed_fields).items())))
-        if not isinstance(informer._client, Mock):
+        started.append(informer)
+        if informer.resource.kind == "Pod":
             await follow(informer)
         if informer.resource.kind != "ConfigMap":
             informer.synced.set()
         await forever()
 
     monkeypatch.setattr(Informer, "run", record)
+    monkeypatch.setattr(Heartbeat, "_renew", renew := AsyncMock())
+    monkeypatch.setattr("knarr.agent.connections.load_kubeconfig", lambda _: Connection(("http://127.0.0.1:1",)))
     for module in ("node", "service_proxy.proxy", "pod_routes.node_watch", "policy.enforcer"):
         monkeypatch.setattr(f"knarr.network.{module}.reconcile", forever)
-    paths = [path.format(name=NODE) for path in (*AGENT_WATCHES, "/api/v1/pods?fieldSelector=spec.nodeName={name}")]
-    expected = sorted((path.partition("?")[0], sorted(parse_qsl(path.partition("?")[2]))) for path in paths)
-    async with TestNode(tmp_path, "hollow"):
-        monkeypatch.setattr("knarr.client.HttpClient", Mock(return_value=AsyncMock()))
-        monkeypatch.setattr("knarr.client.load_kubeconfig", Mock())
-        images = LoadedImages(AsyncMock(), NODE, AsyncMock(), tmp_path, AsyncMock(), AsyncMock(), AsyncMock())
-        keys = node_key_follower.follow_key_rotations(Mock(), Mock(), Mock())
-        parts = (network_of(tmp_path).run(), images.run(), known_masters.watch_masters(Mock(), Mock()), keys)
+    profile = AGENT_WATCHES | {"/api/v1/pods?fieldSelector=spec.nodeName={name}": 0}
+    urls = {urlsplit(path.format(name=NODE)): connection for path, connection in profile.items()}
+    expected = sorted((url.path, sorted(parse_qsl(url.query)), connection) for url, connection in urls.items())
+    async with TestNode(tmp_path, "hollow", proxy_kubeconfig=tmp_path) as node:
+        agent: Any = node.agent
+        client, proxy = agent.companion.client, agent.companion.proxy_client()
+        network = network_of(tmp_path, proxy)
+        started.remove(agent.service_watch)  # A node with a network shares the proxy's watch instead.
+        parts = (
+            network.share_services(Mock()).run(),
+            network.run(),
+            LoadedImages(client, NODE, AsyncMock(), tmp_path, AsyncMock(), AsyncMock(), AsyncMock()).run(),
+            known_masters.watch_masters(Mock(), proxy, Mock()),
+            node_key_follower.follow_key_rotations(Mock(), agent.companion, Mock()),
+        )
         tasks = [asyncio.create_task(part) for part in parts]
         try:
-            await until(lambda: len(started) >= len(expected))
+            await until(lambda: len(started) >= len(expected) and renew.called)
         finally:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-    assert sorted(started) == expected
+    clients = (renew.call_args.args[0], client, proxy, agent.objects._client, *(each._client for each in started))
+    transports = list(dict.fromkeys(each.transport for each in clients))
+    assert len(transports) + 1 == AGENT_CONNECTIONS  # The forwarder has one for its probes.
+
+    def describe(informer: Any) -> tuple[str, list[tuple[str, str]], int]:
+        params = informer._params(changedFields=informer._changed_fields)
+        return informer._path, sorted(params.items()), transports.index(informer._client.transport)
+
+    assert sorted(map(describe, started)) == expected
+
+
+def test_no_part_of_the_agent_has_a_client_that_the_comparison_lacks() -> None:
+    package = Path(knarr.__file__).parent
+    files = (file for part in ("agent", "network") for file in (package / part).rglob("*.py"))
+    assert {str(file.relative_to(package)) for file in files if "HttpClient(" in file.read_text()} == {
+        "agent/images/sync.py",  # to other nodes
+        "agent/node/lease.py",
+        "network/virtual/leases.py",  # only on the candidates for a virtual address
+        "network/virtual/node_task.py",  # for single requests
+    }
 
 
 def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> None:

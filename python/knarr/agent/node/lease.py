@@ -1,4 +1,4 @@
-"""The node's heartbeat. It has its own thread and connection, so that a busy agent does not count as a dead one.
+"""The node's heartbeat. It has its own thread, so that a busy agent does not count as a dead one.
 
 An agent whose event loop has stopped runs no pods either. So the heartbeat pauses when the loop has made no progress
 for the grace period, and the cluster then treats the node as lost.
@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from knarr.client import AlreadyExists, ApiError, Conflict, Connection, HttpClient, NotFound
+from knarr.client import AlreadyExists, ApiError, Conflict, HttpClient, NotFound
 from knarr.client.resources import LEASES
 from knarr.kits.tasks import report_failure, report_healthy
 from knarr.kits.text.timestamps import format_micro_time
@@ -56,11 +56,11 @@ class Heartbeat:
         finally:
             self._renewing.release()
 
-    async def run(self, connection: Connection) -> None:
-        """Start the renewal thread, and keep recording that the agent's event loop is alive."""
+    async def run(self, shared: HttpClient) -> None:
+        """Start the renewal thread on the connection of `shared`, and keep recording that the event loop is alive."""
         self._progress_at = time.monotonic()
         loop = asyncio.new_event_loop()
-        renewals = loop.create_task(self._keep_renewing(connection))
+        renewals = loop.create_task(self._keep_renewing(shared))
         thread = threading.Thread(target=lambda: loop.run_until_complete(asyncio.wait((renewals,))), name="node-lease")
         thread.start()
         try:
@@ -77,22 +77,23 @@ class Heartbeat:
             thread.join()
             loop.close()
 
-    async def _keep_renewing(self, connection: Connection) -> None:
+    async def _keep_renewing(self, shared: HttpClient) -> None:
         failures = 0
-        async with HttpClient(connection, user_agent=USER_AGENT) as client:
-            client.timeout_seconds = REQUEST_SECONDS
-            while True:
-                try:
-                    pause = await self._renew_if_healthy(client)
-                    failures, self._problem = 0, ""
-                except (NotFound, Conflict, AlreadyExists):  # Another client has changed the Lease.
-                    self._lease, pause = None, 0.2
-                except ApiError as error:
-                    log.warning("could not renew the lease", extra={"error": error})
-                    failures, pause = failures + 1, RETRY_SECONDS
-                    if failures >= FAILURES_MAX:
-                        self._problem = f"could not renew the lease: {error}"
-                await asyncio.sleep(pause)
+        client = HttpClient(shared.connection, user_agent=USER_AGENT)
+        client.transport = shared.transport
+        client.timeout_seconds = REQUEST_SECONDS
+        while True:
+            try:
+                pause = await self._renew_if_healthy(client)
+                failures, self._problem = 0, ""
+            except (NotFound, Conflict, AlreadyExists):  # Another client has changed the Lease.
+                self._lease, pause = None, 0.2
+            except ApiError as error:
+                log.warning("could not renew the lease", extra={"error": error})
+                failures, pause = failures + 1, RETRY_SECONDS
+                if failures >= FAILURES_MAX:
+                    self._problem = f"could not renew the lease: {error}"
+            await asyncio.sleep(pause)
 
     async def _renew_if_healthy(self, client: HttpClient) -> float:
         """Renew the Lease, and return the seconds until the next renewal."""

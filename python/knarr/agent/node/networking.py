@@ -58,6 +58,7 @@ class Networking:
             host_ports=self._host_ports,
             report=report,
         )
+        self.share_services = self._network.share_services
 
     @property
     def cluster_cidr(self) -> str:

@@ -164,6 +164,19 @@ def service_link_fields(service: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
+class LinkedServices:
+    """The Services of the cluster, stripped to what their variables need."""
+
+    def __init__(self) -> None:
+        self.objects: dict[tuple[str, str], dict[str, Any]] = {}
+
+    def on_change(self, key: tuple[str, str], service: Mapping[str, Any] | None) -> None:
+        if service is None:
+            self.objects.pop(key, None)
+        else:
+            self.objects[key] = service_link_fields(service)
+
+
 def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
     """Docker-link style variables of the Services that have an address."""
     made: dict[str, str] = {}

@@ -19,6 +19,7 @@ from knarr.cluster.config import Config, bracket_ipv6, write_private
 
 if TYPE_CHECKING:
     from knarr import _core
+    from knarr.client import Client
 
 GROUP_POLL_SECONDS = 1.0
 MEMBERS_ANNOTATION = "knarr.dev/masters"  # On the EndpointSlice, it lists all members, even stopped ones.
@@ -95,9 +96,11 @@ async def record_group_until_changed(config: Config, forwarder: _core.Forwarder)
         await asyncio.sleep(GROUP_POLL_SECONDS)
 
 
-async def watch_masters(config: Config, on_change: Callable[[Sequence[str], Sequence[str]], None]) -> None:
+async def watch_masters(
+    config: Config, client: Client, on_change: Callable[[Sequence[str], Sequence[str]], None]
+) -> None:
     """Call `on_change` with the known and the serving masters after each change, until cancelled."""
-    from knarr.client import HttpClient, Informer, load_kubeconfig
+    from knarr.client import Informer
     from knarr.client.informer import ObjectSink
 
     def on_slice(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
@@ -112,11 +115,8 @@ async def watch_masters(config: Config, on_change: Callable[[Sequence[str], Sequ
             log.warning("the list of masters could not be saved", extra={"error": str(error)})
             on_change(masters, masters)
 
-    async with HttpClient(load_kubeconfig(config.paths.kubeconfig("proxy")), user_agent="knarr-agent") as client:
-        selector = "kubernetes.io/service-name=kubernetes"
-        await Informer(
-            client, ENDPOINT_SLICES, ObjectSink(on_slice), namespace="default", label_selector=selector
-        ).run()
+    selector = "kubernetes.io/service-name=kubernetes"
+    await Informer(client, ENDPOINT_SLICES, ObjectSink(on_slice), namespace="default", label_selector=selector).run()
 
 
 def with_member_ports(ready: Sequence[str], members: Sequence[str]) -> list[str]:

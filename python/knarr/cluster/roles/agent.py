@@ -94,8 +94,8 @@ def run_for_cluster(config: Config) -> None:
             except (Refusal, OSError) as error:
                 log.warning("the kubeconfig could not be written", extra={"error": str(error)})
 
-    async def follow_masters(_companion: Companion) -> None:
-        await masters.watch_masters(config, on_masters)
+    async def follow_masters(companion: Companion) -> None:
+        await masters.watch_masters(config, companion.proxy_client(), on_masters)
 
     async def follow_group(_companion: Companion) -> None:
         await masters.record_group_until_changed(config, forwarder)

@@ -14,8 +14,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from knarr.client import Client
-from knarr.client.resources import ENDPOINT_SLICES, NAMESPACES, SERVICES
+from knarr.client import Client, Informer
+from knarr.client.resources import ENDPOINT_SLICES, SERVICES
 from knarr.kits.objects import Object
 from knarr.kits.system.memory_limit import memory_limit
 from knarr.kits.tasks import Latch
@@ -83,13 +83,12 @@ class Proxy:
             limit=CopyLimit(slice_fields),
         )
         self._informers = [self.services.informer, self.slices.informer]
-        if names:
-            namespaces = watch(
-                NAMESPACES,
-                put=lambda item, _warn: names.put_namespace(item["metadata"]["name"]),
-                remove=lambda key: names.remove_namespace(key[1]),
-            )
-            self._informers.append(namespaces.informer)
+
+    def share_services(self, handler: Callable[[Key, Object | None], None]) -> Informer:
+        """Pass each changed Service to `handler` too. Returns the informer, which the caller must then run."""
+        self.services.handlers.append(handler)
+        self._informers.remove(self.services.informer)
+        return self.services.informer
 
     def set_node(self, name: str, node: Object | None) -> None:
         """Update the addresses of any Node of the cluster. None means that it was deleted."""

@@ -15,13 +15,13 @@ use http::{HeaderValue, Method};
 use knarr_base::WallTime;
 use knarr_client::{ApiRequest, Client};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::pods::HollowKubelet;
 use crate::Template;
 use crate::sample::{RequestFailure, Sample, json_call, last_resource_version, send};
-use crate::watch::{NullListener, Watch, WatchStats, random_below};
+use crate::watch::{NullListener, Role, Watch, WatchStats, random_below};
 
 /// Maximum number of concurrent requests of all nodes, and of watches being opened.
 const CONCURRENCY_MAX: usize = 256;
@@ -35,6 +35,11 @@ const RENEWALS_PER_LEASE_DURATION: f64 = 4.0;
 const FIRST_ADDRESS: u32 = 0x0AF4_0002; // 10.244.0.2
 const STRATEGIC_MERGE_PATCH: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
 
+/// An agent's connections: for its pod watch and Lease, its other requests, its network, and its forwarder's probes.
+const AGENT_CONNECTIONS: usize = 4;
+const REQUEST_CONNECTION: usize = 1;
+const PROBE_CONNECTION: usize = 3;
+
 /// The settings of the hollow nodes. In every template, `$N` stands for the node's number.
 pub struct NodeOptions {
     pub name: Template,
@@ -44,10 +49,12 @@ pub struct NodeOptions {
     pub renewal: Duration,
     /// The time from a pod's binding until it is Ready.
     pub pod_start: Duration,
-    /// The paths that each node watches in addition to its pods.
-    pub watches: Vec<Template>,
-    /// The number of connections for all nodes.
+    /// The paths that each node watches in addition to its pods, each with the index of its connection.
+    pub watches: Vec<(usize, Template)>,
+    /// The number of nodes with connections of their own. Further nodes share those.
     pub connections: usize,
+    /// Whether the nodes connect and resume their watches like knarr's agent, instead of a kubelet.
+    pub agent: bool,
     /// Whether the other watches skip the existing objects, as if the node had listed them long ago. They are then
     /// opened once all nodes of an `add` are registered.
     pub listed: bool,
@@ -55,18 +62,59 @@ pub struct NodeOptions {
     pub return_seconds: (u64, u64),
 }
 
-/// A connection to the API server, shared by one or more nodes.
+/// The connections of one or more nodes, which all lead to the same API server.
 #[derive(Clone)]
 struct Connection {
     client: Client,
+    /// The connections from index 1 on.
+    siblings: Arc<[Client]>,
     moved: Arc<Notify>,
     /// Whether a task waits to return to the first master.
     returning: Arc<AtomicBool>,
+    /// Whether a task looks for a master to replace one that is stopping.
+    leaving: Arc<AtomicBool>,
 }
 
 impl Connection {
-    fn new(client: Client) -> Self {
-        Self { client, moved: Arc::default(), returning: Arc::default() }
+    fn new(client: Client, count: usize) -> Self {
+        let siblings = (1..count).map(|_| client.sibling()).collect();
+        Self { client, siblings, moved: Arc::default(), returning: Arc::default(), leaving: Arc::default() }
+    }
+
+    /// The connection with this index. A kubelet has only one.
+    fn get(&self, index: usize) -> &Client {
+        index.checked_sub(1).and_then(|index| self.siblings.get(index)).unwrap_or(&self.client)
+    }
+
+    /// Probes the master whenever the pod watch has opened, so that the probes' connection follows the node.
+    async fn hold_probe_connection(self, mut pods: watch::Receiver<bool>) {
+        while pods.changed().await.is_ok() {
+            if *pods.borrow_and_update() {
+                let check = readiness_check();
+                // Ignore errors: the node's other requests notice a failed master.
+                let _ = self.get(PROBE_CONNECTION).request(&check).await;
+            }
+        }
+    }
+
+    /// Resumes the watches at the new master. The old connections close when their last request has ended.
+    fn finish_move(&self) {
+        self.siblings.iter().for_each(Client::close);
+        self.moved.notify_waiters();
+    }
+
+    /// Moves to another master if this one is handing over its nodes.
+    fn follow_handover(&self) {
+        if !self.client.is_server_leaving() || self.leaving.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let own = self.clone();
+        tokio::spawn(async move {
+            if own.client.try_other_servers(&readiness_check()).await {
+                own.finish_move();
+            }
+            own.leaving.store(false, Ordering::Relaxed);
+        });
     }
 
     /// After a failover, tries the first master again later, as an agent's forwarder does.
@@ -77,13 +125,16 @@ impl Connection {
         let own = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(first * 1000 + random_below((last - first) * 1000))).await;
-            let check = json_call(Method::GET, "/readyz".to_owned(), String::new(), TIMEOUT);
-            if own.client.has_failed_over() && own.client.try_failback(&check).await {
-                own.moved.notify_waiters();
+            if own.client.has_failed_over() && own.client.try_failback(&readiness_check()).await {
+                own.finish_move();
             }
             own.returning.store(false, Ordering::Relaxed);
         });
     }
+}
+
+fn readiness_check() -> ApiRequest {
+    json_call(Method::GET, "/readyz".to_owned(), String::new(), TIMEOUT)
 }
 
 pub(crate) struct Node {
@@ -98,7 +149,7 @@ pub(crate) struct Node {
 
 impl Node {
     pub fn client(&self) -> &Client {
-        &self.connection.client
+        self.connection.get(REQUEST_CONNECTION)
     }
 
     fn stop_responding(&self) {
@@ -118,7 +169,7 @@ pub(crate) struct Fleet {
     client: Client,
     /// The connections, most recently assigned last.
     clients: Mutex<VecDeque<Connection>>,
-    watches: Vec<Arc<Template>>,
+    watches: Vec<(usize, Arc<Template>)>,
     nodes: RwLock<Vec<Arc<Node>>>,
     stats: Arc<WatchStats>,
     /// Microseconds by which the time of these nodes is ahead of the clock.
@@ -145,7 +196,8 @@ impl Nodes {
     /// Creates an empty set of nodes. Must be called inside a tokio runtime, which renews the Leases.
     pub fn new(client: Client, plan: NodeOptions) -> Self {
         let pods = plan.name.with_prefix("/api/v1/pods?fieldSelector=spec.nodeName%3D");
-        let watches = std::iter::once(pods).chain(plan.watches.iter().cloned()).map(Arc::new).collect();
+        let watches = std::iter::once((0, pods)).chain(plan.watches.iter().cloned());
+        let watches = watches.map(|(connection, path)| (connection, Arc::new(path))).collect();
         let fleet = Arc::new(Fleet {
             plan,
             permits: Semaphore::new(CONCURRENCY_MAX),
@@ -280,12 +332,13 @@ impl Fleet {
     fn assign_connection(&self) -> Connection {
         let mut clients = self.clients.lock();
         if clients.len() < self.plan.connections.max(1) {
-            let own = Connection::new(self.client.with_rotated_servers(clients.len()));
+            let count = if self.plan.agent { AGENT_CONNECTIONS } else { 1 };
+            let own = Connection::new(self.client.with_rotated_servers(clients.len()), count);
             clients.push_back(own);
         } else {
             clients.rotate_left(1);
         }
-        clients.back().cloned().unwrap_or_else(|| Connection::new(self.client.clone()))
+        clients.back().cloned().unwrap_or_else(|| Connection::new(self.client.clone(), 1))
     }
 
     async fn register(self: Arc<Self>, object: Arc<Template>, number: u32) -> Result<(), RequestFailure> {
@@ -318,9 +371,19 @@ impl Fleet {
 
     fn open_watches(self: &Arc<Self>, node: &Arc<Node>) {
         let mut watches = node.watches.lock();
-        for (at, path) in self.watches.iter().enumerate() {
+        let pods = self.plan.agent.then(|| watch::Sender::new(false));
+        if let Some(pods) = &pods {
+            watches.push(tokio::spawn(node.connection.clone().hold_probe_connection(pods.subscribe())).abort_handle());
+        }
+        for (at, (connection, path)) in self.watches.iter().enumerate() {
+            let role = match &pods {
+                None => Role::Reflector,
+                Some(pods) if at == 0 => Role::AgentPods(pods.clone()),
+                Some(pods) => Role::AgentOther(pods.subscribe()),
+            };
             let watch = Watch {
-                client: node.client().clone(),
+                role,
+                client: node.connection.get(*connection).clone(),
                 path: path.clone(),
                 number: node.number,
                 stats: self.stats.clone(),
@@ -390,10 +453,10 @@ impl Fleet {
             let mut revision = node.revision.load(Ordering::Relaxed);
             if revision == 0 {
                 let get = json_call(Method::GET, path.clone(), String::new(), TIMEOUT);
-                revision = last_resource_version(&send(node.client(), &get).await?.body);
+                revision = last_resource_version(&send(&node.connection.client, &get).await?.body);
             }
             let put = json_call(Method::PUT, path, self.lease_json(&node, revision), TIMEOUT);
-            send(node.client(), &put).await.map(|answer| last_resource_version(&answer.body))
+            send(&node.connection.client, &put).await.map(|answer| last_resource_version(&answer.body))
         };
         let outcome = renew.await;
         match &outcome {
@@ -407,6 +470,7 @@ impl Fleet {
             Err(_) => node.revision.store(0, Ordering::Relaxed),
         }
         node.renewing.store(false, Ordering::Relaxed);
+        node.connection.follow_handover();
         node.connection.schedule_failback(self.plan.return_seconds);
         let sample = Sample { number: node.number, is_deletion: false, began, took: began.elapsed(), outcome };
         self.stats.samples.add(sample);

@@ -55,7 +55,8 @@ pub(crate) struct HollowNodes {
 #[pymethods]
 impl HollowNodes {
     #[new]
-    #[pyo3(signature = (transport, *, name, labels, renewal, pod_start, watches, connections, listed=false))]
+    #[pyo3(signature = (transport, *, name, labels, renewal, pod_start, watches, connections, listed=false,
+        agent_connections=None))]
     #[allow(clippy::too_many_arguments, reason = "named in Python")]
     fn new(
         transport: Bound<'_, Transport>,
@@ -66,13 +67,17 @@ impl HollowNodes {
         watches: Vec<String>,
         connections: usize,
         listed: bool,
+        agent_connections: Option<Vec<usize>>,
     ) -> PyResult<Self> {
+        let agent = agent_connections.is_some();
+        let indexes = agent_connections.into_iter().flatten().chain(std::iter::repeat(0));
         let plan = NodeOptions {
             name: Template::new(name),
             labels,
             renewal: to_duration(renewal)?.max(Duration::from_millis(100)),
             pod_start: to_duration(pod_start)?,
-            watches: watches.iter().map(|path| Template::new(path)).collect(),
+            watches: indexes.zip(watches.iter().map(|path| Template::new(path))).collect(),
+            agent,
             connections,
             listed,
             return_seconds: knarr_gateway::forwarder::RETURN_SECONDS,

@@ -1,0 +1,119 @@
+"""The agent's connections to the API server. Each costs a TLS handshake when the node moves to another master.
+
+    own       the Lease, and the watches of the node's pods and its Node
+    requests  all other requests of the node, and the watches of single ConfigMaps and Secrets
+    proxy     the network's watches, with the credentials of the service proxy
+
+The Lease's connection carries no uploads, and too few watches to fill its HTTP/2 window while the agent is busy.
+Hollow nodes imitate all this (knarr.load.nodes).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from knarr.client import Connection, HttpClient, load_kubeconfig
+from knarr.client.errors import ConnectionFailed
+from knarr.client.protocol import Object, Params
+
+from .pools import USER_AGENT, slots
+
+PODS_WAIT_SECONDS_MAX = 3.0
+"""How long other watches wait for the pod watch to resume."""
+
+
+class Connections:
+    """The agent's clients. After a lost connection the watch of `pods` resumes first, so that new pods start early."""
+
+    def __init__(self, connection: Connection, proxy_kubeconfig: Path | None) -> None:
+        self._pods_resumed = resumed = asyncio.Event()
+        resumed.set()
+        self.own = _AgentClient(connection, resumed)
+        self.pods = _PodWatchClient(connection, resumed)
+        self.requests = _FairClient(connection, resumed, share=64)
+        self.objects = _FairClient(connection, resumed, share=8)
+        self.pods.transport, self.objects.transport = self.own.transport, self.requests.transport
+        self._proxy_kubeconfig = proxy_kubeconfig
+        self._proxy: HttpClient | None = None
+
+    def proxy(self) -> HttpClient:
+        """The service proxy's client, or the node's if the proxy has no credentials. Raises ConfigError."""
+        if self._proxy is None and self._proxy_kubeconfig is not None:
+            self._proxy = _AgentClient(load_kubeconfig(self._proxy_kubeconfig), self._pods_resumed)
+        return self._proxy or self.requests
+
+    async def close(self) -> None:
+        for client in filter(None, (self.own, self.requests, self._proxy)):
+            await client.close()
+
+
+class _AgentClient(HttpClient):
+    def __init__(self, connection: Connection, pods_resumed: asyncio.Event) -> None:
+        super().__init__(connection, user_agent=USER_AGENT)
+        self._pods_resumed = pods_resumed
+
+    async def stream(
+        self,
+        path: str,
+        *,
+        params: Params | None = None,
+        accept: str = "application/json",
+        on_open: Callable[[], object] = lambda: None,
+    ) -> AsyncIterator[bytes]:
+        def opened() -> None:
+            self._on_stream_opened()
+            on_open()
+
+        # Leave the duration to the server, which chooses 30 to 60 minutes. Missing bookmarks reveal a dead watch.
+        params = {key: value for key, value in (params or {}).items() if key != "timeoutSeconds"}
+        await self._wait_for_turn()
+        try:
+            async for chunk in super().stream(path, params=params, accept=accept, on_open=opened):
+                yield chunk
+                del chunk  # Free it while the watch is idle.
+        except ConnectionFailed:
+            self._on_connection_lost()
+            raise
+
+    async def _wait_for_turn(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PODS_WAIT_SECONDS_MAX):
+                await self._pods_resumed.wait()
+
+    def _on_stream_opened(self) -> None:
+        """Called when the server has accepted a stream."""
+
+    def _on_connection_lost(self) -> None:
+        """Called when a stream breaks, or no server responds."""
+
+
+class _PodWatchClient(_AgentClient):
+    async def _wait_for_turn(self) -> None:
+        """The pod watch waits for no other."""
+
+    def _on_stream_opened(self) -> None:
+        self._pods_resumed.set()
+
+    def _on_connection_lost(self) -> None:
+        self._pods_resumed.clear()
+
+
+class _FairClient(_AgentClient):
+    """Keeps a namespace's statuses, tokens and reads from using up the 500 requests that a node may have in progress.
+    share: one namespace's limit of concurrent requests, excluding watches."""
+
+    def __init__(self, connection: Connection, pods_resumed: asyncio.Event, share: int) -> None:
+        super().__init__(connection, pods_resumed)
+        self._slots = slots(share)
+
+    async def call(self, *arguments: Any, **keywords: Any) -> Object:
+        async with self._slots.hold():
+            return await super().call(*arguments, **keywords)
+
+    async def request(self, *arguments: Any, **keywords: Any) -> bytes:
+        async with self._slots.hold():
+            return await super().request(*arguments, **keywords)
