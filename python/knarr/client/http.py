@@ -12,6 +12,7 @@ import copy
 import os
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import closing
 from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
@@ -179,13 +180,16 @@ class HttpClient:
         do = self.wire.do
         end = time.monotonic() + timeout_seconds if timeout_seconds else None
         events = await do(self.transport.stream, _with_query(resource.path(namespace), query), lines=True)
-        while (batch := await do(events.next, None if end is None else max(0.0, end - time.monotonic()))) is not None:
-            if not batch:  # the timeout has passed, but the server has not ended the watch
-                return
-            for event in batch:
-                if event["type"] == "ERROR":
-                    raise error_from_status(event["object"])
-                yield WatchEvent(event["type"], event["object"])
+        with closing(events):
+            while (
+                batch := await do(events.next, None if end is None else max(0.0, end - time.monotonic()))
+            ) is not None:
+                if not batch:  # the timeout has passed, but the server has not ended the watch
+                    return
+                for event in batch:
+                    if event["type"] == "ERROR":
+                        raise error_from_status(event["object"])
+                    yield WatchEvent(event["type"], event["object"])
 
     async def create(
         self, resource: Resource, body: Object, namespace: str = "", *, name: str = "", subresource: str = ""
@@ -291,9 +295,10 @@ class HttpClient:
     ) -> AsyncIterator[bytes]:
         """Yield the response body in chunks. `on_open` is called when the server has accepted the request."""
         chunks = await self.wire.do(self.transport.stream, _with_query(path, params), accept=accept)
-        on_open()
-        while (chunk := await self.wire.do(chunks.next)) is not None:
-            yield chunk
+        with closing(chunks):
+            on_open()
+            while (chunk := await self.wire.do(chunks.next)) is not None:
+                yield chunk
 
     async def call(
         self,

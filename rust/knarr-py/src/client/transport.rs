@@ -82,7 +82,7 @@ impl Outcome {
             Self::Stream(stream, lines) => {
                 let state = StreamState { stream: *stream, rest: Vec::new() };
                 let chunks =
-                    Chunks { state: Arc::new(tokio::sync::Mutex::new(state)), lines, factories: factories.clone() };
+                    Chunks { state: Mutex::new(Some(Arc::new(state.into()))), lines, factories: factories.clone() };
                 Py::new(py, chunks)?.into_any()
             }
             Self::Socket(socket) => {
@@ -484,20 +484,26 @@ struct StreamState {
 /// A response that is read in pieces.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Chunks {
-    state: Arc<tokio::sync::Mutex<StreamState>>,
+    /// None after `close`.
+    state: Mutex<Option<Arc<tokio::sync::Mutex<StreamState>>>>,
     lines: bool,
     factories: Arc<ResultFactories>,
 }
 
 #[pymethods]
 impl Chunks {
+    fn close(&self) {
+        self.state.lock().take();
+    }
+
     /// Return the next bytes, or the next JSON objects in line mode; None at the end. The result is empty if nothing
     /// arrives within `timeout` seconds.
     #[pyo3(signature = (on, timeout = None))]
     fn next(&self, py: Python<'_>, on: Waiter<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
-        let (state, lines) = (self.state.clone(), self.lines);
+        let (state, lines) = (self.state.lock().clone(), self.lines);
         let until = timeout.map(to_duration).transpose()?.map(|timeout| tokio::time::Instant::now() + timeout);
         run_call(py, on, &self.factories, async move {
+            let Some(state) = state else { return Outcome::Nothing };
             let mut state = state.lock().await;
             loop {
                 let next = state.stream.next();
