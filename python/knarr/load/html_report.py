@@ -12,6 +12,7 @@ from knarr.load.plot import Series, plot
 from knarr.load.report import Result
 
 _LATENCY: Final = "Latency: 99th percentile of each second (✕: failed)"
+_PLOT_WIDTHS: Final = {"wide": 960, "narrow": 380}  # by CSS class; a scaled plot's text would be too small
 _STYLE: Final = """
 body { font: 15px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #222 }
 table { border-collapse: collapse; margin: 1rem 0 }
@@ -19,22 +20,29 @@ h3 { margin: 0 } th, td { text-align: left; padding: .2rem 1rem .2rem 0; border-
 svg { width: 100%; height: auto; font-size: 12px } .broken { color: #b00020; font-weight: bold }
 .verdict { border-left: .5rem solid #007a4d; background: #e8f5ee; padding: .6rem 1rem; margin: 1rem 0 }
 .verdict.missed { border-color: #b00020; background: #fdecef } .verdict strong { font-size: 1.4rem }
-.wide { overflow-x: auto } .wide svg { min-width: 44rem } td + td { white-space: nowrap }
+.table { overflow-x: auto } .narrow { display: none; max-width: 28rem } td + td { white-space: nowrap }
 h1, p { overflow-wrap: anywhere } .verdict p { margin: .2rem 0 }
+@media (max-width: 46rem) {
+  .wide, tr:first-child { display: none } .narrow, table, tbody { display: block }
+  tr { display: flex; flex-wrap: wrap; gap: 0 .8rem; padding: .4rem 0; border-bottom: 1px solid #ddd }
+  td, td + td { border: 0; padding: 0; white-space: normal; overflow-wrap: anywhere }
+  td:first-child { width: 100%; font-weight: bold }
+  td + td::before { content: attr(data-label); display: block; color: #555; font-size: 12px; font-weight: normal }
+}
 """
 
 
 def render_page(result: Result) -> str:
     calls = [("What", "Count", "Failed", "P50", "P99", "Limit", "Level"), *map(report.call_cells, result["calls"])]
     steps = [
-        (str(number), step["step"], str(step["done"]), f"{step['at']:.1f} s", f"{step['seconds']:.1f} s")
+        (f"{number}. {step['step']}", str(step["done"]), f"{step['at']:.1f} s", f"{step['seconds']:.1f} s")
         for number, step in enumerate(sorted(result["steps"], key=lambda step: step["at"]), 1)
     ]
     parts = [
         _render_verdict(result),
         *(f"<p>{escape(line)}</p>" for line in report.summary_lines(result)[1 + len(report.miss_reasons(result)) :]),
         _render_table(calls),
-        f"<h2>Steps</h2>{_render_table([('No.', 'Step', 'Done', 'Began at', 'Took'), *steps])}",
+        f"<h2>Steps</h2>{_render_table([('Step', 'Done', 'Began at', 'Took'), *steps])}",
         _render_plots(_LATENCY, [result], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
         _render_plots("Requests begun in each second", [result], partial(_call_series, column=1), "", logarithmic=True),
     ]
@@ -80,16 +88,17 @@ def _render_verdict(result: Result, side: str = "") -> str:
 
 
 def _render_table(rows: Sequence[Sequence[str]]) -> str:
-    """Render an HTML table. The first row is the header. Verdicts follow the name, so that a phone shows them."""
+    """Render an HTML table. The first row is the header. Verdicts follow the name."""
     order = sorted(range(len(rows[0])), key=lambda at: at > 0 and not rows[0][at].lower().startswith("level"))
     rows = [[row[at] for at in order] for row in rows]
 
-    def cell(text: str) -> str:
-        return '<td class="broken">missed' if text == "MISSED" else f"<td>{escape(text)}"
+    def cell(label: str, text: str) -> str:
+        tag = f'td data-label="{escape(label)}"'
+        return f'<{tag} class="broken">missed' if text == "MISSED" else f"<{tag}>{escape(text)}"
 
     head = "".join(f"<th>{escape(text)}" for text in rows[0])
-    body = "".join("<tr>" + "".join(map(cell, row)) for row in rows[1:])
-    return f'<div class="wide"><table><tr>{head}{body}</table></div>'
+    body = "".join("<tr>" + "".join(map(cell, rows[0], row)) for row in rows[1:])
+    return f'<div class="table"><table><tr>{head}{body}</table></div>'
 
 
 def _call_series(result: Result, column: int, *, limits: bool = False) -> list[Series]:
@@ -120,11 +129,13 @@ def _render_plots(
     """One plot for each run, with the same axes."""
     among = [each for result in results for each in series(result)]
     longest = {"seconds": max(result["seconds"] for result in results)}
-    plots = [plot(result | longest, series(result), unit, logarithmic=logarithmic, among=among) for result in results]
     sides = ("<h3>A</h3>", "<h3>B</h3>") if len(results) > 1 else ("",)
-    return f"<h2>{title}</h2>" + "".join(
-        f'{side}<div class="wide">{each}</div>' for side, each in zip(sides, plots, strict=True)
-    )
+    parts = [f"<h2>{title}</h2>"]
+    for layout, width in _PLOT_WIDTHS.items():
+        for side, result in zip(sides, results, strict=True):
+            svg = plot(result | longest, series(result), unit, width, logarithmic=logarithmic, among=among)
+            parts.append(f'<div class="{layout}">{side}{svg}</div>')
+    return "".join(parts)
 
 
 def _column_points(row: dict[str, Any], column: int) -> list[tuple[float, float | None]]:

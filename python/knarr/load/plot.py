@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from knarr.load.report import Result, format_limit
 
-_WIDTH, _LEFT, _RIGHT = 960, 84, 936
+_LEFT, _RIGHT_MARGIN = 84, 24
 _AREA_HEIGHT: Final = 240
 _LINE_HEIGHT: Final = 16  # of a row of labels
 _LETTER_WIDTH: Final = 7.5  # An overestimate, because the font is not known.
@@ -33,10 +33,16 @@ class Series(NamedTuple):
 
 
 def plot(
-    result: Result, series: Sequence[Series], unit: str, *, logarithmic: bool = False, among: Sequence[Series] = ()
+    result: Result,
+    series: Sequence[Series],
+    unit: str,
+    width: int,
+    *,
+    logarithmic: bool = False,
+    among: Sequence[Series] = (),
 ) -> str:
     """Draw the series as SVG. among: the series of all plots that have the same axes and colors as this one."""
-    among = among or series
+    among, right = among or series, width - _RIGHT_MARGIN
     names = list(dict.fromkeys(each.name for each in among))
     limits = sorted({each.limit for each in series if each.limit})
     values = [value for each in among for value in (each.limit, *(value for _, value in each.points)) if value]
@@ -44,9 +50,9 @@ def plot(
     end: float = max([result["seconds"], 1.0, *(at for each in among for at, _ in each.points)])
 
     def x(at: float) -> float:
-        return round(_LEFT + at / end * (_RIGHT - _LEFT), 1)
+        return round(_LEFT + at / end * (right - _LEFT), 1)
 
-    labels = _timeline_labels(result, x)
+    labels = _timeline_labels(result, x, width)
     top = _LINE_HEIGHT * (max((row for _, row, _, _ in labels), default=0) + 2)
     bottom = top + _AREA_HEIGHT
 
@@ -56,16 +62,17 @@ def plot(
 
     parts = []
     for tick in ticks:
-        parts.append(f'<path d="M{_LEFT} {y(tick)}H{_RIGHT}" stroke="#e4e4e4"/>')
+        parts.append(f'<path d="M{_LEFT} {y(tick)}H{right}" stroke="#e4e4e4"/>')
         parts.append(_svg_text(_LEFT - 6, y(tick) + 4, f"{tick:g} {unit}", anchor="end"))
     parts += [_svg_text(x(at), bottom + 18, f"{at:g} s", anchor="middle") for at in _linear_ticks(end) if at <= end]
     for at, row, text, color in labels:
-        baseline, overflows = _LINE_HEIGHT * (row + 1), at + _text_width(text) > _WIDTH
+        baseline, overflows = _LINE_HEIGHT * (row + 1), at + _text_width(text) > width
+        anchor_at = min(max(at, _text_width(text)), width) if overflows else at
         parts.append(f'<path d="M{at} {baseline + 3}V{bottom}" stroke="{color}" stroke-dasharray="3" opacity=".6"/>')
-        parts.append(_svg_text(at, baseline, text, color, "end" if overflows else "start"))
+        parts.append(_svg_text(anchor_at, baseline, text, color, "end" if overflows else "start"))
     for limit in limits:
-        parts.append(f'<path d="M{_LEFT} {y(limit)}H{_RIGHT}" stroke="{_RED}"/>')
-        parts.append(_svg_text(_RIGHT, y(limit) + 13, f"limit {format_limit(limit)}", _RED, "end"))
+        parts.append(f'<path d="M{_LEFT} {y(limit)}H{right}" stroke="{_RED}"/>')
+        parts.append(_svg_text(right, y(limit) + 13, f"limit {format_limit(limit)}", _RED, "end"))
     left, baseline = 0.0, bottom + 44
     for each, layer in zip(series, _layers(series), strict=True):
         number = names.index(each.name)
@@ -78,22 +85,22 @@ def plot(
                     number, layer, [(x(at), y(v), f"{each.name}, second {at:g}: {v:g} {unit}") for at, v in shown]
                 )
         name = f"{each.name} (limit {format_limit(each.limit)})" if each.limit else each.name
-        if left + 40 + _text_width(name) > _WIDTH:
+        if left and left + 40 + _text_width(name) > width:
             left, baseline = 0.0, baseline + _LINE_HEIGHT + 4
         key = [(left + offset, baseline - 4.0, name) for offset in (6, 30)]
         parts += [*_draw_series(number, layer, key), _svg_text(left + 40, baseline, name)]
         left += 50 + _text_width(name)
-    return f'<svg viewBox="0 0 {_WIDTH} {baseline + 8}" role="img">{"".join(parts)}</svg>'
+    return f'<svg viewBox="0 0 {width} {baseline + 8}" role="img">{"".join(parts)}</svg>'
 
 
-def _timeline_labels(result: Result, x: Scale) -> list[tuple[float, int, str, str]]:
+def _timeline_labels(result: Result, x: Scale, width: int) -> list[tuple[float, int, str, str]]:
     """Position, row, text and color of each step and fault. A step for which no row has room gets only its number."""
     steps = sorted(result["steps"], key=lambda step: step["at"])
     moments = [(step["at"], f"{number} {step['step']}", "#555") for number, step in enumerate(steps, 1)]
     moments += [(fault["at"], fault["fault"], _RED) for fault in result["faults"]]
     ends, labels = [-math.inf] * (_LABEL_ROWS_MAX + 1), []
     for at, text, color in sorted(moments, key=lambda moment: moment[0]):
-        left = x(at) - _text_width(text) if x(at) + _text_width(text) > _WIDTH else x(at)
+        left = max(0, x(at) - _text_width(text)) if x(at) + _text_width(text) > width else x(at)
         row = next((row for row in range(_LABEL_ROWS_MAX) if ends[row] <= left), _LABEL_ROWS_MAX)
         if row == _LABEL_ROWS_MAX and color != _RED:
             left, text = x(at), text.partition(" ")[0] if ends[row] <= x(at) else ""

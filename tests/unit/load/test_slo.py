@@ -76,12 +76,13 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
     assert "--rate" not in format_result(result | {"harness": result["harness"] | {"share": 0.02}})
     assert "160.0 ms" in format_result(result | {"served": [result["served"][0] | {"p99_ms": 160.0}]})
     equal = render_page(result | {"calls": [result["calls"][0] | {"verb": verb} for verb in "abcd"]})
-    assert len(set(re.findall(r' r="(.*?)"', equal.split("<svg")[2]))) == 4, "equal series do not hide each other"
+    assert len(set(re.findall(r' r="(.*?)"', equal.split("<svg")[3]))) == 4, "equal series do not hide each other"
     shown = render_page(result)
     assert shown.count("<th>What<th>Level") == 2 and shown.count("<th>Failed") == 1
     assert "<b>" not in shown and "<i>" not in shown and "http://" not in shown and "<script" not in shown
     plots = [part.split("</svg>")[0] for part in shown.split("<svg")[1:]]
-    assert len(plots) == 4
+    assert [re.search(r"0 0 (\d+)", plot)[1] for plot in plots] == ["960", "380"] * 4, "also drawn for a phone"
+    assert '<td data-label="Took">1.0 s' in shown
     for plot in plots:
         assert xml.dom.minidom.parseString(f"<svg{plot}</svg>").getElementsByTagName("circle")
     assert "create pods  20.0 ms  20.0 ms  failed  failed  -    MISSED   MISSED" in format_comparison(result, result)
