@@ -28,6 +28,7 @@ DISK_SHARE_HINT: Final = (
     "enlarge the node's disk, or delete claims or files of that namespace. To reach the files, mount the claim in a"
     " separate pod that writes nothing and has the annotation knarr.dev/frees-disk-space=true"
 )
+_AGENT_ANNOTATION: Final = "knarr.dev/volumes"  # every agent sets it, and no kubelet
 _PROBLEMS: Final = {
     "MemoryPressure": ("is low on memory", "it evicts pods until memory is free: set requests and limits"),
     "DiskPressure": ("is low on disk space or inodes", "free space on it; until then it evicts pods"),
@@ -46,7 +47,10 @@ def not_ready_causes(inquiry: Inquiry, node: Object) -> list[Cause]:
     else:
         text = f"node {name} does not report its status"
         hint = "check that the machine and its agent or kubelet run, and reach the API server"
-        hint += "; if it is gone for good: " + command("knarr delete node {}", name)
+        if at(node, "metadata", "annotations", _AGENT_ANNOTATION):  # deleting the Node would not revoke its credentials
+            hint += "; if it is gone for good, run on a master: " + command("knarr host remove {}", name)
+        else:
+            hint += "; if it is gone for good: " + command("knarr delete node {}", name)
     evidence = f"Ready has been {ready['status']} for {inquiry.age(ready.get('lastTransitionTime'))}" if ready else ""
     return [inquiry.cause("error", "NodeNotReady", text, ref_of(node), evidence, reason_and_message(ready), hint=hint)]
 

@@ -229,3 +229,14 @@ def test_a_shared_local_claim_gets_the_mode_that_works(client):
     shared["spec"]["accessModes"] = ["ReadWriteMany"]
     create(client, "shared", shared, pod(**mounting({"persistentVolumeClaim": {"claimName": "data"}})))
     explained(client, "shared", "pvc/data", "ClaimUnbound", "again with ReadWriteOnce", "csi.md")
+
+
+@pytest.mark.parametrize(
+    ("annotation", "hint"), [("knarr.dev/volumes", "knarr host remove lost"), ("other", "knarr delete node lost")]
+)
+def test_the_hint_for_a_lost_host_revokes_its_credentials(client, annotation, hint):
+    node = client.create(item("v1", "Node", "lost", metadata={"annotations": {annotation: "/volumes"}}))
+    try:
+        assert hint in client.why("node/lost").findings[0].hint
+    finally:
+        client.delete(node)
