@@ -12,6 +12,7 @@ from knarr.client.protocol import Object
 ROWS_MAX: Final = 200
 TEXT_CHARACTERS_MAX: Final = 10_000
 _DEPTH_MAX: Final = 12
+_PATH_CHARACTERS_MAX: Final = 200  # every leaf below a key repeats it
 _ABSENT: Final = (None, "", "<none>", "<unset>")
 #: The kind that a field refers to by convention, if the reference does not say.
 _REFERENCE_KINDS: Final = {
@@ -92,6 +93,8 @@ def pairs(mapping: Mapping[str, object] | None) -> list[str]:
 
 def flatten(content: Any, path: str = "", field: str = "", depth: int = 0) -> Iterator[tuple[str, Object]]:
     """The leaves of any JSON value, by path. References become links."""
+    if len(path) > _PATH_CHARACTERS_MAX:
+        path = "…" + path[-_PATH_CHARACTERS_MAX:]
     if depth > _DEPTH_MAX or content in ({}, []):
         yield from [(path, value(content))] if path else []
     elif isinstance(content, dict):

@@ -80,3 +80,8 @@ def test_the_title_of_a_problem_names_the_workload_once(message, prefix):
     assert (
         finding_json(Finding(message=message, object=pod, affected=(owner, pod), **rest))["title"] == prefix + message
     )
+
+
+def test_a_long_key_is_not_repeated_whole_for_each_of_its_values():
+    [card] = summary_cards(WIDGETS, {"spec": {"k" * 20_000: [1, 2]}}, {}, {})
+    assert [name["text"] for [name], _ in card["rows"]] == [f"…{'k' * 197}[{index}]" for index in (0, 1)]
