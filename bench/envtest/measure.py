@@ -19,7 +19,8 @@ ROWS = (("start", "s"), ("CPU time of the start", "s"), ("memory", "MB"))
 def measure(directory: Path) -> list[Figure]:
     program = directory / "start"
     build_program(Path(__file__).with_name("main.go"), program)
-    variables = {side: envtest_variables(side, directory / side) for side in (KUBERNETES, KNARR)}
+    home = {"HOME": str(directory), "TMPDIR": str(directory)}
+    variables = {side: home | envtest_variables(side, directory / side) for side in (KUBERNETES, KNARR)}
     rounds = [{side: start_once(program, variables[side]) for side in variables} for _ in range(ROUNDS)]
     return [
         Figure(label, unit, {side: median(each[side][row] for each in rounds) for side in variables})

@@ -136,11 +136,12 @@ def test_a_rejected_flag_reaches_the_suites_output_although_envtest_discards_our
     assert (suite.assets / "last-error.txt").read_text() == ended.stderr
 
 
-def test_a_stand_in_ends_when_its_suite_is_killed(suite):
-    with subprocess.Popen(["sh", "-c", '"$@" & wait', "sh", *suite.etcd]) as parent:
+def test_a_stand_in_ends_and_removes_temporary_data_when_its_suite_is_killed(suite):
+    (data := suite.directory / "k8s_test_framework_1").mkdir()
+    with subprocess.Popen(["sh", "-c", '"$@" & wait', "sh", *suite.etcd, f"--data-dir={data}"]) as parent:
         eventually(lambda: is_listening(HOST, suite.etcd_port))
         parent.kill()
-    eventually(lambda: not is_listening(HOST, suite.etcd_port))
+    eventually(lambda: not is_listening(HOST, suite.etcd_port) and not data.exists())
 
 
 def options_of(*arguments: str):

@@ -67,7 +67,8 @@ class GoSuite:
         return self._source / self.package / "suite.test"
 
     def prepare(self) -> None:
-        self.download()
+        for script in (self.download() / self.package).glob("testdata/*.sh"):
+            script.chmod(0o755)  # Go modules do not keep file modes.
         if not self._program.exists():
             _go(self._source, "test", "-c", "-vet=off", *BUILD_FLAGS, "-o", self._program, f"./{self.package}")
 

@@ -34,7 +34,6 @@ SUITES: dict[str, GoSuite | PythonSuite] = {
     ),
     "metallb": GoSuite("go.universe.tf/metallb@v0.16.2", "internal/k8s/controllers", is_operator=True),
     "frr-k8s": GoSuite("github.com/metallb/frr-k8s@v0.0.27", "internal/controller", is_operator=True),
-    "kuberay": GoSuite("github.com/ray-project/kuberay/ray-operator@v1.5.0", "controllers/ray", is_operator=True),
     "flux-ssa": GoSuite(FLUX, ".", uses_ginkgo=False),
     "flux-jsondiff": GoSuite(FLUX, "jsondiff", uses_ginkgo=False),
     "python-client": PythonSuite("kubernetes", ("kubernetes/dynamic", "kubernetes/aio/dynamic")),

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from knarr.cluster.refusal import Refusal
 from knarr.testing.envtest.etcd import fetch_data_directory
 from knarr.testing.envtest.flags import Flags
-from knarr.testing.envtest.process import PARENT_POLL_SECONDS, run_stand_in
+from knarr.testing.envtest.process import PARENT_POLL_SECONDS, remove_abandoned, run_stand_in
 
 
 def main() -> None:
@@ -55,3 +55,5 @@ def _serve(flags: Flags, is_suite_running: Callable[[], bool]) -> None:
                 plane.check()
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
+        for each in () if is_suite_running() else (directory.parent, credentials.cert_dir):
+            remove_abandoned(str(each))

@@ -13,6 +13,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.kits.api_level import KUBERNETES
 from knarr.kits.package_files import package_file
 from knarr.kits.system.paths import short_id, write_atomic
+from knarr.testing.envtest import apiserver, etcd
 
 _HEAD: Final = b"#!/bin/sh\n# Written by `knarr envtest`.\n"
 _IMPORT_PATH: Final = str(package_file("").parent)
@@ -32,8 +33,8 @@ def write_to_cache() -> Path:
 def write(directory: Path) -> Path:
     """Returns the absolute path. Raises Refusal if other programs would be replaced, and OSError."""
     scripts = {
-        "etcd": _server_script("etcd", "etcd", "knarr's stand-in for etcd", "-S"),
-        "kube-apiserver": _server_script("kube-apiserver", "apiserver", f"Kubernetes v{KUBERNETES}"),
+        "etcd": _server_script("etcd", etcd.__name__, "knarr's stand-in for etcd", "-S"),
+        "kube-apiserver": _server_script("kube-apiserver", apiserver.__name__, f"Kubernetes v{KUBERNETES}"),
         "kubectl": _exec_line("knarr.cli"),
     }
     directory.mkdir(parents=True, exist_ok=True)
@@ -52,7 +53,7 @@ def _server_script(name: str, module: str, version: str, *options: str) -> str:
 -h | --help) echo "knarr's stand-in for {name}. docs/envtest.md lists its flags."; exit ;;
 --version) echo "{version}"; exit ;;
 esac
-{_exec_line(f"{__package__}.{module}", *options)}"""
+{_exec_line(module, *options)}"""
 
 
 def _exec_line(module: str, *options: str) -> str:

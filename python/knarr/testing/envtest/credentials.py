@@ -19,7 +19,7 @@ class Credentials:
     """The constructor and `install` raise Refusal."""
 
     def __init__(self, flags: Flags) -> None:
-        directory = Path(flags.text("cert-dir"))
+        self.cert_dir = directory = Path(flags.text("cert-dir"))
         self._files: dict[str, bytes] = {}
         self.serving: list[Path] = []
         for end, flag in (("crt", "tls-cert-file"), ("key", "tls-private-key-file")):

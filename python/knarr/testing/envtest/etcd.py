@@ -14,7 +14,7 @@ from typing import Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.testing.envtest.flags import Flags, unsupported
-from knarr.testing.envtest.process import PARENT_POLL_SECONDS, run_stand_in
+from knarr.testing.envtest.process import PARENT_POLL_SECONDS, remove_abandoned, run_stand_in
 
 _DIRECTORY_PATH: Final = b"/knarr/data-dir"
 _OK: Final = b"HTTP/1.0 200 OK\r\n\r\n"
@@ -44,6 +44,7 @@ def _serve(flags: Flags, is_suite_running: Callable[[], bool]) -> None:
                 connection.settimeout(_REQUEST_SECONDS_MAX)
                 path = connection.recv(_REQUEST_BYTES_MAX).removeprefix(b"GET ").partition(b" ")[0]
                 connection.sendall(responses.get(path, _NOT_ETCD))
+    remove_abandoned(directory)
 
 
 def fetch_data_directory(host: str, port: int) -> str:

@@ -35,6 +35,14 @@ def run_stand_in(serve: Callable[[Flags, Callable[[], bool]], None]) -> None:
     sys.exit(1)
 
 
+def remove_abandoned(directory: str) -> None:
+    """After the suite has died, remove a temporary directory of envtest. One that the suite has chosen stays."""
+    import shutil
+
+    if os.path.basename(directory).startswith("k8s_test_framework_"):
+        shutil.rmtree(directory, ignore_errors=True)
+
+
 def _report(text: str, parent: int) -> None:
     """By default, envtest discards our output and reports a timeout. Then the text goes to the suite's own standard
     error where the system offers that, or else to the terminal."""
