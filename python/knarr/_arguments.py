@@ -1,32 +1,52 @@
 """Rejects arguments that Python would silently take for something else, such as a string for the list of its letters.
 
-Each check raises TypeError with the argument's name.
+Each check raises TypeError with the argument's name. The SDK has its own error class, so it uses the `is_` functions.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import functools
+import inspect
 import reprlib
-from collections.abc import Callable, Collection, Mapping
+import warnings
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
-Check = Callable[[str, Any], None]
+Check = Callable[[str, Any], object]
+"""Gets an argument's name and value, and raises an error if it is wrong."""
 _CONTAINERS: Final = (list, tuple, set, frozenset, dict)
 
 
-def wrong_shape(name: str, expected: str, value: object) -> TypeError:
-    return TypeError(f"{name} must be {expected}, not {type(value).__name__} {reprlib.repr(value)}")
+def wrong_shape(name: str, expected: str, value: object, error: type[Exception] = TypeError) -> Exception:
+    return error(f"{name} must be {expected}, not {type(value).__name__} {reprlib.repr(value)}")
+
+
+def warn_caller(message: str) -> None:
+    """Report a likely mistake that a correct program may also make on purpose, at the line that called knarr."""
+    frame, level = inspect.currentframe(), 1
+    while frame is not None and frame.f_globals.get("__name__", "").startswith("knarr."):
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, stacklevel=level)
+
+
+def is_text(value: object) -> bool:
+    """Numbers and paths count, because they have an obvious text."""
+    return value is not None and not isinstance(value, (bytes, _CONTAINERS))
+
+
+def is_flag(value: object) -> bool:
+    """Whether its truth is what it says. The string "false" is true."""
+    return not isinstance(value, str) or value.lower() in ("", "1", "true", "yes", "on")
 
 
 def check_text(name: str, value: object) -> None:
-    """Numbers and paths pass, because they have an obvious text."""
-    if value is None or isinstance(value, (bytes, _CONTAINERS)):
+    if not is_text(value):
         raise wrong_shape(name, "a string", value)
 
 
 def check_flag(name: str, value: object) -> None:
-    if isinstance(value, str) and value:  # "false" is true
+    if not is_flag(value):
         raise wrong_shape(name, "True or False", value)
 
 
@@ -49,6 +69,13 @@ def check_list(name: str, value: Any, each: Check | None = None) -> None:
     if each is not None:
         for item in value:
             each(f"each item of {name}", item)
+
+
+def read_list(name: str, value: Any, each: Check) -> list[Any]:
+    """The checked items of an argument that is read only once, and so may be a generator."""
+    items = list(value) if isinstance(value, Iterator) else value
+    check_list(name, items, each)
+    return list(items)
 
 
 def check_fields(instance: Any) -> None:

@@ -143,3 +143,8 @@ async def test_a_process_is_rejected_before_any_request() -> None:
 async def test_a_load_step_does_not_drop_fields_beside_a_list() -> None:
     with pytest.raises(TypeError, match="got both: rate"):
         await LOAD.step("together", [{"sleep": {}}], rate=5)
+
+
+def test_a_list_that_is_read_once_may_be_a_generator():
+    assert rules.count_of(iter("ab"), 1) == rules.count_of(["a", "b"], 1)
+    assert rules.union({"a": iter([])}, many="one") == rules.union({"a": []}, many="one")

@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from knarr._arguments import check_flag, check_mapping
+from knarr._arguments import check_flag, check_mapping, check_text, read_list
 
 from . import images
 from .connection import Connection
-from .containers import Container, check_process, create
+from .containers import Container, check_env, create
 from .images import Image
 
 
@@ -61,7 +61,8 @@ class Client(Connection):
         host_network: use the host's network; otherwise there is only loopback.
         change: called with the OCI runtime specification, and may change it.
         """
-        check_process(command, env)
+        command = read_list("command", command or (), check_text)
+        check_env(env)
         check_mapping("mounts", mounts or {})
         check_flag("host_network", host_network)
         if isinstance(image, str):

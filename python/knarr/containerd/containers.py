@@ -20,7 +20,7 @@ from typing import Any
 
 from google.protobuf import any_pb2
 
-from knarr._arguments import check_list, check_mapping, check_text, wrong_shape
+from knarr._arguments import check_mapping, check_text, read_list, wrong_shape
 from knarr.kits.tasks import TaskSet
 
 from . import spec
@@ -130,7 +130,8 @@ class Container:
         self, command: Sequence[str], stdin: bytes | None = None, env: Mapping[str, str] | None = None
     ) -> Process:
         """Run another command in the container, whose own process must be running."""
-        check_process(command, env)
+        command = read_list("command", command or (), check_text)
+        check_env(env)
         client, pipes = self._client, self._create_pipes(stdin)
         stdout, stderr = await pipes.open("stdout"), await pipes.open("stderr")
         own = self._spec["process"]
@@ -171,9 +172,8 @@ class Container:
                 await self._client.tasks.close_io(container_id=self.name, exec_id=exec_id, stdin=True)
 
 
-def check_process(command: Sequence[str], env: Mapping[str, str] | None) -> None:
-    """Raise TypeError if a process's arguments or variables have a wrong shape."""
-    check_list("command", command or (), check_text)
+def check_env(env: Mapping[str, str] | None) -> None:
+    """Raise TypeError if a process's variables have a wrong shape."""
     check_mapping("env", env or {})
     for name, value in (env or {}).items():
         check_text(f"env[{name!r}]", value)

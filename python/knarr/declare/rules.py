@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from knarr._arguments import check_flag, check_list, check_mapping, check_text
+from knarr._arguments import check_flag, check_list, check_mapping, check_text, read_list
 from knarr.declare.json import Node, Nodes, node
 
 
@@ -105,9 +105,7 @@ def unique(
 def union(members: dict[str, Nodes], *, many: str, none: str | None = None) -> Node:
     """Require exactly one of several fields. The first field that is set is validated by its rules; any others are
     reported as `Forbidden` with the message `many`."""
-    for field, rules in members.items():
-        check_list(f"the rules of {field}", rules, check_mapping)
-    pairs = [[field, list(rules)] for field, rules in members.items()]
+    pairs = [[field, read_list(f"the rules of {field}", rules, check_mapping)] for field, rules in members.items()]
     return node("rule", "union", members=pairs, many=many, none=none)
 
 
@@ -255,8 +253,7 @@ def same(place: str, other: str) -> Node:
 
 def count_of(fields: Sequence[str], low: int, high: int | None = None) -> Node:
     """True if between `low` and `high` of the fields are not null."""
-    check_list("fields", fields, check_text)
-    return {"count": list(fields), "min": low} | ({} if high is None else {"max": high})
+    return {"count": read_list("fields", fields, check_text), "min": low} | ({} if high is None else {"max": high})
 
 
 def entries(place: str, at_least: int) -> Node:

@@ -16,6 +16,7 @@ from functools import wraps
 from numbers import Real
 from typing import Any, Final, TypeVar, cast
 
+from knarr._arguments import Check, is_flag, warn_caller, wrong_shape
 from knarr.client.errors import InputError
 from knarr.client.http import PATCH_TYPES
 from knarr.client.kubeconfig import Connection
@@ -25,8 +26,6 @@ from knarr.sdk.objects import Object, reject_model
 from knarr.sdk.selectors import field_selector, label_selector
 
 F = TypeVar("F", bound=Callable[..., Any])
-Check = Callable[[str, Any], object]
-"""Gets an argument's name and value. Raises InputError."""
 
 _DNS_LABEL: Final = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _DECADE_SECONDS: Final = 10 * 365 * 86400
@@ -37,7 +36,7 @@ def must_be(expected: str, test: Callable[[Any], object], *, optional: bool = Tr
 
     def check(name: str, value: Any) -> None:
         if not (optional if value is None else test(value)):
-            raise InputError(f"{name} must be {expected}, not {value!r:.60}")
+            raise wrong_shape(name, expected, value, InputError)
 
     return check
 
@@ -69,6 +68,10 @@ def _is_count(value: Any) -> bool:
     return isinstance(value, int) and not isinstance(value, bool) and value >= 0
 
 
+def _is_whole_seconds(value: Any) -> bool:
+    return _is_number(value) and value >= 0 and value % 1 == 0
+
+
 def _is_seconds_ago(value: Any) -> bool:
     """A Unix time would be taken for decades ago."""
     return _is_number(value) and 0 <= value < math.inf and abs(value - time.time()) > _DECADE_SECONDS
@@ -91,7 +94,7 @@ def reference(name: str, value: Any) -> None:
     """Checks what refers to one object."""
     if not _is_kind(value) and not isinstance(value, Target):
         reject_model(value)
-        raise InputError(f"{name} must be one object, or a string such as 'pod/web-0', not {value!r:.60}")
+        raise wrong_shape(name, "one object, or a string such as 'pod/web-0'", value, InputError)
 
 
 def optional_reference(name: str, value: Any) -> None:
@@ -104,15 +107,25 @@ def manifest(name: str, value: Any) -> None:
         return reference(name, value)
     reject_model(value)
     if not isinstance(value, Iterable | os.PathLike | Resource):
-        raise InputError(f"{name} must be a dict, a list of them, a YAML text or a Path, not {value!r:.60}")
+        raise wrong_shape(name, "a dict, a list of them, a YAML text or a Path", value, InputError)
 
 
-def _collection(name: str, value: Any) -> None:
+def collection(name: str, value: Any, *, strict: bool = False) -> None:
+    """Checks what refers to a kind. An object stands for its kind, unless `strict`."""
     if not _is_kind(value):
-        raise InputError(f"{name} must be a word such as 'pods', or a class of knarr.types, not {value!r:.60}")
+        raise wrong_shape(name, "a word such as 'pods', or a class of knarr.types", value, InputError)
     if isinstance(value, Mapping) and value.get("metadata"):
         hint = "name the kind, and select one object with fields={'metadata.name': NAME}"
-        raise InputError(f"{name} is one object, but would select all of its kind: {hint}")
+        if strict:
+            raise InputError(f"{name} is one object, but would select all of its kind: {hint}")
+        warn_caller(f"{name} is one object, but selects all of its kind: {hint}")
+
+
+def resource_version(name: str, value: Any) -> None:
+    if not _is_count(value):
+        _text("a resourceVersion, as a string")(name, value)
+    elif value:
+        warn_caller(f"{name} is a resourceVersion, not seconds: pass it as a string")
 
 
 def _namespace(name: str, value: Any) -> None:
@@ -125,7 +138,7 @@ def _namespace(name: str, value: Any) -> None:
 def _item(name: str, value: Any) -> None:
     if not isinstance(value, Mapping):
         reject_model(value)
-        raise InputError(f"{name} must be one object as a dict, not {type(value).__name__}")
+        raise wrong_shape(name, "one object as a dict", value, InputError)
 
 
 def _condition(name: str, value: Any) -> None:
@@ -135,7 +148,7 @@ def _condition(name: str, value: Any) -> None:
 
 
 def _index(name: str, value: Any) -> None:
-    must_be("a dict such as {'node': 'spec.nodeName'}", lambda value: isinstance(value, Mapping))(name, value)
+    must_be("a dict such as {'node': 'spec.nodeName'}", lambda value: isinstance(value, Mapping))(name, value or {})
     path = must_be(
         "a path such as 'spec.nodeName', or a function",
         lambda value: isinstance(value, str) and re.fullmatch(r"[^.{}\[\]]+(\.[^.{}\[\]]+)*", value),
@@ -147,9 +160,8 @@ def _index(name: str, value: Any) -> None:
 
 ONE_NAMESPACE: Final = _text("the name of a namespace", _DNS_LABEL)
 NODE_NAME: Final = _text("the name of a node", r"[-a-z0-9.]+")
-REVISION: Final = _text("a resourceVersion, as a string")
 SECONDS_AGO: Final = must_be("a number of seconds ago", _is_seconds_ago)
-_FLAG: Final = must_be("True or False", lambda value: value in (True, False))
+_FLAG: Final = must_be("True or False", is_flag)
 _DIGITS: Final = must_be("a whole number, at least 0", lambda value: str(value).isdecimal())
 _PATH: Final = must_be("a path", lambda value: isinstance(value, str | os.PathLike) and value, optional=False)
 _MOMENT: Final = must_be(
@@ -167,12 +179,12 @@ _CHECKS: Final[dict[str, Check]] = {
     "command": must_be("a string or a list of words", lambda value: _is_sequence(value) and value, optional=False),
     "condition": _condition,
     "container": _text("the name of a container", _DNS_LABEL),
-    "dry_run": must_be("True or False", lambda value: value in (True, False, "All", "server")),
+    "dry_run": must_be("True or False", lambda value: is_flag(value) or value in ("All", "server", "client")),
     "fields": lambda _, value: field_selector(value),
-    "grace_period": must_be("whole seconds, at least 0, or None for the object's own", _is_count),
+    "grace_period": must_be("whole seconds, at least 0, or None for the object's own", _is_whole_seconds),
     "index": _index,
     "item": _item,
-    "kind": _collection,
+    "kind": collection,
     "kubeconfig": must_be("a path or a Connection", lambda value: isinstance(value, str | os.PathLike | Connection)),
     "labels": lambda _, value: label_selector(value),
     "local_port": _port(0),

@@ -27,11 +27,11 @@ from knarr.client.watch import watch_changes, watch_object
 from knarr.client.wire import Wire
 from knarr.sdk.arguments import (
     ONE_NAMESPACE,
-    REVISION,
     check_arguments,
     checked,
     optional_reference,
     reference,
+    resource_version,
 )
 from knarr.sdk.containers import Containers
 from knarr.sdk.kinds import Kinds
@@ -192,7 +192,7 @@ class Client(Writing, Containers, LogSearch):
     def watch(
         self, kind: Untyped, namespace: str | None = None, **options: Unpack[WatchOptions]
     ) -> AsyncGenerator[Event[Any], None]: ...
-    @checked(since=REVISION)
+    @checked(since=resource_version)
     async def watch(
         self,
         kind: Any,
@@ -209,7 +209,7 @@ class Client(Writing, Containers, LogSearch):
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         resource = (await self._kinds.find(kind)).resource
         scope = self._kinds.search_namespace(resource, namespace)
-        revision = since
+        revision = str(since)
         if not since:
             async for items, listed in self._pages(kind, namespace, labels, fields, PAGE):
                 revision = listed

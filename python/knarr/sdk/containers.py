@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncGenerator, Iterable, Mapping
+from collections.abc import AsyncGenerator, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from knarr._arguments import is_text, wrong_shape
 from knarr.client import workloads
 from knarr.client.containers.remote import Session, open_session
 from knarr.client.http import HttpClient
 from knarr.client.resources import PODS
-from knarr.sdk.arguments import (
-    SECONDS_AGO,
-    checked,
-)
+from knarr.sdk.arguments import SECONDS_AGO, checked
 from knarr.sdk.kinds import Kinds, Target
 from knarr.sdk.objects import InputError
 from knarr.sdk.streams import Command, Logs
@@ -163,6 +161,6 @@ class Containers:
 
 
 def _word(word: object) -> str:
-    if word is None or isinstance(word, bytes | Mapping | list | tuple | set):
-        raise InputError(f"the words of command must be strings, not {word!r:.60}")
+    if not is_text(word):
+        raise wrong_shape("the words of command", "strings", word, InputError)
     return str(word)

@@ -117,7 +117,7 @@ class Informer(Generic[Item]):
         return iter(cast("list[Item]", list(self._sink.objects.values())))
 
     def __contains__(self, item: object) -> bool:
-        if not isinstance(item, Mapping):
+        if not isinstance(item, Mapping | None):
             raise InputError(f"an informer contains objects, not {item!r:.60}: look up a name with get()")
         return item in iter(self)
 

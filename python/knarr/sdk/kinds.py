@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 import time
-import warnings
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from knarr._arguments import warn_caller
 from knarr.client.discovery import ServedResource, discover, find_by_name
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import did_you_mean
@@ -104,7 +104,7 @@ class Kinds:
             if not isinstance(meta, Mapping):
                 raise InputError(f"metadata must be an object, not {meta!r:.40}")
             if name and meta.get("name") not in (None, "", name):
-                raise InputError(f"the object's name is {meta['name']!r}, not {name!r}; pass a namespace as namespace=")
+                warn_caller(f"{name!r} replaces the object's name {meta['name']!r}; pass a namespace as namespace=")
             name = name or meta.get("name") or ""
             namespace = namespace or meta.get("namespace")
         elif isinstance(what, str) and not name:
@@ -138,7 +138,7 @@ class Kinds:
         """Where to search: like `namespace`, but `*` means all namespaces, which is "" for the server."""
         if not resource.namespaced and given not in (None, "", ALL, self.default_namespace):
             # Not an error, because a loop over kinds may pass one namespace for all.
-            warnings.warn(f"{resource.plural} have no namespace, so {given!r} selects all of them", stacklevel=2)
+            warn_caller(f"{resource.plural} have no namespace, so {given!r} selects all of them")
         return "" if given == ALL else self.namespace(resource, given)
 
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from knarr._arguments import is_text, warn_caller, wrong_shape
 from knarr.client.errors import InputError
 from knarr.values import label_value, qualified_name
 
@@ -16,11 +17,12 @@ _FIELD_AS_LABEL: Final = re.compile(r"(?:^|,)\s*!?(metadata\.name(?:space)?|stat
 
 
 def label_selector(given: Selector) -> str:
-    """`{"app": "web"}` becomes `app=web`. The server checks the syntax of a string. Raises InputError."""
+    """`{"app": "web"}` becomes `app=web`, and the key `app!` gives `app!=web`. The server checks the syntax of a
+    string. Raises InputError."""
     if not isinstance(given, str):
         pairs = list(_pairs("labels", given))
         for key, value in pairs:
-            if problems := qualified_name(key) or label_value(value):
+            if problems := qualified_name(key.removesuffix("!")) or label_value(value):
                 raise InputError(f"labels: {key!r}: {value!r} is not a label: {problems[0]}")
         given = ",".join(map("=".join, pairs))
     if field := _FIELD_AS_LABEL.search(given):
@@ -36,19 +38,21 @@ def field_selector(given: Selector) -> str:
         return given
     pairs = list(_pairs("fields", given))
     for key, _ in pairs:
-        if not re.fullmatch(r"[^\s,=!]+", key):
+        if not re.fullmatch(r"[^\s,=!]+!?", key):
             raise InputError(f"fields: {key!r} is not a field such as 'status.phase'")
     return ",".join(key + "=" + re.sub(r"[\\,=]", r"\\\g<0>", value) for key, value in pairs)
 
 
 def _pairs(argument: str, given: object) -> Iterator[tuple[str, str]]:
-    if given is None:
+    if not given:
         return
     if not isinstance(given, Mapping):
-        raise InputError(f"{argument} must be a dict or a string such as 'a=b,c!=d', not {given!r:.60}")
+        raise wrong_shape(argument, "a dict or a string such as 'a=b,c!=d'", given, InputError)
     for key, value in given.items():
         if key in ("matchLabels", "matchExpressions") and not isinstance(value, str):
             raise InputError(f"{argument} is a LabelSelector: pass its matchLabels, or a string such as 'a in (b,c)'")
-        if not isinstance(key, str) or value is None or isinstance(value, bool | bytes | Mapping | list | tuple | set):
+        if isinstance(value, bool) and argument == "labels":  # A label can be "True", but no field is.
+            warn_caller(f"labels: {key!r} selects '{value}', not '{str(value).lower()}': pass a string")
+        elif not isinstance(key, str) or isinstance(value, bool) or not is_text(value):
             raise InputError(f"{argument} must map strings to strings, not {key!r} to {value!r:.60}")
         yield key, value if isinstance(value, str) else str(value)

@@ -13,9 +13,7 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Params, PatchBody, PatchType
 from knarr.client.wire import Blocking, Wire, finish, iterate_blocking
-from knarr.sdk.arguments import (
-    check_arguments,
-)
+from knarr.sdk.arguments import check_arguments
 from knarr.sdk.client import PAGE, Client, Event
 from knarr.sdk.informer import SyncInformer
 from knarr.sdk.selectors import Selector

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 import re
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Unpack, overload
+from typing import Any, Final, Unpack, overload
 
 from knarr._core import check
 from knarr.client import drain
@@ -17,11 +18,7 @@ from knarr.client.protocol import PatchBody, PatchType, Preconditions
 from knarr.client.resources import NODES, PODS
 from knarr.client.taints import parse_taint, taint_matches
 from knarr.files.documents import SUFFIXES
-from knarr.sdk.arguments import (
-    ONE_NAMESPACE,
-    checked,
-    manifest,
-)
+from knarr.sdk.arguments import ONE_NAMESPACE, checked, collection, manifest
 from knarr.sdk.kinds import Kinds, Target
 from knarr.sdk.objects import InputError, Object, read_objects, reject_model, wrap_dicts
 from knarr.sdk.selectors import Selector, field_selector, label_selector
@@ -36,13 +33,14 @@ from knarr.sdk.signatures import (
     UpdateOptions,
 )
 
-if TYPE_CHECKING:
-    pass
+log = logging.getLogger(__name__)
 
 Manifest = Mapping[str, Any] | str | bytes | Path | Iterable[Any]
 """A dict, a list of them, a YAML text, or the Path of a file or directory."""
 
 _PREREQUISITE_SECONDS: Final = 60.0  # the wait for a new CRD's kind, or a new namespace's ServiceAccount
+_SILENT_SECONDS: Final = 3.0
+_NO_ACCOUNT: Final = "is the ServiceAccount controller running? Without it, create that account yourself"
 _TAINT_ATTEMPTS: Final = 10
 
 
@@ -155,7 +153,7 @@ class Writing:
                 if not missing_ok:
                     raise
 
-    @checked(namespace=ONE_NAMESPACE)
+    @checked(kind=partial(collection, strict=True), namespace=ONE_NAMESPACE)
     async def delete_collection(
         self,
         kind: Untyped | type[Object],
@@ -218,8 +216,7 @@ class Writing:
     @checked()
     async def taint(self, node: str | Mapping[str, Any], taint: str) -> None:
         """Give a node the taint `KEY[=VALUE]:EFFECT`. It replaces one with the same key and effect."""
-        parsed = parse_taint(taint)
-        if "effect" not in parsed:
+        if ":" not in taint or "effect" not in (parsed := parse_taint(taint)):
             raise InputError(f"taint {taint!r} has no effect: append :NoSchedule, :PreferNoSchedule or :NoExecute")
         await self._replace_taints(node, parsed, [parsed])
 
@@ -286,13 +283,19 @@ class Writing:
     async def _retry_in_new_namespace(self, write: Callable[[], Awaitable[Any]]) -> Any:
         """A pod is rejected until a controller has created its namespace's default ServiceAccount. Retrying needs no
         right to read that. Only the message tells this error from other denials."""
-        deadline, pause = time.monotonic() + _PREREQUISITE_SECONDS, 0.02
+        start, pause, is_logged = time.monotonic(), 0.02, False
         while True:
             try:
                 return await write()
             except Forbidden as error:
-                if 'serviceaccount "default" not found' not in error.message or time.monotonic() > deadline:
+                if 'serviceaccount "default" not found' not in error.message:
                     raise
+                waited, message = time.monotonic() - start, f"{error.message}: {_NO_ACCOUNT}"
+                if waited >= _SILENT_SECONDS and not is_logged:
+                    log.warning("%s. Retrying for up to %g s", message, _PREREQUISITE_SECONDS)
+                    is_logged = True
+                if waited >= _PREREQUISITE_SECONDS:
+                    raise Forbidden(error.code, error.reason, message, error.details) from None
             await self._http.wire.sleep(pause)
             pause = min(2 * pause, 1.0)
 

@@ -42,16 +42,16 @@ MISTAKES = [
     (lambda c: c.list("pods", "app=web"), "looks like a selector"),
     (lambda c: c.list("nodes", {"app": "web"}), "namespace must be"),
     (lambda c: c.list("pods", "a,b"), "namespace must be"),
-    (lambda c: c.list("pods", labels=[]), "labels must be a dict"),
+    (lambda c: c.list("pods", labels=["a=b"]), "labels must be a dict"),
     (lambda c: c.list("pods", labels={"app": None}), "not 'app' to None"),
-    (lambda c: c.list("pods", labels={"app!": "web"}), "is not a label"),
+    (lambda c: c.list("pods", labels={"app=": "web"}), "is not a label"),
     (lambda c: c.list("pods", labels={"app": "a,b"}), "is not a label"),
     (lambda c: c.list("pods", labels={"matchLabels": {}}), "pass its matchLabels"),
     (lambda c: c.list("pods", labels="status.phase!=Running"), "pass it in fields="),
     (lambda c: c.list("nodes", fields={"spec.unschedulable": True}), "strings to strings"),
     (lambda c: c.list("pod/web"), "that is one object"),
-    (lambda c: c.watch(MAP), "would select all of its kind"),
-    (lambda c: c.watch("pods", since=60), "a resourceVersion"),
+    (lambda c: c.delete_collection(MAP, all=True), "would select all of its kind"),
+    (lambda c: c.watch("pods", since=0.5), "a resourceVersion"),
     (lambda c: c.informer("pods", on_change=asynchronous), "without async"),
     (lambda c: c.informer("pods", on_change=lambda event: None), "(type, new, old)"),
     (lambda c: c.informer("pods", index={"a": "{.spec.nodeName}"}), "a path such as"),
@@ -72,7 +72,6 @@ MISTAKES = [
     (lambda c: c.apply(MAP, dry_run="none"), "True or False"),
     (lambda c: c.apply(MAP | {"metadata": {"generateName": "a"}}), "only with create"),
     (lambda c: c.patch("pod/web", {"status": {"message": "a"}}), "subresource='status'"),
-    (lambda c: c.delete(pod("other"), "web"), "name is 'other'"),
     (lambda c: c.delete(yaml.dump(MAP), "prod"), "their own names"),
     (lambda c: c.delete(yaml.dump(MAP), namespace="prod"), "says namespace"),
     (lambda c: c.delete("app.yaml"), "for a file"),
@@ -92,7 +91,7 @@ MISTAKES = [
     (lambda c: c.delete_collection("ns", labels="a=b"), "one by one"),
     (lambda c: c.evict("deployment/web"), "is not a Pod"),
     (lambda c: c.cordon("pod/web"), "is not a Node"),
-    (lambda c: c.taint("a", "gpu"), "has no effect"),
+    (lambda c: c.taint("a", "gpu=yes"), "has no effect"),
     (lambda c: c.logs("web", since=time.time()), "seconds ago"),
     (lambda c: c.search_logs(since=time.time()), "a time ago"),
     (lambda c: next(c.search_logs(where={"level": ["a", "b"]})), "where['level']"),
@@ -118,9 +117,9 @@ def test_a_mistake_is_reported_and_changes_nothing(client, call, words):
 async def test_every_argument_of_every_method_is_checked(knarr_cluster):
     async with Client(knarr_cluster.kubeconfig) as client:
         for name, method in inspect.getmembers(client, callable):
-            for argument in () if name.startswith("_") else inspect.signature(method).parameters:
+            for argument, declared in () if name.startswith("_") else inspect.signature(method).parameters.items():
                 with pytest.raises(InputError, match=f"^{argument} must"):
-                    await method(**{argument: object()})
+                    await method(**{argument: "false" if declared.annotation == "bool" else object()})
 
 
 async def test_the_http_client_does_not_widen_a_request(knarr_cluster, client):
@@ -133,9 +132,32 @@ async def test_the_http_client_does_not_widen_a_request(knarr_cluster, client):
         assert await other.get(MAP, namespace="")
 
 
-def test_a_namespace_for_a_kind_without_one_is_a_warning(client):
-    with pytest.warns(UserWarning, match="'node-1' selects all"):
-        client.list("nodes", "node-1")
+@pytest.mark.parametrize(
+    ("call", "words"),
+    [
+        (lambda c: c.list("nodes", "node-1"), "'node-1' selects all"),
+        (lambda c: c.list(MAP), "selects all of its kind"),
+        (lambda c: c.list("pods", labels={"on": True}), "'True', not 'true'"),
+        (lambda c: c.get(pod("other"), "web"), "replaces the object's name"),
+        (lambda c: list(c.watch("cm", since=int(c.get(MAP).metadata.resourceVersion), timeout=0.01)), "not seconds"),
+    ],
+)
+def test_what_may_be_meant_is_a_warning_at_the_callers_line(client, call, words):
+    with pytest.warns(UserWarning, match=words) as caught:
+        call(client)
+    assert caught.pop(UserWarning).filename == __file__
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_unusual_arguments_with_only_one_meaning_are_accepted(client):
+    assert client.list("pods", labels=[], fields=())
+    assert client.list("pods", labels={"app!": "other"}, fields={"metadata.name!": "other"})
+    assert not client.list("pods", fields={"metadata.name!": "web"})
+    client.apply(MAP | {"data": {"a": "b"}}, dry_run="1", force="")
+    assert "data" not in client.get(MAP)
+    client.delete(client.create(MAP | {"metadata": {"name": "brief"}}), grace_period=1.0)
+    with client.informer("cm", index=()) as maps:
+        assert maps.get("brief") not in maps
 
 
 def test_an_assigned_namespace_is_used(knarr_cluster, client):

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 import yaml
-from knarr import Client
+from knarr import Client, Cluster
 from knarr.client import Conflict, Forbidden
 from knarr.sdk.client import RolloutFailed, WaitTimeout
 from knarr.types import Deployment
@@ -38,6 +38,16 @@ def test_a_pod_waits_only_for_the_default_service_account(client, verb):
     assert getattr(client, verb)(pod("a")).spec.serviceAccountName == "default"
     with pytest.raises(Forbidden, match='"other" not found'):
         client.create(pod("b") | {"spec": pod("")["spec"] | {"serviceAccountName": "other"}})
+
+
+def test_a_wait_for_an_account_that_nothing_creates_names_the_controller(monkeypatch, caplog):
+    monkeypatch.setattr("knarr.sdk.writing._SILENT_SECONDS", 0)
+    monkeypatch.setattr("knarr.sdk.writing._PREREQUISITE_SECONDS", 0.1)
+    with Cluster(controllers=()) as cluster:
+        cluster.client.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "new"}})
+        with pytest.raises(Forbidden, match="ServiceAccount controller"):
+            cluster.client.create(pod("a"), namespace="new")
+    assert caplog.text.count("ServiceAccount controller") == 1
 
 
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
