@@ -4,7 +4,7 @@
     requests  all other requests of the node, and the watches of single ConfigMaps and Secrets
     proxy     the network's watches, with the credentials of the service proxy
 
-The Lease's connection carries no uploads, and too few watches to fill its HTTP/2 window while the agent is busy.
+The Lease's connection carries no uploads, so a renewal never waits behind the statuses of many pods.
 Hollow nodes imitate all this (knarr.load.nodes).
 """
 
