@@ -19,7 +19,8 @@ _CONTAINERS: Final = (list, tuple, set, frozenset, dict)
 
 
 def wrong_shape(name: str, expected: str, value: object, error: type[Exception] = TypeError) -> Exception:
-    return error(f"{name} must be {expected}, not {type(value).__name__} {reprlib.repr(value)}")
+    label = "" if value is None or type(value) in (int, float) else f"{type(value).__name__} "
+    return error(f"{name} must be {expected}, not {label}{reprlib.repr(value)}")
 
 
 def warn_caller(message: str) -> None:
