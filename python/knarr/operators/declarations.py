@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from knarr._arguments import wrong_shape
+from knarr.client.protocol import Resource
 from knarr.controllers.runtime import declare, wakes
 from knarr.controllers.runtime.given import empty_views
 from knarr.operators.arguments import (
@@ -73,7 +74,7 @@ def _check_trigger(trigger: Any) -> None:
 
 
 def _check_watch(watch: declare.Watch) -> None:
-    check_resource("Watch.resource", watch.resource)
+    check_type("Watch.resource", watch.resource, Resource)  # Its names are checked when the controller is used.
     check_row("Watch.row", watch.row)
     if (own := getattr(watch.row, "_resource", None)) not in (None, watch.resource):
         raise UsageError(f"{watch.row.__name__} is a row of {own}, not of {watch.resource}")
@@ -145,6 +146,8 @@ def check_operator(controllers: Sequence[declare.Controller], watch_namespace: s
         raise UsageError("name at least one Controller")
     for controller in controllers:
         check_type("each positional argument", controller, declare.Controller)
+        for watch in controller.watches:
+            check_resource("Watch.resource", watch.resource)
         if controllers.count(controller) > 1:
             raise UsageError(f"the controller {controller.name} is given twice")
     if watch_namespace != "":

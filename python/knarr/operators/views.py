@@ -14,7 +14,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.declare import Controller, Counts, Lens, Views, Watch
 from knarr.controllers.runtime.given import given as unchecked_given
 from knarr.operators.arguments import UsageError, check_labels, check_selector, check_type
-from knarr.operators.schemas import path_problems, shape_of
+from knarr.operators.schemas import check_resource, path_problems, shape_of
 
 R = TypeVar("R")
 
@@ -47,6 +47,7 @@ def given(
             raise wrong_shape("each item of objects", "an object with apiVersion, kind and metadata.name", item)
         check_labels("metadata.labels", item["metadata"].get("labels"))
     for watch in controller.watches:
+        check_resource("Watch.resource", watch.resource)
         for problem in path_problems(controller, watch):
             reject(problem)
         for item in objects:

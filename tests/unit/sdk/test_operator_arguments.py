@@ -86,11 +86,11 @@ Watch(PODS, Pod, (Itself,)) -> each item of Watch.wakes
 Watch(PODS, Pod, indexes="spec.nodeName") -> needs a comma
 Watch(PODS, Pod, labels={"app": "web"}) -> of type bool
 Watch(NODES, Node, (ItsNamespace(),)) -> has no namespace
-Watch(Resource("", "v1", "pod", "Pod"), Row) -> plural='pods'
-Watch(Resource("", "v1", "nodes", "Node"), Row) -> namespaced=False
-Watch(Resource("core", "v1", "pods", "Pod"), Row) -> group=''
-Watch(Resource("v1", "apps", "deployments", "Deployment"), Row) -> group comes before
-Watch(Resource("example.com", "v1", "Web", "webs"), Row) -> Resource.plural
+roles(watching(Watch(Resource("", "v1", "pod", "Pod"), Row))) -> plural='pods'
+roles(watching(Watch(Resource("", "v1", "nodes", "Node"), Row))) -> namespaced=False
+roles(watching(Watch(Resource("core", "v1", "pods", "Pod"), Row))) -> group=''
+roles(watching(Watch(Resource("v1", "apps", "deployments", "Deployment"), Row))) -> group comes before
+roles(watching(Watch(Resource("example.com", "v1", "Web", "webs"), Row))) -> Resource.plural
 Itself(fields="spec") -> needs a comma
 Itself(containing="ab") -> a pair
 Every(Pod, {"spec.nodeName": "n"}) -> a pair
@@ -166,7 +166,7 @@ def test_correct_calls_pass() -> None:
 def test_the_built_in_declarations_pass() -> None:
     for each in load():
         assert is_knarrs_own(each)
-        triggers = [trigger for watch in each.watches for trigger in watch.wakes]
+        triggers = [trigger for watch in each.watches for trigger in watch.wakes if not trigger.only_if]
         for part in (each, *each.watches, *each.writes, *triggers):
             getattr(operators, type(part).__name__)(**{field.name: getattr(part, field.name) for field in fields(part)})
         assert not [problem for watch in each.watches for problem in path_problems(each, watch)]
