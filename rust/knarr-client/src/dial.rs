@@ -21,7 +21,6 @@ use tokio_rustls::TlsConnector;
 use crate::Error;
 use crate::config::ServerAddress;
 use crate::error::describe_with_causes;
-use crate::pool::STREAMS_MAX;
 
 /// The timeout for TCP, the proxy and TLS together, before the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,6 +32,8 @@ const CONNECT_PERMIT_HOLD_MAX: Duration = Duration::from_millis(100);
 /// HTTP/2: the interval and timeout of pings on a silent connection (client-go: 30 s and 15 s).
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
+pub const STREAMS_MAX: usize = 100;
 /// HTTP/2: flow control window for one response. It is large, because lists are.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// A connection's window holds those of all its streams, so that unread watches never block other responses.

@@ -9,10 +9,7 @@ use tokio::sync::watch;
 
 use crate::Error;
 use crate::config::ServerAddress;
-use crate::dial::{Body, Dialer, Sender};
-
-/// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
-pub const STREAMS_MAX: usize = 100;
+use crate::dial::{Body, Dialer, STREAMS_MAX, Sender};
 
 /// Opens and reuses the connections to a client's servers.
 pub struct Pool {
