@@ -127,6 +127,20 @@ async fn a_follower_waits_and_a_new_leader_binds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_scheduler_reads_every_existing_pod() {
+    let store = MemoryStore::new();
+    let follower = Master::start(MemoryMember::join(&store), 0);
+    follower.begin().await;
+    for number in 0..100 {
+        follower.pod(&format!("p{number}")).await;
+    }
+    let leader = Master::start(store, 0);
+    for number in 0..100 {
+        assert!(leader.binds(&format!("p{number}"), DEADLINE).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn scheduling_goes_on_after_a_panic() {
     let master = Master::start(MemoryStore::new(), 1);
     master.begin().await;

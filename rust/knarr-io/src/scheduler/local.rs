@@ -9,8 +9,8 @@
 //! decided.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,16 +18,20 @@ use knarr_base::{BoxFuture, Clock, Revision, Rng, Term, User};
 use knarr_machinery::{Accept, Api, KindEntry, Machinery, Options, Preconditions, Request, Status, Verb};
 use knarr_scheduler::Assignment;
 use knarr_scheduler::changes::{WATCHED_KINDS, WatchedKind};
-use knarr_store::{Change, KeySpace, Record, Sink};
+use knarr_scheduler::pod::Pod;
+use knarr_store::{Change, KeySpace, Page, Record, Sink};
 use knarr_value::{Str, Value, json, stored};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::{Action, Cluster, ObjectHandler, SchedulerOptions, SchedulerSetup, SchedulerThread, Write, build_binding};
 use crate::system::condvar::Condvar;
+use crate::system::parallel::run_in_parallel;
 
 /// The page size of the initial load, in objects.
 const LOAD_PAGE_OBJECTS: usize = 1000;
+/// The pods of a page that one thread parses at a time.
+const PARSE_JOB_PODS: usize = 64;
 
 /// Binds many pods as the scheduler's user, after authorization. The term is the one in which the decision was made.
 pub type BindPodsFn = Arc<dyn Fn(Term, Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> + Send + Sync>;
@@ -166,34 +170,39 @@ impl ChangeFeed {
     /// Decodes one object and passes it to `each`.
     fn deliver(&self, key: &Bytes, record: Option<&Record>, each: ObjectHandler<'_>) {
         let Some((watched, kind)) = self.kind_of(key) else { return };
-        let object =
-            record.and_then(|record| stored::to_value_without_managed_fields(&record.value, record.mod_revision).ok());
+        let object = record.and_then(parse_object);
         let (namespace, name) = kind.split_key(key);
         each(*watched, namespace, name, object.as_ref());
     }
 }
 
+fn parse_object(record: &Record) -> Option<Value> {
+    stored::to_value_without_managed_fields(&record.value, record.mod_revision).ok()
+}
+
 impl Cluster for LocalCluster {
-    /// Reads each page at the latest revision, because history may be compacted during a long load. `take` then
-    /// delivers every change since the first page.
     fn load(&self, each: ObjectHandler<'_>) {
-        let store = self.machinery.store().clone();
-        let known = store.revision(KeySpace::Cluster);
-        for (watched, kind) in &self.feed.kinds {
-            let (mut from, to) = kind.range("");
-            while !self.feed.stop.load(Ordering::Acquire) {
-                let read = store.range(KeySpace::Cluster, &from, &to, None, LOAD_PAGE_OBJECTS);
-                let Ok((page, _)) = read else { break };
-                for (key, record) in &page.records {
-                    if *watched != WatchedKind::Pod || !self.feed.awaits_other_scheduler(record) {
-                        self.feed.deliver(key, Some(&**record), each);
-                    }
-                }
-                let Some((last, _)) = page.records.last().filter(|_| page.more) else { break };
-                from = [&last[..], b"\0"].concat().into();
-            }
+        self.feed.loaded_revision.store(self.machinery.store().revision(KeySpace::Cluster).0, Ordering::Release);
+        for (_, kind) in self.feed.kinds.iter().filter(|(watched, _)| *watched != WatchedKind::Pod) {
+            self.read_pages(kind, &mut |page| {
+                page.records.iter().for_each(|(key, record)| self.feed.deliver(key, Some(record), each));
+            });
         }
-        self.feed.loaded_revision.store(known.0, Ordering::Release);
+    }
+
+    /// Parses on all processors, because no pod is placed until all are read.
+    fn load_parsed_pods(&self, each: &mut dyn FnMut(Pod)) {
+        let Some((_, kind)) = self.feed.kinds.iter().find(|(watched, _)| *watched == WatchedKind::Pod) else { return };
+        self.read_pages(kind, &mut |page| {
+            let jobs: Vec<_> = page.records.chunks(PARSE_JOB_PODS).map(|records| (records, OnceLock::new())).collect();
+            run_in_parallel(jobs.len(), &|number| {
+                let (records, pods) = &jobs[number];
+                let relevant = records.iter().filter(|(_, record)| !self.feed.awaits_other_scheduler(record));
+                let parsed = relevant.filter_map(|(_, record)| Some(Pod::from_object(&parse_object(record)?)));
+                pods.get_or_init(|| parsed.collect::<Vec<_>>());
+            });
+            jobs.into_iter().filter_map(|(_, pods)| pods.into_inner()).flatten().for_each(&mut *each);
+        });
     }
 
     fn take(&self, limit: Duration, each: ObjectHandler<'_>) {
@@ -237,6 +246,19 @@ impl Cluster for LocalCluster {
 }
 
 impl LocalCluster {
+    /// Reads each page at the latest revision, because history may be compacted during a long load. `take` then
+    /// delivers every change since the load began.
+    fn read_pages(&self, kind: &KindEntry, each: &mut dyn FnMut(&Page)) {
+        let (mut from, to) = kind.range("");
+        while !self.feed.stop.load(Ordering::Acquire) {
+            let read = self.machinery.store().range(KeySpace::Cluster, &from, &to, None, LOAD_PAGE_OBJECTS);
+            let Ok((page, _)) = read else { break };
+            each(&page);
+            let Some((last, _)) = page.records.last().filter(|_| page.more) else { break };
+            from = [&last[..], b"\0"].concat().into();
+        }
+    }
+
     /// Builds the request for a write, with its expected status code. None if the kind is not served.
     fn build_request(&self, term: Term, write: Write) -> Option<(Request, u16)> {
         let (_, kind) = self.writable.iter().find(|(plural, _)| *plural == write.resource)?;

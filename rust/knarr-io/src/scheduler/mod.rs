@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use knarr_base::{BoxFuture, Clock, Rng, Term, restart_on_panic};
 use knarr_scheduler::changes::WatchedKind;
-use knarr_scheduler::pod::{DISRUPTION_TARGET, PREEMPTED};
+use knarr_scheduler::pod::{DISRUPTION_TARGET, PREEMPTED, Pod};
 use knarr_scheduler::{Assignment, BindingFailure, GangRelease, Outcome, PendingAssignment, Scheduler, Unschedulable};
 pub use knarr_scheduler::{Options as SchedulerOptions, configuration};
 use knarr_value::{Str, Value, value};
@@ -50,6 +50,9 @@ pub type ObjectHandler<'a> = &'a mut dyn FnMut(WatchedKind, &str, &str, Option<&
 pub trait Cluster: Send + Sync {
     /// Calls `each` for every existing object, pods last. `take` continues from there.
     fn load(&self, each: ObjectHandler<'_>);
+
+    /// Delivers the pods that `load` has left out, because this cluster can parse them faster itself.
+    fn load_parsed_pods(&self, _each: &mut dyn FnMut(Pod)) {}
 
     /// Passes on the changes since the last call. Waits for up to `limit` if there are none, or until the scheduler may
     /// have begun to lead.
@@ -159,6 +162,7 @@ impl SchedulerDriver {
     fn run(mut self) {
         let cluster = self.cluster.clone();
         cluster.load(&mut |watched, namespace, name, object| self.apply_change(watched, namespace, name, object));
+        cluster.load_parsed_pods(&mut |pod| self.scheduler.put(pod));
         while !self.stop.load(Ordering::Acquire) {
             self.recorder.set_pending(self.scheduler.queue_lengths());
             let limit = self.idle_time();

@@ -3,4 +3,5 @@
 pub mod clock;
 pub mod condvar;
 pub mod disk;
+pub(crate) mod parallel;
 pub mod rng;
