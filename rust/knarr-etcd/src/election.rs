@@ -78,6 +78,19 @@ impl Shared {
         }
     }
 
+    /// Gives up the leadership but not the registration, so that this master still serves.
+    pub async fn step_down(&self) {
+        let led = {
+            let mut group = self.group.lock();
+            group.has_stepped_down = true;
+            group.leader.clone().filter(|(name, _)| *name == self.options.name && group.masters.len() > 1)
+        };
+        let Some((_, term)) = led else { return };
+        let key = self.layout.leader_key();
+        let request = TxnRequest::if_created_at(key.clone(), term.0, RequestOp::delete(key, Bytes::new()));
+        let _ = self.client.txn(request).await; // after a failure, this master leads until it resigns
+    }
+
     /// Renews this master's lease and campaigns whenever there is no leader, until the store closes.
     pub async fn run_elections(self: Arc<Self>) {
         let mut renewed = Instant::now();
@@ -119,7 +132,8 @@ impl Shared {
     async fn campaign(&self) {
         let lease = {
             let group = self.group.lock();
-            if group.leader.is_some() { 0 } else { group.lease }
+            let yields = group.has_stepped_down && group.masters.len() > 1;
+            if group.leader.is_some() || yields { 0 } else { group.lease }
         };
         if lease == 0 {
             return;

@@ -30,6 +30,8 @@ pub struct Group {
     pub lease: i64,
     /// Whether this master is shutting down, so that it must not register again.
     pub is_stopping: bool,
+    /// Whether this master is about to stop, and leaves the leadership to the others.
+    pub has_stepped_down: bool,
     pub read_lease: ReadLease,
     /// Whether etcd responds.
     pub serves: bool,

@@ -9,7 +9,7 @@ use knarr_store::{KeySpace, Lease, Machine, Standing, Store, StoreError, Txn, Tx
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::FailoverClient;
 use crate::connect::Options;
@@ -26,6 +26,10 @@ const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long opening waits for a leader. A dead one keeps the leadership for some seconds.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Several masters send their deferrable writes whenever the wall clock is a multiple of this, so that etcd syncs and
+/// replicates them together. They remain separate transactions, because a watch cannot resume within a revision.
+const DEFERRAL_PERIOD_MICROS: u64 = 50_000;
 
 /// Metrics of a running store.
 #[derive(Clone, Copy, Debug, Default)]
@@ -150,6 +154,12 @@ impl EtcdStore {
         self.shared.history_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
+    /// Lets another master lead from now on, if there is one. [`Store::standing`] shows the result.
+    pub fn step_down(&self) {
+        let shared = self.shared.clone();
+        self.handle.spawn(Box::pin(async move { shared.step_down().await }) as BoxFuture<()>);
+    }
+
     /// The id of the cluster.
     #[must_use]
     pub fn cluster(&self) -> &str {
@@ -202,6 +212,19 @@ impl Store for EtcdStore {
         self.shared.writes.fetch_add(1, Ordering::Relaxed);
         let shared = self.shared.clone();
         self.run_on_worker(async move { transact(&shared, txn).await })
+    }
+
+    fn txn_deferrable(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
+        if self.shared.group.lock().masters.len() <= 1 {
+            return self.txn(txn);
+        }
+        self.shared.writes.fetch_add(1, Ordering::Relaxed);
+        let shared = self.shared.clone();
+        self.run_on_worker(async move {
+            let passed = shared.options.clock.wall().0.unsigned_abs() % DEFERRAL_PERIOD_MICROS;
+            sleep(Duration::from_micros(DEFERRAL_PERIOD_MICROS - passed)).await;
+            transact(&shared, txn).await
+        })
     }
 
     fn barrier(&self) -> BoxFuture<Result<Revision, StoreError>> {

@@ -97,6 +97,21 @@ fn masters_share_one_etcd_and_one_of_them_leads() {
 }
 
 #[test]
+fn a_master_that_steps_down_still_writes_and_leads_again_only_alone() {
+    let etcd = Etcd::start(1);
+    let (a, b) = (etcd.open("a"), etcd.open("b"));
+    wait("both masters", || a.masters().len() == 2);
+    a.step_down();
+    leading(&b);
+    let runtime = runtime();
+    let writes = ["x", "y"].map(|key| a.txn_deferrable(put(SPACE, key, "")));
+    let [x, y] = writes.map(|write| runtime.block_on(write).unwrap().revision);
+    assert!(x != y && runtime.block_on(b.barrier()).unwrap() >= x.max(y));
+    b.close();
+    leading(&a);
+}
+
+#[test]
 fn the_loss_of_a_member_is_survived_and_the_loss_of_most_is_told() {
     let etcd = Etcd::start(3);
     let lost = Arc::default();

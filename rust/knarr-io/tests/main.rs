@@ -2,6 +2,7 @@
 
 mod local_store;
 mod members;
+mod rounds;
 mod scheduler;
 mod store_suite;
 #[path = "../../knarr-store/tests/suite/mod.rs"]

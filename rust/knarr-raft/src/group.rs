@@ -10,6 +10,7 @@
 //! This is the same for any number of members. A single member starts an election at once ([`Group::campaign`]).
 
 mod events;
+mod proposals;
 mod retention;
 mod snapshots;
 
@@ -128,6 +129,7 @@ pub struct Group {
     absent_bytes_max: usize,
     /// An entry that this member once confirmed but no longer has; see [`Group::lost_entry`].
     lost_entry: Option<LogIndex>,
+    held: proposals::HeldProposals,
     logged: events::LoggedState,
 }
 
@@ -211,6 +213,7 @@ impl Group {
             started_bytes,
             absent_bytes_max: 0,
             lost_entry: None,
+            held: proposals::HeldProposals::default(),
             logged: events::LoggedState::new(hard),
         };
         Ok(OpenedGroup { group, pages, snapshot_bytes })
@@ -227,6 +230,7 @@ impl Group {
     /// Advances the time by one tick of [`limits::TICK_MS`].
     pub fn tick(&mut self) {
         self.ticks += 1;
+        self.held.are_due = true;
         self.randomize_election_timeout();
         self.node.tick();
         self.log_silent_peers();
@@ -307,12 +311,6 @@ impl Group {
         Some(ReplicationProgress { matched, silent_ticks })
     }
 
-    /// Proposes an entry, which may still be lost. Returns false if there is no leader.
-    #[must_use]
-    pub fn propose(&mut self, data: Vec<u8>) -> bool {
-        self.lost_entry.is_none() && self.node.propose(Vec::new(), data).is_ok()
-    }
-
     /// Proposes a change of members. False: there is no leader. Raft may drop it, if another change is in progress or
     /// if the leader should remove itself (then it hands over leadership instead). So check [`Group::membership`]
     /// later, and try again.
@@ -383,8 +381,12 @@ impl Group {
             entry.entry_type == EntryType::EntryConfChange
                 && Change::decode(&entry.data) == Ok(Change::Remove(self.identity.id))
         };
-        if self.is_leader() && message.msg_type == MessageType::MsgPropose && message.entries.iter().any(removes_me) {
-            self.transfer_leadership();
+        if self.is_leader() && message.msg_type == MessageType::MsgPropose {
+            if message.entries.iter().any(removes_me) {
+                self.transfer_leadership();
+            } else {
+                self.receive_proposal(message);
+            }
             return;
         }
         // A message that Raft refuses is outdated or from an unknown sender, so ignore it.
@@ -445,6 +447,7 @@ impl Group {
     /// Errors: the disk failed. This member must not be used any more: end the process, the log restores its state.
     pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<GroupOutput, LogError> {
         let mut done = GroupOutput::default();
+        self.append_due_proposals();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             self.persist_membership_commit(ready.committed_entries())?;

@@ -93,9 +93,14 @@ impl<R> ProposalTracker<R> {
 
     /// Proposes the collected commands as one log entry. Returns false if there is no leader.
     pub fn flush(&mut self, group: &mut Group) -> bool {
+        self.flush_with(group, Group::propose)
+    }
+
+    /// Like [`ProposalTracker::flush`], with the given method of the group.
+    pub fn flush_with(&mut self, group: &mut Group, propose: fn(&mut Group, Vec<u8>) -> bool) -> bool {
         let Some(batch) = self.batch.take() else { return true };
         self.entries += 1;
-        let accepted = group.propose(batch.into_data());
+        let accepted = propose(group, batch.into_data());
         if !accepted {
             self.leader = None; // everything is proposed again once there is a leader
         }

@@ -27,6 +27,9 @@ use crate::LEVEL;
 use crate::proposals::ProposalTracker;
 use crate::reads::ReadIndexQueue;
 
+/// How much earlier each member writes its snapshots. The remaining shares have no common divisor, so they rarely meet.
+const SNAPSHOT_EARLY_PERCENTS: [u64; 5] = [0, 11, 21, 27, 33];
+
 /// The options for opening a member.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -237,6 +240,11 @@ impl<R> Replica<R> {
         self.unsynced += command.len();
         self.proposals.submit(&mut self.group, self.ticks, command, reply);
         self.unsynced >= SYNC_BYTES_MAX.max(ENTRY_BYTES_MAX)
+    }
+
+    /// Proposes the commands since the last [`Replica::process_ready`] as ones that may wait for the leader's next tick.
+    pub fn flush_deferrable(&mut self) {
+        self.proposals.flush_with(&mut self.group, Group::propose_deferrable);
     }
 
     /// Queues a linearizable read, which completes once all writes acknowledged before it are applied here.
@@ -486,11 +494,20 @@ impl<R> Replica<R> {
         self.group.roll_log().map_err(FatalError::Disk)
     }
 
+    /// Whether the log is large enough for a snapshot that is due at `bytes`. All logs grow alike, so each member takes
+    /// a different share of that size. Otherwise all would write their snapshots at the same moment.
+    #[must_use]
+    pub fn has_log_reached(&self, bytes: u64) -> bool {
+        let me = self.group.identity().id;
+        let rank = self.membership().members.iter().take_while(|member| member.id < me).count();
+        self.group.log_bytes() >= bytes - bytes / 100 * SNAPSHOT_EARLY_PERCENTS[rank % SNAPSHOT_EARLY_PERCENTS.len()]
+    }
+
     /// Starts a snapshot if one is due, or `wanted`. Returns the state to read, and its metadata. There is only one at
     /// a time; [`Replica::end_snapshot`] ends it.
     pub fn begin_snapshot(&mut self, wanted: bool) -> Option<(Snapshot, SnapshotPin)> {
         let grown = (self.snapshot_bytes * SNAPSHOT_LOG_RATIO).max(self.options.snapshot_log_bytes_min);
-        let due = self.group.log_bytes() >= grown;
+        let due = self.has_log_reached(grown);
         if self.writing || !(due || wanted || self.group.wants_snapshot()) || self.group.applied().0 == 0 {
             return None;
         }

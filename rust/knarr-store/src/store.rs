@@ -71,7 +71,7 @@ pub trait Store: Send + Sync {
     }
     /// Executes a transaction. It is durable and applied when the future resolves.
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>>;
-    /// Like [`Store::txn`], but the write may be delayed by some milliseconds to share a sync with others.
+    /// Like [`Store::txn`], but the write may be delayed by up to two ticks to share a sync with others.
     fn txn_deferrable(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
         self.txn(txn)
     }

@@ -28,10 +28,11 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before a member's new address is proposed again.
 const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Replaces [`DEFERRED_SYNC_MS`] in a group, where each entry costs a sync and messages on every member.
-const GROUP_SYNC_DELAY: Duration = Duration::from_millis(25);
 /// Once this many deferrable commands are queued, they are written without further delay.
 const DEFERRABLE_MAX: usize = 32;
+/// The same in a group, where each entry costs a sync and messages on every member. Two such batches fit into the seats
+/// that flow control gives to nodes.
+const GROUP_DEFERRABLE_MAX: usize = 128;
 
 /// A command on its way to the log.
 pub(crate) struct Proposal {
@@ -47,9 +48,13 @@ pub(crate) struct RaftWorkQueue {
     pub proposals: Vec<Proposal>,
     /// How many of the proposals are deferrable.
     pub deferrable: usize,
+    /// Whether the store has several members. Deferrable commands then wait for the next tick.
+    pub is_replicated: bool,
     pub reads: Vec<Reply>,
     pub inputs: Vec<TransportEvent>,
     pub changes: Vec<Change>,
+    /// This member should hand over the leadership, if it has it.
+    pub step_down: bool,
     /// Accepted commands without an outcome yet, and their bytes.
     pub waiting: usize,
     pub bytes: usize,
@@ -73,7 +78,8 @@ impl RaftWorkQueue {
     }
 
     pub fn proposals_can_wait(&self) -> bool {
-        self.proposals.len() == self.deferrable && self.deferrable < DEFERRABLE_MAX && !self.closed
+        let deferrable_max = if self.is_replicated { GROUP_DEFERRABLE_MAX } else { DEFERRABLE_MAX };
+        self.proposals.len() == self.deferrable && self.deferrable < deferrable_max && !self.closed
     }
 
     /// Whether the queue contains only deferrable commands.
@@ -84,6 +90,7 @@ impl RaftWorkQueue {
             && self.changes.is_empty()
             && self.finished_snapshot.is_none()
             && !self.snapshot_requested
+            && !self.step_down
             && !self.recheck_history
             && self.roll.is_none()
     }
@@ -173,6 +180,7 @@ impl RaftDriver {
         self.publish_status(true);
         loop {
             let work = self.wait_for_work(tick);
+            let can_wait = work.proposals_can_wait();
             let passed = self.ticked_at.elapsed().as_millis() as u64 / TICK_MS;
             if passed > 0 {
                 self.ticked_at += Duration::from_millis(passed * TICK_MS);
@@ -195,6 +203,12 @@ impl RaftDriver {
                 if self.replica.submit(command, reply) {
                     self.process_ready();
                 }
+            }
+            if can_wait {
+                self.replica.flush_deferrable();
+            }
+            if work.step_down {
+                self.replica.transfer_leadership();
             }
             self.process_ready();
             acknowledgements.into_iter().for_each(|answer: oneshot::Sender<()>| {
@@ -242,7 +256,7 @@ impl RaftDriver {
         if KeySpace::ALL.into_iter().any(is_full) && !self.shared.history_full.swap(true, Ordering::SeqCst) {
             let _ = self.tasks.send(MaintenanceTask::ShrinkHistory);
         }
-        let is_log_full = self.replica.group().log_bytes() >= store_limits.log_bytes_max;
+        let is_log_full = self.replica.has_log_reached(store_limits.log_bytes_max);
         if let Some((snapshot, pin)) = self.replica.begin_snapshot(wants_snapshot || is_log_full) {
             let _ = self.tasks.send(MaintenanceTask::Snapshot(snapshot, pin));
         }
@@ -252,8 +266,9 @@ impl RaftDriver {
     fn wait_for_work(&mut self, tick: Duration) -> RaftWorkQueue {
         let next_tick = self.replica.needs_ticks().then(|| self.ticked_at + tick);
         let alone = self.replica.membership().members.len() == 1;
-        let due = self.drained_at + if alone { Duration::from_millis(DEFERRED_SYNC_MS) } else { GROUP_SYNC_DELAY };
+        let due = if alone { self.drained_at + Duration::from_millis(DEFERRED_SYNC_MS) } else { self.ticked_at + tick };
         let mut queue = self.shared.queue.lock();
+        queue.is_replicated = !alone;
         while queue.has_only_deferrable_work() {
             let woken = match next_tick.into_iter().chain((!queue.proposals.is_empty()).then_some(due)).min() {
                 Some(until) => self.shared.wake.wait_until(&mut queue, until),
@@ -271,6 +286,7 @@ impl RaftDriver {
             waiting: queue.waiting,
             bytes: queue.bytes,
             closed: queue.closed,
+            is_replicated: !alone,
             ..RaftWorkQueue::default()
         };
         if queue.proposals_can_wait() && now < due {

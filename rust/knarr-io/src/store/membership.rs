@@ -56,6 +56,11 @@ impl LocalStore {
         self.shared.group.lock().lost_entry
     }
 
+    /// Asks another member to lead, if this one does. [`Store::standing`] shows the result.
+    pub fn step_down(&self) {
+        self.shared.enqueue(|queue| queue.step_down = true);
+    }
+
     /// Adds a member, which does not vote until it has caught up. Returns what its host needs to open its store. If a
     /// member with the same name and address was added before but never connected, returns the same again.
     ///

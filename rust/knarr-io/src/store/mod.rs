@@ -8,7 +8,7 @@ mod purge;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use crate::store::driver::{GroupStatus, Proposal, RaftDriver, RaftWorkQueue, Rep
 use crate::store::maintenance::Maintenance;
 use crate::system::clock::SystemClock;
 use crate::system::disk::DirectoryDisk;
+use crate::system::parallel::run_in_parallel;
 use crate::system::rng::SystemRng;
 
 /// Options for opening a store. The default is for servers; tests use other values to make rare events common.
@@ -323,21 +324,6 @@ fn open_replica(disk: Arc<dyn Disk>, options: &Options) -> Result<Replica<Reply>
     Replica::open(disk, options, Box::new(rng))
 }
 
-/// Runs jobs on all processors, because a member serves nothing until its state is restored. This also spreads the page
-/// faults of the new memory, which take more than half of the time.
-fn run_in_parallel(count: usize, work: &(dyn Fn(usize) + Sync)) {
-    let next = AtomicUsize::new(0);
-    let run = || {
-        let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        numbers.take_while(|number| *number < count).for_each(work);
-    };
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(count);
-    std::thread::scope(|scope| {
-        (1..threads).for_each(|_| drop(scope.spawn(run)));
-        run();
-    });
-}
-
 /// Records the new name or address of a single member. A member of a larger group must keep its name, and announces its
 /// address when it connects to the others.
 fn update_own_address(replica: &mut Replica<Reply>, member: &members::Options) -> Result<(), OpenError> {
@@ -397,8 +383,8 @@ fn try_enqueue(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
     }
     let Some(proposal) = proposal.take() else { return true };
     queue.push(proposal);
-    // The first deferrable proposal wakes the thread too, so that it starts its timer.
-    let wakes = !queue.proposals_can_wait() || queue.proposals.len() == 1;
+    // A single member has no ticks, so its first deferrable proposal wakes the thread to start a timer.
+    let wakes = !queue.proposals_can_wait() || (queue.proposals.len() == 1 && !queue.is_replicated);
     drop(queue);
     if wakes {
         shared.wake.notify();

@@ -220,10 +220,14 @@ impl Host {
             step_output.answers.extend(output.answers);
             if output.gap { Err(ProcessExit::Planned) } else { Ok(()) }
         };
+        let can_wait = commands.iter().all(|(call, _)| call % 8 == 7); // these stand for renewals of Leases
         for (call, command) in commands {
             if process.replica.submit(command, Some(call)) {
                 work(&mut process.replica)?;
             }
+        }
+        if can_wait {
+            process.replica.flush_deferrable();
         }
         work(&mut process.replica)?;
         step_output.outgoing = net.outgoing;

@@ -1,0 +1,131 @@
+//! Goal: the members' deferrable writes share one round, and their snapshots do not coincide. Method: three replicas on
+//! one thread, whose ticks and messages the test delivers and counts.
+
+#![allow(clippy::unwrap_used)]
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use knarr_base::rng::SeededRng;
+use knarr_base::{File, MemberId, Net};
+use knarr_io::DirectoryDisk;
+use knarr_raft::{Identity, Member};
+use knarr_replica::{Options, Replica};
+use knarr_store::{Command, KeySpace, encode_command, put};
+
+#[derive(Default)]
+struct Messages(Vec<(MemberId, Vec<u8>)>);
+
+impl Net for Messages {
+    fn send(&mut self, to: MemberId, message: Vec<u8>) {
+        self.0.push((to, message));
+    }
+
+    fn send_file(&mut self, _to: MemberId, _message: Vec<u8>, _file: Box<dyn File>) {
+        panic!("no member lags behind");
+    }
+}
+
+/// The first replica leads.
+struct Three {
+    dir: PathBuf,
+    replicas: Vec<Replica<()>>,
+}
+
+impl Three {
+    fn new(test: &str) -> Self {
+        let dir = std::env::temp_dir().join(format!("knarr-rounds-{test}-{}", std::process::id()));
+        let mut founders = Identity::founder(1, "", "").founders;
+        let member = |id| Member { id: MemberId(id), name: format!("m{id}"), address: String::new(), voter: true };
+        (founders.members, founders.last) = ((1..=3).map(member).collect(), MemberId(3));
+        let open = |id: u64| {
+            let mut options = Options { snapshot_log_bytes_min: 100_000, ..Options::default() };
+            options.raft.identity = Identity { id: MemberId(id), founders: founders.clone() };
+            (options.raft.log.segment_bytes, options.raft.log.fsync) = (1 << 20, false);
+            let disk = DirectoryDisk::open(dir.join(id.to_string()).as_path()).unwrap();
+            Replica::open(Arc::new(disk), options, Box::new(SeededRng::new(id))).unwrap()
+        };
+        let mut three = Self { replicas: (1..=3).map(open).collect(), dir };
+        while !three.replicas[0].standing().leads {
+            three.replicas[0].tick(1);
+            three.settle();
+        }
+        three
+    }
+
+    /// Delivers messages until there are none. Returns their number, and that of the acknowledged writes.
+    fn settle(&mut self) -> (usize, usize) {
+        let (mut delivered, mut acknowledged) = (0, 0);
+        loop {
+            let mut messages = Messages::default();
+            for replica in &mut self.replicas {
+                let answers = replica.process_ready(&mut messages).unwrap().answers;
+                acknowledged += answers.iter().filter(|(_, answer)| answer.is_ok()).count();
+            }
+            if messages.0.is_empty() {
+                return (delivered, acknowledged);
+            }
+            delivered += messages.0.len();
+            for (to, message) in messages.0 {
+                self.replicas[to.0 as usize - 1].step(message.into()).unwrap();
+            }
+        }
+    }
+
+    fn write(&mut self, at: usize) {
+        let command = encode_command(&Command::Txn(put(KeySpace::Cluster, "key", vec![7; 2_000]))).unwrap();
+        assert!(!self.replicas[at].submit(command, Some(())));
+    }
+
+    fn defer_at_both_followers(&mut self) {
+        for at in [1, 2] {
+            self.write(at);
+            self.replicas[at].flush_deferrable();
+            assert_eq!(self.settle(), (1, 0), "the leader holds the entry");
+        }
+    }
+}
+
+impl Drop for Three {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.dir);
+    }
+}
+
+#[test]
+fn held_writes_share_the_round_of_the_next_write_or_tick() {
+    let mut three = Three::new("share");
+    for at in [0, 1] {
+        three.write(at);
+        let (messages, _) = three.settle();
+        three.defer_at_both_followers();
+        three.write(at);
+        assert_eq!(three.settle(), (messages, 3));
+    }
+    three.defer_at_both_followers();
+    three.replicas[0].tick(1);
+    assert_eq!(three.settle().1, 2);
+}
+
+#[test]
+fn held_writes_are_applied_once_after_a_change_of_leader() {
+    let mut three = Three::new("change");
+    let before = three.replicas[0].machine().revision(KeySpace::Cluster);
+    three.defer_at_both_followers();
+    assert!(three.replicas[0].transfer_leadership());
+    assert_eq!(three.settle().1, 2);
+    three.replicas[0].tick(1);
+    three.settle();
+    assert!(three.replicas.iter().all(|each| each.machine().revision(KeySpace::Cluster).0 == before.0 + 2));
+}
+
+#[test]
+fn members_begin_their_snapshots_at_different_entries() {
+    let (mut three, mut begun) = (Three::new("snapshots"), Vec::new());
+    for _ in 0..60 {
+        three.write(0);
+        three.settle();
+        begun.extend(three.replicas.iter_mut().filter_map(|each| Some(each.begin_snapshot(false)?.0.index.0)));
+    }
+    assert!(begun.len() == 3 && begun.is_sorted_by(|earlier, later| earlier + 2 < *later), "{begun:?}");
+}
