@@ -164,7 +164,7 @@ impl VersionChain {
         if self.head.revision() <= at {
             return Some(self.older().len());
         }
-        self.older().iter().rposition(|version| version.revision() <= at)
+        self.older().partition_point(|version| version.revision() <= at).checked_sub(1)
     }
 
     /// The revision of the last change up to `at`.
