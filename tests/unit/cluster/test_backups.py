@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from knarr import _core
+from knarr.cluster.api import masters
 from knarr.cluster.backup import backup_state, backup_timer, backups, snapshot_file, snapshots
 from knarr.cluster.backup.backup_state import Backup, BackupState
 from knarr.cluster.config import Config, load, resolve_config, write_private
@@ -190,6 +191,24 @@ def test_when_the_next_backup_is_due(config: Config, schedule: str, last: int | 
 def test_wrong_settings_are_rejected(tmp_path: Path, given: dict, error: str) -> None:
     with pytest.raises(Refusal, match=error):
         resolve_config(str(tmp_path), HOST | given)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "interval", "step"), [("*/15 * * * *", 900, 300), ("* * * * *", 60, 20), ("@every 6h", 21_600, 300)]
+)
+def test_masters_take_turns_and_each_keeps_the_interval(
+    config: Config, schedule: str, interval: int, step: int
+) -> None:
+    hosts = [dataclasses.replace(config, node_ip=f"127.0.0.{n}", snapshot_schedule_cron=schedule) for n in (1, 2, 3)]
+    masters.save_addresses(config, [masters.own_address(host) for host in hosts])
+
+    def backup_time(host: Config, number: int) -> float:
+        last = (Backup("", 1, backup_time(host, number - 1)),) if number else ()
+        return backup_state.next_backup_time(host, BackupState(last), 100_000, 900_000)
+
+    for number in range(3):
+        assert [backup_time(host, number) - backup_time(hosts[0], number) for host in hosts] == [0, step, 2 * step]
+    assert backup_time(hosts[2], 3) - backup_time(hosts[2], 2) == interval
 
 
 def test_a_failed_backup_of_the_user_is_tried_again_before_the_next_scheduled_one(config: Config) -> None:

@@ -9,11 +9,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from knarr.cluster.api import masters
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.settings.parsing import parse_schedule
 
 INITIAL_DELAY_SECONDS: Final = 600
 """The minimum delay from a start to the first backup, because a starting cluster is busy."""
+STAGGER_SECONDS: Final = 300
+"""The time from one master's backup to the next master's, unless the schedule is too tight for that."""
 RETRY_SECONDS: Final = 300
 OVERDUE_SECONDS: Final = 3600
 
@@ -69,11 +72,20 @@ def next_backup_time(config: Config, state: BackupState, started: float, now: fl
     def after(instant: float) -> float:
         return schedule.after(int(instant)) or float(1 << 40)
 
-    earliest = started + min(INITIAL_DELAY_SECONDS, after(after(started)) - after(started))
+    interval = after(after(started)) - after(started)
+    delay = _stagger_seconds(config, interval)
+    earliest = started + min(INITIAL_DELAY_SECONDS, interval) + delay
     if state.succeeded is None or state.succeeded > now:  # the clock was set back
         return earliest
     retry = state.failed + RETRY_SECONDS if state.error else float("inf")  # the user's attempt may have failed
-    return max(earliest, min(after(state.succeeded), retry))
+    return max(earliest, min(after(state.succeeded - delay) + delay, retry))
+
+
+def _stagger_seconds(config: Config, interval: float) -> float:
+    """How long after the scheduled time this master begins. The masters take turns in the order of their addresses."""
+    own = masters.own_address(config)
+    addresses = sorted({own, *masters.known_addresses(config)})
+    return addresses.index(own) * min(STAGGER_SECONDS, interval // len(addresses))
 
 
 def is_overdue(config: Config, state: BackupState, started: float, now: float) -> bool:
