@@ -35,8 +35,9 @@ from tests.support.programs import ROOT
 
 SCENARIO = Path(__file__).with_name("churning.py")
 FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "25")
-# before the first fault, and from each to the next: the last node returns to a master 70 s after that serves again
-CALM_SECONDS, FAULT_SECONDS = 30, 100
+# before the first fault, and from each to the next: a hand-over takes up to a minute, and the last node returns to a
+# master 70 s after that serves again
+CALM_SECONDS, FAULT_SECONDS = 30, 160
 FAULTS = 4
 MEASURED_SECONDS = 30  # the end of the quiet time
 WRITE_SECONDS = 0.05

@@ -20,7 +20,7 @@ from knarr.cluster.config import Config, load, saved_settings, write_private
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import store_settings, synced
-from knarr.cluster.supervision import failures, notify, systemd
+from knarr.cluster.supervision import failures, handover, notify, systemd
 from knarr.cluster.supervision.processes import (
     ROLES,
     STOP_SECONDS_MAX,
@@ -38,7 +38,7 @@ from knarr.cluster.waiting import Say
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 
-DOWN_SECONDS_MAX = 90.0
+DOWN_SECONDS_MAX = 90.0 + handover.SECONDS_MAX
 
 
 class SupervisorEnded(Refusal):

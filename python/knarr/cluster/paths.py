@@ -42,6 +42,7 @@ class Paths:
     run = _Entry("run")
     lock = _Entry("run/lock")
     state = _Entry("run/state.json")
+    handover = _Entry("run/handover")  # The pid of a server that has yet to hand over before it stops.
     log_level = _Entry("run/log-level")
     snapshot_scratch = _Entry("run/snapshots")  # New snapshots are verified here. It is locked meanwhile.
     controllers_metrics = _Entry("run/controllers.sock")  # The server reads the controllers' metrics here.

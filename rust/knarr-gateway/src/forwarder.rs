@@ -3,7 +3,8 @@
 //! A kubeconfig can name only one server; on the hosts of a cluster it names this forwarder. All connections go to one
 //! chosen master. Once a second, or as seldom as a master of many nodes says, a separate connection asks it for
 //! `/readyz`. The forwarder switches to another master if the chosen one is gone, if it is not ready while another is,
-//! or if it has been silent for five seconds. It then closes all connections, and the clients reconnect.
+//! or if it has been silent for five seconds. It then closes all connections, and the clients reconnect. If the old
+//! master still serves, a connection is closed only once its client pauses, so that its requests get their responses.
 //!
 //! ```text
 //!            ready                                not ready, and another is
@@ -25,6 +26,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rustls::ClientConfig;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -33,6 +35,10 @@ use crate::readiness::{Group, Probe, Readiness};
 
 /// Maximum number of concurrent connections; a node's agent has some dozens.
 const CONNECTIONS_MAX: usize = 4_096;
+
+/// How long a busy connection stays at a master that is about to stop. That master ends it gracefully before then.
+const LEAVING_GRACE: Duration = Duration::from_secs(60);
+const BUFFER_BYTES: usize = 8 << 10;
 
 /// A node returns to its usual master at a random time in this range, so that a restarted master gets its nodes
 /// gradually. The unit is the probe interval, which is one second except in tests.
@@ -60,6 +66,8 @@ impl Default for Timeouts {
 struct Selection {
     generation: u64,
     master: Option<SocketAddr>,
+    /// How long busy connections may stay at the previous master.
+    grace: Duration,
 }
 
 struct ForwarderState {
@@ -148,7 +156,9 @@ impl Forwarder {
                 _ = stop.wait_for(|stop| *stop) => {}
             }
             // All connections end with the forwarder.
-            shared.chosen.send_modify(|now| *now = Selection { generation: now.generation + 1, master: None });
+            shared
+                .chosen
+                .send_modify(|now| *now = Selection { generation: now.generation + 1, ..Selection::default() });
         });
         Ok(())
     }
@@ -176,6 +186,24 @@ async fn accept(shared: &Arc<ForwarderState>, listener: TcpListener) {
     }
 }
 
+/// Copies bytes in both directions until both have ended. Notifies `sent` whenever the client sends some.
+async fn relay(client: &mut TcpStream, server: &mut TcpStream, sent: &Notify) -> std::io::Result<()> {
+    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+    let requests = async {
+        let mut buffer = vec![0; BUFFER_BYTES];
+        while let count @ 1.. = from_client.read(&mut buffer).await? {
+            sent.notify_one();
+            to_server.write_all(&buffer[..count]).await?;
+        }
+        to_server.shutdown().await
+    };
+    let responses = async {
+        tokio::io::copy(&mut from_server, &mut to_client).await?;
+        to_client.shutdown().await
+    };
+    tokio::try_join!(requests, responses).map(|_| ())
+}
+
 impl ForwarderState {
     /// Forwards one connection until either side closes it or another master is chosen.
     async fn forward(&self, mut client: TcpStream) {
@@ -184,10 +212,17 @@ impl ForwarderState {
         // Ignore errors: without TCP_NODELAY the connection is only slower.
         let _ = (client.set_nodelay(true), server.set_nodelay(true));
         let begun = chosen.borrow_and_update().generation;
+        let sent = Notify::new();
+        let moved = async {
+            let next = chosen.wait_for(|now| now.generation > begun && now.master != Some(master));
+            let grace = next.await.map_or(Duration::ZERO, |now| now.grace);
+            let paused = async { while timeout(self.timeouts.probe_interval, sent.notified()).await.is_ok() {} };
+            let _ = timeout(grace, paused).await;
+        };
         tokio::select! {
             // Whichever side failed, the other one notices the closed connection.
-            _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
-            _ = chosen.wait_for(|now| now.generation > begun && now.master != Some(master)) => {}
+            _ = relay(&mut client, &mut server, &sent) => {}
+            () = moved => {}
         }
     }
 
@@ -263,11 +298,11 @@ impl ForwarderState {
         Vec::new()
     }
 
-    fn select_master(&self, master: Option<SocketAddr>) {
+    fn select_master(&self, master: Option<SocketAddr>, grace: Duration) {
         self.chosen.send_if_modified(|now| {
             let differs = now.master != master;
             if differs {
-                *now = Selection { generation: now.generation + 1, master };
+                *now = Selection { generation: now.generation + 1, master, grace };
             }
             differs
         });
@@ -329,9 +364,14 @@ async fn monitor_master(shared: &ForwarderState) {
         match shared.first_ready(candidates).await {
             Some(next) => {
                 tracing::info!(master = %next, "switching to another master");
-                shared.select_master(Some(next));
+                let grace = match health {
+                    Health::Ready => shared.timeouts.silence,
+                    Health::NotReady if connection.as_ref().is_some_and(|probe| probe.is_leaving) => LEAVING_GRACE,
+                    Health::NotReady | Health::Gone => Duration::ZERO,
+                };
+                shared.select_master(Some(next), grace);
             }
-            None if health == Health::Gone => shared.select_master(None),
+            None if health == Health::Gone => shared.select_master(None, Duration::ZERO),
             None => {}
         }
         // Masters ignore the poll factor, because their controllers need a fast failover.

@@ -23,6 +23,7 @@ use crate::cold::ColdRoutes;
 use crate::conn::listen;
 use crate::conn::tls::ServerTls;
 use crate::definitions::DefinitionTracker;
+use crate::drain::Drain;
 use crate::flow::{FlowControl, FlowLimits};
 use crate::health::Health;
 use crate::limits::clients::ClientLimiter;
@@ -91,6 +92,7 @@ pub struct Gateway {
     pub definitions: Arc<DefinitionTracker>,
     pub aggregator: Arc<Aggregator>,
     pub health: Health,
+    pub drain: Drain,
     pub(crate) flow: Arc<FlowControl>,
     pub(crate) polls: LongPolls,
     pub(crate) unread: ResponseBudget,
@@ -166,6 +168,7 @@ impl Gateway {
             statics: StaticDocuments::default(),
             cold: ColdRoutes::default(),
             health: Health::default(),
+            drain: Drain::default(),
             flow: Arc::new(flow),
             polls: LongPolls::default(),
             unread: ResponseBudget::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),

@@ -18,6 +18,7 @@ mod authz;
 pub mod cold;
 mod conn;
 pub mod definitions;
+pub mod drain;
 pub mod flow;
 pub mod forwarder;
 pub mod gateway;

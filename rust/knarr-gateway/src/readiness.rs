@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::conn::outbound::{self, OutgoingBody, full_body};
+use crate::drain::LEAVING;
 use crate::health::{GROUP, POLL_FACTOR, POLL_FACTOR_MAX};
 
 /// A group of masters.
@@ -77,6 +78,8 @@ pub(crate) struct Probe {
     sender: SendRequest<OutgoingBody>,
     /// The factor by which the master wants the probe interval lengthened.
     pub factor: u32,
+    /// Whether the master is about to stop, but still serves.
+    pub is_leaving: bool,
 }
 
 impl Probe {
@@ -84,7 +87,7 @@ impl Probe {
         let tcp = TcpStream::connect(master).await.ok()?;
         let stream = TlsConnector::from(tls).connect(ServerName::from(master.ip()), tcp).await.ok()?;
         let sender = outbound::start_http1(Box::new(stream)).await.ok()?;
-        Some(Self { master, sender, factor: 1 })
+        Some(Self { master, sender, factor: 1, is_leaving: false })
     }
 
     /// Requests /readyz. Returns None if the connection broke.
@@ -97,6 +100,7 @@ impl Probe {
         let header = |name| response.headers().get(name)?.to_str().ok();
         let factor = header(POLL_FACTOR).and_then(|value| value.parse().ok());
         self.factor = factor.filter(|_| ready).unwrap_or(1).clamp(1, POLL_FACTOR_MAX);
+        self.is_leaving = header(LEAVING).is_some();
         let member = header(GROUP).and_then(parse_member);
         response.into_body().collect().await.ok()?;
         Some(Readiness { ready, member })

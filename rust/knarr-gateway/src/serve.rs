@@ -105,6 +105,7 @@ impl Gateway {
                 audit::with_trail(trail.clone(), pin!(self.serve_with_timeout(&call, body, upgrade))).await
             }
         };
+        self.drain.process_reply(&peer, &parts, &mut answer);
         if let Some(trail) = trail {
             self.audit_response(trail, sender.as_ref().map_or("", |user| &user.name), &mut answer).await;
         }

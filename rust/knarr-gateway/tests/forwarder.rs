@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use knarr_gateway::forwarder::{Forwarder, Timeouts};
 use knarr_gateway::readiness::Group;
-use knarr_gateway::{health, listen, tls};
+use knarr_gateway::{drain, health, listen, tls};
 use tokio::sync::watch;
 
 use crate::support::Pki;
@@ -24,6 +24,9 @@ const PATIENCE: Timeouts = Timeouts {
     silence: Duration::from_secs(1),
     trial: Duration::from_secs(1),
 };
+
+/// The `code` of a master that is about to stop.
+const LEAVING: u16 = 1;
 
 /// A master. `code` is its response to /readyz; 0 for no response at all.
 struct Master {
@@ -52,7 +55,11 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
             let health = health::Health::default();
             health.set("own", code == 200);
             group.inspect(|group| health.set_group(group).expect("a header"));
-            health.respond(request.uri().path(), &Default::default(), |_| true).expect("a health path")
+            let mut reply = health.respond(request.uri().path(), &Default::default(), |_| true).expect("a health path");
+            if code == LEAVING {
+                reply.headers_mut().insert(drain::LEAVING, 1.into());
+            }
+            reply
         })
     });
     let served = listen::serve(
@@ -69,8 +76,17 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
 
 /// A forwarder to these masters, and its address.
 fn forwarder(pki: &Pki, own: Option<SocketAddr>, masters: &[&Master]) -> (Forwarder, SocketAddr) {
+    forwarder_with(pki, own, masters, PATIENCE)
+}
+
+fn forwarder_with(
+    pki: &Pki,
+    own: Option<SocketAddr>,
+    masters: &[&Master],
+    timeouts: Timeouts,
+) -> (Forwarder, SocketAddr) {
     let trusting = tls::config_with_ca(pki.ca.as_bytes()).expect("a CA");
-    let made = Forwarder::new(trusting, own, PATIENCE);
+    let made = Forwarder::new(trusting, own, timeouts);
     made.set_masters(masters.iter().map(|master| master.address).collect());
     let listener = listen::bind("127.0.0.1:0".parse().unwrap()).expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -146,6 +162,29 @@ async fn a_master_that_dies_or_falls_silent_is_left() {
     let new = master(&pki);
     forwarder.set_masters(vec![new.address]);
     until("one that is no master any more is left", || forwarder.chosen() == Some(new.address)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_to_a_leaving_master_lasts_until_its_client_pauses() {
+    let (pki, long) = (Pki::new(), Duration::from_secs(600));
+    for probe_interval in [long, PATIENCE.probe_interval] {
+        let (old, new) = (master(&pki), master(&pki));
+        let (forwarder, at) =
+            forwarder_with(&pki, None, &[&old], Timeouts { probe_interval, silence: long, trial: long });
+        chosen_but(&forwarder, &[]).await;
+        let (_, mut open) = ask(&pki, at).await;
+        old.code.store(LEAVING, Ordering::Relaxed);
+        forwarder.set_masters(vec![old.address, new.address]);
+        chosen_but(&forwarder, &[old.address]).await;
+        assert_eq!(ask(&pki, at).await.0, 200);
+        if probe_interval == long {
+            let request = http::Request::get("/livez").header("host", "m").body(Empty::new()).unwrap();
+            open.ready().await.unwrap();
+            assert!(open.send_request(request).await.unwrap().headers().contains_key(drain::LEAVING));
+        } else {
+            until("the idle connection is closed", || open.is_closed()).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

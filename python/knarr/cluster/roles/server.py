@@ -24,6 +24,7 @@ from knarr.cluster.roles import key_followers, master_node, service_range, setti
 from knarr.cluster.roles.api_address import ApiAddress
 from knarr.cluster.roles.group_watch import GroupWatch
 from knarr.cluster.roles.metrics import master_metrics
+from knarr.cluster.roles.server_handover import ServerHandover
 from knarr.cluster.settings import (
     admission,
     audit,
@@ -98,6 +99,8 @@ def run(config: Config) -> None:
         settings.start(stop)
         is_migrated = finish_raft_ca_migration(server, config)
         supervised = notify.is_supervised()
+        if supervised:
+            ServerHandover(server.store, server.gateway, paths.handover, stop).listen()
         notify.report_ready()
         backups.start()
         # Signal handlers still run during the waits below.

@@ -30,7 +30,7 @@ from dataclasses import dataclass, field
 
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.supervision import failures, host_watch, log_level, notify, systemd
+from knarr.cluster.supervision import failures, handover, host_watch, log_level, notify, systemd
 from knarr.cluster.supervision.failures import last_log_line
 from knarr.cluster.supervision.processes import (
     STOP_SECONDS_MAX,
@@ -49,7 +49,7 @@ from knarr.kits.system.process import Process
 
 STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
 SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
-SHUTDOWN_SECONDS_MAX = 600.0  # TimeoutStopSec in knarr.service covers this and STOP_SECONDS_MAX
+SHUTDOWN_SECONDS_MAX = 600.0  # TimeoutStopSec in knarr.service covers this, the hand-over and STOP_SECONDS_MAX
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.2, 15.0
 START_TRIES_MAX = 3  # The attempts at a role's first start. More would only keep the caller waiting.
 STEADY_SECONDS = 30.0  # a role that ran this long is restarted immediately
@@ -449,8 +449,11 @@ class Supervisor:
         self.stopping = True
         self.stop_renewal()
         self.stop_pods_at_shutdown()
+        if (server := self.roles.get("server")) and server.process is not None and server.ready:
+            handover.request_handover(server.process, self.config.paths.handover)
         self.stop_roles()
         self.config.paths.renewal_failures.unlink(missing_ok=True)
+        self.config.paths.handover.unlink(missing_ok=True)
         self.config.paths.state.unlink(missing_ok=True)
         if self.lock is not None:
             os.close(self.lock)

@@ -158,7 +158,7 @@ pub struct Connection {
     all: Connections,
     number: u64,
     host: IpAddr,
-    opened: Instant,
+    pub(crate) opened: Instant,
     /// Requests and streams in progress.
     requests: AtomicU32,
     task: OnceLock<AbortHandle>,

@@ -3,8 +3,8 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::Request;
@@ -88,6 +88,8 @@ pub struct Peer {
     pub turn: u32,
     pub pending_writes: PendingWrites,
     pub(crate) connection: Arc<Connection>,
+    /// Set once a node has renewed its Lease on this connection.
+    pub(crate) counted_as_node: OnceLock<Arc<()>>,
 }
 
 /// Answers one request.
@@ -189,6 +191,7 @@ async fn serve_connection(
         turn,
         pending_writes: pending_writes.clone(),
         connection: open.0.clone(),
+        counted_as_node: OnceLock::new(),
     });
     let service = service_fn(move |request| {
         let (answer, peer) = (handler(peer.clone(), request), peer.clone());

@@ -252,6 +252,11 @@ impl Gateway {
         self.core.has_controllers()
     }
 
+    /// Sends this server's nodes to other masters, if they are many. Returns how many are still worth waiting for.
+    fn drain(&self) -> usize {
+        self.core.drain.advance()
+    }
+
     /// The revision of the last changed CRD or APIService since the start. Returns as soon as it differs from
     /// `known`, and in any case after `seconds` or a `stop`.
     fn defined(&self, py: Python<'_>, known: u64, seconds: f64) -> PyResult<u64> {

@@ -237,6 +237,14 @@ impl Store {
         Ok(())
     }
 
+    /// Asks another master to lead, because this one is about to stop. `standing` shows the result.
+    fn step_down(&self) {
+        match &self.inner {
+            Backend::Embedded(store) => store.step_down(),
+            Backend::Etcd(store) => store.step_down(),
+        }
+    }
+
     /// Names the masters that must be running for the feature level on etcd to rise. An embedded store knows them.
     fn expect_masters(&self, names: Vec<String>) {
         if let Backend::Etcd(store) = &self.inner {

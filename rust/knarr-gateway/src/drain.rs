@@ -1,0 +1,102 @@
+//! Moves the nodes of a master that is about to stop to the other masters, a few at a time.
+//!
+//! The master keeps serving, and releases its connections at random times within a period that grows with its nodes.
+//! New connections are released from the start. On a released connection, /readyz fails and each response has the
+//! header [`LEAVING`]. A node sees that at its next probe, and moves if another master is ready.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, Method, StatusCode};
+use knarr_base::rng::mix;
+
+use crate::conn::listen::Peer;
+use crate::health::POLL_FACTOR_MAX;
+use crate::wire::body::ReplyBody;
+use crate::wire::reply::Reply;
+
+/// The header by which a master that still serves asks a client to use another one.
+pub const LEAVING: HeaderName = HeaderName::from_static("knarr-leaving");
+
+const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/";
+/// The other masters can take this many nodes at the same moment, so nobody waits for them.
+const NODES_AT_ONCE: usize = 50;
+/// The period in which connections are released grows by this much for each node, up to [`PERIOD_MAX`].
+const PERIOD_PER_NODE: Duration = Duration::from_millis(10);
+const PERIOD_MAX: Duration = Duration::from_secs(40);
+/// The time in which a node notices its release, and closes its connections.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(POLL_FACTOR_MAX as u64 + 2);
+
+#[derive(Clone, Copy)]
+struct Schedule {
+    began: Instant,
+    period: Duration,
+}
+
+impl Schedule {
+    fn new(began: Instant, nodes: usize) -> Self {
+        Self { began, period: PERIOD_MAX.min(PERIOD_PER_NODE * nodes as u32) }
+    }
+
+    fn is_released(self, connection: u32, opened: Instant, now: Instant) -> bool {
+        let share = mix(connection.into()) as f64 / u64::MAX as f64;
+        opened >= self.began || now >= self.began + self.period.mul_f64(share)
+    }
+}
+
+/// Counts a server's nodes, and releases them before it stops.
+#[derive(Default)]
+pub struct Drain {
+    /// Each connection that has renewed a node's Lease holds a clone.
+    nodes: Arc<()>,
+    schedule: OnceLock<Schedule>,
+}
+
+impl Drain {
+    /// Begins the drain if there are many nodes; it cannot be undone. Returns the number of nodes to wait for, which is
+    /// 0 once few are left or the time is over.
+    pub fn advance(&self) -> usize {
+        let nodes = Arc::strong_count(&self.nodes) - 1;
+        if nodes <= NODES_AT_ONCE {
+            return 0;
+        }
+        let schedule = self.schedule.get_or_init(|| Schedule::new(Instant::now(), nodes));
+        if schedule.began.elapsed() < schedule.period + NOTICE_TIMEOUT { nodes } else { 0 }
+    }
+
+    /// Recognizes the connection of a node, and marks the responses on a released one.
+    pub(crate) fn process_reply(&self, peer: &Peer, request: &Parts, reply: &mut Reply) {
+        let (path, succeeded) = (request.uri.path(), reply.status().is_success());
+        if request.method == Method::PUT && succeeded && path.starts_with(NODE_LEASES) {
+            peer.counted_as_node.get_or_init(|| self.nodes.clone());
+        }
+        let Some(schedule) = self.schedule.get() else { return };
+        if !schedule.is_released(peer.turn, peer.connection.opened, Instant::now()) || path == "/readyz" && !succeeded {
+            return;
+        }
+        reply.headers_mut().insert(LEAVING, HeaderValue::from_static("1"));
+        if path == "/readyz" {
+            *reply.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+            *reply.body_mut() = ReplyBody::One("[-]shutdown failed: reason withheld\nreadyz check failed\n".into());
+            reply.headers_mut().remove(http::header::CONTENT_LENGTH);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_are_released_at_an_even_rate() {
+        let (opened, second) = (Instant::now(), Duration::from_secs(1));
+        let schedule = Schedule::new(opened + second, 3_000);
+        let released = |seconds: u32| {
+            (0..3_000).filter(|number| schedule.is_released(*number, opened, schedule.began + second * seconds)).count()
+        };
+        assert!((0..30).all(|at| (60..140).contains(&(released(at + 1) - released(at)))));
+        assert_eq!(released(30), 3_000);
+        assert_eq!(Schedule::new(opened, 100_000).period, PERIOD_MAX);
+    }
+}
