@@ -89,9 +89,8 @@ class Registry:
 
 
 def _parse_kind_without_schema(document: bytes) -> Object:
-    """A kind's document for discovery and OpenAPI. The rules and a custom schema are large, so they are left out."""
+    """A kind's document for discovery and OpenAPI. A custom kind's schema is large, so it is left out."""
     known: Object = json.loads(document)
-    del known["rules"]
     if "custom" in known:
         known["custom"] = {key: value for key, value in known["custom"].items() if key != "schema"}
     return known
