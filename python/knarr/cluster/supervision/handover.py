@@ -1,6 +1,6 @@
 """The supervisor's side of a master's hand-over, which comes before any role stops.
 
-A server that can hand over writes its pid to a file. The supervisor sends it a signal, and waits until the file is gone.
+A server that can hand over writes its pid to a file. The supervisor signals it, and waits until the file is gone.
 """
 
 from __future__ import annotations
