@@ -47,6 +47,7 @@ T = TypeVar("T")
 _HOST: Final = "127.0.0.1"
 _JUMPS_MAX: Final = 50
 _POLL_SECONDS: Final = 0.002
+_EXIT_POLL_SECONDS: Final = 0.25
 _QUIET_POLLS: Final = 3  # the cluster is idle after this many checks in a row without a write
 _IDLE_WAIT_SECONDS_MAX: Final = 1.0
 _PENDING_TIMER_SECONDS: Final = 0.2  # Controllers delay a status write by half of this.
@@ -118,8 +119,19 @@ class Cluster:
             cleanup.callback(_running_clusters.remove, self)
             if operators := [each for each in load(self._controllers) if not is_knarrs_own(each)]:
                 self.add_operator(*operators)
+            stopped = threading.Event()
+            cleanup.callback(stopped.set)
             self._cleanup = cleanup.pop_all()
+        threading.Thread(target=self._stop_at_exit, args=(stopped,), name="knarr-exit", daemon=False).start()
         return self
+
+    def _stop_at_exit(self, stopped: threading.Event) -> None:
+        """Stop once the program's own threads have ended. Python waits for the server's threads before `atexit`."""
+        while not stopped.wait(_EXIT_POLL_SECONDS):
+            if all(
+                each.daemon or each.name.startswith("knarr-") or not each.is_alive() for each in threading.enumerate()
+            ):
+                self.stop()
 
     def stop(self) -> None:
         """Stop the cluster. Data in memory is lost. Raises OperatorError for a mistake that was not reported yet."""

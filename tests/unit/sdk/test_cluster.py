@@ -65,6 +65,18 @@ def test_nothing_is_left_when_the_test_is_killed() -> None:
     eventually(lambda: not folder.exists())
 
 
+def test_a_cluster_that_is_not_stopped_ends_after_the_programs_last_thread() -> None:
+    code = """import knarr, threading
+c = knarr.Cluster(controllers=()).start()
+threading.Timer(0.6, lambda: c.client.get("namespace/default") and print(c.kubeconfig.parent)).start()
+raise ValueError("before stop")"""
+    child = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False
+    )
+    assert (child.returncode, child.stderr.splitlines()[-1]) == (1, "ValueError: before stop")
+    assert not Path(child.stdout.strip()).exists()
+
+
 def test_advancing_a_day_fires_the_timers_that_are_due() -> None:
     """An Event has expired, a Deployment without progress has reported that, and the nodes are Ready and accept
     pods."""
