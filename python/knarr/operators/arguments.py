@@ -13,7 +13,7 @@ from knarr.client.kubeconfig import did_you_mean
 _LABEL: Final = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 DNS_LABEL: Final = re.compile(_LABEL)
 DNS_NAME: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*")
-_SELECTOR_KEYS: Final = ("matchLabels", "matchExpressions")
+SELECTOR_KEYS: Final = ("matchLabels", "matchExpressions")
 
 
 class UsageError(TypeError, ValueError):
@@ -74,7 +74,7 @@ def check_labels(name: str, labels: Mapping[str, Any] | None) -> None:
         return
     check_mapping(name, labels)
     for key, value in labels.items():
-        if key in _SELECTOR_KEYS and not isinstance(value, str):
+        if key in SELECTOR_KEYS and not isinstance(value, str):
             raise UsageError(f"{name} must be a map of labels; for a LabelSelector, use selected()")
         check_type(f"{name}[{key!r}]", value, str)
 
@@ -85,8 +85,8 @@ def check_selector(selector: Mapping[str, Any] | None) -> None:
         return
     check_mapping("selector", selector)
     for key in selector:
-        if key not in _SELECTOR_KEYS:
-            hint = did_you_mean(str(key), _SELECTOR_KEYS) or "; for a map of labels, use labelled(labels, namespace)"
+        if key not in SELECTOR_KEYS:
+            hint = did_you_mean(str(key), SELECTOR_KEYS) or "; for a map of labels, use labelled(labels, namespace)"
             raise UsageError(f"a LabelSelector has only matchLabels and matchExpressions, not {key!r}{hint}")
     check_labels("matchLabels", selector.get("matchLabels"))
     expressions = selector.get("matchExpressions") or ()

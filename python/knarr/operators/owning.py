@@ -37,7 +37,7 @@ class Row(ObjectRow):
             row._resource = resource
 
 
-class _Deletion(ObjectRow):
+class Deletion(ObjectRow):
     since: Annotated[str | None, "metadata.deletionTimestamp"]
 
 
@@ -73,7 +73,7 @@ def controller(
     check_items("writes", writes, declare.Writes)
     owned = {_resource_of("each item of owns", each): each for each in owns}
     wakes_owner = (ItsController(resource.kind, fields=("*",)),)
-    all_watches = [Watch(resource, row, (Itself(),)), Watch(resource, _Deletion), *watches]
+    all_watches = [Watch(resource, row, (Itself(),)), Watch(resource, Deletion), *watches]
     all_watches += [Watch(kind, each, wakes_owner) for kind, each in owned.items()]
     all_writes = [Writes(resource, ("patch",), "status"), *(Writes(kind, ("apply",)) for kind in owned), *writes]
     if owned:  # Some servers require this for an owner reference with blockOwnerDeletion.
@@ -83,7 +83,7 @@ def controller(
         check_function("the decorated function", function, "row", "views")
 
         def reconcile(views: Views, key: str, now: datetime) -> Plan | Awaitable[Plan]:
-            found, deletion = views[row].get(*split(key)), views[_Deletion].get(*split(key))
+            found, deletion = views[row].get(*split(key)), views[Deletion].get(*split(key))
             if found is None or deletion is None or deletion.since:
                 return Plan()
             return check_result(function(found, views), lambda plan: _refuse_takeover(plan, found, owned, views))

@@ -17,11 +17,13 @@ from knarr.client.kubeconfig import Connection, did_you_mean
 from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.declare import Controller, Views, is_knarrs_own
 from knarr.controllers.runtime.hooks import Hooks
-from knarr.controllers.runtime.lease import stop_on_signals
+from knarr.controllers.runtime.lease import Election, stop_on_signals
 from knarr.controllers.runtime.main import RunConfig, serve
 from knarr.controllers.runtime.metrics import Responder
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.kits.log_format import library_logger
+from knarr.operators.arguments import DNS_NAME
+from knarr.operators.election import ElectionWithSubstitute
 from knarr.operators.plans import check_result
 from knarr.operators.schemas import is_built_in, path_problems, resembles
 from knarr.operators.views import CheckedViews
@@ -51,6 +53,12 @@ class Operator(Hooks):
     def report(self, problem: str) -> None:
         """Handle a probable mistake, with which the operator can still work."""
         self._warn_once("probable mistake in the operator", problem[:_WARNING_LENGTH_MAX])
+
+    def create_election(self, client: HttpClient, lease: str, identity: str) -> Election:
+        account = self.controllers[0].account
+        if self.namespace or lease == account or not DNS_NAME.fullmatch(account):
+            return super().create_election(client, lease, identity)
+        return ElectionWithSubstitute(client, lease, identity, account)
 
     def on_written(self, client: HttpClient) -> None:
         for warning in client.transport.warnings():

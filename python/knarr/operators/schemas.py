@@ -14,7 +14,7 @@ from knarr.client.resources import CONFIG_MAPS
 from knarr.controllers.runtime.declare import Controller, Watch, watched_paths
 from knarr.controllers.runtime.wakes import Every, NamedByField, SelectedBy
 from knarr.kits.type_tables import load_type_table
-from knarr.operators.arguments import DNS_NAME, UsageError, check_name, check_type
+from knarr.operators.arguments import DNS_NAME, SELECTOR_KEYS, UsageError, check_name, check_type
 
 _STEP: Final = re.compile(r"\['(?P<quoted>.*?)'\]|\[(?P<filter>[^\]]*)\]|(?P<name>[^.\[]+)")
 _VERSION: Final = re.compile(r"v\d+((alpha|beta)\d+)?")
@@ -163,11 +163,12 @@ def path_problems(controller: Controller, watch: Watch, schema: Object | None = 
     for path in dict.fromkeys(watched_paths(controller, watch)):
         where = f"the path {path!r} of {watch.resource.kind}"
         try:
-            found = root.at(path).type
+            found = root.at(path)
         except UsageError as error:
             yield f"{where}: {error}"
             continue
-        if path in strings and found not in ("string", "any"):
-            yield f"{where} must be a string to be looked up, but its type is {found}"
-        if path in is_plain and found in ("map", "object") and is_plain[path] != (found == "map"):
-            yield f"{where} needs SelectedBy(..., plain={found == 'map'})"
+        if path in strings and found.type not in ("string", "any"):
+            yield f"{where} must be a string to be looked up, but its type is {found.type}"
+        has_labels = found.fields.keys().isdisjoint(SELECTOR_KEYS)  # A CRD may list the allowed labels as fields.
+        if path in is_plain and found.type in ("map", "object") and is_plain[path] != has_labels:
+            yield f"{where} needs SelectedBy(..., plain={has_labels})"

@@ -14,6 +14,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.declare import Controller, Counts, Lens, Views, Watch
 from knarr.controllers.runtime.given import given as unchecked_given
 from knarr.operators.arguments import UsageError, check_labels, check_selector, check_type
+from knarr.operators.owning import Deletion
 from knarr.operators.schemas import check_resource, path_problems, shape_of
 
 R = TypeVar("R")
@@ -71,7 +72,8 @@ class CheckedViews(Views):
     def __getitem__(self, row: type[R]) -> Lens[R]:
         watches = [watch for watch in self._controller.watches if watch.row is row]
         if not watches:
-            rows = ", ".join(watch.row.__name__ for watch in self._controller.watches)
+            classes = (watch.row for watch in self._controller.watches)
+            rows = ", ".join(each.__name__ for each in classes if each is not Deletion)
             raise _NotWatched(f"{self._controller.name} has no Watch for {row!r}; its row classes are {rows}")
         if len(watches) > 1 and len({watch.resource for watch in watches}) > 1:
             self._report(f"views[{row.__name__}] has only the last of its kinds; give each kind its own row class")
@@ -157,7 +159,7 @@ class _CheckedLens:
 
     def get(self, namespace: str, name: str) -> Any:
         row = self._lens.get(namespace, name)
-        if row is None:
+        if row is None and (namespace or name):  # Both are empty for an optional reference that is not set.
             self._views.explain_missing(self._watch, namespace, name)
         return row
 

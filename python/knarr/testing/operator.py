@@ -26,7 +26,7 @@ __all__ = ["OperatorError", "RunningOperator"]
 
 _POLL_SECONDS: Final = 0.005
 _FIRST_PASS_SECONDS_MAX: Final = 5.0  # An operator may never be idle.
-_BUGS: Final = (TypeError, AttributeError, NameError)
+_BUGS: Final = (TypeError, AttributeError, NameError, SystemExit)
 # A Status has no reason for these causes: quotas and webhooks respond with the same codes.
 _DENIED: Final = re.compile(r'User "[^"]*" cannot |attempting to grant RBAC permissions')
 _MALFORMED: Final = re.compile(
@@ -72,7 +72,7 @@ class StrictOperator(Operator):
             return
         where = f"operator {controller}, key {key}" if key else f"operator {controller}"
         cause = _describe_mistake(error)
-        self.last_failure = f"{where}: {cause or error}"
+        self.last_failure = f"{where}: {cause or _describe(error)}"
         if cause and not self._stop.is_set():
             mistake = OperatorError(self.last_failure)
             mistake.__cause__ = error
@@ -139,10 +139,15 @@ def _delete(client: SyncClient, item: Any) -> None:
         client.delete(item)
 
 
+def _describe(error: BaseException) -> str:
+    """The text of an exception such as KeyError says little without its class."""
+    return str(error) if isinstance(error, (ApiError, UsageError)) else f"{type(error).__name__}: {error}"
+
+
 def _describe_mistake(error: BaseException) -> str:
     """The cause, or "" for a failure that a correct operator can have too."""
     if not isinstance(error, ApiError):
-        return f"{type(error).__name__}: {error}" if isinstance(error, _BUGS) else ""
+        return _describe(error) if isinstance(error, _BUGS) else ""
     if error.code == 403 and _DENIED.search(error.message):
         return f"{error.message}; declare it in the controller's `writes`"
     if malformed := _MALFORMED.search(error.message):

@@ -158,9 +158,17 @@ def test_correct_calls_pass() -> None:
     pods = VIEWS[Pod]
     assert pods.selected({"matchLabels": {"app": "web"}}) == pods.labelled({"app": "web"}, "shop") == pods.all() != []
     assert pods.get("shop", "gone") is pods.get("", "n") is VIEWS[Node].get("shop", "web") is None
+    assert pods.get("", "") is None
     assert Writes(PODS, "create").verbs == ("create",)
     plan = Plan([Write("create", PODS, "shop", body=POD)])
     assert pickle.loads(pickle.dumps(plan)) == plan
+
+
+def test_a_plain_selector_may_have_a_schema_that_lists_its_labels() -> None:
+    webs = Watch(operators.Resource("example.com", "v1", "webs", "Web"), Row)
+    pods = Watch(PODS, Pod, (operators.SelectedBy(Row, "selector", plain=True),))
+    schema = {"properties": {"selector": {"type": "object", "properties": {"app": {"type": "string"}}}}}
+    assert not list(path_problems(replace(C, watches=(webs, pods)), webs, schema))
 
 
 def test_the_built_in_declarations_pass() -> None:

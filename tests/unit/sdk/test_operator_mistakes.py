@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import sys
 import threading
 import uuid
 from collections.abc import Callable, Iterator
@@ -19,6 +20,7 @@ from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.resources import CONFIG_MAPS, NAMESPACES, SECRETS
 from knarr.controllers.runtime.lease import Election
 from knarr.operators import Controller, Itself, Plan, Resource, Row, Views, Watch, Write, Writes, controller, own, roles
+from knarr.operators.election import ElectionWithSubstitute
 from knarr.testing.operator import OperatorError
 
 from tests.support.clusters import free_port
@@ -82,6 +84,7 @@ MISTAKES: dict[str, Callable[[Any], Write]] = {
     "no subresource 'status'": lambda row: Write("patch", CONFIG_MAPS, "default", "a", {}, "status"),
     "before the name": lambda row: Write("patch", CONFIG_MAPS, row.name, row.namespace, {}, missing_ok=True),
     "no attribute 'nmae'": lambda row: row.nmae,
+    "SystemExit: 3": lambda row: sys.exit(3),
 }
 
 
@@ -217,6 +220,53 @@ async def test_only_one_candidate_creates_a_lease_that_is_allowed_by_name(cluste
     async with HttpClient(user) as client:
         created = [await Election(client, name, each)._create({"metadata": {"name": name}}) for each in "ab"]
     assert created == [True, False]
+
+
+def test_an_operator_works_with_a_lease_that_its_roles_do_not_name(
+    cluster: Cluster, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("knarr.operators.election.DURATION_SECONDS", 1)
+    monkeypatch.setattr("knarr.controllers.runtime.lease._RETRY", 0.2)
+    operator = writing(name, lambda _: Write("patch", CONFIG_MAPS, "default", name, {"data": {"a": "b"}}))
+    cluster.client.apply(roles(operator))
+    with in_production(cluster, operator, name, lease="other"):
+        create(cluster, name)
+        cluster.client.wait(f"cm/{name}", "jsonpath={.data.a}=b", timeout=DEADLINE_SECONDS)
+
+
+async def test_candidates_with_and_without_access_to_a_lease_exclude_each_other(
+    cluster: Cluster, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for constant in (
+        "operators.election.DURATION_SECONDS",
+        "controllers.runtime.lease.DURATION_SECONDS",
+        "controllers.runtime.lease._RENEW_DEADLINE",
+    ):
+        monkeypatch.setattr(f"knarr.{constant}", 3600)
+    cluster.client.apply(roles(watching(name, WEBS)))
+    connection, lock = load_kubeconfig(cluster.kubeconfig), f"{name}-lock"
+    user = connection.with_headers(Impersonate_User=f"system:serviceaccount:default:{name}")
+
+    async def attempt(*candidates: Election) -> list[bool]:
+        return [await each._try_acquire_or_renew() for each in candidates]
+
+    async with HttpClient(connection) as wide, HttpClient(user) as narrow:
+        admin = ElectionWithSubstitute(wide, lock, "admin", name)
+        pod, standby = (ElectionWithSubstitute(narrow, lock, each, name) for each in "ab")
+        assert await attempt(admin, pod, pod, admin) == [True, False, False, False]
+        assert not admin.is_held()
+        await admin.release()
+        cluster.client.patch(f"lease/{name}", {"spec": {"holderIdentity": ""}}, namespace="kube-system")  # It expires.
+        assert await attempt(pod, standby, admin) == [True, False, False]
+        cluster.client.apply(roles(watching(name, WEBS), lease=lock))
+        assert await attempt(standby, pod, admin) == [False, True, False]
+
+
+def test_a_timeout_names_the_class_of_the_last_exception(cluster: Cluster, name: str) -> None:
+    create(cluster, name)
+    with pytest.raises(TimeoutError, match="KeyError: 'x'"), cluster.add_operator(writing(name, lambda _: {}["x"])):
+        eventually(lambda: name in str(cluster.client.list("events")))
+        cluster.client.wait("secret/never", "create", timeout=0)
 
 
 @pytest.mark.parametrize("options", [{}, {"lease": "lock"}, {"watch_namespace": "default", "lease": "lock"}])

@@ -14,7 +14,7 @@ from knarr.controllers.runtime.sources import Source
 class Hooks:
     """The options and the visible state of one call of `serve`."""
 
-    is_strict = False  # Whether the server must reject unknown fields.
+    is_strict = False  # In a test: the server must reject unknown fields, and a reconcile cannot end the process.
 
     def __init__(self, connection: Connection | None = None, namespace: str = "") -> None:
         self.connection = connection  # It replaces the kubeconfig.
@@ -23,6 +23,9 @@ class Hooks:
         self.election: Election | None = None
         self.sources: dict[Resource, Source] = {}
         self.queues: dict[str, WorkQueue] = {}  # By controller, once they work.
+
+    def create_election(self, client: HttpClient, lease: str, identity: str) -> Election:
+        return Election(client, lease, identity, self.namespace)
 
     def on_failure(self, controller: str, key: str, error: BaseException) -> None:
         """A reconcile has raised, or one of its requests has failed."""

@@ -26,7 +26,7 @@ from knarr.kits.text.timestamps import format_micro_time
 _log = library_logger(__name__)
 
 LEASE_NAMESPACE: Final = "kube-system"
-_DURATION_SECONDS: Final = 15
+DURATION_SECONDS: Final = 15
 _RENEW_DEADLINE: Final = 10.0  # seconds
 _RETRY: Final = 2.0  # seconds
 
@@ -170,7 +170,7 @@ class Election:
         return True
 
     async def _acquire_or_renew(self, now: str) -> bool:
-        ours = {"holderIdentity": self._identity, "leaseDurationSeconds": _DURATION_SECONDS, "renewTime": now}
+        ours = {"holderIdentity": self._identity, "leaseDurationSeconds": DURATION_SECONDS, "renewTime": now}
         try:
             lease = await self._client.get(LEASES, self._name, self._namespace)
         except NotFound:
@@ -187,9 +187,7 @@ class Election:
             state = (holder, spec.get("renewTime"), spec.get("leaseTransitions"))
             if self._observed[0] != state:
                 self._observed = (state, time.monotonic())
-            if holder and time.monotonic() - self._observed[1] < (
-                spec.get("leaseDurationSeconds") or _DURATION_SECONDS
-            ):
+            if holder and time.monotonic() - self._observed[1] < (spec.get("leaseDurationSeconds") or DURATION_SECONDS):
                 return False
             ours |= {"acquireTime": now, "leaseTransitions": (spec.get("leaseTransitions") or 0) + 1}
         lease["spec"] = spec | ours

@@ -28,7 +28,7 @@ from knarr.controllers.runtime.credentials import Credentials
 from knarr.controllers.runtime.declare import Controller, bind_views, subscribe, view_requirements
 from knarr.controllers.runtime.hooks import Hooks
 from knarr.controllers.runtime.leadership import HEADER, Leadership
-from knarr.controllers.runtime.lease import Election, run_as_leader, stop_on_signals
+from knarr.controllers.runtime.lease import run_as_leader, stop_on_signals
 from knarr.controllers.runtime.metrics import serve_port, serve_socket
 from knarr.controllers.runtime.runner import Runner
 from knarr.controllers.runtime.shares import NamespaceThrottle
@@ -102,7 +102,7 @@ async def serve(config: RunConfig, stop: asyncio.Event | None = None, hooks: Hoo
             )
         async with HttpClient(connection, user_agent="knarr-controllers") as lease_client:
             identity = f"{socket.gethostname()}_{uuid.uuid4()}"
-            election = hooks.election = Election(lease_client, config.lease, identity, hooks.namespace)
+            election = hooks.election = hooks.create_election(lease_client, config.lease, identity)
             await run_as_leader(
                 election, stop, lambda: _watch_and_reconcile(config, connection, client, election.is_held, hooks)
             )

@@ -206,7 +206,7 @@ class Runner:
                     await self._wait_for_share(key)
                     async with self._serial_lock or nullcontext():
                         await self._process_key(key)
-            except (GeneratorExit, KeyboardInterrupt, SystemExit):
+            except (GeneratorExit, KeyboardInterrupt):
                 raise
             except PermanentError as error:
                 self._metrics.errors += 1
@@ -216,6 +216,8 @@ class Runner:
                 self.queue.forget(key)
                 await self._report_failure(key, str(error))
             except BaseException as error:  # a panic in the core is no Exception
+                if isinstance(error, SystemExit) and not self._hooks.is_strict:
+                    raise
                 if worker.cancelling():
                     raise  # any other CancelledError comes from something that the reconcile has awaited
                 self._metrics.errors += 1

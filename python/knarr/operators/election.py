@@ -1,0 +1,85 @@
+"""Leader election for an operator whose roles may not allow its Lease.
+
+`roles()` without `lease=` cannot know the name that `run` gets, and RBAC cannot allow all Leases but the control
+plane's. Such an operator uses a substitute: the Lease with its account's name, annotated with the requested name.
+Once a substitute exists, a candidate must hold each of the two Leases that it has access to.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from knarr.client.errors import Forbidden, NotFound
+from knarr.client.protocol import Client
+from knarr.client.resources import LEASES
+from knarr.controllers.runtime.lease import DURATION_SECONDS, Election
+from knarr.kits.log_format import library_logger
+
+_log = library_logger(__name__)
+
+_SUBSTITUTE_FOR: Final = "knarr.dev/substitute-for"
+
+
+class ElectionWithSubstitute(Election):
+    """A candidate for the Lease `name`, or for `substitute` if that one is forbidden."""
+
+    def __init__(self, client: Client, name: str, identity: str, substitute: str) -> None:
+        super().__init__(client, name, identity)
+        self._substitute = Election(client, substitute, identity)
+        self._substitute_valid_until = 0.0  # Its holder may work until then, even if it can no longer be read.
+        self._is_substitute_forbidden = False
+
+    async def _acquire_or_renew(self, now: str) -> bool:
+        is_held = await self._acquire_or_renew_both(now)
+        if not is_held:  # After a change of the roles, another candidate may get the other Lease without waiting.
+            self._valid_until = 0.0
+        return is_held
+
+    async def _acquire_or_renew_both(self, now: str) -> bool:
+        if self._is_substitute_forbidden and self.is_held():
+            return await super()._acquire_or_renew(now)
+        replaced = await self._read_replaced_name()
+        if replaced == self._name:
+            self._substitute_valid_until = time.monotonic() + DURATION_SECONDS
+            if not await self._substitute._acquire_or_renew(now):
+                return False
+        elif time.monotonic() < self._substitute_valid_until and not self.is_held():
+            return False
+        try:
+            return await super()._acquire_or_renew(now)
+        except Forbidden:
+            if replaced is None:
+                await self._create_substitute()
+                return False
+            if replaced != self._name:
+                raise
+        if not self.is_held():
+            fields = {"lease": self._name, "substitute": self._substitute._name}
+            _log.warning("the lease is forbidden, so a substitute is used; pass lease= to roles()", extra=fields)
+        return True
+
+    async def _read_replaced_name(self) -> str | None:
+        """The Lease that the substitute replaces. None if it does not exist; "" if it cannot be used."""
+        self._is_substitute_forbidden = False
+        try:
+            lease = await self._client.get(LEASES, self._substitute._name, self._namespace)
+        except NotFound:
+            return None
+        except Forbidden:
+            self._is_substitute_forbidden = True
+            return ""
+        return str((lease["metadata"].get("annotations") or {}).get(_SUBSTITUTE_FOR, ""))
+
+    async def _create_substitute(self) -> None:
+        """It starts out as held, so that a holder of the requested Lease has stopped before anyone acquires it."""
+        metadata = {"name": self._substitute._name, "annotations": {_SUBSTITUTE_FOR: self._name}}
+        spec = {"holderIdentity": f"the holder of {self._name}", "leaseDurationSeconds": DURATION_SECONDS}
+        await self._substitute._create(
+            {"apiVersion": LEASES.api_version, "kind": LEASES.kind, "metadata": metadata, "spec": spec}
+        )
+
+    async def release(self) -> None:
+        await super().release()
+        if self._substitute_valid_until:
+            await self._substitute.release()
