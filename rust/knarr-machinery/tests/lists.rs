@@ -18,7 +18,7 @@ fn list(world: &World, line: &str) -> (Value, bool) {
         Response::Whole { code: 200, chunks, .. } => {
             let list = knarr_value::json::from_slice(&chunks.concat()).expect("a list");
             let empty = list.path(&["items"]).and_then(Value::as_list).is_none_or(<[Value]>::is_empty);
-            let kept = chunks.last().is_some_and(|last| &last[..] == b"]}") && !empty;
+            let kept = chunks.last().is_some_and(|last| &last[..] == b"]}\n") && !empty;
             (list, kept)
         }
         _ => panic!("{line}"),
