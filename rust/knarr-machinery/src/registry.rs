@@ -165,7 +165,7 @@ impl Registry {
 
     /// Finds the storage version of a resource, or else any served version.
     pub fn find_storage_version(&self, group: &str, plural: &str) -> Option<&Arc<KindEntry>> {
-        let of = |entry: &&Arc<KindEntry>| entry.compiled.group == group && entry.compiled.plural == plural;
+        let of = |entry: &&Arc<KindEntry>| entry.compiled.plural == plural && entry.compiled.group == group;
         self.all
             .iter()
             .filter(of)

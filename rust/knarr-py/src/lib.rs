@@ -1,9 +1,9 @@
 //! The module `knarr._core`, from which Python assembles a server, an agent and controllers. It only converts values
 //! and releases the GIL, and has no logic of its own.
 
-use mimalloc::MiMalloc;
 use pyo3::prelude::*;
 
+mod allocator;
 mod client;
 mod errors;
 mod logging;
@@ -14,9 +14,6 @@ mod scheduling;
 mod server;
 mod storage;
 mod values;
-
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 #[pymodule(name = "_core")]
 mod module {

@@ -7,7 +7,7 @@
 mod scalar;
 
 use knarr_value::types::{Field, Shape, Type, TypeId, TypeTable};
-use knarr_value::{Map, Str, Value};
+use knarr_value::{Map, Value};
 
 /// The maximum number of reported unknown fields; the rest is removed silently, as in Kubernetes.
 const UNKNOWN_FIELDS_MAX: usize = 100;
@@ -83,8 +83,8 @@ pub(crate) fn check_depth(object: &Value) -> Result<(), DecodeError> {
 struct Location<'a> {
     parent: Option<&'a Location<'a>>,
     step: Step<'a>,
-    /// The name of the enclosing struct, for error messages. List items and map values inherit it.
-    owner: &'a str,
+    /// The enclosing struct, for error messages. List items and map values inherit it.
+    owner: Option<&'a Type>,
 }
 
 #[derive(Clone, Copy)]
@@ -97,7 +97,11 @@ enum Step<'a> {
 }
 
 impl Location<'_> {
-    const ROOT: Location<'static> = Location { parent: None, step: Step::Root, owner: "" };
+    const ROOT: Location<'static> = Location { parent: None, step: Step::Root, owner: None };
+
+    fn owner_name(&self) -> &str {
+        self.owner.map_or("", short_name)
+    }
 
     /// Writes the path as `spec.containers[0].name` if `indexed`, else as Go's type errors do: `spec.containers.name`.
     fn write(&self, indexed: bool, out: &mut String) {
@@ -128,45 +132,42 @@ struct Decoder<'t> {
 }
 
 impl Decoder<'_> {
-    fn decode_struct(&mut self, id: TypeId, map: Map, location: &Location<'_>) -> Map {
+    fn decode_struct(&mut self, id: TypeId, mut map: Map, location: &Location<'_>) -> Map {
         let types = self.types;
         let struct_type = types.get(id);
-        let owner = short_name(struct_type);
-        // Collect each field with its position in the type table. The input is usually in that order already.
-        let mut found: Vec<(usize, Str, Value)> = Vec::with_capacity(map.len() + 2);
-        for (name, value) in map {
-            match struct_type.field_index(&name) {
-                Some(position) => {
-                    let field = &struct_type.fields[position];
-                    let here = Location { parent: Some(location), step: Step::Name(&name), owner };
-                    if let Some(value) = self.decode_field(field, value, &here) {
-                        found.push((position, name, value));
-                    }
-                }
-                None => {
-                    if self.unknown.len() < UNKNOWN_FIELDS_MAX {
-                        let mut path = String::new();
-                        Location { parent: Some(location), step: Step::Name(&name), owner }.write(true, &mut path);
-                        self.unknown.push(format!("unknown field {}", crate::error::quote(&path)));
-                    }
-                }
+        let (mut last, mut ordered) = (0, true);
+        map.retain(|name, value| {
+            let here = Location { parent: Some(location), step: Step::Name(name), owner: Some(struct_type) };
+            let Some(position) = struct_type.field_index(name) else {
+                self.report_unknown(&here);
+                return false;
+            };
+            ordered &= position >= last;
+            last = position;
+            let field = &struct_type.fields[position];
+            // Most fields are strings that stay as they are.
+            matches!((&field.shape, &*value), (Shape::Str, Value::Str(text)) if !text.is_empty())
+                || self.decode_field(field, value.take(), &here).map(|decoded| *value = decoded).is_some()
+        });
+        for field in struct_type.always_written() {
+            if !map.contains_key(&field.name) {
+                map.insert(field.name.clone(), types.zero_value(field));
+                ordered &= struct_type.field_index(&field.name) >= Some(last);
             }
         }
-        found.sort_by_key(|(position, ..)| *position);
-        let mut out = Map::with_capacity(found.len() + 1);
-        let mut given = found.into_iter().peekable();
-        for (position, field) in struct_type.fields.iter().enumerate() {
-            match given.next_if(|(p, ..)| *p == position) {
-                Some((_, name, value)) => {
-                    out.insert(name, value);
-                }
-                None if field.always => {
-                    out.insert(field.name.clone(), types.zero_value(field));
-                }
-                None => {}
-            }
+        if !ordered {
+            sort_fields(struct_type, &mut map);
         }
-        out
+        map
+    }
+
+    #[cold]
+    fn report_unknown(&mut self, location: &Location<'_>) {
+        if self.unknown.len() < UNKNOWN_FIELDS_MAX {
+            let mut path = String::new();
+            location.write(true, &mut path);
+            self.unknown.push(format!("unknown field {}", crate::error::quote(&path)));
+        }
     }
 
     /// Decodes a field. Returns None for a zero value that Go would omit.
@@ -251,7 +252,7 @@ impl Decoder<'_> {
         self.error = Some(DecodeError {
             decoder: format!(
                 "json: cannot unmarshal {found} into Go struct field {}.{path} of type {wanted}",
-                location.owner
+                location.owner_name()
             ),
             converter: scalar::converter_error(shape, value, &wanted),
         });
@@ -261,7 +262,7 @@ impl Decoder<'_> {
     fn go_type(&self, shape: &Shape, location: &Location<'_>) -> String {
         match shape {
             Shape::Str => match location.step {
-                Step::Name(field) => scalar::go_string_type(location.owner, field).unwrap_or("string").into(),
+                Step::Name(field) => scalar::go_string_type(location.owner_name(), field).unwrap_or("string").into(),
                 _ => "string".into(),
             },
             Shape::Int32 => "int32".into(),
@@ -311,11 +312,17 @@ pub fn restore_field_order(types: &TypeTable, id: TypeId, value: &mut Value) {
         let Some(position) = struct_type.field_index(name) else { continue };
         ordered &= position >= last;
         last = position;
-        restore_nested_field_order(types, &struct_type.fields[position].shape, value);
+        if matches!(value, Value::Map(_) | Value::List(_)) {
+            restore_nested_field_order(types, &struct_type.fields[position].shape, value);
+        }
     }
     if !ordered {
-        map.sort_by_key(|name| struct_type.field_index(name).unwrap_or(usize::MAX));
+        sort_fields(struct_type, map);
     }
+}
+
+fn sort_fields(struct_type: &Type, map: &mut Map) {
+    map.sort_by_key(|name| struct_type.field_index(name).unwrap_or(usize::MAX));
 }
 
 fn restore_nested_field_order(types: &TypeTable, shape: &Shape, value: &mut Value) {

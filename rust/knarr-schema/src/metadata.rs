@@ -1,6 +1,7 @@
 //! The metadata of objects, which all kinds have in common.
 
 use knarr_base::WallTime;
+use knarr_value::time::Timestamp;
 use knarr_value::{Map, TypeTable, Value};
 
 /// The finalizers that tell the garbage collector what to do with an object's dependents.
@@ -39,7 +40,7 @@ pub fn insert_in_order(types: &TypeTable, type_name: &str, map: &mut Map, field:
 
 /// Formats a time for metadata: RFC 3339 in UTC, with whole seconds.
 pub fn timestamp(at: WallTime) -> String {
-    at.rfc3339()
+    Timestamp { seconds: at.0.div_euclid(1_000_000), nanos: 0 }.rfc3339().into()
 }
 
 /// Whether the object has a deletionTimestamp.
@@ -104,12 +105,14 @@ pub fn canonicalize(value: &mut Value) {
 pub fn random_uuid(random: impl Fn() -> u64) -> String {
     let high = (random() & !0xf000) | 0x4000;
     let low = (random() & !(0b11 << 62)) | (0b10 << 62);
-    format!(
-        "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-        high >> 32,
-        (high >> 16) & 0xffff,
-        high & 0xffff,
-        low >> 48,
-        low & 0xffff_ffff_ffff
-    )
+    let mut text = String::with_capacity(36);
+    for (at, byte) in (u128::from(high) << 64 | u128::from(low)).to_be_bytes().into_iter().enumerate() {
+        if matches!(at, 4 | 6 | 8 | 10) {
+            text.push('-');
+        }
+        for digit in [byte >> 4, byte & 15] {
+            text.push(char::from(b"0123456789abcdef"[usize::from(digit)]));
+        }
+    }
+    text
 }

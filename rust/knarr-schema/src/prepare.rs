@@ -158,8 +158,9 @@ impl PrepareSteps {
                 if path[..] == ["*"] {
                     return non_metadata_fields(new).ne(non_metadata_fields(old));
                 }
-                let find = |value: &Value| path.iter().try_fold(value, |v, s| v.get(s)).unwrap_or(&NULL).clone();
-                !semantic_eq(&find(new), &find(old))
+                let [new, old] =
+                    [&*new, old].map(|value| path.iter().try_fold(value, |v, s| v.get(s)).unwrap_or(&NULL));
+                !semantic_eq(new, old)
             });
         let now = if changed { Value::Int(was.as_i64().unwrap_or(0) + 1) } else { was };
         set_or_remove(new, &["metadata".into(), "generation".into()], now);

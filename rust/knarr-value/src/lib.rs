@@ -13,6 +13,7 @@ pub mod duration;
 mod error;
 pub mod formats;
 pub mod json;
+mod key;
 mod map;
 pub mod pattern;
 pub mod protobuf;

@@ -357,7 +357,7 @@ pub fn has_same_content(old: &[u8], new: &[u8]) -> bool {
 /// Encodes a canonical object as a record, without kind, apiVersion and resourceVersion. `version` is the object's API
 /// version; it is empty while some members cannot read versioned records.
 pub fn from_value(version: &str, value: &Value, selectable: &[(Str, Str)]) -> Vec<u8> {
-    let mut text = Vec::with_capacity(2048);
+    let mut text = Vec::with_capacity(4096);
     let hole = write_json(value, &mut text);
     let list = |path: &[&str]| value.path(path).and_then(Value::as_list).unwrap_or(&[]);
     let labels = value.path(&["metadata", "labels"]).and_then(Value::as_map);

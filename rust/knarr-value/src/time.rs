@@ -46,17 +46,28 @@ impl Timestamp {
 
     /// Formats the time in whole seconds, like `metav1.Time`: `2024-01-02T03:04:05Z`.
     pub fn rfc3339(&self) -> Str {
-        let (year, month, day) = civil_from_days(self.seconds.div_euclid(86_400));
-        let s = self.seconds.rem_euclid(86_400);
-        compact_str::format_compact!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", s / 3600, s / 60 % 60, s % 60)
+        self.format(false)
     }
 
     /// Formats the time with microseconds, like `metav1.MicroTime`: `2024-01-02T03:04:05.000006Z`.
     pub fn rfc3339_micros(&self) -> Str {
-        let mut text = self.rfc3339();
-        text.pop();
-        text.push_str(&format!(".{:06}Z", self.nanos / 1000));
-        text
+        self.format(true)
+    }
+
+    /// Fills in the digits directly, because `format!` takes five times as long and every write has several times.
+    fn format(&self, micros: bool) -> Str {
+        let (year, month, day) = civil_from_days(self.seconds.div_euclid(86_400));
+        let (s, us) = (self.seconds.rem_euclid(86_400), i64::from(self.nanos / 1000));
+        let mut text = *b"0000-00-00T00:00:00.000000Z";
+        let pairs = [year / 100, year, month, day, s / 3600, s / 60 % 60, s % 60, us / 10_000, us / 100, us];
+        for (at, pair) in [0, 2, 5, 8, 11, 14, 17, 20, 22, 24].into_iter().zip(pairs) {
+            let pair = (pair.unsigned_abs() % 100) as u8;
+            (text[at], text[at + 1]) = (b'0' + pair / 10, b'0' + pair % 10);
+        }
+        let end = if micros { 26 } else { 19 };
+        text[end] = b'Z';
+        let text = std::str::from_utf8(&text[..=end]).expect("digits are ASCII");
+        if self.is_rfc3339() { Str::new(text) } else { compact_str::format_compact!("{year:04}{}", &text[4..]) }
     }
 }
 

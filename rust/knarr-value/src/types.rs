@@ -18,6 +18,7 @@
 
 mod load;
 
+use crate::key::{BUCKETS, bucket, same};
 use crate::{Error, Map, Result, Str, Value};
 use hashbrown::HashMap;
 
@@ -160,13 +161,26 @@ pub struct Type {
     pub atomic: bool,
     /// The (group, version, kind) triples under which this type is a top-level object.
     pub kinds: Vec<(Str, Str, Str)>,
-    /// Maps field names to indexes in `fields`. Built by [`Type::index_fields`].
-    positions: HashMap<Str, u32, foldhash::quality::FixedState>,
+    /// A hash table of positions in `fields`, with a chain for each bucket. A chain ends with `u16::MAX`.
+    first_in_bucket: Vec<u16>,
+    next_in_bucket: Vec<u16>,
+    /// The positions of the `always` fields.
+    always: Vec<u16>,
 }
 
 impl Type {
     fn index_fields(&mut self) {
-        self.positions = self.fields.iter().enumerate().map(|(i, f)| (f.name.clone(), i as u32)).collect();
+        let numbered = || (0..u16::MAX).zip(&self.fields);
+        let mut first = vec![u16::MAX; BUCKETS];
+        self.next_in_bucket =
+            numbered().map(|(at, field)| std::mem::replace(&mut first[bucket(&field.name)], at)).collect();
+        self.first_in_bucket = first;
+        self.always = numbered().filter(|(_, field)| field.always).map(|(at, _)| at).collect();
+    }
+
+    /// The fields that canonical JSON contains even if they are not set.
+    pub fn always_written(&self) -> impl Iterator<Item = &Field> {
+        self.always.iter().map(|at| &self.fields[usize::from(*at)])
     }
 
     pub fn field(&self, name: &str) -> Option<&Field> {
@@ -175,7 +189,11 @@ impl Type {
 
     /// The position of a field in `fields`.
     pub fn field_index(&self, name: &str) -> Option<usize> {
-        self.positions.get(name).map(|&i| i as usize)
+        let mut position = usize::from(*self.first_in_bucket.get(bucket(name))?);
+        while !same(&self.fields.get(position)?.name, name) {
+            position = usize::from(*self.next_in_bucket.get(position)?);
+        }
+        Some(position)
     }
 }
 
@@ -253,6 +271,7 @@ impl TypeTable {
     }
 
     /// Returns a type by its id. Panics if the id is not in this table.
+    #[inline]
     pub fn get(&self, id: TypeId) -> &Type {
         &self.types[id.0 as usize]
     }
@@ -282,7 +301,7 @@ impl TypeTable {
 
     /// The fields of an empty struct of this type in canonical JSON.
     pub fn zero_struct(&self, id: TypeId) -> Map {
-        self.get(id).fields.iter().filter(|f| f.always).map(|f| (f.name.clone(), self.zero_value(f))).collect()
+        self.get(id).always_written().map(|f| (f.name.clone(), self.zero_value(f))).collect()
     }
 }
 

@@ -18,6 +18,7 @@ pub enum Value {
 }
 
 impl Value {
+    #[inline]
     pub fn as_str(&self) -> Option<&str> {
         if let Value::Str(s) = self { Some(s) } else { None }
     }
@@ -39,14 +40,17 @@ impl Value {
         if let Value::Bool(b) = self { Some(*b) } else { None }
     }
 
+    #[inline]
     pub fn as_map(&self) -> Option<&Map> {
         if let Value::Map(m) = self { Some(m) } else { None }
     }
 
+    #[inline]
     pub fn as_map_mut(&mut self) -> Option<&mut Map> {
         if let Value::Map(m) = self { Some(m) } else { None }
     }
 
+    #[inline]
     pub fn as_list(&self) -> Option<&[Value]> {
         if let Value::List(l) = self { Some(l) } else { None }
     }
@@ -169,6 +173,7 @@ impl Value {
     }
 
     /// Takes the value out and leaves Null.
+    #[inline]
     pub fn take(&mut self) -> Value {
         std::mem::take(self)
     }

@@ -123,7 +123,7 @@ pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
         warn(annotations_path.key(SECCOMP_POD).text(), SECCOMP, warnings);
     }
     visit_containers(spec, &spec_path, &mut |container, path| {
-        let key = format!("{SECCOMP_CONTAINER}{}", text(container, "name"));
+        let key = [SECCOMP_CONTAINER, text(container, "name")].concat();
         if annotations.get(&key).is_some() && !has_seccomp_profile(container) {
             warn(annotations_path.key(&key).text(), SECCOMP, warnings);
         }

@@ -16,6 +16,7 @@ use knarr_schema::{CompiledKind, Pass};
 use knarr_store::{Cmp, Compare, KeySpace, Op, StoreError, Txn};
 use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value, stored};
+use memchr::memchr_iter;
 
 use crate::cache::renewals::{RenewalTemplate, split_at_quote};
 use crate::encode::answer;
@@ -26,18 +27,24 @@ use crate::status::Status;
 use crate::write::admit::admission_request;
 use crate::write::body;
 use crate::write::commit::ReadSet;
+use crate::write::meta;
 use crate::write::result::{WriteKind, WriteResult};
+
+/// Returns the offsets at which a non-empty word occurs.
+fn occurrences(text: &[u8], word: &str) -> impl Iterator<Item = usize> {
+    memchr_iter(word.as_bytes()[0], text).filter(move |at| text[*at..].starts_with(word.as_bytes()))
+}
 
 /// Returns the offset of the string value of each JSON field with this name.
 fn field_offsets(text: &[u8], field: &str) -> Vec<usize> {
-    let name = format!("\"{field}\":\"");
-    let found = text.windows(name.len()).enumerate().filter(|(_, window)| *window == name.as_bytes());
-    found.map(|(at, _)| at + name.len()).collect()
+    const SEPARATOR: &[u8] = b"\":\"";
+    let ends = occurrences(text, field).filter(|at| text[..*at].ends_with(b"\"")).map(|at| at + field.len());
+    ends.filter(|end| text[*end..].starts_with(SEPARATOR)).map(|end| end + SEPARATOR.len()).collect()
 }
 
 /// Returns the offset of the field's value, if its name occurs exactly once anywhere in the text.
 fn unique_field_offset(text: &[u8], field: &str) -> Option<usize> {
-    let once = text.windows(field.len()).filter(|window| *window == field.as_bytes()).count() == 1;
+    let once = occurrences(text, field).count() == 1;
     field_offsets(text, field).first().copied().filter(|_| once)
 }
 
@@ -63,7 +70,7 @@ pub(crate) async fn try_fast_renewal(machinery: &Machinery, request: &Request) -
     let Some(record) = machinery.get_record(&key)? else { return Ok(None) };
     let expected = record.mod_revision;
     let renewed = known.renewed_at..known.renewed_at + time.len();
-    let now = machinery.clock.wall().rfc3339();
+    let now = meta::timestamp(machinery.clock.wall());
     let owned = known.owned_at..known.owned_at + now.len();
     let same = (expected.0, revision) == (known.revision.load(Ordering::Relaxed), expected.0);
     // Large objects take the normal path, which throttles writers that outrun compaction.
@@ -94,7 +101,10 @@ pub(crate) async fn try_fast_renewal(machinery: &Machinery, request: &Request) -
     compare.extend(request.options.term.map(|term| Compare::Term { term }));
     let then = vec![Op::Put { key, value: next.clone(), lease: 0 }];
     let txn = Txn { space: KeySpace::Cluster, compare, then, otherwise: Vec::new() };
-    match machinery.store.txn_deferrable(txn).await {
+    // With several masters, a deferred write takes tens of milliseconds. Only nodes have that much time.
+    let can_wait = request.namespace == "kube-node-lease" || machinery.store.standing().alone;
+    let written = if can_wait { machinery.store.txn_deferrable(txn) } else { machinery.store.txn(txn) };
+    match written.await {
         Ok(outcome) if outcome.succeeded => {
             known.revision.store(outcome.revision.0, Ordering::Relaxed);
             machinery.renewals.count.fetch_add(1, Ordering::Relaxed);

@@ -10,6 +10,7 @@ use knarr_base::WallTime;
 use knarr_value::{Map, Str, Value};
 
 use super::set::Set;
+use crate::metadata::timestamp;
 
 /// The maximum number of Update entries per object; older ones are merged (kube-apiserver's DefaultMaxUpdateManagers).
 pub const UPDATE_MANAGERS_MAX: usize = 10;
@@ -86,7 +87,7 @@ impl ManagerIdentity {
         map.insert("operation", self.operation());
         map.insert("apiVersion", self.api_version.clone());
         if let Some(time) = time {
-            map.insert("time", time.rfc3339());
+            map.insert("time", timestamp(time));
         }
         map.insert("fieldsType", "FieldsV1");
         map.insert("fieldsV1", fields);
@@ -113,7 +114,7 @@ pub(super) fn set_fields(entry: &mut Value, set: &Set) {
 
 pub(super) fn set_time(entry: &mut Value, now: WallTime) {
     if entry.get("time").is_some() {
-        return entry.set_path(&["time"], now.rfc3339());
+        return entry.set_path(&["time"], timestamp(now));
     }
     let fields = entry.get("fieldsV1").cloned().unwrap_or_default();
     *entry = ManagerIdentity::from_entry(entry).new_entry(Some(now), fields);
@@ -174,8 +175,7 @@ pub(super) fn sort(list: &mut [Value]) {
 
 /// Merges the oldest update entries into one per version, until at most [`UPDATE_MANAGERS_MAX`] are left.
 pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
-    let updates = |list: &[Value]| list.iter().filter(|e| !ManagerIdentity::from_entry(e).apply).count();
-    let mut length = updates(list);
+    let mut length = list.iter().filter(|entry| entry.str_at(&["operation"]) != "Apply").count();
     if length <= UPDATE_MANAGERS_MAX {
         return;
     }

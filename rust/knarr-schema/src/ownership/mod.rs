@@ -30,7 +30,6 @@ pub use apply::apply;
 pub use configuration::merge_configuration;
 use entries::ManagerIdentity;
 pub use entries::UPDATE_MANAGERS_MAX;
-use set::Set;
 use versions::{ChangesByVersion, FieldChanges};
 pub use versions::{Schema, Versions};
 
@@ -153,10 +152,8 @@ fn take_ownership(
 fn compare_objects(schema: Schema<'_>, old: &Value, new: &Value) -> walk::Difference {
     let mut diff = walk::compare(schema.types, schema.root_type(), old, new);
     if old.path(MANAGED_FIELDS) != new.path(MANAGED_FIELDS) {
-        let mut managed = Set::default();
-        managed.insert(&MANAGED_FIELDS.iter().map(|p| set::PathElement::field(p)).collect::<Vec<_>>());
-        diff.removed = diff.removed.without_subtrees(&managed);
-        diff.changed_or_added = diff.changed_or_added.without_subtrees(&managed);
+        diff.removed = diff.removed.without_subtrees(&reset::MANAGED_FIELDS);
+        diff.changed_or_added = diff.changed_or_added.without_subtrees(&reset::MANAGED_FIELDS);
     }
     diff
 }
@@ -195,7 +192,12 @@ pub fn keep_timestamps_if_unchanged(live: &Value, new: &mut Value) {
         }
         _ => false,
     };
-    if old.len() != now.len() || old == now || !old.iter().zip(now).all(|(a, b)| same_but_time(a, b)) {
+    if old.len() != now.len() || old.iter().zip(now).all(|(a, b)| a.get("time") == b.get("time")) {
+        return;
+    }
+    // Start with the last field, the status, which is what most writes change.
+    let is_changed = new.entries().rev().any(|(name, value)| name != "metadata" && live.get(name) != Some(value));
+    if is_changed || !old.iter().zip(now).all(|(a, b)| same_but_time(a, b)) {
         return;
     }
     let restored = Value::List(old.clone());

@@ -37,6 +37,8 @@ pub(super) static SERVER_MANAGED_FIELDS: LazyLock<Set> = LazyLock::new(|| {
     ])
 });
 
+pub(super) static MANAGED_FIELDS: LazyLock<Set> = LazyLock::new(|| set_from_paths(&[super::MANAGED_FIELDS]));
+
 /// Which fields a write through this subresource can change.
 pub(super) enum WritableFields {
     All,

@@ -31,7 +31,10 @@ pub enum PathElement {
 impl Ord for PathElement {
     fn cmp(&self, other: &PathElement) -> Ordering {
         match (self, other) {
-            (PathElement::Field(a), PathElement::Field(b)) => a.cmp(b),
+            (PathElement::Field(a), PathElement::Field(b)) => {
+                // The first byte usually decides, without a call of `memcmp`.
+                a.as_bytes().first().cmp(&b.as_bytes().first()).then_with(|| a.cmp(b))
+            }
             (PathElement::Key(a), PathElement::Key(b)) => compare_keys(a, b),
             (PathElement::Value(a), PathElement::Value(b)) => compare_values(a, b),
             (PathElement::Index(a), PathElement::Index(b)) => a.cmp(b),
@@ -70,27 +73,22 @@ impl PathElement {
 
     /// Encodes the element as a FieldsV1 key: `f:replicas`, `k:{"port":80}`, `v:"x"`, `i:0`.
     pub fn encode(&self) -> Str {
-        let mut out = Str::default();
+        let with_json = |prefix: &[u8], value: &Value| {
+            let mut text = Vec::with_capacity(64);
+            text.extend_from_slice(prefix);
+            json::write(value, &mut text);
+            Str::from_utf8(text).expect("JSON is UTF-8")
+        };
         match self {
             PathElement::Field(name) => {
-                out.push_str("f:");
+                let mut out = const { Str::const_new("f:") };
                 out.push_str(name);
+                out
             }
-            PathElement::Key(fields) => {
-                let map: Map = fields.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
-                out.push_str("k:");
-                out.push_str(&Value::Map(map).to_string());
-            }
-            PathElement::Value(value) => {
-                out.push_str("v:");
-                out.push_str(&value.to_string());
-            }
-            PathElement::Index(i) => {
-                out.push_str("i:");
-                out.push_str(&i.to_string());
-            }
+            PathElement::Key(fields) => with_json(b"k:", &Value::Map(fields.iter().cloned().collect())),
+            PathElement::Value(value) => with_json(b"v:", value),
+            PathElement::Index(i) => with_json(b"i:", &Value::Int(*i)),
         }
-        out
     }
 
     /// The inverse of [`PathElement::encode`]. Returns `Ok(None)` for an unknown prefix, which Kubernetes skips too.
@@ -176,6 +174,13 @@ pub struct Node {
     pub below: Set,
 }
 
+impl Node {
+    /// Whether the node is a member or has children.
+    pub(super) fn is_used(&self) -> bool {
+        self.member || !self.below.0.is_empty()
+    }
+}
+
 /// A set of paths, as a tree in canonical order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Set(pub(super) BTreeMap<PathElement, Node>);
@@ -220,7 +225,7 @@ impl Set {
 
     fn map_nodes(&self, keep: &dyn Fn(&PathElement, &Node) -> Node) -> Set {
         let nodes = self.0.iter().map(|(e, n)| (e.clone(), keep(e, n)));
-        Set(nodes.filter(|(_, n)| n.member || !n.below.0.is_empty()).collect())
+        Set(nodes.filter(|(_, n)| n.is_used()).collect())
     }
 
     pub fn intersection(&self, other: &Set) -> Set {
@@ -263,7 +268,7 @@ impl Set {
         for (element, theirs) in &other.0 {
             let Some(node) = self.0.get_mut(element) else { continue };
             change(node, theirs);
-            if !node.member && node.below.0.is_empty() {
+            if !node.is_used() {
                 self.0.remove(element);
             }
         }
@@ -297,26 +302,20 @@ impl Set {
 
     /// Encodes the set as FieldsV1.
     pub fn to_value(&self) -> Value {
-        let mut map = Map::with_capacity(self.0.len());
-        for (element, node) in &self.0 {
-            let below = match (node.member, node.below.0.is_empty()) {
-                (true, true) => Value::Map(Map::default()),
-                (_, false) => {
-                    let Value::Map(below) = node.below.to_value() else { continue };
-                    if node.member {
-                        let mut with_dot = Map::with_capacity(below.len() + 1);
-                        with_dot.insert(".", Map::default());
-                        with_dot.extend(below);
-                        Value::Map(with_dot)
-                    } else {
-                        Value::Map(below)
-                    }
-                }
-                (false, true) => continue,
-            };
+        Value::Map(self.encode(false))
+    }
+
+    /// `is_member`: whether the path that leads to this set is a member too.
+    fn encode(&self, is_member: bool) -> Map {
+        let mut map = Map::with_capacity(self.0.len() + usize::from(is_member));
+        if is_member {
+            map.insert(const { Str::const_new(".") }, Map::new());
+        }
+        for (element, node) in self.0.iter().filter(|(_, node)| node.is_used()) {
+            let below = if node.below.0.is_empty() { Map::new() } else { node.below.encode(node.member) };
             map.insert(element.encode(), below);
         }
-        Value::Map(map)
+        map
     }
 
     /// Parses FieldsV1. Errors name the invalid path element.

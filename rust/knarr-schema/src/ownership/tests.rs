@@ -8,6 +8,7 @@ use knarr_base::WallTime;
 use knarr_value::{Map, TypeId, TypeTable, Value, json};
 use proptest::prelude::*;
 
+use super::set::Set;
 use super::shape::TypeRef;
 use super::*;
 use crate::patch;

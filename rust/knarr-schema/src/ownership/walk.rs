@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use knarr_value::{Map, Str, TypeTable, Value};
 
 use super::LISTED_BYTES_MAX;
-use super::set::{PathElement, Set};
+use super::set::{Node, PathElement, Set};
 use super::shape::{
     DeclaredFields, ListMergeStrategy, ResolvedType, Scalar, TypeRef, entry_type, path_element_for_item,
 };
@@ -78,24 +78,39 @@ pub(super) struct Difference {
 /// Compares two values of one type. Equal parts are skipped after a simple comparison, so the cost depends on the
 /// changed part.
 pub(super) fn compare(types: &TypeTable, type_ref: TypeRef<'_>, old: &Value, new: &Value) -> Difference {
-    let mut walk = Comparison { types, path: Vec::with_capacity(8), out: Difference::default() };
-    walk.visit(type_ref, Some(old), Some(new));
-    walk.out
+    let mut root = Comparison::new(types);
+    root.visit_unless_equal(type_ref, Some(old), Some(new));
+    Difference { removed: root.removed.below, changed_or_added: root.changed_or_added.below }
 }
 
+/// The differences at and below one path. The sets are built from the leaves up, so each path is inserted only once.
 struct Comparison<'a> {
     types: &'a TypeTable,
-    path: Vec<PathElement>,
-    out: Difference,
+    removed: Node,
+    changed_or_added: Node,
 }
 
 impl<'a> Comparison<'a> {
-    fn visit(&mut self, type_ref: TypeRef<'a>, old: Option<&Value>, new: Option<&Value>) {
-        if let (Some(old), Some(new)) = (old, new)
-            && old == new
-        {
-            return;
+    fn new(types: &'a TypeTable) -> Self {
+        Self { types, removed: Node::default(), changed_or_added: Node::default() }
+    }
+
+    fn add_child(&mut self, element: PathElement, child: Self) {
+        if child.removed.is_used() {
+            self.removed.below.0.insert(element.clone(), child.removed);
         }
+        if child.changed_or_added.is_used() {
+            self.changed_or_added.below.0.insert(element, child.changed_or_added);
+        }
+    }
+
+    fn visit_unless_equal(&mut self, type_ref: TypeRef<'a>, old: Option<&Value>, new: Option<&Value>) {
+        if old != new {
+            self.visit(type_ref, old, new);
+        }
+    }
+
+    fn visit(&mut self, type_ref: TypeRef<'a>, old: Option<&Value>, new: Option<&Value>) {
         let leaf = match (old, new) {
             (Some(a), Some(b))
                 if type_ref.is_deduced() && container_kind(a) != container_kind(b) && !a.is_null() && !b.is_null() =>
@@ -110,9 +125,9 @@ impl<'a> Comparison<'a> {
         };
         if !leaf {
             if old.is_none() {
-                self.out.changed_or_added.insert(&self.path);
+                self.changed_or_added.member = true;
             } else if new.is_none() {
-                self.out.removed.insert(&self.path);
+                self.removed.member = true;
             }
         }
     }
@@ -153,8 +168,8 @@ impl<'a> Comparison<'a> {
             }
             _ => {
                 match (old, new) {
-                    (Some(_), None) => self.out.removed.insert(&self.path),
-                    _ => self.out.changed_or_added.insert(&self.path),
+                    (Some(_), None) => self.removed.member = true,
+                    _ => self.changed_or_added.member = true,
                 }
                 true
             }
@@ -173,36 +188,39 @@ impl<'a> Comparison<'a> {
             return;
         }
         let Some(type_ref) = entry_type(fields, values, key) else { return };
-        self.path.push(PathElement::Field(key.clone()));
-        self.visit(type_ref, old, new);
-        self.path.pop();
+        let mut entry = Self::new(self.types);
+        entry.visit(type_ref, old, new);
+        self.add_child(PathElement::Field(key.clone()), entry);
     }
 
     fn compare_lists(&mut self, relation: ListMergeStrategy<'a>, element: TypeRef<'a>, old: &[Value], new: &[Value]) {
-        let lefts = item_positions(self.types, relation, element, old);
+        let mut lefts = item_positions(self.types, relation, element, old);
         let rights = item_positions(self.types, relation, element, new);
-        for pe in lefts.keys().chain(rights.keys().filter(|pe| !lefts.contains_key(pe))) {
-            let (left, right) =
-                (lefts.get(pe).map_or(&[][..], Vec::as_slice), rights.get(pe).map_or(&[][..], Vec::as_slice));
+        let mut compare_item = |pe: PathElement, left: &[usize], right: &[usize]| {
             let (first_left, first_right) = (left.first().map(|i| &old[*i]), right.first().map(|i| &new[*i]));
-            self.path.push(pe.clone());
+            let mut item = Self::new(self.types);
             match (left.len() > 1, right.len() > 1) {
-                (false, false) => self.visit(element, first_left, first_right),
+                (false, false) => item.visit_unless_equal(element, first_left, first_right),
                 (true, true) => {
-                    if left.iter().map(|i| &old[*i]).ne(right.iter().map(|i| &new[*i])) {
-                        self.out.changed_or_added.insert(&self.path);
-                    }
+                    item.changed_or_added.member = left.iter().map(|i| &old[*i]).ne(right.iter().map(|i| &new[*i]));
                 }
                 (true, false) => {
-                    self.visit(element, None, first_right);
-                    self.out.removed.insert(&self.path);
+                    item.visit(element, None, first_right);
+                    item.removed.member = true;
                 }
                 (false, true) => {
-                    self.visit(element, first_left, None);
-                    self.out.changed_or_added.insert(&self.path);
+                    item.visit(element, first_left, None);
+                    item.changed_or_added.member = true;
                 }
             }
-            self.path.pop();
+            self.add_child(pe, item);
+        };
+        for (pe, right) in rights {
+            let (pe, left) = lefts.remove_entry(&pe).unwrap_or((pe, Vec::new()));
+            compare_item(pe, &left, &right);
+        }
+        for (pe, left) in lefts {
+            compare_item(pe, &left, &[]);
         }
     }
 }

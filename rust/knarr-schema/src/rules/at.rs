@@ -10,6 +10,8 @@ use serde_json::Value as Json;
 pub struct AtPathRule {
     steps: Vec<Step>,
     then: Vec<Node>,
+    /// Whether the rule can be skipped if its first field is absent.
+    pub(super) accepts_null: bool,
 }
 
 /// One segment of a rule's path.
@@ -86,11 +88,22 @@ impl AtPathRule {
                 _ => return Err(CompileError::new(at, format!("{:?} does not end in a field", doc.path))),
             }
         }
-        Ok(Self { steps, then: builder.build_nodes(at, &doc.rules)? })
+        let then = builder.build_nodes(at, &doc.rules)?;
+        let iterates = steps.iter().any(|step| matches!(step, Step::Each | Step::Values | Step::Keys));
+        Ok(Self { accepts_null: iterates || then.iter().all(Node::accepts_null), steps, then })
     }
 
+    #[inline(always)]
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-        run_at_path(&self.steps, &self.then, scope, errors);
+        let [Step::Field(name), rest @ ..] = &self.steps[..] else {
+            return run_at_path(&self.steps, &self.then, scope, errors);
+        };
+        let value = scope.value.get(name);
+        if value.is_some() || !self.accepts_null {
+            let (value, path) = (value.unwrap_or(&super::NULL), scope.path.field(name));
+            let old = scope.old.map(|old| old.get(name).unwrap_or(&super::NULL));
+            run_at_path(rest, &self.then, &Scope { value, old, path: &path, ..*scope }, errors);
+        }
     }
 }
 

@@ -137,6 +137,18 @@ impl Condition {
         })
     }
 
+    /// The result for a null value, if it is known without the rest of the object.
+    pub(super) fn holds_for_null(&self) -> Option<bool> {
+        let is_local = |target: &ValueRef| !target.old && target.up.is_none();
+        match self {
+            Condition::All(all) => all.iter().any(|one| one.holds_for_null() == Some(false)).then_some(false),
+            Condition::Not(not) => not.holds_for_null().map(|holds| !holds),
+            Condition::Set(target, _) | Condition::Object(target) if is_local(target) => Some(false),
+            Condition::In(target, values) if is_local(target) => Some(values.contains(&NULL)),
+            _ => None,
+        }
+    }
+
     pub fn holds(&self, scope: &Scope<'_>) -> bool {
         match self {
             Condition::All(all) => all.iter().all(|c| c.holds(scope)),

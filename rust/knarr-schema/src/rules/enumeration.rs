@@ -12,7 +12,7 @@ use serde::Deserialize;
 pub struct Enumeration {
     values: Vec<String>,
     #[serde(default)]
-    optional: bool,
+    pub(super) optional: bool,
     /// An absent value is reported as missing, not as unsupported.
     #[serde(default)]
     required: bool,

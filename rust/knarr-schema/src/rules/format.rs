@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 #[derive(Debug)]
 pub struct FormatRule {
     format: Format,
-    empty: bool,
+    pub(super) empty: bool,
     /// The child field that errors are reported on.
     at: Option<Str>,
     /// The name is a prefix that may end in a dash.

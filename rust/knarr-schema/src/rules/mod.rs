@@ -56,7 +56,11 @@ impl Apply for RuleGroups {
 impl Scope<'_> {
     pub fn run(&self, nodes: &[Node], errors: &mut Vec<FieldError>) {
         for node in nodes {
-            node.run(self, errors);
+            match node {
+                // Most nodes are about a field that is absent, and this saves them a call.
+                Node::At(node) => node.run(self, errors),
+                _ => node.run(self, errors),
+            }
         }
     }
 }
@@ -88,6 +92,21 @@ pub enum Node {
 }
 
 impl Node {
+    /// Whether the node is known to report nothing about a null value, whatever the rest of the object and the old
+    /// object contain.
+    fn accepts_null(&self) -> bool {
+        match self {
+            Node::At(node) => node.accepts_null,
+            Node::When(node) => node.accepts_null(),
+            Node::First(node) => node.0.iter().all(Node::accepts_null),
+            Node::Enum(node) => node.optional,
+            Node::Range(node) => !node.zero,
+            Node::Format(node) => !node.empty,
+            Node::Length(_) | Node::Unique(_) => true,
+            _ => false,
+        }
+    }
+
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         match self {
             Node::At(node) => node.run(scope, errors),

@@ -13,7 +13,7 @@ pub struct Range {
     min: Option<i64>,
     max: Option<i64>,
     #[serde(default)]
-    zero: bool,
+    pub(super) zero: bool,
     detail: Option<MessageTemplate>,
 }
 

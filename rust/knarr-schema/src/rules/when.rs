@@ -32,6 +32,12 @@ impl ConditionalRule {
         })
     }
 
+    pub(super) fn accepts_null(&self) -> bool {
+        let holds = self.condition.holds_for_null();
+        (holds == Some(false) || self.then.iter().all(Node::accepts_null))
+            && (holds == Some(true) || self.otherwise.iter().all(Node::accepts_null))
+    }
+
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let nodes = if self.condition.holds(scope) { &self.then } else { &self.otherwise };
         scope.run(nodes, errors);

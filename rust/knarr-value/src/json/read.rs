@@ -1,9 +1,9 @@
 //! The reader: a recursive descent parser over valid UTF-8.
 
 use super::{DEPTH_MAX, Document, DuplicateKeys, STORED_DEPTH_MAX};
+use crate::key::fingerprint;
 use crate::map::SMALL_MAX;
 use crate::{Error, Map, Str, Value};
-use std::borrow::Cow;
 
 /// Bytes that end a run of unescaped characters in a string: quote, backslash, control characters.
 const STOP_BYTES: [bool; 256] = {
@@ -24,9 +24,10 @@ const STOP_BYTES: [bool; 256] = {
 fn stop_mask(word: u64) -> u64 {
     const ONES: u64 = 0x0101_0101_0101_0101;
     const HIGH: u64 = 0x8080_8080_8080_8080;
-    let zero = |x: u64| x.wrapping_sub(ONES) & !x & HIGH;
-    let control = word.wrapping_sub(ONES * 0x20) & !word & HIGH;
-    control | zero(word ^ (ONES * b'"' as u64)) | zero(word ^ (ONES * b'\\' as u64))
+    // Flipping bit 1 turns the quote into 0x20, next to the control characters.
+    let control_or_quote = (word ^ (ONES * 2)).wrapping_sub(ONES * 0x21);
+    let backslash = (word ^ (ONES * b'\\' as u64)).wrapping_sub(ONES);
+    (control_or_quote | backslash) & !word & HIGH
 }
 
 /// The number of slots allocated at a time. Most documents need no more.
@@ -35,21 +36,13 @@ const SLOTS_PER_ALLOCATION: usize = 32;
 /// A parsed value of an unfinished array or object. The key is empty for an array item.
 type Slot = (Str, Value);
 
-/// An unused slot. It holds an empty string to be filled in place, because most values are strings.
-const EMPTY_SLOT: Slot = (Str::const_new(""), Value::Str(Str::const_new("")));
+/// An unused slot.
+const EMPTY_SLOT: Slot = (Str::const_new(""), Value::Null);
 
-/// The maximum length in bytes of a string that is stored inline.
-const INLINE_MAX: usize = size_of::<Str>();
-
-/// Fills an empty string. Short text is written in place, because moving a string that was just written stalls the
-/// processor.
-#[inline]
-fn write(empty: &mut Str, text: &str) {
-    if text.len() <= INLINE_MAX {
-        empty.push_str(text);
-    } else {
-        *empty = Str::new(text);
-    }
+/// Fills a part of an unused slot. That owns no memory, so its destructor need not run.
+#[inline(always)]
+fn fill<T>(empty: &mut T, value: T) {
+    std::mem::forget(std::mem::replace(empty, value));
 }
 
 /// The path from the root to the current value. It is only read when a duplicate is found, so it costs nothing
@@ -82,13 +75,6 @@ impl PathLink<'_> {
     }
 }
 
-/// A one-bit fingerprint from a key's length and last byte. It avoids most comparisons when looking for duplicates.
-#[inline]
-fn key_fingerprint(key: &str) -> u64 {
-    let last = key.as_bytes().last().copied().unwrap_or_default();
-    1 << ((key.len() << 2 ^ usize::from(last)) % 64)
-}
-
 #[inline]
 fn take_slot(slot: &mut Slot) -> Slot {
     std::mem::replace(slot, EMPTY_SLOT)
@@ -104,9 +90,8 @@ pub(super) struct Reader<'t> {
     depth: usize,
     depth_max: usize,
     duplicates: DuplicateKeys,
-    /// A stack with the values of all open containers, followed by empty slots. Values are written in place, because
-    /// moving freshly written data stalls the processor. A finished container collects its values with one allocation
-    /// of the right size.
+    /// A stack with the values of all open containers, followed by empty slots. A finished container collects its
+    /// values with one allocation of the right size.
     slots: Vec<Slot>,
     /// The number of slots in use.
     used: usize,
@@ -152,6 +137,7 @@ impl<'t> Reader<'t> {
     fn peek_token(&mut self) -> Option<u8> {
         loop {
             match self.peek() {
+                found @ Some(b'!'..) => return found,
                 Some(b' ' | b'\n' | b'\t' | b'\r') => self.at += 1,
                 found => return found,
             }
@@ -185,26 +171,32 @@ impl<'t> Reader<'t> {
     }
 
     /// Parses a value into its slot.
+    #[inline(always)]
     fn read_value(&mut self, link: &PathLink<'_>) -> Result<()> {
-        let value = match self.peek_token() {
+        match self.peek_token() {
             Some(b'"') => {
                 self.at += 1;
                 let text = self.read_string()?;
-                match &mut self.slots[link.at].1 {
-                    Value::Str(empty) => write(empty, &text),
-                    _ => unreachable!("the slot is empty"),
-                }
-                return Ok(());
+                fill(&mut self.slots[link.at].1, Value::Str(text));
+                Ok(())
             }
-            Some(b'{') => return self.read_nested(|r| r.read_object(link)),
-            Some(b'[') => return self.read_nested(|r| r.read_array(link)),
+            Some(b'{') => self.read_nested(|r| r.read_object(link)),
+            Some(b'[') => self.read_nested(|r| r.read_array(link)),
+            _ => self.read_unquoted(link),
+        }
+    }
+
+    /// Parses a number, a boolean or null into its slot.
+    #[inline(never)]
+    fn read_unquoted(&mut self, link: &PathLink<'_>) -> Result<()> {
+        let value = match self.peek() {
             Some(b'-' | b'0'..=b'9') => self.read_number()?,
             Some(b't') => self.read_literal("true", Value::Bool(true))?,
             Some(b'f') => self.read_literal("false", Value::Bool(false))?,
             Some(b'n') => self.read_literal("null", Value::Null)?,
             _ => return Err(self.unexpected_char_error("looking for beginning of value")),
         };
-        self.slots[link.at].1 = value;
+        fill(&mut self.slots[link.at].1, value);
         Ok(())
     }
 
@@ -216,7 +208,12 @@ impl<'t> Reader<'t> {
                 None => return Err(self.unexpected_char_error("")),
                 Some(b'"') => {
                     self.at += 1;
-                    self.read_string()?;
+                    self.skip_unescaped();
+                    if self.peek() == Some(b'"') {
+                        self.at += 1;
+                    } else {
+                        self.read_escaped_string(self.at)?;
+                    }
                     continue;
                 }
                 Some(b'{' | b'[') => open += 1,
@@ -258,7 +255,7 @@ impl<'t> Reader<'t> {
         self.at += 1;
         let items = self.slots[first..self.used].iter_mut().map(|slot| take_slot(slot).1).collect();
         self.used = first;
-        self.slots[link.at].1 = Value::List(items);
+        fill(&mut self.slots[link.at].1, Value::List(items));
         Ok(())
     }
 
@@ -273,8 +270,8 @@ impl<'t> Reader<'t> {
                 self.at += 1;
                 let at = self.allocate_slot();
                 let key = self.read_string()?;
-                let fingerprint = key_fingerprint(&key);
-                write(&mut self.slots[at].0, &key);
+                let fingerprint = fingerprint(&key);
+                fill(&mut self.slots[at].0, key);
                 if self.peek_token() != Some(b':') {
                     return Err(self.unexpected_char_error("after object key"));
                 }
@@ -282,7 +279,7 @@ impl<'t> Reader<'t> {
                 let here = PathLink { parent: Some(link), at, first: None };
                 if self.skips_managed_fields
                     && self.depth == 2
-                    && key == "managedFields"
+                    && self.slots[at].0 == "managedFields"
                     && self.slots[link.at].0 == "metadata"
                 {
                     self.skip_container()?;
@@ -305,17 +302,19 @@ impl<'t> Reader<'t> {
             }
         }
         self.at += 1;
-        self.slots[link.at].1 = if map.is_empty() {
+        let value = if map.is_empty() {
             let fields = self.slots[first..self.used].iter_mut().map(take_slot).collect();
             self.used = first;
-            Value::Map(Map::from_distinct(fields))
+            Value::Map(Map::from_distinct(fields, fingerprints))
         } else {
             Value::Map(map)
         };
+        fill(&mut self.slots[link.at].1, value);
         Ok(())
     }
 
     /// If the newest field repeats a key, moves its value to the earlier field. `first` is the object's first slot.
+    #[inline(never)]
     fn merge_duplicate(&mut self, first: usize, newest: &PathLink<'_>) {
         let (others, rest) = self.slots.split_at_mut(newest.at);
         if let Some((_, known)) = others[first..].iter_mut().find(|(key, _)| *key == rest[0].0) {
@@ -347,25 +346,27 @@ impl<'t> Reader<'t> {
     }
 
     /// Parses the rest of a string after its opening quote.
-    #[inline]
-    fn read_string(&mut self) -> Result<Cow<'t, str>> {
+    #[inline(always)]
+    fn read_string(&mut self) -> Result<Str> {
         let start = self.at;
         self.skip_unescaped();
         if self.peek() != Some(b'"') {
             return self.read_escaped_string(start);
         }
         self.at += 1;
-        Ok(Cow::Borrowed(&self.text[start..self.at - 1]))
+        Ok(Str::new(&self.text[start..self.at - 1]))
     }
 
     /// Parses the rest of a string from its first escape. The string began at `start`.
-    fn read_escaped_string(&mut self, start: usize) -> Result<Cow<'t, str>> {
-        let mut out = String::from(&self.text[start..self.at]);
+    #[inline(never)]
+    fn read_escaped_string(&mut self, start: usize) -> Result<Str> {
+        let mut out = String::with_capacity(self.at - start + 32);
+        out.push_str(&self.text[start..self.at]);
         loop {
             match self.peek() {
                 Some(b'"') => {
                     self.at += 1;
-                    return Ok(Cow::Owned(out));
+                    return Ok(Str::new(out));
                 }
                 Some(b'\\') => {
                     self.at += 1;
@@ -380,19 +381,20 @@ impl<'t> Reader<'t> {
     }
 
     /// Skips to the next byte in [`STOP_BYTES`], eight bytes at a time if possible.
-    #[inline]
+    #[inline(always)]
     fn skip_unescaped(&mut self) {
-        let rest = &self.bytes[self.at..];
-        let (words, tail) = rest.as_chunks::<8>();
-        for (i, word) in words.iter().enumerate() {
+        let mut rest = &self.bytes[self.at..];
+        let length = loop {
+            let Some((word, after)) = rest.split_first_chunk::<8>() else {
+                break rest.iter().position(|&b| STOP_BYTES[b as usize]).unwrap_or(rest.len());
+            };
             let stops = stop_mask(u64::from_le_bytes(*word));
             if stops != 0 {
-                self.at += i * 8 + (stops.trailing_zeros() / 8) as usize;
-                return;
+                break (stops.trailing_zeros() / 8) as usize;
             }
-        }
-        let n = tail.iter().position(|&b| STOP_BYTES[b as usize]).unwrap_or(tail.len());
-        self.at += words.len() * 8 + n;
+            rest = after;
+        };
+        self.at = self.bytes.len() - rest.len() + length;
     }
 
     /// Parses the character after a backslash.

@@ -49,9 +49,13 @@ pub(super) fn write_value(v: &Value, out: &mut Vec<u8>) {
                 if i > 0 {
                     out.push(b',');
                 }
-                write_str(key, out);
+                write_quoted(key, out);
                 out.push(b':');
-                write_value(item, out);
+                match item {
+                    Value::Str(text) => write_quoted(text, out),
+                    Value::Map(map) if map.is_empty() => out.extend_from_slice(b"{}"),
+                    _ => write_value(item, out),
+                }
             }
             out.push(b'}');
         }
@@ -96,9 +100,25 @@ pub(super) fn write_pretty(v: &Value, indent: usize, level: usize, out: &mut Vec
 
 /// Appends a quoted and escaped string.
 pub fn write_str(text: &str, out: &mut Vec<u8>) {
+    write_quoted(text, out);
+}
+
+#[inline(always)]
+fn write_quoted(text: &str, out: &mut Vec<u8>) {
     let bytes = text.as_bytes();
-    out.reserve(bytes.len() + 2);
     out.push(b'"');
+    // Few strings need an escape, and a pass without branches finds that out fastest.
+    if bytes.iter().fold(0, |any, &b| any | ESCAPE[b as usize]) == 0 {
+        out.extend_from_slice(bytes);
+    } else {
+        write_escaped(bytes, out);
+    }
+    out.push(b'"');
+}
+
+#[inline(never)]
+fn write_escaped(bytes: &[u8], out: &mut Vec<u8>) {
+    out.reserve(bytes.len() + 1);
     let mut from = 0;
     for (i, &b) in bytes.iter().enumerate() {
         let escape = ESCAPE[b as usize];
@@ -123,7 +143,6 @@ pub fn write_str(text: &str, out: &mut Vec<u8>) {
         }
     }
     out.extend_from_slice(&bytes[from..]);
-    out.push(b'"');
 }
 
 fn write_integer(i: i64, out: &mut Vec<u8>) {

@@ -1,0 +1,50 @@
+//! The global allocator: mimalloc, called without an alignment where every block has enough.
+//!
+//! [`MiMalloc`] always uses the aligned functions. Whenever a size class has no free block, those allocate from a larger
+//! class instead of refilling it. That slow path took a fifth of the allocations of a pod's create.
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use libmimalloc_sys::{mi_malloc, mi_realloc};
+use mimalloc::MiMalloc;
+
+/// mimalloc aligns every block to at least a word.
+const BLOCK_ALIGNMENT: usize = align_of::<usize>();
+
+struct Allocator;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
+// SAFETY: every block comes from mimalloc with at least the layout's alignment. mimalloc resizes and frees a block
+// regardless of which of its functions allocated it.
+#[allow(unsafe_code)]
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        unsafe {
+            if layout.align() <= BLOCK_ALIGNMENT { mi_malloc(layout.size()).cast() } else { MiMalloc.alloc(layout) }
+        }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        unsafe {
+            if layout.align() <= BLOCK_ALIGNMENT {
+                mi_realloc(block.cast(), size).cast()
+            } else {
+                MiMalloc.realloc(block, layout, size)
+            }
+        }
+    }
+}
