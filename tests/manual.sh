@@ -7,8 +7,8 @@
 #   helm, macos, metrics_server, monitoring                                  no arguments
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
-#   authorization, clients, conformance, drill, fuzz, histories, kubelet, packages, record, scheduler, services, suites, upgrade
-#                                                                            NAME --help lists the arguments
+#   authorization, clients, conformance, drill, fuzz, histories, instructions, kubelet, packages, record, scheduler, services,
+#   suites, upgrade                                                          NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
 set -eu
@@ -114,6 +114,12 @@ test_ingress() {
     use_traefik
     install_packages pebble=pebble openssl=openssl curl=curl
     offline $PYTEST -x "$@"
+}
+
+test_instructions() {
+    use_python
+    install_packages valgrind=valgrind
+    python -m bench.instructions "$@"
 }
 
 test_keys() {

@@ -32,6 +32,7 @@ jobs:
           - fuzz
           - helm
           - histories
+          - instructions
           - keys
           - kubelet
           - login

@@ -7,6 +7,7 @@ import random
 import socket
 import subprocess
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -32,13 +33,14 @@ def is_listening(address: str, port: int) -> bool:
 
 
 class Composed:
-    """A process that runs a composed `ApiServer` (composed.py). Raises RuntimeError if it does not start."""
+    """A process that runs a composed `ApiServer` (composed.py). wrapper: a command that runs it, such as a
+    profiler. Raises RuntimeError if it does not start."""
 
-    def __init__(self, folder: Path, address: str = "127.0.0.1") -> None:
+    def __init__(self, folder: Path, address: str = "127.0.0.1", wrapper: Sequence[str] = ()) -> None:
         self.folder, self.address, self.port = folder, address, free_port(address)
         self.log = open(folder.with_suffix(".log"), "ab")  # noqa: SIM115 - closed by `stop`
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "tests.support.composed", folder, address, str(self.port)],
+            [*wrapper, sys.executable, "-m", "tests.support.composed", folder, address, str(self.port)],
             cwd=ROOT,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
