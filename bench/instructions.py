@@ -26,9 +26,9 @@ from tests.support.servers import Composed
 
 RECORDED = Path(__file__).with_suffix(".json")
 TOLERANCE = 0.05
-ROUNDS = 4
-REQUESTS = 100
-GETS, LISTS, RENEWALS = 3, 10, 4  # of each object
+ROUNDS = 8
+REQUESTS = 40  # Rounds are short, so that most miss the packing of history, which runs every few seconds.
+GETS, LISTS, RENEWALS = 5, 10, 4  # of each object
 WATCHERS, WATCHED_WRITES = 200, 10
 CORE = f"/api/v1/namespaces/{objects.NAMESPACE}"
 
