@@ -83,7 +83,9 @@ def arrives(table: PortGuardTable) -> Iterator[Callable[[bytes], bool]]:
 def guard(table: PortGuardTable, isolated: tuple[str, ...] = ()) -> None:
     pods = (("own", OWN_MAC, OWN), ("peer", PEER_MAC, PEER))
     gateway = IPv4Interface("10.244.0.1/24")
-    attached = [Attachment(name, f"{name}-port", own, "", address, gateway, "", [], {}) for name, own, address in pods]
+    attached = [
+        Attachment(name, f"{name}-port", own, "", address, gateway, "", "", [], {}) for name, own, address in pods
+    ]
     table.apply(port_elements(attached, isolated))
 
 

@@ -79,8 +79,8 @@ def _ensure_defaults(local: Local, disabled: Collection[str] = ()) -> None:
     """Create the objects that depend on no address."""
     _ensure_namespaces_and_classes(local)
     ensure_policy(local, skipped=(optional.METRICS_ROLE,) if "metrics" in disabled else ())
-    optional.free_metrics_server_role(local)
     if "metrics" in disabled:
+        optional.free_metrics_server_role(local)
         optional.remove_metrics_role(local)
     if "local-path" in disabled:
         optional.remove_storage_class(local)
