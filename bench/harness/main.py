@@ -44,7 +44,7 @@ PARTS = {
     "logs": "bench.logs.store:measure",
     "logs-idle": "bench.logs.idle:measure",
     "network": "bench.network:measure",
-    "failover": "bench.failover:measure",
+    "virtual-addresses": "bench.virtual_addresses:measure",
     "crowd": "bench.crowd:measure",
     "crowd-large": "bench.crowd:measure_large",
     "restart": "bench.scale.restart:measure",
