@@ -1,5 +1,5 @@
 """Goal: virtual addresses lead only to their owners, and survive a lost host and a lost API. Method: three masters with
-real containers and a client, each in a network namespace. `bench/failover.py` measures the times."""
+real containers and a client, each in a network namespace. A benchmark measures the times."""
 
 from __future__ import annotations
 
