@@ -42,8 +42,8 @@ from knarr.sdk.objects import Object
 
 class _Typed(Object):
     # This hides the methods through which an Object has any attribute.
-    __getattr__: None  # type: ignore[assignment]
-    __setattr__: None  # type: ignore[assignment]
+    __getattr__: None  # type: ignore[assignment, misc]
+    __setattr__: None  # type: ignore[assignment, misc]
 '''
 ALIASES = "\nResourceResourceClaim = ResourceClaim  # its name in earlier releases\n"
 

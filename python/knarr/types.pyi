@@ -9,8 +9,8 @@ from knarr.sdk.objects import Object
 
 class _Typed(Object):
     # This hides the methods through which an Object has any attribute.
-    __getattr__: None  # type: ignore[assignment]
-    __setattr__: None  # type: ignore[assignment]
+    __getattr__: None  # type: ignore[assignment, misc]
+    __setattr__: None  # type: ignore[assignment, misc]
 
 class APIGroup(_Typed):
     kind: str

@@ -42,7 +42,7 @@ class LeaderTasks:
         self._store = store
         self._quota = quota
         self.settings: Mapping[str, Any] = {}
-        self._applied_settings = self.settings
+        self._applied_settings: Mapping[str, Any] = self.settings
         self._term = 0
         self._published: list[str] = []
         self._published_at = 0.0

@@ -84,7 +84,7 @@ def _built_in_shapes() -> dict[Resource, Shape]:
             return Shape("array" if text[0] == "[" else "map", items=parse(text[2:]))
         return structs[int(text[1:])] if text[0] == "#" else Shape(_SCALARS.get(text, "any"))
 
-    by_kind = {}
+    by_kind: dict[tuple[str, ...], Shape] = {}
     for struct, entry in zip(structs, table["types"], strict=True):
         struct.fields = {each["n"]: parse(each["s"]) for each in entry["f"]}
         by_kind |= {tuple(kind): struct for kind in entry.get("k", ())}

@@ -225,7 +225,7 @@ class Client(Writing, Containers, LogSearch):
             raise Expired(error.code, error.reason, message, error.details) from None
 
     @overload
-    async def wait(
+    async def wait(  # type: ignore[overload-overlap]
         self, target: type[K] | K, condition: Literal["delete"], **options: Unpack[WaitOptions]
     ) -> K | None: ...
     @overload

@@ -119,7 +119,7 @@ class Informer(Generic[Item]):
     def __contains__(self, item: object) -> bool:
         if not isinstance(item, Mapping | None):
             raise InputError(f"an informer contains objects, not {item!r:.60}: look up a name with get()")
-        return item in iter(self)
+        return any(each == item for each in self)
 
     def get(self, name: str, namespace: str | None = None) -> Item | None:
         """Return one object, or None. `namespace` defaults to the informer's."""

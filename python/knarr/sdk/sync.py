@@ -241,7 +241,9 @@ class SyncClient:
         return iterate_blocking(aiter(logs)) if follow else finish(logs._all())
 
     @overload
-    def wait(self, target: type[K] | K, condition: Literal["delete"], **options: Unpack[WaitOptions]) -> K | None: ...
+    def wait(  # type: ignore[overload-overlap]
+        self, target: type[K] | K, condition: Literal["delete"], **options: Unpack[WaitOptions]
+    ) -> K | None: ...
     @overload
     def wait(
         self, target: type[K] | K, condition: str | Callable[[K], object] | None = None, **options: Unpack[WaitOptions]

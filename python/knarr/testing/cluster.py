@@ -257,7 +257,7 @@ class Cluster:
             kubeconfig=self.kubeconfig,
             root_ca=config.paths.pki / "ca.crt",
             # Imported in this thread: pytest's import hook fails on Python 3.11 if two threads use it at once.
-            controllers=tuple(filter(is_knarrs_own, load(self._controllers))),
+            controllers=tuple(each for each in load(self._controllers) if is_knarrs_own(each)),
             own_accounts=False,
             settings=assembly.controller_settings(config.paths.pki),
         )

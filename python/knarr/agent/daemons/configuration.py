@@ -133,7 +133,7 @@ class Configuration:
     async def _choose(self, accepted: Texts, texts: Texts, errors: dict[str, str]) -> tuple[Texts, dict[str, str]]:
         """Return the drop-ins that work, and the problems of the others. A wrong file keeps its accepted text."""
         chosen = {name: text for name, text in accepted.items() if name in texts or name in errors}
-        if not (wanted := chosen | texts) or not await self._failure(wanted):
+        if not (wanted := {**chosen, **texts}) or not await self._failure(wanted):
             return wanted, errors
         if chosen and await self._failure(chosen):
             chosen = {}

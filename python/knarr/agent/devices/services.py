@@ -24,7 +24,8 @@ Methods = Mapping[str, Any]
 
 @asynccontextmanager
 async def serving(socket: str, services: Mapping[str, Methods]) -> AsyncIterator[None]:
-    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler(*each) for each in services.items()])
+    handlers = [grpc.method_handlers_generic_handler(name, dict(methods)) for name, methods in services.items()]
+    server = grpc.aio.server(handlers=handlers)
     server.add_insecure_port(f"unix:{socket}")
     await server.start()
     try:

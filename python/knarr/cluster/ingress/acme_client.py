@@ -13,8 +13,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-import josepy
 from acme import challenges, client, crypto_util, errors, messages
+from josepy import json_util, jwa, jwk
+from josepy.errors import Error as JoseError
 
 from knarr.cluster.ingress.settings import LETS_ENCRYPT, IngressSettings
 from knarr.cluster.refusal import Refusal
@@ -24,7 +25,7 @@ REQUEST_SECONDS_MAX: Final = 30
 
 
 def thumbprint_of(account_key: str) -> str:
-    return josepy.encode_b64jose(josepy.JWK.load(account_key.encode()).thumbprint())
+    return json_util.encode_b64jose(jwk.JWK.load(account_key.encode()).thumbprint())
 
 
 def register(settings: IngressSettings, account_key: str) -> None:
@@ -52,8 +53,8 @@ def _session(settings: IngressSettings, account_key: str) -> Iterator[client.Cli
         with tempfile.TemporaryFile(buffering=0) as ca_file:
             ca_file.write(settings.acme_ca.encode())
             verify: Any = f"/proc/self/fd/{ca_file.fileno()}" if settings.acme_ca else True
-            key = josepy.JWK.load(account_key.encode())
-            network = client.ClientNetwork(key, None, josepy.ES256, verify, "knarr", REQUEST_SECONDS_MAX)
+            key = jwk.JWK.load(account_key.encode())
+            network = client.ClientNetwork(key, None, jwa.ES256, verify, "knarr", REQUEST_SECONDS_MAX)
             session = client.ClientV2(client.ClientV2.get_directory(url, network), network)
             account = messages.NewRegistration.from_data(email=settings.acme_email, terms_of_service_agreed=True)
             try:
@@ -61,7 +62,7 @@ def _session(settings: IngressSettings, account_key: str) -> Iterator[client.Cli
             except errors.ConflictError as existing:
                 network.account = messages.RegistrationResource(uri=existing.location, body=messages.Registration())
             yield session
-    except (errors.Error, josepy.Error, OSError, ValueError, KeyError) as error:
+    except (errors.Error, JoseError, OSError, ValueError, KeyError) as error:
         hint = "check --acme-server, --acme-ca and --acme-email, or switch ACME off with --acme-email none"
         raise Refusal(f"{url}: {_describe(error)}", hint) from None
 

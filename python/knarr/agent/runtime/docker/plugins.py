@@ -144,7 +144,7 @@ async def _execute_plugin(program: str, stdin: bytes, environment: Mapping[str, 
 
 def capability_arguments(spec: SandboxSpec) -> dict[str, Any]:
     """What plugins may ask for besides the host ports, as with containerd."""
-    bandwidth = {}
+    bandwidth: dict[str, int] = {}
     for direction in ("ingress", "egress"):
         if text := spec.annotations.get(f"kubernetes.io/{direction}-bandwidth"):
             try:
