@@ -93,7 +93,7 @@ impl Shared {
 
     /// Renews this master's lease and campaigns whenever there is no leader, until the store closes.
     pub async fn run_elections(self: Arc<Self>) {
-        let mut renewed = Instant::now();
+        let (mut renewed, mut leader_seen) = (Instant::now(), Instant::now());
         while self.is_open() {
             self.reconcile_read_lease().await;
             let (lease, stops) = {
@@ -120,7 +120,10 @@ impl Shared {
                     Err(_) => {}
                 }
             }
-            self.campaign().await;
+            if self.group.lock().leader.is_some() {
+                leader_seen = Instant::now();
+            }
+            self.campaign(leader_seen.elapsed()).await;
             tokio::select! {
                 () = sleep(RENEW_INTERVAL) => {}
                 () = self.group_changed.notified() => {}
@@ -128,11 +131,11 @@ impl Shared {
         }
     }
 
-    /// Creates the leader's key, unless it exists.
-    async fn campaign(&self) {
+    /// Creates the leader's key, unless it exists. A master that has stepped down first gives the others some time.
+    async fn campaign(&self, leaderless: Duration) {
         let lease = {
             let group = self.group.lock();
-            let yields = group.has_stepped_down && group.masters.len() > 1;
+            let yields = group.has_stepped_down && group.masters.len() > 1 && leaderless < TTL;
             if group.leader.is_some() || yields { 0 } else { group.lease }
         };
         if lease == 0 {

@@ -23,9 +23,8 @@ use crate::read_lease::RevisionQueue;
 use crate::shared::Shared;
 
 /// How many revisions before the current one are read as history, so that clients continue their watches after a
-/// restart. Within these bounds it is one per key, because larger clusters write more. etcd replays history slowly.
-const INITIAL_HISTORY_REVISIONS_MIN: u64 = 10_000;
-const INITIAL_HISTORY_REVISIONS_MAX: u64 = 60_000;
+/// restart.
+const INITIAL_HISTORY_REVISIONS: u64 = 10_000;
 /// How long one read may take, including retries at other members.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before a watch is reopened.
@@ -79,15 +78,14 @@ impl Shared {
 
     /// Loads the state at a recent revision, and returns the current one. The watch then adds the history in between.
     pub async fn load(&self) -> Result<Revision, CallError> {
-        let (mut from, end) = self.layout.full_range();
-        let keys = RangeRequest { range_end: end.clone(), ..RangeRequest::count(from.clone()) };
-        let answer = self.client.range(RESPONSE_TIMEOUT, keys).await?;
-        let history = answer.count.cast_unsigned().clamp(INITIAL_HISTORY_REVISIONS_MIN, INITIAL_HISTORY_REVISIONS_MAX);
+        let marker = RangeRequest::count(self.layout.cluster_key());
+        let answer = self.client.range(RESPONSE_TIMEOUT, marker).await?;
         let now = revision_of(answer.header.as_ref());
         self.etcd_id.store(answer.header.map_or(0, |header| header.cluster_id), Ordering::Relaxed);
         let compacted = timeout(RESPONSE_TIMEOUT, self.fetch_compact_revision()).await;
         let oldest = compacted.map_err(|_| CallError::Unanswered)?.map_err(CallError::Refused)?;
-        let at = Revision(now.0.saturating_sub(history)).max(oldest).max(Revision(1));
+        let at = Revision(now.0.saturating_sub(INITIAL_HISTORY_REVISIONS)).max(oldest).max(Revision(1));
+        let (mut from, end) = self.layout.full_range();
         let revision = at.0.cast_signed();
         let rest = |key: Bytes| RangeRequest { key, range_end: end.clone(), revision, ..RangeRequest::default() };
         let mut pages = Pager::new();

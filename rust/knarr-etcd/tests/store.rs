@@ -97,7 +97,7 @@ fn masters_share_one_etcd_and_one_of_them_leads() {
 }
 
 #[test]
-fn a_master_that_steps_down_still_writes_and_leads_again_only_alone() {
+fn a_master_that_steps_down_still_writes_and_leads_again_if_no_other_does() {
     let etcd = Etcd::start(1);
     let (a, b) = (etcd.open("a"), etcd.open("b"));
     wait("both masters", || a.masters().len() == 2);
@@ -107,6 +107,9 @@ fn a_master_that_steps_down_still_writes_and_leads_again_only_alone() {
     let writes = ["x", "y"].map(|key| a.txn_deferrable(put(SPACE, key, "")));
     let [x, y] = writes.map(|write| runtime.block_on(write).unwrap().revision);
     assert!(x != y && runtime.block_on(b.barrier()).unwrap() >= x.max(y));
+    let term = b.standing().term;
+    b.step_down();
+    wait("a leader among masters that have all stepped down", || a.standing().term > term);
     b.close();
     leading(&a);
 }
