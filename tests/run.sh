@@ -159,6 +159,7 @@ prepare_cluster() {
     get_programs $CLUSTER_PROGRAMS
     use_etcd
     use_kubectl
+    python -c 'from tests.support.ingress import module_proxy; module_proxy()' # downloads the Gateway API's CRDs
 }
 # This also collects tests/manual, so that a broken import there fails the stage.
 cluster_tests() { pytest tests --ignore tests/unit --ignore tests/tidy -m "$1" -n "${WORKERS:-$((cores * 2))}"; }

@@ -72,7 +72,9 @@ IMPORTERS = {
     "scheduler/snapshot.py": "the scheduler as a library",
     "testing/wires.py": "requests that a failed operator interrupts",
     "values.py": "selectors, durations, name formats and patches, for everybody",
-    "sdk/client.py": "the check of objects before they are sent",
+    "sdk/writing.py": "the check of objects before they are sent",
+    "sdk/informer.py": "the check of its arguments against the types",
+    "cluster/roles/server_handover.py": "the store's leadership and the gateway's connections at a planned stop",
 }
 
 

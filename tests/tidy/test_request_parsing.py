@@ -29,10 +29,11 @@ def files_with(pattern: str, places: tuple[str, ...]) -> set[str]:
     ("pattern", "places", "readers"),
     [
         # The entry points of the two servers. The proxy takes only the host from the URL. Audit records it.
+        # The drain counts the connections of nodes by it, after the response is complete.
         (
             r"(?<!event)\.uri\b(?!\([^)]|\.authority\(\))|RequestInfo::parse",
             GATEWAY,
-            {"serve.rs", "node_server.rs", "mod.rs", "trail.rs"},
+            {"serve.rs", "node_server.rs", "mod.rs", "trail.rs", "drain.rs"},
         ),
         (r"Query::parse", GATEWAY, {"request_info.rs", "node_server.rs"}),
         # Impersonation decodes the names of headers.
