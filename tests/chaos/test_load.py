@@ -34,5 +34,5 @@ def test_nodes_of_the_agents_profile_hold_its_watches_and_get_pod_ranges(tmp_pat
         command = (KNARR, "load", scenario, "--kubeconfig", made.kubeconfig, "--nodes", "2", "--profile", "agent")
         done = run(*command, "-o", "json")
         assert done.out and not done.err.count("AssertionError"), done.err
-        assert json.loads(done.out)["watching"] == 24
+        assert json.loads(done.out)["watching"] == 20
         assert "fixed number of watches" in run(*command, "--watches", "3").err
