@@ -39,6 +39,9 @@ use_containerd_2() {
     runc=$(program_path runc)
     PATH=$(dirname "$runc"):$PATH
 }
+need_checkout_outside_tmp() {
+    case $PWD in /tmp/*) fail "the test $name hides /tmp, where its plugin creates devices" "use a checkout elsewhere" ;; esac
+}
 run_module() {
     use_cluster
     python -m "$@"
@@ -80,6 +83,7 @@ test_dashboard() {
 }
 
 test_devices() {
+    need_checkout_outside_tmp
     use_containerd_2
     KUBELET=${KUBELET:-$(program_path kubelet)}
     DEVICE_PLUGIN=$(program_path sample-device-plugin)
@@ -187,6 +191,7 @@ test_tutorial() {
 }
 
 test_user_namespaces() {
+    need_checkout_outside_tmp
     use_containerd_2
     DEVICE_PLUGIN=$(program_path sample-device-plugin)
     export DEVICE_PLUGIN
