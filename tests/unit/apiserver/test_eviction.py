@@ -38,7 +38,7 @@ def client(cluster: Cluster) -> Iterator[SyncClient]:
 
 
 def pod(client: SyncClient, name: str, phase: str = "Running", ready: bool = True) -> None:
-    spec = {"containers": [{"name": "c", "image": "i"}]}
+    spec = {"containers": [{"name": "c", "image": "i"}], "schedulerName": "none"}  # so that nothing else writes it
     client.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": "x"}}, "spec": spec})
     condition = {"type": "Ready", "status": str(ready)}
     client.patch(f"pod/{name}", {"status": {"phase": phase, "conditions": [condition]}}, subresource="status")
