@@ -2,8 +2,8 @@
 
 usage: python -m bench.build
 
-Both are built from nothing in a temporary directory, which takes about 45 minutes of CPU time. Records the section
-`build` of the results. Only the CPU times are meaningful on a busy machine.
+Both are built from nothing in a temporary directory, which takes about 45 minutes of CPU time. The part `build` of the
+benchmarks builds only HEAD. Only the CPU times are meaningful on a busy machine.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 
 from bench.harness import report, results
-from bench.harness.results import KNARR, RELEASE, Figure, Origin
+from bench.harness.results import KNARR, RELEASE, Figure
 from tests.support.programs import ROOT
 
 BUILD = "BUILD_ONLY=1 sh deploy/up.sh"
@@ -65,16 +65,18 @@ def measure_edits(checkout: Path) -> list[Figure]:
     return figures
 
 
+def measure(directory: Path) -> list[Figure]:
+    return measure_build("HEAD", KNARR, directory / "head")
+
+
 def main() -> None:
     releases = (ROOT / "docs" / "compatibility.md").read_text()
     [commit] = re.findall(rf"^\| {re.escape(RELEASE)} \| `(\w+)`", releases, re.MULTILINE)
-    origin = Origin.now("python -m bench.build")
     with tempfile.TemporaryDirectory(prefix="knarr-build-") as directory:
-        figures = measure_build("HEAD", KNARR, Path(directory, "head"))
+        figures = measure(Path(directory))
         figures += measure_build(commit, RELEASE, Path(directory, "release"))
         figures += measure_edits(Path(directory, "head"))
     print(report.table(results.merged(figures)))
-    results.record("build", figures, origin)
 
 
 if __name__ == "__main__":

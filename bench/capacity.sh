@@ -1,13 +1,10 @@
 #!/bin/sh
-# Measures and records what the documents say about the hot path, the start, the agent in a large cluster, and masters
-# under faults, all at one commit. Needs root, 20 GiB of memory, and two to three hours of an otherwise idle machine.
-# usage: sh bench/capacity.sh
+# Measures and records each figure of the manual that is not yet recorded at this code. Goes on after a failure, and
+# then exits with 1. Needs root, 20 GiB of memory, and an idle machine. See docs/maintainers/measuring.md.
+# usage: sh bench/capacity.sh [--list] [NAME ...]
 set -eu
 cd "$(dirname "$0")/.."
+. deploy/lib.sh
 
-sh deploy/package.sh --optimize --arch "$(uname -m)"
-.venv/bin/python -m compileall -q python/knarr
-.venv/bin/python -m tools bench --record rates wheel node start crowd crowd-large restart
-.venv/bin/python -m tools scale --record --failover 5000
-.venv/bin/python -m tools scale --record --failover 1000 --etcd
-.venv/bin/python -m tools scale --record --failover 10000
+[ -x .venv/bin/pytest ] || fail "the benchmarks need the environment of the tests" "run \`sh tests/run.sh\` once"
+exec .venv/bin/python -m bench.harness.capacity "$@"

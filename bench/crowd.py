@@ -36,7 +36,7 @@ PODS_CIDR = "100.64.0.0/10"
 FLAGS = ("--cluster-cidr", PODS_CIDR, "--node-cidr-mask-size", "26", "--node-monitor-grace-period", "86400")
 FIRST_NODE, FIRST_POD, FIRST_MARKER = (IPv4Address(text) for text in ("10.210.0.1", "100.65.0.1", "198.18.0.1"))
 ENDPOINTS, RATE, WRITERS = 10, 20, 32
-PHASE_SECONDS = 30  # kube-proxy's sync period
+PHASE_SECONDS = 15
 SETTLE_SECONDS_MAX, QUIET_SHARE = 600, 0.1
 
 Step = Callable[[int], Awaitable[object]]

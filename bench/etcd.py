@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from bench.harness.results import Figure, Unavailable, merged
-from bench.rates import Workload, rates, run
+from bench.harness.results import KUBERNETES, Figure, Unavailable
+from bench.rates import ON_ETCD, Workload, rates, run
 from tests.support import objects
 from tests.support.etcds import Etcd, etcd
 from tests.support.peer import APISERVER, Peer
@@ -28,9 +28,8 @@ def peer_on(directory: Path, store: Etcd) -> Peer:
     return Peer(directory, flags={APISERVER: [f"--etcd-servers={servers}", *flags]})
 
 
-ON_ETCD = "knarr on etcd"
 SIDES: dict[str, Callable[[Path, Etcd], Side]] = {
-    "kube-apiserver on etcd": peer_on,
+    KUBERNETES: peer_on,
     ON_ETCD: lambda directory, store: Knarr(directory, store.flags),
     "the embedded store": lambda directory, _store: Knarr(directory),
 }
@@ -67,11 +66,4 @@ def measure(directory: Path) -> list[Figure]:
             if count_stored(side) < pods:
                 raise Unavailable(f"{name} has only {count_stored(side)} pods after its restart")
             figures.append(Figure(f"server killed with {pods:,} pods stored, until /readyz", "s", {name: seconds}))
-    return [relative(figure) for figure in merged(figures) if all(figure.values.values())]
-
-
-def relative(figure: Figure) -> Figure:
-    """knarr on etcd as a multiple of the others, whose own figures are those of the part `rates`."""
-    others = {name: value for name, value in figure.values.items() if name != ON_ETCD}
-    ratios = {f"times {name}": figure.values[ON_ETCD] / value for name, value in others.items()}
-    return Figure(figure.label, figure.unit, ratios)
+    return figures

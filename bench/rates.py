@@ -12,10 +12,12 @@ from pathlib import Path
 
 from bench.harness.results import Figure, Unavailable, column
 from tests.support import objects, processes
+from tests.support.etcds import etcd
 from tests.support.peer import Peer
 from tests.support.programs import ROOT, go
 from tests.support.sides import Knarr, Side
 
+ON_ETCD = "knarr on etcd"
 STARTS = 3
 WORKLOAD_SECONDS_MAX = 1800
 
@@ -120,4 +122,6 @@ def measure(directory: Path) -> list[Figure]:
                 size = processes.resident_bytes(side.serving()) / processes.MB
                 rows = [("memory of server and store afterwards", "MB", size), ("kinds served", "", kinds)]
                 figures += column(side.name, rows)
-    return figures
+    with etcd(directory / "etcd") as store, Knarr(directory / "on-etcd", store.flags).running() as side:
+        # Only the rates: this side's CPU time would lack that of etcd.
+        return figures + [figure for figure in rates(side, ON_ETCD) if figure.unit.endswith("/s")]

@@ -21,7 +21,7 @@ from tests.support.hosts import HostCluster
 from tests.support.sides import local_images
 from tests.support.virtual_addresses import Site, cut_off, frozen, site
 
-ROUNDS, WATCH_SECONDS, PAUSE_SECONDS, REQUEST_SECONDS, SETTLE_SECONDS = 3, 9.0, 0.05, 0.25, 3.0
+ROUNDS, WATCH_SECONDS, PAUSE_SECONDS, REQUEST_SECONDS, SETTLE_SECONDS = 1, 9.0, 0.05, 0.25, 3.0
 TARGETS = {"API": (200, 6443), "Service": (201, 80), "Service, Local": (202, 80)}
 DROP_IP = """table ip fault {
     chain in { type filter hook prerouting priority raw; iifname eth0 drop; }

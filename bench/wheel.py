@@ -8,25 +8,36 @@ from __future__ import annotations
 import platform
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 from statistics import median
 
-from bench.harness.results import KUBERNETES, Figure, Unavailable
+from bench.harness.results import CORE_PATHS, KUBERNETES, Figure, Unavailable, is_same_code
 from bench.rates import WORKLOADS, kload, run
 from tests.support.peer import Peer
 from tests.support.programs import ROOT
 from tests.support.sides import Knarr, Side
 
 ROUNDS = 3
+STAMP = "knarr/_build.txt"
+
+
+def find() -> Path | None:
+    """The wheel for this machine that was built from the Rust sources of HEAD."""
+    for wheel in (ROOT / "dist").glob(f"knarr-*{platform.machine()}.whl"):
+        with zipfile.ZipFile(wheel) as archive:
+            stamp = archive.read(STAMP).decode().split() if STAMP in archive.namelist() else []
+        if stamp and is_same_code(stamp[0], CORE_PATHS):
+            return wheel
+    return None
 
 
 def install(directory: Path) -> Path:
     """Returns the wheel's `knarr`. Raises Unavailable."""
-    wheels = sorted((ROOT / "dist").glob(f"knarr-*{platform.machine()}.whl"))
-    if not wheels:
-        raise Unavailable("dist/ has no wheel for this machine; run `sh deploy/package.sh --optimize`")
+    if (wheel := find()) is None:
+        raise Unavailable("dist/ has no wheel of this code for this machine; run `sh deploy/package.sh --optimize`")
     subprocess.run([sys.executable, "-m", "venv", directory], check=True)
-    subprocess.run([directory / "bin" / "pip", "install", "--disable-pip-version-check", "-q", wheels[-1]], check=True)
+    subprocess.run([directory / "bin" / "pip", "install", "--disable-pip-version-check", "-q", wheel], check=True)
     return directory / "bin" / "knarr"
 
 
@@ -48,6 +59,5 @@ def measure(directory: Path) -> list[Figure]:
     figures = []
     for at, workload in enumerate(WORKLOADS):
         used = {name: median(each[at] for each in runs) for name, runs in rounds.items()}
-        ratios = {f"Kubernetes / {name}": peer[at] / value for name, value in used.items()}
-        figures.append(Figure(workload.label, f"us/{workload.unit}", {KUBERNETES: peer[at]} | used | ratios))
+        figures.append(Figure(workload.label, f"us/{workload.unit}", {KUBERNETES: peer[at]} | used))
     return figures

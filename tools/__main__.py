@@ -26,7 +26,7 @@ GENERATORS = {
     "endpoints": ("tools.gen_endpoints", "docs/reference/endpoints.md: every endpoint, and its language"),
     "reference": ("tools.gen_reference", "the other pages of docs/reference: kinds, commands and flags"),
     "python": ("tools.gen_python", "the reference of the public Python API, from the docstrings"),
-    "results": ("tools.gen_results", "the tables of measured figures and docs/scale.svg, from bench/results.json"),
+    "results": ("tools.gen_results", "the tables of measured figures, from bench/results.json"),
     "public": ("tools.gen_public", "the public names, commands, flags and routes that no release has yet"),
 }
 """Target to the module with `run(check) -> exit code`, and a description of its output."""
@@ -68,7 +68,7 @@ def main(argv: list[str] | None = None) -> int:
     scale.add_argument("--failover", action="store_true", help="three masters, which are killed and restarted")
     scale.add_argument("--etcd", action="store_true", help="with --failover: on an external etcd of three members")
     for measuring in (bench, scale):
-        measuring.add_argument("--record", action="store_true", help="update bench/results.json and the documents")
+        measuring.add_argument("--record", action="store_true", help="update the documents; needs an idle machine")
     peer = tools.add_parser("peer", help="run a command against a throwaway Kubernetes, which KUBECONFIG names")
     peer.add_argument("--no-controllers", action="store_true", help="start only etcd and kube-apiserver")
     peer.add_argument("command", nargs=argparse.REMAINDER, help="{server}, {cert} and {key} are replaced")

@@ -1,10 +1,9 @@
-"""Writes the recorded figures of bench/results.json into the documents: docs/scale.svg, and a table between each pair
-of markers.
+"""Writes the recorded figures of bench/results.json into the documents: a table between each pair of markers.
 
     <!-- results: NAME -->
     <!-- /results -->
 
-NAME is a section, a series of sections (`scale` for `scale/1000`, `scale/5000` ...), `headline` or `sizing`.
+NAME is a section, a series of sections (`scale` for `scale/1000`, `scale/10000` ...), `headline` or `sizing`.
 """
 
 from __future__ import annotations
@@ -15,8 +14,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from bench.harness import report, results
-from bench.harness.results import KNARR, Figure, Section
-from tools import gen_scale, gen_sizing
+from bench.harness.results import KNARR, KUBERNETES, Figure, Section
+from tools import gen_sizing
 from tools.committed import ROOT, write_or_compare
 
 MARKED: Final = re.compile(r"(<!-- results: (\S+) -->\n).*?(<!-- /results -->)", re.S)
@@ -30,22 +29,30 @@ HEADLINE: Final = (
     ("rates", "get a pod"),
     ("rates", "watch, 200 watchers"),
 )
+LARGE_NODES: Final = 10_000
+LARGE_HEADLINE: Final = {
+    "quiet: memory of the largest master": "memory of a master",
+    "leader killed: until the service levels hold for good": "leader killed, until the service levels hold",
+}
 
 
 def headline(sections: Mapping[str, Section]) -> str:
     figures = {(name, figure.label): figure for name, section in sections.items() for figure in section.figures}
     [counts] = sections["conformance"].figures
     label = f"{counts.label}, {sum(counts.values.values()):.0f} tests"
-    table = report.table(
-        [Figure(label, "passed", {KNARR: counts.values["passed"]}), *(figures[key] for key in HEADLINE)]
-    )
-    origins = [sections[name].origin for name in dict.fromkeys(name for name, _ in HEADLINE)]
-    commits, hardware = (
-        "; ".join(dict.fromkeys(each)) for each in zip(*((o.commit, o.hardware) for o in origins), strict=True)
-    )
+    rows = [Figure(label, "passed", {KNARR: counts.values["passed"]})]
+    for figure in (figures[key] for key in HEADLINE):
+        rows.append(Figure(figure.label, figure.unit, {side: figure.values[side] for side in (KUBERNETES, KNARR)}))
+    large = f"failover/{LARGE_NODES}"
+    for recorded, shown in LARGE_HEADLINE.items():
+        figure = figures[large, recorded]
+        [value] = figure.values.values()
+        rows.append(Figure(f"{LARGE_NODES:,} nodes, three masters: {shown}", figure.unit, {KNARR: value}))
+    origins = [sections[name].origin for name in (*dict(HEADLINE), large)]
     conformance = sections["conformance"].origin
     return (
-        f"{table}\n\n`python -m tools bench`, commit {commits}, {hardware}.\n"
+        f"{report.table(rows)}\n\n"
+        f"`python -m tools bench` and `{sections[large].origin.command}`, {report.provenance(origins)}.\n"
         f"Conformance: `{conformance.command}`, commit {conformance.commit}."
     )
 
@@ -56,10 +63,8 @@ def render(name: str, sections: Mapping[str, Section]) -> str:
         return headline(sections)
     if name == "sizing":
         return gen_sizing.table(sections)
-    # the plain runs by size, then those with flags
-    series = sorted(
-        (key for key in sections if key.startswith(f"{name}/")), key=lambda key: (" " in key, len(key), key)
-    )
+    by_size = sorted(sections, key=lambda key: (len(key.split()[0]), key))
+    series = [key for key in by_size if key.startswith(f"{name}/")]
     return report.series([sections[key] for key in series]) if series else report.section(sections[name])
 
 
@@ -68,11 +73,9 @@ def fill(document: str, sections: Mapping[str, Section]) -> str:
 
 
 def run(check: bool) -> int:
-    """Write the tables and the plot, or compare them if `check` is set. Returns the exit code."""
+    """Write the tables, or compare them if `check` is set. Returns the exit code."""
     sections = results.load()
-    codes = [
-        write_or_compare(ROOT / "docs" / "scale.svg", gen_scale.plot(gen_scale.points(sections)), "results", check)
-    ]
+    codes = []
     for path in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))):
         try:
             codes.append(write_or_compare(path, fill(path.read_text(encoding="utf-8"), sections), "results", check))

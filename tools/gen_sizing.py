@@ -1,4 +1,4 @@
-"""The sizing table of docs/scale.md: what three masters used in the largest run, in proportion to the nodes."""
+"""The sizing table of docs/scale.md: a fixed part and a cost for each node, from the two largest failover runs."""
 
 from __future__ import annotations
 
@@ -9,38 +9,48 @@ from typing import Final
 from knarr.cluster.settings.validation import NODES_BITS_MAX
 
 from bench.harness import report
-from bench.harness.results import KNARR, Section
+from bench.harness.results import Figure, Section
 
-SIZES: Final = {1000, 10_000, 30_000, 100_000}
-MEMORY: Final = "quiet: memory of the largest master"
+SIZES: Final = (5000, 30_000, 100_000)
 ROWS: Final = {
     "quiet: CPU of the leader": ("CPU of a master", "cores", 1),
-    MEMORY: ("memory of a master", "GiB", 1024),
-    "quiet: the leader's store on disk": ("store on a master's disk", "GiB", 1024),
+    "quiet: memory of the largest master": ("memory of a master", "GiB", 1024),
+    "quiet: stored objects": ("stored objects", "GiB", 1024),
     "quiet: network traffic of all masters": ("network, all masters together", "Mbit/s", 1),
 }
 """The label of a recorded figure to the row's label, its unit, and the divisor that gives this unit."""
 
 
+def fit(amounts: Mapping[int, float]) -> tuple[float, float]:
+    """The fixed part and the cost of a node, from the amounts at two numbers of nodes. If the line through both would
+    not rise, or would start below zero, the higher amount counts as the cost of the larger run's nodes."""
+    (few, low), (many, high) = sorted(amounts.items())
+    per_node = (high - low) / (many - few)
+    fixed = low - per_node * few
+    return (fixed, per_node) if per_node > 0 and fixed >= 0 else (0.0, max(low, high) / many)
+
+
 def table(sections: Mapping[str, Section]) -> str:
-    """Raises LookupError if no run is recorded."""
-    runs = [key.removeprefix("failover/") for key in sections if key.startswith("failover/")]
-    measured = sorted(int(run) for run in runs if run.isdigit())[-1]
-    values = {each.label: next(iter(each.values.values())) for each in sections[f"failover/{measured}"].figures}
-    [idle] = (each for each in sections["node"].figures if each.label == "idle memory of the control plane")
-    sizes = sorted(SIZES | {measured})
-    lines = [
-        ["nodes", "unit", *(f"{size:,}" for size in sizes)],
-        ["---", "---", *["---:"] * len(sizes)],
-        ["source", "", *("measured" if size == measured else "computed" for size in sizes)],
-    ]
+    """It has the rows that both runs have. Raises LookupError if there are not two."""
+    arguments = [key.removeprefix("failover/") for key in sections if key.startswith("failover/")]
+    sizes = sorted(int(each) for each in arguments if each.isdigit())[-2:]
+    if len(sizes) < 2:
+        raise LookupError("a second failover run")
+    runs = {nodes: sections[f"failover/{nodes}"] for nodes in sizes}
+    values = {(nodes, each.label): sum(each.values.values()) for nodes, run in runs.items() for each in run.figures}
+    figures = []
     for label, (name, unit, divisor) in ROWS.items():
-        fixed = idle.values[KNARR] if label == MEMORY else 0.0
-        amounts = ((fixed + (values[label] - fixed) * size / measured) / divisor for size in sizes)
-        lines.append([name, unit, *(report.number(float(f"{amount:.2g}")) for amount in amounts)])
-    for mask in (24, 26):
-        lines.append([f"pod ranges, a /{mask} for each node", "", *(_ranges(size, mask) for size in sizes)])
-    return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
+        if all((nodes, label) in values for nodes in runs):
+            fixed, per_node = fit({nodes: values[nodes, label] / divisor for nodes in runs})
+            amounts = {"fixed part": fixed, "each 1,000 nodes": per_node * 1000}
+            amounts |= {f"{size:,} nodes": fixed + per_node * size for size in SIZES}
+            figures.append(Figure(name, unit, {column: float(f"{each:.2g}") for column, each in amounts.items()}))
+    ranges = [
+        report.line(f"pod ranges, a /{mask} for each node", "", "", "", *(_ranges(size, mask) for size in SIZES))
+        for mask in (24, 26)
+    ]
+    source = f"Computed from the runs with {sizes[0]:,} and {sizes[1]:,} nodes above."
+    return "\n".join([report.table(figures), *ranges, "", source])
 
 
 def _ranges(nodes: int, mask: int) -> str:

@@ -1,5 +1,5 @@
 """The duration of envtest's `Environment.Start`, and the memory of the two processes that it starts. knarr's stand-ins
-and the real programs take turns."""
+and the real programs take turns. The last column is the control plane of bench/embedded.py."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from bench.harness.results import KNARR, KUBERNETES, Figure, Unavailable
+from bench.embedded import measure_start
+from bench.harness.results import KNARR, KUBERNETES, Figure, Unavailable, column
 from tests.peers.suites.clusters import envtest_variables
 from tests.peers.suites.go_suites import build_program
 from tests.support.processes import MB, cpu_seconds, median, settled_bytes, with_children
 
-ROUNDS = 5
+ROUNDS = 3
 ROWS = (("start", "s"), ("CPU time of the start", "s"), ("memory", "MB"))
 
 
@@ -22,10 +23,11 @@ def measure(directory: Path) -> list[Figure]:
     home = {"HOME": str(directory), "TMPDIR": str(directory)}
     variables = {side: home | envtest_variables(side, directory / side) for side in (KUBERNETES, KNARR)}
     rounds = [{side: start_once(program, variables[side]) for side in variables} for _ in range(ROUNDS)]
+    seconds, size = measure_start()
     return [
         Figure(label, unit, {side: median(each[side][row] for each in rounds) for side in variables})
         for row, (label, unit) in enumerate(ROWS)
-    ]
+    ] + column("`Cluster()`", [("start", "s", seconds), ("memory", "MB", size / MB)])
 
 
 def start_once(program: Path, variables: Mapping[str, str]) -> tuple[float, float, float]:

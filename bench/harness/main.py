@@ -1,19 +1,20 @@
-"""`python -m tools bench`: runs benchmarks, prints their tables, and records them on request.
-
-Nothing else should run on the machine meanwhile.
-"""
+"""`python -m tools bench`: runs benchmarks, prints their tables, and records them on request."""
 
 from __future__ import annotations
 
+import compileall
 import pkgutil
+import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
-from bench.harness import report, results
-from bench.harness.results import Unavailable
+from bench.harness import machine, published, report, results
+from bench.harness.results import KUBECTL, KUBERNETES, Figure, Unavailable
 from tests.support.processes import exit_on_sigterm
+from tests.support.programs import ROOT, refuse_quick_builds
 
 PARTS = {
     "rates": "bench.rates:measure",
@@ -50,6 +51,7 @@ PARTS = {
     "restart": "bench.scale.restart:measure",
     "images": "bench.images:measure",
     "install": "bench.install.measure:measure",
+    "build": "bench.build:measure",
 }
 """The name of a section to the function that measures it: (empty directory) -> list of figures."""
 HEADLINE = ("rates", "node")
@@ -57,19 +59,32 @@ HEADLINE = ("rates", "node")
 
 def main(parts: Sequence[str], record: bool) -> int:
     """Run the named parts. Returns the exit code: 1 if a part cannot be measured here."""
+    return max(run(part, f"python -m tools bench {part}", pkgutil.resolve_name(PARTS[part]), record) for part in parts)
+
+
+def run(name: str, command: str, measure: Callable[[Path], list[Figure]], record: bool) -> int:
+    """Measure one section, and print it. Returns the exit code."""
+    from knarr.kits.api_level import API_LEVEL  # some tools run before knarr is installed
+
     exit_on_sigterm()
-    origins = {part: results.Origin.now(f"python -m tools bench {part}") for part in parts}
-    code = 0
-    for part, origin in origins.items():
-        print(f"measuring: {part}", file=sys.stderr, flush=True)
-        try:
-            with tempfile.TemporaryDirectory(prefix="knarr-bench-", ignore_cleanup_errors=True) as directory:
-                figures = pkgutil.resolve_name(PARTS[part])(Path(directory))
-        except Unavailable as reason:
-            print(f"error: {reason}", file=sys.stderr)
-            code = 1
-            continue
-        print(report.section(results.Section(origin, figures)), end="\n\n", flush=True)
+    refuse_quick_builds()
+    print(f"measuring: {name}", file=sys.stderr, flush=True)
+    origin = results.Origin.now(command)
+    try:
         if record:
-            results.record(part, figures, origin)
-    return code
+            compileall.compile_dir(ROOT / "python" / "knarr", quiet=1)  # as in an installed package
+            machine.require_idle()
+        with tempfile.TemporaryDirectory(prefix="knarr-bench-", ignore_cleanup_errors=True) as directory:
+            figures = measure(Path(directory))
+    except Unavailable as reason:
+        print(f"error: {reason}", file=sys.stderr)
+        return 1
+    except subprocess.CalledProcessError as failure:
+        print(f"error: {name}: {failure}\n{failure.stderr or ''}".rstrip(), file=sys.stderr)
+        return 1
+    if any(column.endswith((KUBERNETES, KUBECTL)) for figure in figures for column in figure.values):
+        origin = replace(origin, peer=f"{KUBERNETES} {API_LEVEL}")
+    print(report.section(results.Section(origin, figures)), end="\n\n", flush=True)
+    if record:
+        published.record(name, figures, origin)
+    return 0

@@ -6,10 +6,10 @@ import re
 from collections.abc import Sequence
 
 from bench.harness.results import (
-    KNARR,
     KOPF,
     KUBECTL,
     KUBERNETES,
+    QUIET_NODE,
     RELEASES,
     VICTORIALOGS,
     Figure,
@@ -19,7 +19,7 @@ from bench.harness.results import (
 )
 
 MISSING = "-"
-PEERS = (*RELEASES, KUBERNETES, VICTORIALOGS, KOPF, KUBECTL)
+BASELINES = (*RELEASES, KUBERNETES, VICTORIALOGS, KOPF, KUBECTL, QUIET_NODE)
 
 
 def number(value: float | None) -> str:
@@ -29,31 +29,33 @@ def number(value: float | None) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def ratio(figure: Figure, name: str = KUBERNETES) -> str:
-    """knarr's value relative to the peer's."""
-    peer, knarr = figure.values.get(name), figure.values.get(KNARR)
-    if not peer or not knarr:
+def ratio(value: float | None, baseline: float | None) -> str:
+    if not value or not baseline:
         return MISSING
-    return f"{knarr / peer:.2f}" if knarr / peer >= 0.1 else f"{knarr / peer:.2g}"
+    return f"{value / baseline:.2f}" if value / baseline >= 0.1 else f"{value / baseline:#.2g}"
 
 
 def table(figures: Sequence[Figure]) -> str:
-    """A table of a peer and knarr also has their ratio."""
+    """If a column is one of BASELINES, it comes first, and each other column is followed by its ratio to it."""
     rows = merged(figures)
-    columns = list(dict.fromkeys(name for figure in rows for name in figure.values))
-    peer = next((name for name in PEERS if set(columns) == {name, KNARR}), None)
-    if peer:
-        columns = [peer, KNARR]
-    head = [*columns, "ratio"] if peer else columns
-    lines = [_line("", "unit", *head), _line("---", "---", *["---:"] * len(head))]
-    for figure in rows:
-        cells = [number(figure.values.get(name)) for name in columns] + ([ratio(figure, peer)] if peer else [])
-        lines.append(_line(figure.label, figure.unit, *cells))
-    return "\n".join(lines)
+    names = list(dict.fromkeys(name for row in rows for name in row.values))
+    baseline = next((name for name in BASELINES if name in names), None)
+    columns = [["", "---", *(row.label for row in rows)], ["unit", "---", *(row.unit for row in rows)]]
+    for name in sorted(names, key=lambda name: name != baseline):
+        columns.append([name, "---:", *(number(row.values.get(name)) for row in rows)])
+        if baseline and name != baseline:
+            columns.append(["ratio", "---:", *(ratio(row.values.get(name), row.values.get(baseline)) for row in rows)])
+    return "\n".join(line(*cells) for cells in zip(*columns, strict=True))
+
+
+def provenance(origins: Sequence[Origin]) -> str:
+    """Commits, dates, peers and hardware, each named once."""
+    fields = zip(*((each.commit, each.date, each.peer, each.hardware) for each in origins), strict=True)
+    return "commit " + ", ".join(" and ".join(filter(None, dict.fromkeys(each))) for each in fields if any(each))
 
 
 def caption(origin: Origin) -> str:
-    return f"`{origin.command}`, commit {origin.commit}, {origin.date}, {origin.hardware}. {origin.note}".rstrip()
+    return f"`{origin.command}`, {provenance([origin])}."
 
 
 def section(one: Section) -> str:
@@ -66,13 +68,12 @@ def series(runs: Sequence[Section]) -> str:
     command = re.split(r" (?=\d)", origins[0].command)[0]
     lines = [
         table([figure for run in runs for figure in run.figures]),
-        _line("arguments", "", *(f"`{origin.command.removeprefix(command).strip()}`" for origin in origins)),
-        _line("commit", "", *(origin.commit for origin in origins)),
-        _line("date", "", *(origin.date for origin in origins)),
+        line("arguments", "", *(f"`{origin.command.removeprefix(command).strip()}`" for origin in origins)),
     ]
-    hardware = "; ".join(dict.fromkeys(origin.hardware for origin in origins))
-    return "\n".join([*lines, "", f"`{command} ARGUMENTS`, {hardware}."])
+    if len({origin.commit for origin in origins}) > 1:
+        lines.append(line("commit", "", *(origin.commit for origin in origins)))
+    return "\n".join([*lines, "", f"`{command} ARGUMENTS`, {provenance(origins)}."])
 
 
-def _line(*cells: str) -> str:
+def line(*cells: str) -> str:
     return f"| {' | '.join(cells)} |"

@@ -20,6 +20,9 @@ FILE = Path(__file__).parents[1] / "results.json"
 KUBECTL, VICTORIALOGS, KOPF = "kubectl", "VictoriaLogs", "kopf"
 RELEASES = ("0.1", "0.2", "0.3")
 FIRST_RELEASE, RELEASE = RELEASES[0], RELEASES[-1]
+QUIET_NODE = "quiet node"
+CORE_PATHS = ("rust", "Cargo.toml", "Cargo.lock", ".cargo", "rust-toolchain.toml")
+PRODUCT_PATHS = (*CORE_PATHS, "python", "pyproject.toml")
 
 
 @dataclass(frozen=True)
@@ -33,19 +36,22 @@ class Figure:
 
 @dataclass(frozen=True)
 class Origin:
-    """Where the figures of a section come from. note: what else a reader must know, such as other load."""
+    """Where the figures of a section come from. peer: the release of Kubernetes, if it was measured too."""
 
     command: str
     hardware: str
     commit: str
     date: str
-    note: str = ""
+    peer: str = ""
 
     @staticmethod
     def now(command: str) -> Origin:
-        """Call it before the measurement, which itself raises the load."""
         date = datetime.now(UTC).strftime("%Y-%m-%d")
-        return Origin(command, _hardware(), _commit(), date, f"Load average at the start: {os.getloadavg()[0]:.1f}.")
+        return Origin(command, _hardware(), _commit(), date)
+
+    def is_current(self) -> bool:
+        """Whether the product is still the one that was measured."""
+        return is_same_code(self.commit) and not has_changes()
 
 
 @dataclass(frozen=True)
@@ -76,7 +82,10 @@ def load() -> dict[str, Section]:
 
 def record(name: str, figures: Sequence[Figure], origin: Origin) -> None:
     """Store a section. It replaces the whole section of that name, so figures of different runs never mix."""
-    sections = load() | {name: Section(origin, merged(figures))}
+    save(load() | {name: Section(origin, merged(figures))})
+
+
+def save(sections: Mapping[str, Section]) -> None:
     parts = []
     for key, section in sorted(sections.items()):
         rows = ",\n".join(f"   {json.dumps(asdict(_rounded(figure)))}" for figure in section.figures)
@@ -98,9 +107,19 @@ def _hardware() -> str:
     return f"{os.cpu_count()} cores ({model}), {gib:.0f} GiB, Linux {platform.release().partition('-')[0]}"
 
 
-def _commit() -> str:
-    def git(*arguments: str) -> str:
-        return subprocess.run(["git", *arguments], cwd=FILE.parents[1], capture_output=True, text=True).stdout.strip()
+def is_same_code(commit: str, paths: Sequence[str] = PRODUCT_PATHS) -> bool:
+    """Whether this is a commit, and HEAD has the same files at these paths."""
+    return _git("diff", "--quiet", commit, "HEAD", "--", *paths).returncode == 0
 
-    changed = git("status", "--porcelain", "--", "python", "rust", "Cargo.lock")
-    return (git("rev-parse", "--short=8", "HEAD") or "unknown") + (" with changes" if changed else "")
+
+def has_changes() -> bool:
+    return bool(_git("status", "--porcelain", "--", *PRODUCT_PATHS).stdout)
+
+
+def _commit() -> str:
+    commit = _git("rev-parse", "--short=8", "HEAD").stdout.strip() or "unknown"
+    return f"{commit} with changes" if has_changes() else commit
+
+
+def _git(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(["git", *arguments], cwd=FILE.parents[1], capture_output=True, text=True)

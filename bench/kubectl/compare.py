@@ -28,6 +28,7 @@ from statistics import fmean
 from typing import Any
 
 from bench.harness import report
+from bench.harness.isolation import isolated
 from bench.harness.results import KNARR, KUBECTL, Figure
 from tests.support.processes import exit_on_sigterm
 from tests.support.programs import program
@@ -216,7 +217,13 @@ def _play(name: str, directory: Path, clusters: Sequence[Side], tally: Tally) ->
         tally.add_objects(_stored_objects(real, real.kubeconfig), _stored_objects(real, own.kubeconfig))
 
 
-def measure(directory: Path, names: Sequence[str] = ()) -> list[Figure]:
+def measure(directory: Path) -> list[Figure]:
+    for name in ("kubectl", "kustomize"):
+        program(name)
+    return isolated(measure_here, directory)
+
+
+def measure_here(directory: Path, names: Sequence[str] = ()) -> list[Figure]:
     names = names or [CONTAINERS, *sorted({path.stem for path in (HERE / "lines").iterdir()} - {CONTAINERS})]
     if CONTAINERS in names:
         require_containers()
@@ -234,4 +241,4 @@ def measure(directory: Path, names: Sequence[str] = ()) -> list[Figure]:
 if __name__ == "__main__":
     exit_on_sigterm()
     with tempfile.TemporaryDirectory(prefix="knarr-bench-") as temporary:
-        print(report.table(measure(Path(temporary), sys.argv[1:])))
+        print(report.table(measure_here(Path(temporary), sys.argv[1:])))

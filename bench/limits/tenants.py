@@ -18,7 +18,7 @@ from knarr.kits.system import netns
 from knarr.sdk.sync import SyncClient
 
 from bench.harness.isolation import isolated
-from bench.harness.results import Figure, column
+from bench.harness.results import QUIET_NODE, Figure, column
 from bench.limits import noisy_tenant
 from bench.limits.api import Request, Session, User, post
 from bench.limits.noisy_tenant import dns_query, pod_spec
@@ -28,10 +28,10 @@ from tests.support.sides import local_images
 
 NAMESPACE = "ordinary"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
-QUIET, NOISY = "quiet node", "beside the worst cases"
-ROUNDS, REPEATS = 21, 10
+NOISY = "beside the worst cases"
+ROUNDS, REPEATS = {QUIET_NODE: 7, NOISY: 21}, 10
 PAUSE_SECONDS = 0.2
-"""With it, the rounds last longer than a node's grace period."""
+"""With it, the noisy rounds last longer than a node's grace period."""
 SECONDS_MAX = 120
 ROLES = ("agent", "server", "controllers")
 GROWTH_BYTES_MAX = 1 << 30
@@ -52,10 +52,10 @@ class OrdinaryTenant:
         words = (self._process / "root/etc/resolv.conf").read_text().split()
         self.dns_address = words[words.index("nameserver") + 1]
 
-    def medians_ms(self) -> dict[str, float]:
+    def medians_ms(self, rounds: int) -> dict[str, float]:
         times = defaultdict[str, list[float]](list)
         self._session.close()  # the server may have closed it while it was idle
-        for _ in range(ROUNDS):
+        for _ in range(rounds):
             self._pods += 1
             times["start a pod"].append(milliseconds(lambda: self._start(f"new-{self._pods}", "sleep 3600")))
             self._session.require(Request("DELETE", f"{CORE}/pods/new-{self._pods}"))
@@ -132,7 +132,7 @@ def ready_since(client: SyncClient, node: str) -> str:
 
 def observe(name: str, tenant: OrdinaryTenant, pids: dict[str, int]) -> list[Figure]:
     began, used = time.monotonic(), {role: cpu_seconds([pid]) for role, pid in pids.items()}
-    rows = [(label, "ms", value) for label, value in tenant.medians_ms().items()]
+    rows = [(label, "ms", value) for label, value in tenant.medians_ms(ROUNDS[name]).items()]
     for role, pid in pids.items():
         rows.append((f"{role}: CPU", "cores", (cpu_seconds([pid]) - used[role]) / (time.monotonic() - began)))
         rows.append((f"{role}: peak memory", "MB", peak_bytes(pid) / 1e6))
@@ -153,14 +153,9 @@ def measure_here(directory: Path) -> list[Figure]:
             ordinary, noisy = admin.tenant(NAMESPACE), admin.tenant(noisy_tenant.NAMESPACE)
         tenant = OrdinaryTenant(host, client, ordinary)
         since = ready_since(client, host.node)
-        quiet = observe(QUIET, tenant, pids)
+        quiet = observe(QUIET_NODE, tenant, pids)
         with worst_cases(host, client, noisy, tenant.dns_address):
             loaded = observe(NOISY, tenant, pids)
         assert ready_since(client, host.node) == since, "the node was not Ready all the time"
         assert pids == {role: host.pid(role) for role in pids}, "a process has restarted"
-    ratios = [
-        (before.label, before.unit, after.values[NOISY] / before.values[QUIET])
-        for before, after in zip(quiet, loaded, strict=True)
-        if before.unit == "ms"
-    ]
-    return [*quiet, *loaded, *column("ratio", ratios)]
+    return [*quiet, *loaded]

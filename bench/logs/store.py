@@ -25,7 +25,7 @@ from tests.support.processes import MB
 from tests.support.programs import ROOT, program
 from tests.support.sides import Knarr
 
-TEXT_BYTES = 10**9
+TEXT_BYTES = 250 * 10**6
 PATTERNS = {"words": "timeout|refused", "no words": r"[ :]5\d\d\D+\d{4}[ .]"}
 ROUNDS = 3
 
@@ -47,7 +47,6 @@ def measure_here(directory: Path) -> list[Figure]:
         peer_cpu = processes.cpu_seconds([peer.pid])
         figures = [
             _row("CPU to collect and store", "us/line", peer_cpu / lines * 1e6, ours["cpu"] / lines * 1e6),
-            _row("the same as a rate", "lines/s and core", lines / peer_cpu, lines / ours["cpu"]),
         ]
         hour = (end - 3600) * 10**9
         since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(end - 3600))
@@ -63,8 +62,8 @@ def measure_here(directory: Path) -> list[Figure]:
                     raise Unavailable(f"{label}: {VICTORIALOGS} finds {counts[0]} lines, knarr {counts[1]}")
                 figures.append(_row(f"{label} ({counts[0]:,} lines)", "ms", their_ms, our_ms))
     # VictoriaLogs keeps small parts in memory until it stops.
-    figures.append(_row("disk", "MB", peer.disk_bytes() / MB, ours["bytes"] / MB))
-    peaks = {"100 MB": tenth["peak"], "1 GB": ours["peak"]}
+    figures.append(_row(f"disk for all {TEXT_BYTES / MB:g} MB", "MB", peer.disk_bytes() / MB, ours["bytes"] / MB))
+    peaks = {f"{TEXT_BYTES / 10 / MB:g} MB": tenth["peak"], f"{TEXT_BYTES / MB:g} MB": ours["peak"]}
     return figures + [Figure(f"peak memory to collect and read {k}", "MB", {KNARR: v / MB}) for k, v in peaks.items()]
 
 

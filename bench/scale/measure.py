@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.harness import report, results
+from bench.deployment import UNLIMITED
+from bench.harness import results
+from bench.harness.main import run
+from bench.harness.results import Figure
 from bench.scale.runs import Row, load
-from tests.support.peer import Peer
-from tests.support.processes import exit_on_sigterm
+from tests.support.peer import SCHEDULER, Peer
 from tests.support.sides import Knarr, Side
 
 SCENARIO = Path(__file__).with_name("steady.py")
-MEASURED_SECONDS = 50  # the end of the minute of steady load
-# Pods become Ready as usual: a million of them would not be worth waiting for until all are bound.
-LIGHT = {"SCALE_WATCHES": "3", "SCALE_RENEWAL": "40", "SCALE_POD_START": "2"}
+MEASURED_SECONDS = 20  # the end of the quiet time
+LIGHT = {"SCALE_WATCHES": "3", "SCALE_RENEWAL": "40"}
 # as many renewals may fail as with Leases every 10 s, before a node counts as lost
 LIGHT_FLAGS = ["--node-monitor-grace-period", "200", "--store-quota", "8Gi"]
 CHURN = ("churn", "--rate", "100", "--duration", "60")
@@ -36,38 +37,37 @@ ROLES = {
 def main(sizes: Sequence[int], *, pods: int, light: bool, peer: bool, churn: bool, record: bool) -> int:
     """pods: on each node. light: Leases every 40 s and 3 watches per node, instead of every 10 s and 18. churn: the
     scenario of that name instead of steady.py. Returns the exit code."""
-    exit_on_sigterm()
-    flags = [f"--pods {pods}"] * (pods != PODS_PER_NODE) + ["--light"] * light + ["--peer"] * peer
-    for nodes in sizes:
-        arguments = " ".join([str(nodes), *flags])
-        origin = results.Origin.now(f"python -m tools scale {'--churn ' * churn}{arguments}")
-        with tempfile.TemporaryDirectory(prefix="knarr-scale-") as scratch:
-            directory = Path(scratch) / "c"
-            side: Side = Peer(directory) if peer else Knarr(directory, LIGHT_FLAGS if light else ())
-            with side.running():
-                rows = measure_churn(side, nodes) if churn else measure_steady(side, nodes, pods, light)
-        figures = results.column(title(side.name, nodes, pods, light), rows)
-        print(report.section(results.Section(origin, figures)), end="\n\n", flush=True)
-        if record:
-            results.record(f"{'churn' if churn else 'scale'}/{arguments}", figures, origin)
-    return 0
+    flags = f" --pods {pods}" * (pods != PODS_PER_NODE) + " --light" * light + " --peer" * peer
+
+    def measure(nodes: int, scratch: Path) -> list[Figure]:
+        directory = scratch / "c"
+        side = Peer(directory, flags={SCHEDULER: UNLIMITED}) if peer else Knarr(directory, LIGHT_FLAGS if light else ())
+        with side.running():
+            rows = measure_churn(side, nodes) if churn else measure_steady(side, nodes, pods, light)
+        return results.column(title(side.name, nodes, pods, light), rows)
+
+    return run_series("churn" if churn else "scale", sizes, flags, measure, record)
 
 
 def main_of_failover(sizes: Sequence[int], *, pods: int, etcd: bool, record: bool) -> int:
     """Run failover.py for each number of nodes. Returns the exit code."""
     from bench.scale import failover  # it imports the core
 
-    exit_on_sigterm()
-    for nodes in sizes:
-        arguments = " ".join([str(nodes), *[f"--pods {pods}"] * (pods != PODS_PER_NODE), *["--etcd"] * etcd])
-        origin = results.Origin.now(f"python -m tools scale --failover {arguments}")
-        with tempfile.TemporaryDirectory(prefix="knarr-scale-") as scratch:
-            rows = failover.measure(Path(scratch), nodes, pods, etcd)
-        figures = results.column(title("etcd" if etcd else results.KNARR, nodes, pods, light=False), rows)
-        print(report.section(results.Section(origin, figures)), end="\n\n", flush=True)
-        if record:
-            results.record(f"failover/{arguments}", figures, origin)
-    return 0
+    def measure(nodes: int, scratch: Path) -> list[Figure]:
+        rows = failover.measure(scratch, nodes, pods, etcd)
+        return results.column(title("etcd" if etcd else results.KNARR, nodes, pods, light=False), rows)
+
+    flags = f" --pods {pods}" * (pods != PODS_PER_NODE) + " --etcd" * etcd
+    return run_series("failover", sizes, flags, measure, record)
+
+
+def run_series(
+    series: str, sizes: Sequence[int], flags: str, measure: Callable[[int, Path], list[Figure]], record: bool
+) -> int:
+    command = "python -m tools scale" + f" --{series}" * (series != "scale")
+    return max(
+        run(f"{series}/{nodes}{flags}", f"{command} {nodes}{flags}", partial(measure, nodes), record) for nodes in sizes
+    )
 
 
 def title(side: str, nodes: int, pods: int, light: bool) -> str:
@@ -95,7 +95,7 @@ def measure_steady(side: Side, nodes: int, pods: int, light: bool) -> list[Row]:
     def quiet(samples: list[list[Any]]) -> list[list[Any]]:
         return [sample for sample in samples if end - MEASURED_SECONDS < sample[0] <= end]
 
-    bound = steps["wait until pod bound"]
+    ready = steps["wait until pod ready"]
     [leases] = [
         quiet(row["seconds"]) for row in result["calls"] if (row["verb"], row["resource"]) == ("update", "leases")
     ]
@@ -108,9 +108,9 @@ def measure_steady(side: Side, nodes: int, pods: int, light: bool) -> list[Row]:
     gaps = [fault["gap"] for fault in result["faults"] if fault["gap"] is not None]
     return [
         ("Ready at the end", "nodes", result["ready"]),
-        ("pods", "", bound["done"]),
-        ("created and bound", "pods/s", bound["done"] / (bound["at"] + bound["seconds"])),
-        *((f"CPU: {role}", "cores", round(value, 2)) for role, value in cores.items()),
+        ("pods", "", ready["done"]),
+        ("created, bound and Ready", "pods/s", ready["done"] / (ready["at"] + ready["seconds"])),
+        *((f"CPU: {role}", "cores", value) for role, value in cores.items()),
         *((f"memory: {role}", "MiB", round(value)) for role, value in mib.items()),
         ("Lease renewals", "requests/s", sum(sample[1] for sample in leases) / MEASURED_SECONDS),
         ("their 99th percentile in the worst second", "ms", max((sample[2] or 0.0 for sample in leases), default=0.0)),

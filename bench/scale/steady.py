@@ -1,5 +1,5 @@
-"""Nodes with the same number of pods each. Measures how fast pods are bound while nobody reports them Ready, then a
-quiet minute, then a kill and restart of the API server.
+"""Nodes with the same number of pods each. Measures how fast pods become Ready, then a quiet time, then a kill
+and restart of the API server.
 
 A scenario for `knarr load`. `python -m tools scale` runs it for several sizes and records the figures.
 """
@@ -10,9 +10,9 @@ import os
 
 from knarr.load.script import Load
 
-# pods become Ready only after all are bound, even if that is as slow as this
-SLOWEST_BOUND_PER_SECOND = 700
-STEADY_SECONDS = 60
+STEADY_SECONDS = 30
+# after the kill, writes go on long enough for a server that loads its pods as slowly as this
+WRITE_SECONDS_MIN, SLOWEST_LOADED_PER_SECOND = 8, 10_000
 TIMEOUT = 3600
 
 nodes = int(os.environ.get("SCALE_NODES", "1000"))
@@ -20,7 +20,6 @@ pods = nodes * int(os.environ.get("SCALE_PODS", "10"))
 watches = int(os.environ.get("SCALE_WATCHES", "18"))
 renewal = float(os.environ.get("SCALE_RENEWAL", "10"))
 namespaces = 10
-pod_start = float(os.environ.get("SCALE_POD_START") or max(2.0, pods / SLOWEST_BOUND_PER_SECOND))
 rate = 10_000  # as fast as the server responds
 
 POD = {
@@ -43,9 +42,9 @@ SETTINGS = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "setti
 
 async def steps(load: Load) -> None:
     await load.step("create", object=POD, count=pods)
-    await load.step("wait", of="pod", until="bound", timeout=TIMEOUT)
     await load.step("wait", of="pod", timeout=TIMEOUT)
     await load.step("pause", duration=STEADY_SECONDS)
     if os.environ.get("SCALE_KILL"):
-        writes = {"churn": {"object": SETTINGS, "rate": 10, "duration": STEADY_SECONDS, "lifetime": 1}}
+        seconds = WRITE_SECONDS_MIN + pods / SLOWEST_LOADED_PER_SECOND
+        writes = {"churn": {"object": SETTINGS, "rate": 10, "duration": seconds, "lifetime": 1}}
         await load.step("together", [writes, {"kill": {"process": "leader", "after": 2}}])

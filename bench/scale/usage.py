@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -27,6 +28,14 @@ def _control_plane(host: Host) -> Sequence[int]:
     return [pid_of(host, role) for role in ("server", "controllers")]
 
 
+def _stored_bytes(host: Host) -> float:
+    """The size of all objects. The store's files would not tell: its log grows and is cut in turns."""
+    with host.connect() as connection:
+        metrics = connection.request("GET", "/metrics")[1]
+    [size] = re.findall(rb'^knarr_store_live_bytes{space="cluster"} (\S+)', metrics, re.MULTILINE)
+    return float(size)
+
+
 def measure(group: Group, seconds: float, on_etcd: bool) -> list[Row]:
     """Of servers and controllers; etcd's processes are not counted."""
     leader = group.leader()
@@ -35,11 +44,10 @@ def measure(group: Group, seconds: float, on_etcd: bool) -> list[Row]:
     time.sleep(seconds)
     cores = {host: (processes.cpu_seconds(each) - used[host]) / seconds for host, each in pids.items()}
     megabits = (_loopback_bytes() - sent) * 8 / 1e6 / seconds
-    stored = sum(file.stat().st_blocks * 512 for file in (leader.data_dir / "store").rglob("*"))
     return [
         ("quiet: CPU of the leader", "cores", cores.pop(leader)),
         ("quiet: CPU of the busier follower", "cores", max(cores.values())),
         ("quiet: memory of the largest master", "MiB", max(map(processes.resident_bytes, pids.values())) / MIB),
-        *([] if on_etcd else [("quiet: the leader's store on disk", "MiB", stored / MIB)]),
+        *([] if on_etcd else [("quiet: stored objects", "MiB", _stored_bytes(leader) / MIB)]),
         ("quiet: network traffic of all masters", "Mbit/s", megabits),
     ]

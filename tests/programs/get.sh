@@ -36,11 +36,13 @@
 #   promtool
 #       from Debian's package, which is only unpacked, in the version that apt has
 # QUICK_BUILD=1: builds Kubernetes, etcd and the receivers of logs in half the time, with less optimization.
-#       Benchmarks never get these slower copies.
+#       Benchmarks refuse these slower copies, by setting OPTIMIZED_ONLY=1.
+# PROGRAMS_DIR=DIR: an absolute path to use instead of .cache/programs, such as that of another checkout.
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
 set -eu
 cd "$(dirname "$0")/../.."
 . deploy/lib.sh
+root=$PWD
 
 case $#:${1:-} in
 1:-h | 1:--help) show_help tests/programs/get.sh ;;
@@ -111,11 +113,14 @@ esac
 conda_version=$version
 # conda-forge lacks some patch releases of Kubernetes, so any of the minor version will do there.
 [ $project != kubernetes ] || conda_version=${version%.*}
-directory=$PWD/.cache/programs/$project-$conda_version
+directory=${PROGRAMS_DIR:-$root/.cache/programs}/$project-$conda_version
 case ${QUICK_BUILD:-}:$project in
 1:kubernetes | 1:etcd | 1:victoria-logs | 1:fluentforward) [ -d "$directory" ] || directory=$directory-quick ;;
 esac
 program=$directory/$name
+case ${OPTIMIZED_ONLY:-}:$(realpath -m "$program") in
+1:*-quick/"$name") fail "a benchmark needs an optimised $name" "unset QUICK_BUILD, or set PROGRAMS_DIR to a directory that has one" ;;
+esac
 
 from_conda_forge() {
     [ -n "$conda_package" ] && command -v micromamba >/dev/null || return 1
@@ -155,21 +160,21 @@ copy_flannel_main() {
     "$go" mod download "$module@v$version"
     mkdir -p daemon
     grep -Ev 'backend/(udp|tencentvpc)"' "$("$go" env GOMODCACHE)/$module@v$version/main.go" >daemon/main.go
-    version=$(cd "$directory/../../.." && kubernetes_version) # to share compiled libraries with the other programs
+    version=$(cd "$root" && kubernetes_version) # to share compiled libraries with the other programs
     require_kubernetes
 }
 
 # The suite names its parent module as a directory. Newer libraries let it share compiled code with the other programs.
 require_gateway_api() {
     printf '\nrequire sigs.k8s.io/controller-runtime v0.25.3\nreplace %s => %s v%s\n' "${module%/*}" "${module%/*}" "$version" >>go.mod
-    version=$(cd "$directory/../../.." && kubernetes_version)
+    version=$(cd "$root" && kubernetes_version)
     require_kubernetes
 }
 
 # With these versions, MetalLB shares compiled libraries with the other programs.
 require_metallb() {
     printf '\nrequire sigs.k8s.io/controller-runtime v0.25.3\n' >>go.mod
-    version=$(cd "$directory/../../.." && kubernetes_version)
+    version=$(cd "$root" && kubernetes_version)
     require_kubernetes
     # MetalLB asks for newer releases of some of Kubernetes' dependencies, which would compile everything again.
     sed -nE 's#^\s(\S+) (v[1-9]\S*|v0\.[1-9]\S*|v0\.0\.0-\S*).*#replace \1 => \1 \2#p' \

@@ -64,16 +64,8 @@ def _ticks(pids: Iterable[int], fields: slice) -> int:
 
 
 def cpu_precise(pid: int) -> float:
-    """CPU seconds of one process according to the scheduler, with a resolution of nanoseconds. Excludes threads that
-    have ended."""
-    total = 0
-    for task in os.listdir(f"/proc/{pid}/task"):
-        try:
-            with open(f"/proc/{pid}/task/{task}/schedstat") as file:
-                total += int(file.read().split()[0])
-        except OSError:
-            continue
-    return total / 1e9
+    """CPU seconds of one process, with a resolution of nanoseconds. Raises OSError if it has ended."""
+    return time.clock_gettime(~pid << 3 | 2)  # the clock of clock_getcpuclockid(3), which Python lacks
 
 
 def resident_bytes(pids: Iterable[int], field: str = "Pss") -> int:
@@ -114,9 +106,9 @@ def settled_bytes(pids: Sequence[int], seconds: float = 30.0) -> int:
 
 def idle_share(pids: Sequence[int], seconds: float) -> float:
     """The number of CPU cores in use over a while; 0.01 is one percent of a core."""
-    before, begin = cpu_seconds(pids), time.monotonic()
+    before, begin = sum(map(cpu_precise, pids)), time.monotonic()
     time.sleep(seconds)
-    return (cpu_seconds(pids) - before) / (time.monotonic() - begin)
+    return (sum(map(cpu_precise, pids)) - before) / (time.monotonic() - begin)
 
 
 def command_of(pid: int) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from functools import cache
@@ -19,6 +20,13 @@ class Unavailable(Exception):
 def program(name: str) -> Path:
     """A program of Kubernetes or etcd. Raises CalledProcessError if it cannot be installed."""
     return _printed_path("tests/programs/get.sh", name)
+
+
+def refuse_quick_builds() -> None:
+    """From now on, this process and its children get no program that was built with QUICK_BUILD."""
+    os.environ["OPTIMIZED_ONLY"] = "1"
+    if (etcd := os.environ.get("ETCD")) and Path(etcd).resolve().parent.name.endswith("-quick"):
+        del os.environ["ETCD"]
 
 
 @cache

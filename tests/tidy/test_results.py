@@ -5,9 +5,12 @@ from __future__ import annotations
 
 import pytest
 
-from bench.harness import results
+from bench.harness import published, results
+from bench.harness.main import PARTS
 from bench.harness.results import Figure, Origin
-from tools.gen_results import fill
+from tools.committed import ROOT
+from tools.gen_results import MARKED, fill, render
+from tools.gen_sizing import fit
 
 PAGE = "before\n<!-- results: {} -->\nstale\n<!-- /results -->\nafter\n"
 
@@ -19,7 +22,7 @@ def empty_results(tmp_path, monkeypatch):
 
 
 def record(name, command, commit, *figures):
-    results.record(name, figures, Origin(command, "2 cores", commit, "2026-01-02"))
+    published.record(name, figures, Origin(command, "2 cores", commit, "2026-01-02"))
 
 
 def test_a_new_run_replaces_the_whole_section():
@@ -58,3 +61,40 @@ def test_each_run_of_a_series_keeps_its_commit():
 def test_a_marker_without_a_section_is_an_error():
     with pytest.raises(LookupError, match="missing"):
         fill(PAGE.format("missing"), results.load())
+
+
+def test_each_column_has_its_ratio_to_the_peer():
+    record("wheel", "bench wheel", "a", Figure("get", "us", {"source build": 200, "wheel": 60, "Kubernetes": 1000}))
+    assert "| get | us | 1,000 | 200 | 0.20 | 60 | 0.060 |" in render("wheel", results.load())
+
+
+def test_a_figure_of_another_table_is_not_recorded():
+    record("rates", "bench rates", "a", *(Figure(label, "", {"knarr": 1}) for label in ("get", "get: server CPU")))
+    assert [figure.label for figure in results.load()["rates"].figures] == ["get"]
+
+
+def test_an_outdated_run_stays_until_its_series_is_complete():
+    *others, last = (name for name in published.SECTIONS if name.startswith("failover/"))
+    for name in ("failover/5", *others):
+        record(name, "scale 5", "a")
+    assert "failover/5" in results.load()
+    record(last, "scale 5", "a")
+    assert set(results.load()) == {*others, last}
+
+
+def test_sizing_follows_the_two_largest_runs_on_the_embedded_store():
+    for run, cores in {"5000": 9, "10000": 0.3, "20000": 0.5, "30000 --etcd": 9}.items():
+        record(f"failover/{run}", f"scale {run}", "a", Figure("quiet: CPU of the leader", "cores", {run: cores}))
+    assert "| CPU of a master | cores | 0.1 | 0.02 | 0.2 | 0.7 | 2.1 |" in render("sizing", results.load())
+
+
+@pytest.mark.parametrize("amounts", [{10: 1, 20: 5}, {10: 5, 20: 4}, {10: 5, 20: 5}])
+def test_sizing_is_never_negative_and_always_grows(amounts):
+    assert fit(amounts) == (0, 0.25)
+
+
+def test_each_published_section_has_one_table_and_the_other_parts_are_listed():
+    tables = [found[2] for page in (ROOT / "docs").rglob("*.md") for found in MARKED.finditer(page.read_text())]
+    assert sorted(tables) == sorted({"sizing", *(name.partition("/")[0] for name in published.SECTIONS)})
+    page = (ROOT / "docs" / "maintainers" / "measuring.md").read_text()
+    assert [part for part in PARTS if part not in tables and f"`{part}`" not in page] == []
