@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 from knarr.client import Connection
 from knarr.kits.system.memory import release_memory
+from knarr.kits.ticks import until_tick
 
 from .agent import Agent, CompanionTask
 from .config import SHUTDOWN_SIGNAL, AgentConfig
@@ -63,5 +64,5 @@ async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: 
 async def _release_memory_regularly() -> None:
     """Return freed memory to the system. gRPC and the file threads leave megabytes behind after each burst."""
     while True:
-        await asyncio.sleep(RELEASE_SECONDS)
+        await asyncio.sleep(until_tick(RELEASE_SECONDS))
         release_memory()

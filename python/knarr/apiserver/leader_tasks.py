@@ -16,12 +16,13 @@ from knarr import _core
 from knarr.apiserver import bootstrap
 from knarr.apiserver.bootstrap.objects import ensure_bare, publish_client_ca
 from knarr.apiserver.local import Local, fenced_client
-from knarr.apiserver.membership import api_addresses
+from knarr.apiserver.membership import api_addresses, state_if_alone
 from knarr.apiserver.options import Options
 from knarr.apiserver.policies import TypeChecker
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
+from knarr.kits.ticks import until_tick
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -117,11 +118,21 @@ class LeaderTasks:
         hosts = {each["address"].rpartition(":")[0].strip("[]") for each in members if each["voter"] and each["heard"]}
         return sorted({options.address, *hosts} - {""})
 
+    def _wait_for_work(self, state: object) -> None:
+        """On a single master, wait until the store or the settings change, or a repair or retry is due."""
+        while not self._stopped.wait(until_tick(_POLL_SECONDS)):
+            is_due = self._pending or time.monotonic() - self._published_at > _REPAIR_SECONDS
+            if is_due or self.settings is not self._applied_settings or state_if_alone(self._store) != state:
+                return
+
     def _run(self, options: Options) -> None:
         while not self._stopped.is_set():
             try:
+                state = state_if_alone(self._store)
                 self._quota.reconcile(options.quota)  # Followers do this too.
-                self.reconcile(options, _POLL_SECONDS)
+                self.reconcile(options, 0 if state else _POLL_SECONDS)
+                if state:
+                    self._wait_for_work(state)
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 log.warning("a task of the leader failed", extra={"error": str(error)})
                 self._stopped.wait(_POLL_SECONDS)

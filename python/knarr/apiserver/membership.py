@@ -53,3 +53,10 @@ def replaceable_member(context: RouteContext, name: str) -> Object | None:
         raise Conflict(f"master {name} works, at {api_addresses([member])[0]}")
     require_majority_without(context, member)
     return member
+
+
+def state_if_alone(store: _core.Store) -> object:
+    """A value that changes with each write to a single master's store. None with several masters or etcd, where members
+    can fail without a write."""
+    standing = store.standing()
+    return standing if standing["alone"] and "applied" in standing else None

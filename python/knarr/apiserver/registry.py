@@ -18,6 +18,8 @@ from knarr.kits.package_files import package_file
 # The server's own user and groups, like those of kube-apiserver's loopback client.
 LOOPBACK_USER = ("system:apiserver", ["system:masters", "system:authenticated"])
 _resource_of = itemgetter("group", "version", "plural")
+# Only the core reads these parts of a kind's document. As Python objects they would take megabytes.
+_COMPILED_PARTS = ("rules", "defaults", "create", "update", "warnings", "prepare", "columns", "admission")
 
 
 class Registry:
@@ -63,6 +65,11 @@ class Registry:
             held, self._held = self._held, []
             self._publish(held)
 
+    def is_settled(self) -> bool:
+        """Whether neither another leader nor a higher feature level is to be expected."""
+        standing = self._store.standing()
+        return bool(standing["alone"] and standing["level"] >= _core.FEATURE_LEVEL and not self._held)
+
     def _publish(self, kinds: Sequence[Object]) -> None:
         level = self._store.standing()["level"]
         self._held += [each for each in kinds if each.get("featureLevel", 0) > level]
@@ -88,9 +95,14 @@ class Registry:
         self.generation += 1
 
 
+def _without_compiled_parts(document: Object) -> Object:
+    return {key: value for key, value in document.items() if key not in _COMPILED_PARTS}
+
+
 def _parse_kind_without_schema(document: bytes) -> Object:
-    """A kind's document for discovery and OpenAPI. A custom kind's schema is large, so it is left out."""
-    known: Object = json.loads(document)
+    """A kind's document for discovery and OpenAPI, without its rules and a custom kind's schema."""
+    known = _without_compiled_parts(json.loads(document))
+    known["subresources"] = list(map(_without_compiled_parts, known["subresources"]))
     if "custom" in known:
         known["custom"] = {key: value for key, value in known["custom"].items() if key != "schema"}
     return known

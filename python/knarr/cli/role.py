@@ -13,6 +13,7 @@ from knarr.cluster.refusal import HINTS, Refusal, os_error_refusal
 from knarr.cluster.supervision import notify
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.log_format import log_to_stderr
+from knarr.kits.system.memory import use_one_arena
 
 # GC settings: how many objects are created between two runs, and how rarely older ones are checked. The roles create
 # few reference cycles and hold tens of thousands of objects; with the defaults, GC would take a tenth of their time.
@@ -26,6 +27,7 @@ def run_role(name: str, start: Callable[[], None]) -> None:
     # The core also reports the exceptions of Python hooks through sys.excepthook.
     sys.excepthook = lambda _, error, __: log.error("uncaught exception", exc_info=error)
     log.info("starting", extra={"version": BUILD})
+    use_one_arena()
     gc.set_threshold(*GC_THRESHOLDS)
     # Each connection needs a file descriptor. The soft limit exists only for users of select(2), so raise it, like Go
     # programs do. The node's containerd and its containers inherit it.

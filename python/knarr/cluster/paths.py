@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from knarr.kits.system.paths import make_directory, write_atomic
+
+
+@lru_cache(maxsize=256)  # Periodic checks would spend more time in building paths than in reading the files.
+def _join(directory: Path, name: str) -> Path:
+    return directory / name
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,7 +21,7 @@ class _Entry:
     path: str
 
     def __get__(self, paths: Paths, owner: type) -> Path:
-        return paths.data_dir / self.path
+        return _join(paths.data_dir, self.path)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +62,17 @@ class Paths:
         """The kubeconfig of `role` (controllers, agent, proxy)."""
         return self.data_dir / f"{role}.conf"
 
+    def loaded_keys(self, role: str) -> Path:
+        """The serial of the key rotation's state that `role` has loaded."""
+        return _join(self.run, f"keys.{role}")
+
     def log(self, role: str) -> Path:
-        return self.logs / f"{role}.log"
+        return _join(self.logs, f"{role}.log")
+
+
+@lru_cache(maxsize=16)
+def paths_of(data_dir: str) -> Paths:
+    return Paths(Path(data_dir))
 
 
 def write_private(path: Path, data: bytes) -> None:

@@ -6,6 +6,7 @@ import dataclasses
 import os
 import re
 from contextlib import suppress
+from functools import lru_cache
 
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.group_record import GroupRecord
@@ -32,12 +33,16 @@ class StoreFiles:
             names = os.listdir(config.paths.store)
         except (FileNotFoundError, NotADirectoryError):
             names = []
+        return cls._from_names(tuple(names))
 
+    @staticmethod
+    @lru_cache(maxsize=1)  # The server lists the files every second.
+    def _from_names(names: tuple[str, ...]) -> StoreFiles:
         def numbers(pattern: str) -> list[int]:
             return sorted(int(found[1], 16) for name in names if (found := re.fullmatch(pattern, name)))
 
         snapshots = numbers(r"snap-([0-9a-f]{16})\.snap")
-        return cls(tuple(numbers(r"log-([0-9a-f]{8})\.seg")), max(snapshots, default=None))
+        return StoreFiles(tuple(numbers(r"log-([0-9a-f]{8})\.seg")), max(snapshots, default=None))
 
     def can_follow(self, earlier: StoreFiles) -> bool:
         """Whether normal operation can turn the `earlier` files into these. The store replaces a snapshot only by a

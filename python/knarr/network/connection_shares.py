@@ -23,6 +23,7 @@ from typing import Literal, NamedTuple
 
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch
+from knarr.kits.ticks import until_tick
 from knarr.network.attachments import LocalPod
 from knarr.network.elements import DesiredState, Elements
 from knarr.network.linux import conntrack, kernel
@@ -208,7 +209,7 @@ class ConnectionShares:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(reconcile(self.step, HINT, self.changed))
             while True:
-                await asyncio.sleep(POLL_SECONDS)
+                await asyncio.sleep(until_tick(POLL_SECONDS))
                 used, size = kernel.connection_usage()
                 if used > size * BUSY_FRACTION > 0:
                     self.changed.set()

@@ -8,6 +8,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from knarr.kits.tasks import Backoff, Latch, describe_error, report_failure, report_healthy
+from knarr.kits.ticks import until_tick
 from knarr.network.nft import NftError
 
 log = logging.getLogger("knarr.network")
@@ -51,6 +52,6 @@ async def reconcile(
         backoff.reset()
         report_healthy()
         ended = time.monotonic()
-        if await changed.wait(CHECK_SECONDS):
+        if await changed.wait(until_tick(CHECK_SECONDS)):
             await asyncio.sleep(busy_gather_seconds if time.monotonic() - ended < BUSY_SECONDS else GATHER_SECONDS)
             changed.clear()  # the next round includes these changes

@@ -3,12 +3,14 @@ lines of /proc/net/tcp; a container as a value."""
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 
 import pytest
 from knarr.agent.host import kubelet_directories
 from knarr.agent.node import used_ports
 from knarr.agent.runtime import Container, ContainerState
+from knarr.network.linux import listeners
 from knarr.network.linux.listeners import Socket, parse_listeners
 
 TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
@@ -19,6 +21,16 @@ TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retr
    4: 00000000:9C40 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 5 1
    5: 00000000000000000000000001000000:0277 00000000000000000000000000000000:0000 0A 0:0 00:0 0     0        0 6 1
 """
+
+
+@pytest.mark.parametrize("has_sock_diag", [True, False])
+def test_listeners_are_found_with_and_without_sock_diag(monkeypatch: pytest.MonkeyPatch, has_sock_diag: bool) -> None:
+    if not has_sock_diag:  # The kernel has no handler for this protocol, as for TCP without the module.
+        monkeypatch.setattr(socket, "IPPROTO_TCP", socket.IPPROTO_EGP)
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+        found = listeners.listeners()
+        assert Socket("127.0.0.1", "tcp", server.getsockname()[1]) in found
+        assert Socket("127.0.0.1", "tcp", client.getsockname()[1]) not in found
 
 
 def test_a_node_reports_the_ports_that_others_can_reach(monkeypatch: pytest.MonkeyPatch) -> None:

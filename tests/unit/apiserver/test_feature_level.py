@@ -86,6 +86,10 @@ def test_the_store_is_told_of_masters_that_are_down(mixed: Cluster) -> None:
     server.local.request("delete", "", "v1", "nodes", name="down")
 
 
+def test_python_keeps_no_copy_of_the_compiled_rules(mixed: Cluster) -> None:
+    assert "'rule':" not in repr(server_of(mixed).kinds)
+
+
 def test_new_kinds_are_not_served(mixed: Cluster) -> None:
     assert (len(NEW_KINDS), discovered(server_of(mixed))) == (6, [])
     for kind in NEW_KINDS:

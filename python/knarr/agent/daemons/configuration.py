@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import subprocess
 import tempfile
 import tomllib
@@ -13,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from knarr.kits.system.paths import short_id, write_atomic
+from knarr.kits.system.paths import find_program, short_id, write_atomic
 
 from ..errors import AgentError
 from ..host.files import stamp
@@ -179,7 +178,7 @@ class Configuration:
         try:
             with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".toml") as file:
                 print(drop_ins.to_toml(config), file=file, flush=True)
-                command = [shutil.which(self.binary) or self.binary, "--config", file.name, "config", "dump"]
+                command = [find_program(self.binary) or self.binary, "--config", file.name, "config", "dump"]
                 done = subprocess.run(command, capture_output=True, errors="replace", timeout=DUMP_SECONDS, check=False)
         except (OSError, subprocess.TimeoutExpired) as error:
             raise ValueError(str(error)) from None
@@ -211,4 +210,4 @@ def _programs_with_containers(handlers: Iterable[Table]) -> list[str]:
 
 
 def _stamp_of(name: str) -> str:
-    return stamp(name if "/" in name else shutil.which(name))
+    return stamp(name if "/" in name else find_program(name))

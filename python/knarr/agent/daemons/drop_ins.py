@@ -10,11 +10,12 @@ import codecs
 import json
 import os
 import re
-import shutil
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
+
+from knarr.kits.system.paths import find_program
 
 Table = dict[str, Any]
 Key = tuple[str, ...]
@@ -172,7 +173,7 @@ def usable_handlers(config: Table) -> tuple[list[str], list[str]]:
     """Return the handlers beside runc whose programs are installed, and a message for each of the others."""
     usable, problems = [], []
     for name in sorted(handlers(config).keys() - {"runc"}):
-        if missing := [program for program in programs(handlers(config)[name]) if not shutil.which(program)]:
+        if missing := [program for program in programs(handlers(config)[name]) if not find_program(program)]:
             problems.append(f"the runtime {name} lacks {' and '.join(missing)}")
         else:
             usable.append(name)
@@ -184,11 +185,11 @@ def installed_handlers() -> dict[str, Table]:
     search = os.pathsep.join((*os.get_exec_path(), *INSTALLER_DIRECTORIES))
     found: dict[str, Table] = {}
     for name, program in (("crun", "crun"), ("nvidia", "nvidia-container-runtime")):
-        if path := shutil.which(program, path=search):
+        if path := find_program(program, path=search):
             found[name] = {"runtime_type": RUNC_TYPE, "options": {"BinaryName": path}}
-    if shutil.which("runsc") and shutil.which("containerd-shim-runsc-v1"):
+    if find_program("runsc") and find_program("containerd-shim-runsc-v1"):
         found["runsc"] = {"runtime_type": "io.containerd.runsc.v1"}
-    if path := shutil.which("containerd-shim-kata-v2", path=search):
+    if path := find_program("containerd-shim-kata-v2", path=search):
         found["kata"] = {
             "runtime_type": "io.containerd.kata.v2",
             "runtime_path": path,

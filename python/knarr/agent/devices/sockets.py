@@ -14,6 +14,7 @@ from typing import Literal
 
 from knarr.kits.system.paths import short_socket_path
 from knarr.kits.tasks import TaskSet, report_healthy
+from knarr.kits.ticks import until_tick
 
 from .manager import DeviceManager
 
@@ -45,7 +46,7 @@ class KubeletSocket:
 
     async def _wait_for_deletion(self) -> None:
         while True:
-            await asyncio.sleep(CHECK_SECONDS)
+            await asyncio.sleep(until_tick(CHECK_SECONDS))
             if not self._path.is_socket():
                 return
 

@@ -7,11 +7,13 @@ among its pods at short intervals, and each pod's `pids.max` becomes its usage p
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from knarr.kits.tasks import Latch, report_healthy
+from knarr.kits.ticks import until_tick
 
 from ..runtime import Limits
 from .cgroups import Cgroups
@@ -74,7 +76,9 @@ class PidShares:
 
     async def run(self) -> None:
         while True:
-            await asyncio.to_thread(self.rebalance, self.namespaces())
+            if (namespaces := self.namespaces()) or self._limits:
+                await asyncio.to_thread(self.rebalance, namespaces)
             report_healthy()
-            await asyncio.sleep(BATCH_SECONDS)
-            await self._changed.wait(PERIOD_SECONDS - BATCH_SECONDS)
+            earliest = time.monotonic() + BATCH_SECONDS
+            if await self._changed.wait(until_tick(PERIOD_SECONDS)):
+                await asyncio.sleep(earliest - time.monotonic())

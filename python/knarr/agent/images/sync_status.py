@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from knarr.client import ApiError, Client
 from knarr.client.resources import NODES
+from knarr.kits.ticks import until_tick
 
 log = logging.getLogger(__name__)
 
@@ -73,7 +74,7 @@ class TransferReporter:
         """Keep the annotation current until cancelled."""
         published: str | None = ""  # An earlier agent may have left an annotation.
         while True:
-            await asyncio.sleep(REPORT_SECONDS)
+            await asyncio.sleep(until_tick(REPORT_SECONDS))
             if (text := self._annotation_value()) == published:
                 continue
             try:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from knarr.kits import tree
 from knarr.kits.shares import FairThreads
 from knarr.kits.tasks import report_failure, report_healthy, supervise
+from knarr.kits.ticks import until_tick
 
 from ..config import AgentConfig
 from ..node.pressure import THRESHOLDS, Observation
@@ -98,7 +99,7 @@ class LogCollector:
                 report_failure(f"logs are not stored: {problem}")
             else:
                 report_healthy()
-            await asyncio.sleep(CHECK_SECONDS)
+            await asyncio.sleep(until_tick(CHECK_SECONDS))
 
     async def ship(self) -> None:
         """Send the lines to the configured receivers. Each has a task, which reports its own failures."""

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from knarr.kits.tasks import report_healthy
+from knarr.kits.ticks import until_tick
 
 from ..events import NodeRecorder
 from ..pods.worker import PodWorker
@@ -39,7 +40,7 @@ class DiskMonitor:
             began = time.monotonic()
             interval = await self.check(began)
             report_healthy()
-            await asyncio.sleep(max(interval, time.monotonic() - began))  # Scan at most half of the time.
+            await asyncio.sleep(max(until_tick(interval), time.monotonic() - began))  # Scan at most half of the time.
 
     async def check(self, now: float) -> float:
         """Measure the disks and enforce the shares. Returns the seconds until the next check."""

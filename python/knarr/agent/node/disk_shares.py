@@ -58,7 +58,7 @@ class Forecast:
 
     def record(self, available: int, now: float) -> None:
         self._polls.append((now, available))
-        while len(self._polls) > 2 and now - self._polls[1][0] >= 1.0:
+        while len(self._polls) > 2 and now - self._polls[1][0] >= 0.95:  # Ticks are not exactly a second apart.
             self._polls.popleft()
 
     def available_in(self, seconds: float) -> float:

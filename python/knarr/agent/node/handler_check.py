@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import shutil
 import time
 from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from knarr.kits.system.paths import find_program
 
 from ..daemons import drop_ins
 from ..daemons.containerd import Containerd
@@ -39,7 +40,7 @@ class HandlerCheck:
         handler = drop_ins.handlers(configuration.active)[name]
         if handler["runtime_type"] != drop_ins.RUNC_TYPE:
             return True  # gVisor and Kata cannot use the host's network, in which the trial pod runs.
-        stamps = await asyncio.to_thread(lambda: [stamp(shutil.which(each)) for each in drop_ins.programs(handler)])
+        stamps = await asyncio.to_thread(lambda: [stamp(find_program(each)) for each in drop_ins.programs(handler)])
         inputs, result = (configuration.applied_inputs, stamps), self._results.get(name)
         if result is None or result.inputs != inputs or result.expires_at <= time.monotonic():
             failure = await containerd.try_handler(name)

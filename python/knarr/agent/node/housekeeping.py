@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 from knarr.kits.tasks import TaskSet, report_healthy
+from knarr.kits.ticks import until_tick
 
 from .. import metrics
 from ..config import AgentConfig
@@ -80,7 +81,7 @@ class Housekeeper:
             while True:
                 await self.check()
                 report_healthy()
-                await asyncio.sleep(CHECK_SECONDS)
+                await asyncio.sleep(until_tick(CHECK_SECONDS))
         finally:
             await self._tasks.close()
             self._scans.clear()

@@ -10,6 +10,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from knarr.kits.tasks import Latch, report_healthy, report_member_health
+from knarr.kits.ticks import until_tick
 from knarr.network import cni_files
 from knarr.network.linux import links
 from knarr.network.nft import NftError
@@ -69,7 +70,7 @@ class PodCidrs:
             if problem != (problem := self.why_not_ready()):
                 node.request_update()
             report_healthy()
-            await self._node_changed.wait(CHECK_SECONDS)
+            await self._node_changed.wait(until_tick(CHECK_SECONDS))
 
     def _configure(self, node: NodeStatus, network: Networking | None) -> None:
         config, cidrs = self._config, node.pod_ranges()

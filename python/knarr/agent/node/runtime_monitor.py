@@ -12,6 +12,7 @@ from knarr.client.protocol import Client
 from knarr.client.resources import NODES
 from knarr.kits.runtime_handlers import LABEL_PREFIX
 from knarr.kits.tasks import Latch, TaskFailure, describe_error, report_healthy
+from knarr.kits.ticks import until_tick
 
 from ..config import AgentConfig
 from ..daemons.containerd import Containerd
@@ -70,7 +71,7 @@ class RuntimeMonitor:
                 self._handler_check.forget_failures()  # They may have had the same cause.
             self.checked.set()
             report_healthy()
-            await self._wake.wait(CHECK_SECONDS)
+            await self._wake.wait(until_tick(CHECK_SECONDS))
 
     def _report(self, name: str, problem: str) -> None:
         if problem and self.node.health.failures.get(name) != TaskFailure(problem, critical=False):

@@ -11,13 +11,12 @@ import json
 import logging
 import math
 import os
-import shutil
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.paths import find_program, write_atomic
 from knarr.kits.tasks import Backoff, TaskFailure, TaskHealth
 from knarr.network import cni_files
 
@@ -130,7 +129,7 @@ class StartCheck:
     def _read_stamps(self) -> dict[str, str]:
         config, own = self._config, self._containerd
         programs = ["containerd", *(own.default_programs() if own else RUNC_PROGRAMS)]
-        stamps = {name: stamp(shutil.which(name)) for name in programs}
+        stamps = {name: stamp(find_program(name)) for name in programs}
         with suppress(AgentError):
             plugins = cni_plugins.directory(config)
             stamps |= {name: stamp(f"{plugins}/{name}") for name in CNI_PLUGINS}

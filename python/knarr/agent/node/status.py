@@ -20,6 +20,7 @@ from knarr.kits.api_level import KUBERNETES
 from knarr.kits.node_readiness import PODS_CANNOT_START
 from knarr.kits.tasks import Latch, TaskFailure, TaskHealth, report_healthy
 from knarr.kits.text.quantity import quantity
+from knarr.kits.ticks import until_tick
 from knarr.network.pod_routes.pod_ranges import FOLLOWS_RANGES_ANNOTATION
 
 from ..config import AgentConfig
@@ -523,7 +524,7 @@ class NodeStatus:
             # Without a pod CIDR, write the Node in every round: each write retries the allocation.
             lacks_cidr = self.lacks_pod_cidr()
             soon = not self.ready.is_set() and not lacks_cidr and not self._deleted and not self._agent_problem()
-            was_woken = await self._update_due.wait(delay if soon else STATUS_PERIOD_SECONDS)
+            was_woken = await self._update_due.wait(delay if soon else until_tick(STATUS_PERIOD_SECONDS))
             # Poll less often over time, because a node may stay NotReady for hours.
             delay = min(delay * 1.1, STATUS_PERIOD_SECONDS) if soon and not was_woken else NOT_READY_POLL_SECONDS
             try:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from knarr.kits.tasks import Backoff, TaskSet, report_failure, report_healthy
+from knarr.kits.ticks import until_tick
 
 from .. import metrics
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
@@ -167,7 +168,7 @@ class Pleg:
     async def _wait_for_next_list(self) -> None:
         """Sleep for one period, or less if events were missed."""
         for _ in range(int(LIST_SECONDS / LIST_SECONDS_WITHOUT_EVENTS)):
-            await asyncio.sleep(LIST_SECONDS_WITHOUT_EVENTS)
+            await asyncio.sleep(until_tick(LIST_SECONDS_WITHOUT_EVENTS))
             if self._needs_list or not self._has_events:
                 return
 

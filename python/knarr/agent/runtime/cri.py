@@ -70,7 +70,8 @@ class CriRuntime:
 
     def __init__(self, endpoint: str, pod_uids: Callable[[], Iterable[str]] | None = None) -> None:
         self._pod_uids = pod_uids
-        self._channel = unix_channel(endpoint)
+        # A fixed window spares the pings with which gRPC would measure the socket after each call.
+        self._channel = unix_channel(endpoint, ("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 4 << 20))
         self._exec = ExecClient(endpoint)
         services = pb.DESCRIPTOR.services_by_name
         self._runtime = Service(self._channel, services["RuntimeService"], to_runtime_error)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from knarr.kits.response_stream import CLIENT_CHECK_SECONDS, write_stream
 from knarr.kits.shares import TENANT
 from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
+from knarr.kits.ticks import until_tick
 
 from ..config import AgentConfig
 from ..errors import AgentError
@@ -175,7 +176,7 @@ class NodeApi:
         """Reload the certificate whenever its file changes."""
         loaded_mtime = _mtime_ns(certificate)
         while True:
-            await asyncio.sleep(CERTIFICATE_CHECK_SECONDS)
+            await asyncio.sleep(until_tick(CERTIFICATE_CHECK_SECONDS))
             if (now := _mtime_ns(certificate)) == loaded_mtime:
                 continue
             try:

@@ -23,6 +23,7 @@ from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
+from knarr.kits.ticks import RECHECK_SECONDS, until_tick
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -55,6 +56,7 @@ class DefinitionController:
         self._registry = registry
         self._known: dict[str, _DefinitionState] = {}
         self._seen = 0
+        self._is_settled = False  # Whether only a changed CRD or APIService can bring new work.
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="knarr-definitions")
 
@@ -71,6 +73,7 @@ class DefinitionController:
     def reconcile(self) -> None:
         """Serve the current definitions and, as the leader, update their status. A definition that fails is logged, and
         retried by the next call."""
+        self._is_settled = False
         self._seen = self._registry.gateway.defined(self._seen, 0)
         term = self._registry.gateway.leads(0, 0)
         found = dict(self._registry.machinery.revisions(GROUP, "v1", PLURAL))
@@ -86,11 +89,13 @@ class DefinitionController:
                 log.warning("could not serve a definition", extra={"definition": name, "error": str(error)})
         self._on_reconciled(term)
         self._registry.gateway.serve_defined(self._seen)
+        self._is_settled = bool(term) and not changed and not pending_names and self._registry.is_settled()
 
     def _run(self) -> None:
         while not self._ended.is_set():
             try:
-                self._registry.gateway.defined(self._seen, _POLL_SECONDS)
+                seconds = until_tick(RECHECK_SECONDS) if self._is_settled else _POLL_SECONDS
+                self._registry.gateway.defined(self._seen, seconds)
                 if not self._ended.is_set():
                     self.reconcile()
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on

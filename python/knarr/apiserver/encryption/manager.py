@@ -23,6 +23,7 @@ from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
 from knarr.files.kube_file import KubeFileError
 from knarr.kits.objects import Object
 from knarr.kits.system.paths import make_directory
+from knarr.kits.ticks import until_tick
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -244,7 +245,7 @@ class EncryptionManager:
             if problem and problem != logged and not self._stopped.is_set():
                 log.warning("the encryption of Secrets cannot proceed", extra={"error": problem})
             logged = problem
-            self._core.wait(_BUSY_SECONDS if busy else _IDLE_SECONDS)
+            self._core.wait(_BUSY_SECONDS if busy else until_tick(_IDLE_SECONDS))
 
     def _advance_key_change(self) -> tuple[bool, str]:
         """Take this master's next step. Returns whether work remains, and an error message or ""."""

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from knarr.client.resources import ENDPOINT_SLICES
 from knarr.cluster.api import group_record
 from knarr.cluster.config import Config, bracket_ipv6, write_private
+from knarr.kits.ticks import until_tick
 
 if TYPE_CHECKING:
     from knarr import _core
@@ -93,7 +94,7 @@ async def record_group_until_changed(config: Config, forwarder: _core.Forwarder)
             if first is not None and group.id != first.id:
                 return
             first = group
-        await asyncio.sleep(GROUP_POLL_SECONDS)
+        await asyncio.sleep(until_tick(GROUP_POLL_SECONDS))
 
 
 async def watch_masters(

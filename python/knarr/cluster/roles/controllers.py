@@ -14,6 +14,7 @@ from knarr.cluster.settings import synced
 from knarr.cluster.supervision import notify
 from knarr.controllers.runtime import RunConfig, run
 from knarr.controllers.runtime.main import run_until_outdated
+from knarr.kits.ticks import until_tick
 
 
 def run_for_cluster(config: Config) -> None:
@@ -70,4 +71,4 @@ async def _await_change(config: Config, serial: int) -> None:
         changes = synced.read_copy(config.paths)
         if changes and settings_followers.with_changes(config, changes) != config:
             return
-        await asyncio.sleep(key_followers.POLL_SECONDS)
+        await asyncio.sleep(until_tick(key_followers.POLL_SECONDS))

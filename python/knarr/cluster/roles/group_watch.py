@@ -16,6 +16,7 @@ from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
+from knarr.kits.ticks import until_tick
 
 RECORD_SECONDS = 1.0
 PROBE_SECONDS = 5.0
@@ -46,6 +47,8 @@ class GroupWatch:
         member = store.standing()["member"]
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: GroupRecord | None = None
+        self._standing: dict[str, Any] = {}
+        self._lock_file = config.paths.store / "lock"
         self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
         (config.paths.store / store_guard.RESCUE_MARKER).unlink(missing_ok=True)
         self._announce_group()
@@ -70,7 +73,7 @@ class GroupWatch:
             raise self._refusal
 
     def _repeat(self, check: Callable[[], None], seconds: float) -> None:
-        while not self._stop.wait(seconds):
+        while not self._stop.wait(until_tick(seconds)):
             try:
                 check()
             except OSError as error:  # such as too many open files
@@ -123,13 +126,15 @@ class GroupWatch:
             message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
             self._stop_serving(Refusal(message, store_guard.REPLACE_HINT))
         else:
-            self._record_progress()
+            if standing != self._standing or not standing["alone"] or self._record != self._saved:
+                self._standing = standing
+                self._record_progress()
             self._check_files()
 
     def _lock_inode(self) -> int | None:
         """The inode of the store's lock file. The store keeps the file open, so the number is never reused."""
         try:
-            return (self._config.paths.store / "lock").stat().st_ino
+            return self._lock_file.stat().st_ino
         except (FileNotFoundError, NotADirectoryError):
             return None
 

@@ -13,7 +13,6 @@ import logging
 import threading
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr.cluster.config import Config, saved_settings, write_private
@@ -22,6 +21,8 @@ from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.pki.rotation_state import NAMESPACE, SECRET
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.errors import NotFound
+from knarr.kits.system.paths import read_if_present
+from knarr.kits.ticks import ticks_with_changes
 
 if TYPE_CHECKING:
     from knarr.apiserver.local import Local
@@ -31,21 +32,17 @@ STOP_SECONDS_MAX = 1.0  # How long to wait for the thread's write. Stopping the 
 log = logging.getLogger(__name__)
 
 
-def _serial_path(config: Config, role: str) -> Path:
-    return config.paths.run / f"keys.{role}"
-
-
 def loaded_serial(config: Config, role: str) -> int:
     """The serial of the rotation state that a role's process has loaded; 0 if none."""
     try:
-        return int(_serial_path(config, role).read_text())
+        return int(read_if_present(config.paths.loaded_keys(role)) or 0)
     except (FileNotFoundError, ValueError):
         return 0
 
 
 def mark_loaded(config: Config, role: str, serial: int) -> None:
     if serial != loaded_serial(config, role):
-        write_private(_serial_path(config, role), str(serial).encode())
+        write_private(config.paths.loaded_keys(role), str(serial).encode())
 
 
 def apply_rotation_document(config: Config, document: str) -> None:
@@ -96,11 +93,11 @@ class ServerKeyFollower:
         self._try_step(self._load)
         self.raise_if_missed()
 
-    def start(self, stop: threading.Event) -> None:
+    def start(self, stop: threading.Event, store_state: Callable[[], object]) -> None:
         """Start the thread that follows key rotations until `stop`. It sets `stop` if this master must not serve."""
 
         def run() -> None:
-            while not stop.wait(POLL_SECONDS):
+            for _ in ticks_with_changes(stop, POLL_SECONDS, lambda: None if self._failure else store_state()):
                 self._try_step(self._follow)
                 if self._missed is not None:
                     stop.set()

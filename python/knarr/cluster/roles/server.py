@@ -10,6 +10,7 @@ import time
 from typing import Any
 
 from knarr.apiserver import ApiServer, Options
+from knarr.apiserver.membership import state_if_alone
 from knarr.apiserver.options import HostHooks
 from knarr.apiserver.quota import MasterQuota
 from knarr.apiserver.routes.join import requires_raft_ca
@@ -39,6 +40,7 @@ from knarr.cluster.settings.setting import visible_flags
 from knarr.cluster.supervision import log_level, notify
 from knarr.cluster.supervision.processes import role_process
 from knarr.errors import OpenError
+from knarr.kits.ticks import until_tick
 
 # How often the certificate files are checked.
 POLL_SECONDS = 10
@@ -94,9 +96,9 @@ def run(config: Config) -> None:
         settings.exchange(publish=False)
         is_range_confirmed = service_range.confirm_service_cidr(server.local, config)
         server.start(options)
-        keys.start(stop)
+        keys.start(stop, lambda: state_if_alone(server.store))
         api_address.start()
-        settings.start(stop)
+        settings.start(stop, lambda: state_if_alone(server.store))
         is_migrated = finish_raft_ca_migration(server, config)
         supervised = notify.is_supervised()
         if supervised:
@@ -107,7 +109,7 @@ def run(config: Config) -> None:
         loaded_mtimes = certificate_mtimes(config)
         if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)
-        while not stop.wait(POLL_SECONDS):
+        while not stop.wait(until_tick(POLL_SECONDS)):
             is_migrated = is_migrated or finish_raft_ca_migration(
                 server, config
             )  # A repeat could recreate deleted files.

@@ -23,6 +23,7 @@ from knarr.cluster.settings import synced
 from knarr.cluster.settings.declarations import HOST
 from knarr.cluster.settings.validation import check_setting
 from knarr.errors import NotFound
+from knarr.kits.ticks import ticks_with_changes
 
 if TYPE_CHECKING:
     from knarr.agent.agent import Companion
@@ -64,11 +65,14 @@ class ServerSettingsFollower:
         self._failure = ""
         self._thread: threading.Thread | None = None
 
-    def start(self, stop: threading.Event) -> None:
+    def start(self, stop: threading.Event, store_state: Callable[[], object]) -> None:
+        def state() -> object:
+            stored = None if self._failure else store_state()
+            return stored and (stored, synced.read_copy(self._config.paths))
+
         def run() -> None:
-            while not stop.is_set():
+            for _ in ticks_with_changes(stop, POLL_SECONDS, state):
                 self.exchange(publish=True)
-                stop.wait(POLL_SECONDS)
 
         self._thread = threading.Thread(target=run, name="knarr-settings")
         self._thread.start()

@@ -6,11 +6,10 @@ import dataclasses
 import ipaddress
 import json
 from dataclasses import KW_ONLY, dataclass, field
-from pathlib import Path
 from typing import Any
 
 from knarr.cluster.address import bracket_ipv6
-from knarr.cluster.paths import Paths, write_private
+from knarr.cluster.paths import Paths, paths_of, write_private
 from knarr.cluster.settings import node_settings, parsing, registration
 from knarr.cluster.settings.setting import Setting, flag_of, setting, settings_of
 from knarr.kits.log_format import LEVELS
@@ -420,7 +419,7 @@ class Config:
 
     @property
     def paths(self) -> Paths:
-        return Paths(Path(self.data_dir))
+        return paths_of(self.data_dir)
 
     @property
     def server_url(self) -> str:

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from knarr.cluster.paths import Paths, write_private
 from knarr.cluster.settings.declarations import DEFAULTS, SYNCED, Config
-from knarr.kits.system.paths import short_id
+from knarr.kits.system.paths import read_if_present, short_id
 
 MASTER_PARTS: Final = ("local-path", "metrics")  # Agents work the same without these.
 LABEL: Final = "knarr.dev/settings"
@@ -77,7 +77,7 @@ def _has_right_type(name: str, value: Any) -> bool:
 
 def read_copy(paths: Paths) -> Changes:
     try:
-        return decode(paths.synced_settings.read_bytes())
+        return decode(text) if (text := read_if_present(paths.synced_settings)) else {}
     except OSError:
         return {}
 

@@ -12,6 +12,8 @@ from contextlib import suppress
 
 from knarr.cluster.config import Config, write_private
 from knarr.kits import log_format
+from knarr.kits.system.paths import read_if_present
+from knarr.kits.ticks import until_tick
 
 POLL_SECONDS = 2.0
 log = logging.getLogger(__name__)
@@ -19,7 +21,7 @@ log = logging.getLogger(__name__)
 
 def read(config: Config) -> str:
     with suppress(OSError, ValueError):
-        if (level := config.paths.log_level.read_text()) in log_format.LEVELS:
+        if (level := read_if_present(config.paths.log_level).decode()) in log_format.LEVELS:
             return level
     return config.log_level
 
@@ -34,7 +36,7 @@ def follow(config: Config) -> None:
 
     def poll(level: str) -> None:
         while True:
-            time.sleep(POLL_SECONDS)
+            time.sleep(until_tick(POLL_SECONDS))
             if level != (level := read(config)):
                 log_format.set_level(level)
                 log.log(log_format.LEVELS[level], "the log level has changed", extra={"level": level})

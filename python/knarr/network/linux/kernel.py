@@ -6,6 +6,7 @@ import logging
 import os
 from pathlib import Path
 
+from knarr.kits.system.paths import read_small
 from knarr.network.linux.links import run
 
 log = logging.getLogger("knarr.network")
@@ -36,7 +37,7 @@ def configure() -> None:
         path = sysctl_path(name)
         if name == BRIDGE_FILTER and not path.exists():
             load_module("br_netfilter")
-        if path.read_text().strip() != value:
+        if read_small(path).decode().strip() != value:
             path.write_text(value)
             log.info("sysctl set: name=%s value=%s", name, value)
     raise_connection_limit()
@@ -56,7 +57,7 @@ def load_module(name: str) -> None:
 def connection_usage() -> tuple[int, int]:
     """The number of tracked connections and their limit. The limit is 0 if there is none, or no tracking yet."""
     try:
-        used, size = (int(path.read_bytes()) for path in CONNECTION_USAGE)
+        used, size = (int(read_small(path)) for path in CONNECTION_USAGE)
     except FileNotFoundError:
         return 0, 0
     return used, size
@@ -67,7 +68,7 @@ def raise_connection_limit() -> None:
     path = sysctl_path("net.netfilter.nf_conntrack_max")
     desired = min(max(CONNECTIONS_PER_CPU * (os.cpu_count() or 1), CONNECTIONS_MIN), CONNECTIONS_MAX)
     try:
-        if 0 < int(path.read_text()) < desired:
+        if 0 < int(read_small(path)) < desired:
             path.write_text(str(desired))
     except OSError as error:
         # The sysctl appears with the first NAT rule, and is writable only in the initial network namespace.

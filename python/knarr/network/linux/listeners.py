@@ -1,10 +1,11 @@
 """The addresses of this host, and the ports that its programs listen on, in the current thread's network namespace.
 
-Source: proc_net_tcp.
+Source: proc_net_tcp, sock_diag(7).
 """
 
 from __future__ import annotations
 
+import socket
 import struct
 from contextlib import suppress
 from ipaddress import IPv6Address, ip_address
@@ -12,6 +13,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
+from knarr.network.linux import netlink
 from knarr.network.linux.addresses import list_addresses
 
 TABLES = Path("/proc/thread-self/net")
@@ -19,6 +21,9 @@ READ_BYTES = 256
 """Reads are small, because the kernel scans its connection table until it has filled the buffer."""
 LISTENING = {"tcp": "0A", "udp": "07"}
 """The socket state of listeners: TCP_LISTEN for TCP, and bound but unconnected for UDP."""
+SOCK_DIAG, SOCK_DIAG_BY_FAMILY = 4, 20
+DIAG_REQUEST = struct.Struct("=BBxxI48x")  # family, protocol, states
+DIAG_RESPONSE = struct.Struct("!4xH2x16s")  # port, address
 
 
 class Socket(NamedTuple):
@@ -42,10 +47,27 @@ def listeners() -> set[Socket]:
     """Return the listening TCP and UDP sockets. Raises OSError."""
     found: set[Socket] = set()
     for protocol in LISTENING:
-        for table in (protocol, f"{protocol}6"):
+        for family, table in ((socket.AF_INET, protocol), (socket.AF_INET6, f"{protocol}6")):
+            if protocol == "tcp" and (listed := _query_tcp_listeners(family)) is not None:
+                found |= listed
+                continue
             with suppress(FileNotFoundError):  # a kernel without IPv6
                 found |= parse_listeners(protocol, _read_socket_table(protocol, table))
     return found
+
+
+def _query_tcp_listeners(family: int) -> set[Socket] | None:
+    """Unlike /proc, this skips the kernel's table of connections, which takes milliseconds even when it is empty. None
+    if the kernel lacks tcp_diag."""
+    request = DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, 1 << int(LISTENING["tcp"], 16))
+    try:
+        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
+            messages = list(netlink.exchange(kernel, SOCK_DIAG_BY_FAMILY, netlink.DUMP, request, check_dump=True))
+    except OSError:
+        return None
+    bound = (DIAG_RESPONSE.unpack_from(body) for _, body in messages)
+    size = 4 if family == socket.AF_INET else 16
+    return {Socket(_format_address(address[:size]), "tcp", port) for port, address in bound}
 
 
 def parse_listeners(protocol: str, table: str) -> set[Socket]:
@@ -56,8 +78,13 @@ def parse_listeners(protocol: str, table: str) -> set[Socket]:
 
 
 def _parse_hex_address(words: str) -> str:
-    """Parse an address from hexadecimal 32-bit words in native byte order. The wildcard address becomes ""."""
-    address = ip_address(b"".join(struct.pack("=I", int(words[at : at + 8], 16)) for at in range(0, len(words), 8)))
+    """Parse an address from hexadecimal 32-bit words in native byte order."""
+    return _format_address(b"".join(struct.pack("=I", int(words[at : at + 8], 16)) for at in range(0, len(words), 8)))
+
+
+def _format_address(packed: bytes) -> str:
+    """The wildcard address becomes ""."""
+    address = ip_address(packed)
     if isinstance(address, IPv6Address):
         address = address.ipv4_mapped or address
     return "" if address.is_unspecified else str(address)

@@ -50,12 +50,17 @@ def error_number(body: bytes) -> int:
     return -int(struct.unpack_from("=i", body)[0])
 
 
-def exchange(kernel: socket.socket, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
-    """Send a request, and yield the type and body of each response message. Raises OSError."""
+def exchange(
+    kernel: socket.socket, kind: int, flags: int, body: bytes, check_dump: bool = False
+) -> Iterator[tuple[int, bytes]]:
+    """Send a request, and yield the type and body of each response message. Raises OSError.
+
+    check_dump: also raise the error with which a dump ends.
+    """
     kernel.send(HEADER.pack(HEADER.size + len(body), kind, REQUEST | flags, 0, 0) + body)
     while True:
         for received, message in parse_messages(kernel.recv(RECEIVE_BYTES)):
-            if received == ERROR and (number := error_number(message)):
+            if (received == ERROR or (check_dump and received == DONE)) and (number := error_number(message)):
                 raise OSError(number, os.strerror(number))
             if received in (ERROR, DONE):
                 return

@@ -16,6 +16,7 @@ from knarr.client import Client
 from knarr.client.resources import SERVICE_CIDRS
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch
+from knarr.kits.ticks import until_tick
 from knarr.network.linux.links import LINK, ip, list_links
 from knarr.network.reconcile import CHECK_SECONDS, reconcile
 from knarr.network.services import Key
@@ -44,7 +45,7 @@ class ServiceRoutes:
     async def run(self) -> None:
         """Maintain the routes until cancelled. The ranges are watched only once the host lacks a default route."""
         while has_route(OUTSIDE_ADDRESS):  # noqa: ASYNC110 - the kernel's table changes
-            await asyncio.sleep(CHECK_SECONDS)
+            await asyncio.sleep(until_tick(CHECK_SECONDS))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch.informer.run())
             await reconcile(self._step, "add a default route", self._changed)

@@ -21,6 +21,7 @@ from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.client.resources import CSI_DRIVERS
 from knarr.kits.tasks import Backoff, Latch, TaskSet
+from knarr.kits.ticks import until_tick
 
 from ..errors import DriverError, VolumeError
 from .driver import Driver, call
@@ -93,7 +94,7 @@ class Registry:
                 for socket in found - known.keys():
                     known[socket] = tasks.spawn(self._register_with_retries(socket), socket.path.name)
                 # Sleep before withdrawing, so that running drivers can register again after an agent restart.
-                await asyncio.sleep(SCAN_SECONDS)
+                await asyncio.sleep(SCAN_SECONDS if self._is_stale else until_tick(SCAN_SECONDS))
                 if self._is_stale:
                     await self._announce_registered()
         finally:
