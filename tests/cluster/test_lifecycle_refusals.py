@@ -329,12 +329,15 @@ def test_a_role_that_crashes_at_start_is_told_with_its_last_line(tmp_path: Path)
     data_dir = tmp_path / "data"
     table = tmp_path / "sitecustomize.py"
     table.write_text(
-        "import sys\nif 'server' in sys.argv[1:2] or 'server' in sys.orig_argv[2:3]: raise SystemExit('out of order')\n"
+        "import sys\n"
+        "def crash(event, arguments):\n"
+        "    if event == 'import' and arguments[0] == 'knarr.apiserver': raise RuntimeError('out of order')\n"
+        "sys.addaudithook(crash)\n"
     )
     done = up(data_dir, *HOLLOW, PYTHONPATH=str(tmp_path))
     refused(
         done,
-        "server ended 3 times before it was ready: SystemExit: out of order",
+        "server ended 3 times before it was ready: RuntimeError: out of order",
         str(data_dir / "logs" / "server.log"),
     )
     assert json.loads(run(KNARR, "status", "-o", "json", "--data-dir", data_dir).out)["ready"] is False

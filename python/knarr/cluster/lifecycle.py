@@ -37,6 +37,7 @@ from knarr.cluster.supervision.systemd_unit import save_proxies
 from knarr.cluster.waiting import Say
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
+from knarr.kits.system.relaunch import is_single_threaded, relaunch, replace_descriptors
 
 DOWN_SECONDS_MAX = 90.0 + handover.SECONDS_MAX
 
@@ -69,7 +70,7 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
     try:
         if not notify.is_supervised():  # If detached, the parent process has already done this.
             prepare_start(config)
-        Supervisor(config, report_serving).run()
+        Supervisor(config, report_serving).run(fork=True)
     except (Refusal, OSError) as cause:
         refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
         notify.report_refusal(refusal)
@@ -93,9 +94,12 @@ def kill_supervisor(config: Config) -> None:
         running.wait(KILL_SECONDS_MAX)
 
 
-def up_detached(config: Config, say: Say) -> None:
+def up_detached(config: Config, say: Say, reuse_modules: bool = False) -> None:
     """Start the cluster in the background, and at every boot if it has a unit. Returns once it serves. Raises Refusal.
-    Restarts nothing if it is already running with these settings."""
+    Restarts nothing if it is already running with these settings.
+
+    reuse_modules: the supervisor needs no exec, because this process has loaded little else.
+    """
     unit = systemd.installed_unit(config.data_dir) if systemd.can_start_here() else None
     while (running := supervisor_of(config)) is not None:
         update_running_settings(config)
@@ -113,7 +117,7 @@ def up_detached(config: Config, say: Say) -> None:
         say("no systemd unit runs this cluster, so it will not start at boot; see `knarr unit --help`")
     try:
         if unit is None:
-            fork_supervisor(config, say)
+            fork_supervisor(config, say, reuse_modules and is_single_threaded())
         else:
             start_unit(config, say, unit)
     except KeyboardInterrupt:
@@ -206,7 +210,7 @@ def update_running_settings(config: Config) -> None:
         config.save()
 
 
-def supervise_detached(config: Config, writer: int) -> None:
+def supervise_detached(config: Config, writer: int, reuse_modules: bool) -> None:
     """The forked child: creates a new session, closes the inherited terminal, and reports refusals through the pipe.
     Never returns."""
     try:
@@ -215,15 +219,12 @@ def supervise_detached(config: Config, writer: int) -> None:
         config.paths.logs.mkdir(mode=0o700, parents=True, exist_ok=True)
         null = os.open(os.devnull, os.O_RDWR)
         log = os.open(config.paths.log("supervisor"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-        for old, new in ((null, 0), (log, 1), (log, 2)):
-            os.dup2(old, new)
-        os.closerange(3, writer)
-        os.closerange(writer + 1, os.sysconf("SC_OPEN_MAX"))
+        replace_descriptors(null, log, writer)
         os.environ[notify.FD_VARIABLE] = str(writer)
-        # make the command line readable in process lists: knarr up --data-dir D
-        os.set_inheritable(writer, True)
-        arguments = [*knarr_command(), "up", "--data-dir", config.data_dir]
-        os.execv(arguments[0], arguments)
+        program, arguments = knarr_command(), ["up", "--data-dir", config.data_dir]
+        if reuse_modules:
+            relaunch(program, arguments)
+        os.execv(program[0], [*program, *arguments])
     except OSError as cause:
         os.environ[notify.FD_VARIABLE] = str(writer)
         notify.report_refusal(os_error_refusal(cause, config.data_dir))
@@ -231,15 +232,15 @@ def supervise_detached(config: Config, writer: int) -> None:
         os._exit(1)
 
 
-def fork_supervisor(config: Config, say: Say) -> None:
+def fork_supervisor(config: Config, say: Say, reuse_modules: bool) -> None:
     """Start a supervisor in the background, and wait until the cluster serves. Raises Refusal."""
-    from knarr.cluster.status.readiness import await_ready  # loads HTTP and TLS, which a supervisor does not need
-
     reader, writer = os.pipe2(os.O_CLOEXEC)
     child = os.fork()
     if child == 0:
         os.close(reader)
-        supervise_detached(config, writer)
+        supervise_detached(config, writer, reuse_modules)
+    from knarr.cluster.status.readiness import await_ready  # loads HTTP and TLS, which a supervisor does not need
+
     os.close(writer)
     os.set_blocking(reader, False)
     is_ready = False

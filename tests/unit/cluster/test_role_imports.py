@@ -16,3 +16,10 @@ def test_a_role_imports_only_what_it_uses(role, unused):
     code += "import knarr.agent.main\n" * (role == "agent") + "print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, text=True).stdout.split()
     assert not {"knarr.kubectl", *unused} & set(loaded)
+
+
+def test_the_supervisor_stays_small_and_can_fork_its_roles():
+    code = "import sys, knarr.cli.root, knarr.cli.verbs.up, knarr.kits.system.relaunch as relaunch\n"
+    code += "assert relaunch.is_single_threaded(); print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, text=True).stdout.split()
+    assert not {"asyncio", "ssl", "yaml", "cryptography", "grpc", "knarr.api", "knarr.apiserver"} & set(loaded)

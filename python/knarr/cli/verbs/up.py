@@ -38,7 +38,7 @@ def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -
     if detach:
         if take_over:
             lifecycle.kill_supervisor(config)
-        lifecycle.up_detached(config, lifecycle.say_on_stderr)
+        lifecycle.up_detached(config, lifecycle.say_on_stderr, reuse_modules=True)
         lifecycle.say_next_steps(config, lifecycle.say_on_stderr)
         return
     log_to_stderr()

@@ -12,6 +12,9 @@ run/state.json, and watches them through pidfds as if they were its own children
 
 When the host's address or clock changes (host_watch.py), all roles restart, and certificates are renewed.
 
+The first roles are forked without exec, to share the supervisor's modules. Every restart runs the installed program,
+whose files an upgrade may have replaced since.
+
 Pods survive the roles. Only when the machine shuts down is the agent first told to stop them.
 """
 
@@ -25,7 +28,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 
 from knarr.cluster.config import Config, write_private
@@ -46,6 +49,8 @@ from knarr.kits.build_stamp import BUILD
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.log_files import rotate_if_large
 from knarr.kits.system.process import Process
+from knarr.kits.system.relaunch import ForkedChild, fork_command, is_single_threaded
+from knarr.kits.ticks import until_tick
 
 STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
 SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
@@ -65,7 +70,8 @@ class Role:
     process: Process | None = None
     pidfd: int | None = None
     notify: int | None = None  # The read end of its pipe, while it starts.
-    child: subprocess.Popen[bytes] | None = None
+    hold: int | None = None  # The write end of its standard input, while it waits for the server.
+    child: subprocess.Popen[bytes] | ForkedChild | None = None
     ready: bool = False
     refused: bool = False
     deadline: Deadline | None = None  # The deadline of its start.
@@ -99,7 +105,7 @@ class Supervisor:
         self.renews_when_ready = not config.master  # a master checks its certificates before it starts
         self.clock_watch, self.address_watch = host_watch.ClockWatch(), host_watch.AddressWatch()
 
-    def run(self) -> None:
+    def run(self, fork: bool = False) -> None:
         """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
         self.take_lock()
         self.config.paths.log_level.unlink(missing_ok=True)
@@ -111,7 +117,7 @@ class Supervisor:
             self.adopt(own_cgroup_only=unit is not None)
             if unit is not None and self.config.real:
                 self.protect_containers(unit)
-            self.start_in_order()
+            self.start_in_order(fork)
             while not self.stopping:
                 self.poll_once()
         finally:
@@ -172,13 +178,13 @@ class Supervisor:
         except (OSError, Refusal) as cause:
             log.warning("pods may not get their grace period at shutdown", extra={"error": str(cause)})
 
-    def start_in_order(self) -> None:
-        """Start all roles, but hold the others until the server is ready."""
+    def start_in_order(self, fork: bool = False) -> None:
+        """Start all roles, but hold the others until the server is ready. fork: without exec."""
         server = self.roles.get("server")
         self.holding = server is not None and not server.ready
         for role in self.roles.values():
             if role.process is None and not self.stopping:
-                self.start(role)
+                self.start(role, fork and is_single_threaded())
         while server is not None and not server.ready and not self.stopping:
             self.poll_once()
         self.announce()
@@ -190,8 +196,9 @@ class Supervisor:
             return
         self.holding = False
         for role in self.roles.values():
-            if role.child is not None and role.child.stdin is not None:
-                role.child.stdin.close()
+            if role.hold is not None:
+                os.close(role.hold)
+                role.hold = None
                 self.begin_deadline(role)
 
     def restart_on_host_change(self) -> None:
@@ -231,28 +238,36 @@ class Supervisor:
         log.warning("the address has changed, restarting the roles", extra={"old": before.node_ip, "new": node_ip})
         return True
 
-    def start(self, role: Role) -> None:
-        paths = self.config.paths
-        rotate_if_large(paths.log(role.name))
-        reader, writer = os.pipe2(os.O_CLOEXEC)
+    def start(self, role: Role, fork: bool = False) -> None:
+        log_path = self.config.paths.log(role.name)
+        rotate_if_large(log_path)
         is_held = self.holding and role.name != "server"
-        environment = os.environ | {notify.FD_VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
-        try:
-            with open(paths.log(role.name), "ab", opener=open_private) as log_file:
+        arguments = [role.name, "--data-dir", self.config.data_dir]
+        with ExitStack() as always, ExitStack() as on_error:
+            reader, writer = os.pipe2(os.O_CLOEXEC)
+            always.callback(os.close, writer)
+            on_error.callback(os.close, reader)
+            stdin, hold = os.pipe2(os.O_CLOEXEC) if is_held else (os.open(os.devnull, os.O_RDONLY), None)
+            always.callback(os.close, stdin)
+            environment = {notify.FD_VARIABLE: str(writer)}
+            if hold is not None:
+                on_error.callback(os.close, hold)
+                environment[notify.HELD_VARIABLE] = "1"
+            output = always.enter_context(open(log_path, "ab", opener=open_private)).fileno()
+            if fork:
+                role.child = fork_command(knarr_command(), arguments, environment, stdin, output, writer)
+            else:
                 role.child = subprocess.Popen(
-                    [*knarr_command(), role.name, "--data-dir", self.config.data_dir],
-                    stdin=subprocess.PIPE if is_held else subprocess.DEVNULL,
-                    stdout=log_file,
-                    stderr=log_file,
-                    env=environment,
+                    [*knarr_command(), *arguments],
+                    stdin=stdin,
+                    stdout=output,
+                    stderr=output,
+                    env=os.environ | environment,
                     pass_fds=(writer,),
                     start_new_session=True,
                 )
-        except OSError:
-            os.close(reader)
-            raise
-        finally:
-            os.close(writer)
+            on_error.pop_all()
+        role.hold = hold
         os.set_blocking(reader, False)
         role.process = Process.of(role.child.pid)
         role.pidfd = role.process.open() if role.process else None
@@ -371,7 +386,7 @@ class Supervisor:
         times.append(self.renewal_at)
         if self.renewal is not None or not all(role.ready for role in self.roles.values()):
             times.append(time.monotonic() + 1.0)
-        return max(0.0, min([host_watch.POLL_SECONDS, *(at - time.monotonic() for at in times)])) * 1000
+        return max(0.0, min([until_tick(host_watch.POLL_SECONDS), *(at - time.monotonic() for at in times)])) * 1000
 
     def read_report(self, role: Role) -> None:
         """Read the report of a starting role."""
@@ -414,8 +429,7 @@ class Supervisor:
         """Schedule the restart of a role that has exited, with exponential back-off."""
         self.read_report(role)
         has_crashed = not role.ready and not role.refused
-        child = role.child  # None for an adopted role, whose exit status is unknown.
-        self.reap(role)
+        status = self.reap(role)
         if self.stopping:
             return
         log_file = self.config.paths.log(role.name)
@@ -430,19 +444,18 @@ class Supervisor:
         role.backoff = BACKOFF_SECONDS_MIN if ran >= STEADY_SECONDS else min(role.backoff * 2, BACKOFF_SECONDS_MAX)
         role.restart_at = time.monotonic() + (0.0 if ran >= STEADY_SECONDS else role.backoff)
         role.restarts += 1
-        cause = {"signal" if child.returncode < 0 else "status": abs(child.returncode)} if child else {}
+        cause = {} if status is None else {"signal" if status < 0 else "status": abs(status)}
         log.warning("a role ended, restarting it", extra={"role": role.name, **cause, "log": log_file})
 
-    def reap(self, role: Role) -> None:
-        for descriptor in (role.pidfd, role.notify):
+    def reap(self, role: Role) -> int | None:
+        """Forget a role's process. Returns its exit status, which is unknown for an adopted role."""
+        for descriptor in (role.pidfd, role.notify, role.hold):
             if descriptor is not None:
                 os.close(descriptor)
-        if role.child is not None:
-            role.child.wait()
-            if role.child.stdin is not None:
-                role.child.stdin.close()
-        role.process = role.pidfd = role.notify = role.child = role.deadline = None
+        status = None if role.child is None else role.child.wait()
+        role.process = role.pidfd = role.notify = role.hold = role.child = role.deadline = None
         role.ready = False
+        return status
 
     def stop(self) -> None:
         """Stop everything but the pods."""
