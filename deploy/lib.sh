@@ -59,6 +59,7 @@ build() {
         .venv/bin/pip install --disable-pip-version-check -q "$MATURIN_REQUIREMENT" &&
             env -u CONDA_PREFIX VIRTUAL_ENV="$PWD/.venv" CARGO_TERM_PROGRESS_WHEN=$progress CARGO_TERM_PROGRESS_WIDTH=80 \
                 .venv/bin/maturin develop --release --locked --extras acme,s3 $(unoptimized_options) &&
+            .venv/bin/python -m compileall -q python/knarr && # knarr may run where it cannot write bytecode.
             mv .venv/begun .venv/built
     } 2>&1 | tee .venv/build.log >&2
     [ -e .venv/built ] || fail "the build failed" "see .venv/build.log"

@@ -215,6 +215,7 @@ def test_the_build_shows_its_progress_and_keeps_its_exit_code(bare: Path, code: 
     for name in ("cargo", "rustc", "python3"):
         program(bare, name, "echo rustc 1.95.0")
     program(bare / ".venv", "pip", "exit 0")
+    program(bare / ".venv", "python", "exit 0")
     program(bare / ".venv", "maturin", f"echo Compiling knarr-store; exit {code}")
     (bare / ".venv" / "built").touch()
     done = library(bare, "build")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Callable, Collection, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Any
@@ -19,6 +20,7 @@ from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
 
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
+CONCURRENT_CREATES = 8  # They share the store's fsyncs. A new cluster has hundreds of roles and bindings.
 MEMBERS_ANNOTATION = "knarr.dev/masters"
 # How the gateway names the user to aggregated API servers, and the common name in its certificate.
 REQUEST_HEADERS = {
@@ -127,16 +129,27 @@ def _ensure_roles(local: Local, roles_and_bindings: Iterable[Object]) -> None:
         for item in local.list(policy.GROUP, "v1", plural):
             meta = item["metadata"]
             present[plural, meta.get("namespace", ""), meta["name"]] = item
+    missing = []
     for wanted in roles_and_bindings:
         meta = wanted["metadata"]
         plural = wanted["kind"].lower() + "s"
         found = present.get((plural, meta.get("namespace", ""), meta["name"]))
         if found is None:
-            local.create(wanted)
+            missing.append(wanted)
         elif found["metadata"].get("annotations", {}).get(policy.AUTOUPDATE) != "false":
             restored = add_missing_entries(found, wanted)
             if restored is not None:
                 local.update(restored)
+    _create_concurrently(local, missing)
+
+
+def _create_concurrently(local: Local, objects: list[Object]) -> None:
+    def create_share(first: int) -> None:
+        for wanted in objects[first::CONCURRENT_CREATES]:
+            local.create(wanted)
+
+    with ThreadPoolExecutor(CONCURRENT_CREATES) as threads:
+        list(threads.map(create_share, range(min(CONCURRENT_CREATES, len(objects)))))
 
 
 def add_missing_entries(found: Object, wanted: Object) -> Object | None:
