@@ -12,7 +12,7 @@ from collections.abc import Callable
 from knarr.cluster.refusal import HINTS, Refusal, os_error_refusal
 from knarr.cluster.supervision import notify
 from knarr.kits.build_stamp import BUILD
-from knarr.kits.log_format import log_to_stderr
+from knarr.kits.log_format import log_to_stderr, set_python_level
 from knarr.kits.system.memory import use_one_arena
 
 # GC settings: how many objects are created between two runs, and how rarely older ones are checked. The roles create
@@ -23,6 +23,7 @@ GC_THRESHOLDS = (20_000, 20, 50)
 def run_role(name: str, start: Callable[[], None]) -> None:
     """Run `start` as a long-lived process: logs go to standard error, refusals are reported and raised again."""
     log_to_stderr()
+    set_python_level("info")  # A forked role has inherited the supervisor's level.
     log = logging.getLogger(f"knarr.{name}")
     # The core also reports the exceptions of Python hooks through sys.excepthook.
     sys.excepthook = lambda _, error, __: log.error("uncaught exception", exc_info=error)
