@@ -83,10 +83,10 @@ def run(side: Side, workload: Workload) -> Rate:
         deadline = threading.Timer(WORKLOAD_SECONDS_MAX, load.kill)
         deadline.start()
         try:
-            ready, before = load.stdout.readline(), processes.cpu_seconds(pids)
+            ready, before = load.stdout.readline(), sum(map(processes.cpu_precise, pids))
             if ready:
                 print(file=load.stdin, flush=True)
-            line, used = load.stdout.readline(), processes.cpu_seconds(pids) - before
+            line, used = load.stdout.readline(), sum(map(processes.cpu_precise, pids)) - before
         finally:
             deadline.cancel()
             load.kill()

@@ -121,7 +121,7 @@ def worst_cases(host: HostCluster, client: SyncClient, user: User, dns_address: 
         stop.set()
         process.join(SECONDS_MAX)
         process.kill()
-    assert process.exitcode == 0, "the load failed"
+    assert process.exitcode == 0, "the load failed, or got too little CPU time to end"
 
 
 def ready_since(client: SyncClient, node: str) -> str:
