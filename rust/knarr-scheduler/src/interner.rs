@@ -24,7 +24,7 @@ impl<T> Default for Interner<T> {
 impl<T: Eq + Hash> Interner<T> {
     /// Returns the shared copy of this value.
     pub fn intern(&mut self, value: Arc<T>) -> Arc<T> {
-        if let Some(known) = self.known.get(&*value) {
+        if let Some(known) = self.known.get(&value) {
             return known.clone();
         }
         if self.known.len() >= self.sweep_at {

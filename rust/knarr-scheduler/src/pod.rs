@@ -122,7 +122,8 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// Read a Pod object.
+    /// Reads a Pod object. A starting server passes only parts of the status and metadata: if you read another field of
+    /// these, update `pod_templates.rs` in knarr-io.
     pub fn from_object(object: &Value) -> Pod {
         let empty = Value::Null;
         let spec = object.get("spec").unwrap_or(&empty);
@@ -151,7 +152,7 @@ impl Pod {
             preempted: deleting && is_preempted(object),
             preempts: object.str_at(&["spec", "preemptionPolicy"]) != "Never",
             nominated: text(&["status", "nominatedNodeName"]),
-            started: Timestamp::parse(object.str_at(&["status", "startTime"])).map_or(i64::MAX, |time| time.seconds),
+            started: parse_start_time(object.str_at(&["status", "startTime"])),
             gated: !list_field(spec, "schedulingGates").is_empty(),
             labels: Arc::new(labels),
             claims: parse_claims(object.str_at(&["metadata", "name"]), spec),
@@ -175,6 +176,11 @@ impl Pod {
         let name = Str::from(format!("{}-{number}", self.name));
         Pod { uid: name.clone(), name, constraints: Arc::new(constraints), ..self.clone() }
     }
+}
+
+/// Converts `status.startTime` to [`Pod::started`].
+pub fn parse_start_time(text: &str) -> i64 {
+    Timestamp::parse(text).map_or(i64::MAX, |time| time.seconds)
 }
 
 pub(crate) fn controller_reference(object: &Value) -> Option<&Value> {

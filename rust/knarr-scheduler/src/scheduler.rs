@@ -548,5 +548,5 @@ impl Scheduler {
 }
 
 fn pod_key(namespace: &str, name: &str) -> Key {
-    Key::from(format!("{namespace}/{name}"))
+    Key::from([namespace, "/", name].concat())
 }

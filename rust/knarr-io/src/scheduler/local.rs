@@ -24,12 +24,13 @@ use knarr_value::{Str, Value, json, stored};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+use super::pod_templates::PodTemplates;
 use super::{Action, Cluster, ObjectHandler, SchedulerOptions, SchedulerSetup, SchedulerThread, Write, build_binding};
 use crate::system::condvar::Condvar;
 use crate::system::parallel::run_in_parallel;
 
 /// The page size of the initial load, in objects.
-const LOAD_PAGE_OBJECTS: usize = 1000;
+const LOAD_PAGE_OBJECTS: usize = 4096;
 /// The pods of a page that one thread parses at a time.
 const PARSE_JOB_PODS: usize = 64;
 
@@ -193,12 +194,16 @@ impl Cluster for LocalCluster {
     /// Parses on all processors, because no pod is placed until all are read.
     fn load_parsed_pods(&self, each: &mut dyn FnMut(Pod)) {
         let Some((_, kind)) = self.feed.kinds.iter().find(|(watched, _)| *watched == WatchedKind::Pod) else { return };
+        let templates = PodTemplates::default();
         self.read_pages(kind, &mut |page| {
             let jobs: Vec<_> = page.records.chunks(PARSE_JOB_PODS).map(|records| (records, OnceLock::new())).collect();
             run_in_parallel(jobs.len(), &|number| {
                 let (records, pods) = &jobs[number];
                 let relevant = records.iter().filter(|(_, record)| !self.feed.awaits_other_scheduler(record));
-                let parsed = relevant.filter_map(|(_, record)| Some(Pod::from_object(&parse_object(record)?)));
+                let parsed = relevant.filter_map(|(key, record)| {
+                    let (namespace, name) = kind.split_key(key);
+                    templates.read(namespace, name, &record.value)
+                });
                 pods.get_or_init(|| parsed.collect::<Vec<_>>());
             });
             jobs.into_iter().filter_map(|(_, pods)| pods.into_inner()).flatten().for_each(&mut *each);
@@ -252,7 +257,8 @@ impl LocalCluster {
         let (mut from, to) = kind.range("");
         while !self.feed.stop.load(Ordering::Acquire) {
             let read = self.machinery.store().range(KeySpace::Cluster, &from, &to, None, LOAD_PAGE_OBJECTS);
-            let Ok((page, _)) = read else { break };
+            // A read fails only if a compaction overtakes it. Giving up would leave the remaining objects out.
+            let Ok((page, _)) = read else { continue };
             each(&page);
             let Some((last, _)) = page.records.last().filter(|_| page.more) else { break };
             from = [&last[..], b"\0"].concat().into();

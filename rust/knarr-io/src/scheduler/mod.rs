@@ -12,6 +12,7 @@
 
 mod local;
 mod metrics;
+mod pod_templates;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -165,11 +166,12 @@ impl SchedulerDriver {
         cluster.load_parsed_pods(&mut |pod| self.scheduler.put(pod));
         while !self.stop.load(Ordering::Acquire) {
             self.recorder.set_pending(self.scheduler.queue_lengths());
-            let limit = self.idle_time();
+            let (term, limit) = (cluster.term(), self.idle_time());
             cluster.take(limit, &mut |watched, namespace, name, object| {
                 self.apply_change(watched, namespace, name, object);
             });
-            let Some(term) = cluster.term() else { continue };
+            // If the term began after the changes were taken, the last bindings of the former leader may be missing.
+            let Some(term) = term.filter(|term| cluster.term() == Some(*term)) else { continue };
             let mut began = self.clock.now();
             let outcomes = self.scheduler.schedule_observed(began, BIND_BATCH_PODS_MAX, &mut |profile, outcomes| {
                 let now = self.clock.now();
@@ -397,4 +399,71 @@ fn status_patch(namespace: &Str, name: &Str, uid: &str, status: Value) -> Write 
 pub fn build_binding(assignment: &Assignment) -> Value {
     let Assignment { namespace, name, uid, node } = assignment;
     value!({"metadata": {"name": name, "namespace": namespace, "uid": uid}, "target": {"kind": "Node", "name": node}})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::system::{clock::SystemClock, rng::SystemRng};
+
+    /// A cluster with room for one pod. It leads after the first `take`, and only the second one shows the node full.
+    #[derive(Default)]
+    struct Takeover {
+        takes: AtomicUsize,
+        events: parking_lot::Mutex<Vec<String>>,
+        stop: Arc<AtomicBool>,
+    }
+
+    fn pod(name: &str, node: &str) -> Value {
+        value!({"metadata": {"namespace": "a", "name": name}, "spec": {"schedulerName": NAME, "nodeName": node}})
+    }
+
+    impl Cluster for Takeover {
+        fn load(&self, each: ObjectHandler<'_>) {
+            let node = value!({"metadata": {"name": "node"}, "status": {"allocatable": {"pods": "1"}}});
+            each(WatchedKind::Node, "", "node", Some(&node));
+            each(WatchedKind::Pod, "a", "new", Some(&pod("new", "")));
+        }
+
+        fn take(&self, _: Duration, each: ObjectHandler<'_>) {
+            if self.takes.fetch_add(1, Ordering::Relaxed) == 1 {
+                each(WatchedKind::Pod, "a", "old", Some(&pod("old", "node")));
+                self.stop();
+            }
+        }
+
+        fn stop(&self) {
+            self.stop.store(true, Ordering::Release);
+        }
+
+        fn term(&self) -> Option<Term> {
+            (self.takes.load(Ordering::Relaxed) > 0).then_some(Term(2))
+        }
+
+        fn bind(&self, _: Term, assignments: &[Assignment]) -> BoxFuture<Vec<bool>> {
+            panic!("the node is full: {assignments:?}")
+        }
+
+        fn write(&self, _: Term, write: Write) -> BoxFuture<bool> {
+            if let Action::Create(event) = write.action {
+                self.events.lock().push(event.str_at(&["message"]).to_owned());
+            }
+            Box::pin(std::future::ready(true))
+        }
+    }
+
+    #[test]
+    fn a_new_leader_first_reads_the_bindings_of_the_former_one() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let setup = SchedulerSetup {
+            clock: Arc::new(SystemClock),
+            rng: Box::new(|| Box::new(SystemRng::new())),
+            runtime: runtime.handle().clone(),
+            options: SchedulerOptions::default(),
+        };
+        let takeover = Arc::new(Takeover::default());
+        let cluster: Arc<dyn Cluster> = takeover.clone();
+        SchedulerDriver::new(&setup, &cluster, &takeover.stop, &Arc::default()).run();
+        assert!(takeover.events.lock()[0].contains("Too many pods"));
+    }
 }
