@@ -150,6 +150,8 @@ impl Log {
         let mut recovery = Recovery::default();
         let mut segments = Vec::new();
         let mut open: Option<(Box<dyn File>, u64, u64)> = None;
+        // The segments share one buffer, because the page faults of a new one cost more than the read.
+        let mut bytes = Vec::new();
         for (position, number) in numbers.iter().enumerate() {
             let name = segment_name(*number);
             if position > 0 && numbers[position - 1] + 1 != *number {
@@ -157,7 +159,7 @@ impl Log {
                 return Err(OpenError::Damaged { file: missing, offset: 0, what: "the segment is missing" });
             }
             let mut file = disk.open(&name)?;
-            let bytes = read_all(&*file)?;
+            read_into(&*file, &mut bytes)?;
             let end = recovery.read_segment(&name, *number, &bytes)?;
             if let Some(torn) = end.torn {
                 // Clear the sectors of a torn batch. They carry the number that the next batch will have, and if that
@@ -321,11 +323,20 @@ impl Log {
 }
 
 pub(crate) fn read_all(file: &dyn File) -> Result<Vec<u8>, DiskError> {
-    let length = file.len()?;
-    let mut bytes = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
-    let read = file.read_at(0, &mut bytes)?;
-    bytes.truncate(read);
+    let mut bytes = Vec::new();
+    read_into(file, &mut bytes)?;
     Ok(bytes)
+}
+
+/// Replaces `bytes` by the contents of a file.
+fn read_into(file: &dyn File, bytes: &mut Vec<u8>) -> Result<(), DiskError> {
+    let length = usize::try_from(file.len()?).unwrap_or(usize::MAX);
+    if bytes.len() != length {
+        *bytes = vec![0; length];
+    }
+    let read = file.read_at(0, bytes)?;
+    bytes.truncate(read);
+    Ok(())
 }
 
 fn put_number(out: &mut Vec<u8>, kind: u8, number: u64) {
@@ -384,8 +395,9 @@ impl Recovery {
         let read_sector =
             |offset: usize| sector::decode_header(&bytes[offset..(offset + SECTOR_BYTES).min(bytes.len())], number);
         let mut offset = 0;
+        let mut payload = Vec::new();
         'batches: while offset < bytes.len() {
-            let mut payload = Vec::new();
+            payload.clear();
             let mut at = offset;
             for expected in 0u32.. {
                 let found = if at < bytes.len() { read_sector(at) } else { SectorState::Damaged };

@@ -57,7 +57,7 @@ pub(crate) fn decode_header(sector: &[u8], segment: u32) -> SectorState {
     if sector.len() < SECTOR_BYTES {
         return SectorState::Damaged;
     }
-    if sector.iter().all(|byte| *byte == 0) {
+    if sector == [0; SECTOR_BYTES] {
         return SectorState::Zero;
     }
     let word = |at: usize| u32::from_le_bytes([sector[at], sector[at + 1], sector[at + 2], sector[at + 3]]);

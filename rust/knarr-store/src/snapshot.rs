@@ -22,7 +22,7 @@ use knarr_base::{LogIndex, MemberId, Revision};
 
 use crate::chain::{KEY_BYTES, PackedVersion, Version, VersionChain};
 use crate::machine::{Machine, ProposerState};
-use crate::space::{CHANGE_BYTES, Space, record_hash};
+use crate::space::{CHANGE_BYTES, record_hash};
 use crate::types::{KeySpace, LEVEL_PACKED, Lease, Record, Usage};
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 
@@ -186,23 +186,37 @@ impl Machine {
     ///
     /// Errors: the pages were not written by [`Machine::write_pages`].
     pub fn restore(pages: &[Bytes], run_jobs: JobRunner) -> Result<Self, Malformed> {
-        let contents: Vec<OnceLock<_>> = pages.iter().map(|_| OnceLock::new()).collect();
-        run_jobs(pages.len(), &|number| {
-            contents[number].get_or_init(|| unpack_page(&pages[number]));
-        });
+        let contents = map_pages(pages, run_jobs, |page| unpack_page(page))?;
+        let mut chains: [Vec<_>; KeySpace::ALL.len()] = Default::default();
+        let mut change_pages = Vec::new();
         let machine = Self::new();
         let mut ended = None;
         for (number, content) in contents.into_iter().enumerate() {
-            let content = content.into_inner().ok_or(Malformed("snapshot: a page was left out"))??;
             if (number == 0) != matches!(content, PageContent::Head(_)) || ended.is_some() {
                 return Err(Malformed("snapshot: order of pages"));
             }
             match content {
                 PageContent::Head(mut reader) => machine.restore_head(&mut reader)?,
-                PageContent::Keys(keys) => machine.restore_keys(keys),
-                PageContent::Changes(mut reader) => machine.restore_changes(&mut reader)?,
+                PageContent::Keys(keys) => {
+                    machine.count_keys(&keys);
+                    chains[usize::from(keys.space.number())].push(keys.chains);
+                }
+                PageContent::Changes(reader) => change_pages.push(reader),
                 PageContent::End(digest) => ended = Some(digest),
             }
+        }
+        for space in KeySpace::ALL {
+            let pages = std::mem::take(&mut chains[usize::from(space.number())]);
+            let mut sorted = Vec::with_capacity(pages.iter().map(Vec::len).sum());
+            pages.into_iter().for_each(|page| sorted.extend(page));
+            // Building the tree at once needs no searches, and fills its nodes; insertions would leave them half empty.
+            machine.space(space).write().index = sorted.into_iter().collect();
+        }
+        for page in map_pages(&change_pages, run_jobs, |reader| machine.unpack_changes(reader.clone()))? {
+            let mut guard = machine.space(page.space).write();
+            guard.usage.changes += page.changes.len();
+            guard.usage.history_bytes += page.changes.len() * CHANGE_BYTES;
+            guard.changes.extend(page.changes);
         }
         if ended != Some(machine.digest()) {
             return Err(Malformed("snapshot: digest"));
@@ -241,35 +255,52 @@ impl Machine {
         if reader.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
     }
 
-    fn restore_keys(&self, keys: KeysPage) {
+    /// Adds a page's keys to the usage, the digest and their leases.
+    fn count_keys(&self, keys: &KeysPage) {
         let mut state = self.apply_state.lock();
         let mut guard = self.space(keys.space).write();
         guard.digest = guard.digest.wrapping_add(keys.digest);
         guard.usage.keys += keys.usage.keys;
         guard.usage.live_bytes += keys.usage.live_bytes;
         guard.usage.history_bytes += keys.usage.history_bytes;
-        for (lease, key) in keys.leased {
-            if let Some(lease) = state.leases.get_mut(&lease) {
-                lease.keys.insert((keys.space, key));
+        for (lease, key) in &keys.leased {
+            if let Some(lease) = state.leases.get_mut(lease) {
+                lease.keys.insert((keys.space, key.clone()));
             }
         }
-        guard.index.extend(keys.chains);
     }
 
-    fn restore_changes(&self, reader: &mut Reader) -> Result<(), Malformed> {
-        let number = KeySpace::from_number(reader.byte()?).ok_or(Malformed("snapshot: key space"))?;
-        let mut guard = self.space(number).write();
-        let space: &mut Space = &mut guard;
+    /// Decodes a page of changes, which share their keys with the index.
+    fn unpack_changes(&self, mut reader: Reader) -> Result<ChangesPage, Malformed> {
+        let space = KeySpace::from_number(reader.byte()?).ok_or(Malformed("snapshot: key space"))?;
+        let guard = self.space(space).read();
+        let mut changes = Vec::new();
         while !reader.is_empty() {
             let revision = Revision(reader.varint()?);
-            let key = reader.bytes()?;
-            let (key, _) = space.index.get_key_value(&key).ok_or(Malformed("snapshot: change of an unknown key"))?;
-            space.changes.push_back((revision, key.clone()));
-            space.usage.changes += 1;
-            space.usage.history_bytes += CHANGE_BYTES;
+            let found = guard.index.get_key_value(reader.slice()?);
+            let (key, _) = found.ok_or(Malformed("snapshot: change of an unknown key"))?;
+            changes.push((revision, key.clone()));
         }
-        if reader.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
+        Ok(ChangesPage { space, changes })
     }
+}
+
+/// Decodes each page as one job, and returns the results in order.
+fn map_pages<P: Sync, T: Send + Sync>(
+    pages: &[P],
+    run_jobs: JobRunner,
+    decode: impl Fn(&P) -> Result<T, Malformed> + Sync,
+) -> Result<Vec<T>, Malformed> {
+    let results: Vec<OnceLock<_>> = pages.iter().map(|_| OnceLock::new()).collect();
+    run_jobs(pages.len(), &|number| {
+        results[number].get_or_init(|| decode(&pages[number]));
+    });
+    results.into_iter().map(|result| result.into_inner().ok_or(Malformed("snapshot: a page was left out"))?).collect()
+}
+
+struct ChangesPage {
+    space: KeySpace,
+    changes: Vec<(Revision, Bytes)>,
 }
 
 /// The contents of a page.

@@ -23,6 +23,7 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Decodes varints and length-prefixed bytes. The returned slices share its buffer.
+#[derive(Clone)]
 pub(crate) struct Reader {
     bytes: Bytes,
     at: usize,

@@ -168,17 +168,13 @@ impl Hub {
         // which is harmless.
         let resources = self.shared.resources.write();
         let Some(resource) = &resources.all[resource.0 as usize] else { return };
-        let mut index = FieldValueIndex::new(Str::from(field));
         let mut end = resource.prefix.to_vec();
         if let Some(last) = end.last_mut() {
             *last += 1; // a prefix ends in a slash
         }
-        let visited = self.shared.store.visit(KeySpace::Cluster, &resource.prefix, &end, None, &mut |key, record| {
-            index.apply_change(key, Some(record), None);
-            true
-        });
+        let index = FieldValueIndex::scan(&*self.shared.store, (&resource.prefix, &end), Str::from(field));
         // Go without the index if the store is unreadable. Lists fail in that case anyway.
-        resource.state.lock().index = visited.is_ok().then_some(index);
+        resource.state.lock().index = index.ok();
     }
 
     /// Looks up a value in the field's index. Returns a revision, `at_least` or later, and the sorted keys of the objects

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
-use knarr_store::Record;
+use knarr_store::{KeySpace, Record, Store, StoreError};
 use knarr_value::{Str, stored};
 
 #[derive(Debug)]
@@ -17,8 +17,18 @@ pub(crate) struct FieldValueIndex {
 }
 
 impl FieldValueIndex {
-    pub fn new(field: Str) -> Self {
-        Self { field, keys: HashMap::new() }
+    /// Indexes a range of the store. The keys arrive sorted, so each set is built at once, without searches.
+    pub fn scan(store: &dyn Store, (from, to): (&[u8], &[u8]), field: Str) -> Result<Self, StoreError> {
+        let mut index = Self { field, keys: HashMap::new() };
+        let mut sorted: HashMap<Str, Vec<Bytes>> = HashMap::new();
+        store.visit(KeySpace::Cluster, from, to, None, &mut |key, record| {
+            if let Some(value) = index.value(Some(record)) {
+                sorted.entry(value).or_default().push(key.clone());
+            }
+            true
+        })?;
+        index.keys = sorted.into_iter().map(|(value, keys)| (value, BTreeSet::from_iter(keys))).collect();
+        Ok(index)
     }
 
     pub fn field(&self) -> &str {
