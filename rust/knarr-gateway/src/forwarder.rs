@@ -40,6 +40,9 @@ const CONNECTIONS_MAX: usize = 4_096;
 const LEAVING_GRACE: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 8 << 10;
 
+/// The only master probes its own server this many times less often, because there is no other to switch to.
+const ONLY_MASTER_FACTOR: u32 = 10;
+
 /// A node returns to its usual master at a random time in this range, so that a restarted master gets its nodes
 /// gradually. The unit is the probe interval, which is one second except in tests.
 pub const RETURN_SECONDS: (u64, u64) = (10, 60);
@@ -376,6 +379,8 @@ async fn monitor_master(shared: &ForwarderState) {
         }
         // Masters ignore the poll factor, because their controllers need a fast failover.
         let factor = connection.as_ref().filter(|_| shared.own.is_none()).map_or(1, |connection| connection.factor);
+        let is_only_master = health == Health::Ready && current == shared.own && masters.borrow().len() == 1;
+        let factor = if is_only_master { ONLY_MASTER_FACTOR } else { factor };
         tokio::select! {
             () = sleep(shared.timeouts.probe_interval * factor) => {}
             () = shared.probe_requested.notified() => sleep(shared.timeouts.probe_interval / 20).await,

@@ -7,9 +7,22 @@ use std::alloc::{GlobalAlloc, Layout};
 
 use libmimalloc_sys::{mi_malloc, mi_realloc};
 use mimalloc::MiMalloc;
+use pyo3::{Python, pyfunction};
 
 /// mimalloc aligns every block to at least a word.
 const BLOCK_ALIGNMENT: usize = align_of::<usize>();
+
+// SAFETY: this is the signature in mimalloc.h, and any thread may call it at any time.
+#[allow(unsafe_code)]
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+}
+
+/// Returns the core's free memory to the system. mimalloc does that only during later allocations.
+#[pyfunction]
+pub(crate) fn release_memory(py: Python<'_>) {
+    py.detach(|| mi_collect(true));
+}
 
 struct Allocator;
 

@@ -14,6 +14,7 @@ from knarr.cluster.settings import synced
 from knarr.cluster.supervision import notify
 from knarr.controllers.runtime import RunConfig, run
 from knarr.controllers.runtime.main import run_until_outdated
+from knarr.kits.system.memory import release_memory
 from knarr.kits.ticks import until_tick
 
 
@@ -33,6 +34,7 @@ def _run_config(config: Config, serial: int) -> RunConfig:
     def ready() -> None:
         notify.report_ready()
         key_followers.mark_loaded(config, "controllers", serial)
+        release_memory()
 
     paths = config.paths
     rotation = rotation_state.read_local(paths.pki)

@@ -40,6 +40,7 @@ from knarr.cluster.settings.setting import visible_flags
 from knarr.cluster.supervision import log_level, notify
 from knarr.cluster.supervision.processes import role_process
 from knarr.errors import OpenError
+from knarr.kits.system.memory import release_memory
 from knarr.kits.ticks import until_tick
 
 # How often the certificate files are checked.
@@ -116,6 +117,7 @@ def run(config: Config) -> None:
             is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
             api_address.follow()
+            release_memory()
             if (now := certificate_mtimes(config)) != loaded_mtimes and try_reload_certificates(server, options):
                 loaded_mtimes = now
         watch.raise_if_refused()

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import ctypes
 
+from knarr import _core
+
 _LIBC = ctypes.CDLL(None)
 _M_ARENA_MAX = -8
 
 
 def release_memory() -> None:
-    """Call malloc_trim, if libc has it. glibc otherwise keeps freed memory, in one arena for each thread."""
+    """Trim the heaps of the core and of glibc, which otherwise keep freed memory while the process is idle."""
+    _core.release_memory()
     if trim := getattr(_LIBC, "malloc_trim", None):
         trim(0)
 

@@ -33,7 +33,7 @@ pub enum Step {
 impl Step {
     /// Parses `a.b[*].c{*}`. Errors: an empty name, an unknown bracket.
     pub fn parse_all(at: &str, path: &str) -> Result<Vec<Step>, CompileError> {
-        let mut steps = Vec::new();
+        let mut steps = Vec::with_capacity(1);
         for part in split_path(path) {
             let end = part.find(['[', '{']).unwrap_or(part.len());
             let (name, mut rest) = part.split_at(end);

@@ -160,7 +160,12 @@ impl<'d> Builder<'d> {
     }
 
     pub fn build_nodes(&mut self, at: &str, docs: &[Json]) -> Result<Vec<Node>, CompileError> {
-        docs.iter().enumerate().map(|(index, doc)| self.build_node(&format!("{at}[{index}]"), doc)).collect()
+        // Most lists have one node. `collect` would reserve four, which adds up to megabytes.
+        let mut nodes = Vec::with_capacity(docs.len());
+        for (index, doc) in docs.iter().enumerate() {
+            nodes.push(self.build_node(&format!("{at}[{index}]"), doc)?);
+        }
+        Ok(nodes)
     }
 
     /// Builds the children of a node whose only argument is `rules`.
