@@ -960,6 +960,15 @@ class View:
         """Wakes the objects of `other` whose selector at `path` matches a changed object's labels."""
 
     def unsubscribe(self, subscription: int) -> None: ...
+    def report_newest(self, subscription: int, count: int) -> None:
+        """Report the objects that have changed last once more."""
+
+    def set_lazy(self, subscription: int) -> None:
+        """Let a large view announce this subscription's keys up to half a second late."""
+
+    def set_awaited(self, is_awaited: bool) -> None:
+        """While a view is awaited, even changes that wake no key are announced at once."""
+
     def take(self, subscription: int) -> list[str]: ...
     def lens(self, row: type[Any], fields: Sequence[str]) -> Lens: ...
     def counts(self, row: type[Any], fields: Sequence[str]) -> Counts:
@@ -986,6 +995,15 @@ class Ownership:
         """The uids to check since the last call, from the changes of one kind."""
 
 @final
+class Tracker:
+    """What one reader has seen of a lens."""
+
+    def __new__(cls) -> Tracker: ...
+    def changes(self, lens: Lens, controller: str | None = None) -> tuple[list[Any], list[str]]:
+        """The rows that are new or differ in a declared field since the last call, and the uids of the removed ones.
+        With the uid of a controller: only its rows, after any change. Discard the tracker if this raises."""
+
+@final
 class Lens:
     """The rows of one kind, as one controller declared them."""
 
@@ -995,6 +1013,13 @@ class Lens:
     def cache(self) -> dict[Any, Any]: ...
     def all(self) -> list[Any]: ...
     def in_namespace(self, namespace: str) -> list[Any]: ...
+    def containing(self, namespace: str, field: str, text: str) -> list[Any]:
+        """The rows of a namespace whose JSON at a path contains the text."""
+
+    def revision(self) -> int: ...
+    def names_without_newer(self, other: Lens, namespace: str, revision: int) -> list[str]:
+        """The names of the rows whose namesake in `other` is missing, or has not changed after `revision`."""
+
     def owned_by(self, uid: str) -> list[Any]: ...
     def controlled_by(self, uid: str) -> list[Any]: ...
     def orphans(self, selector: dict[str, Any] | None, namespace: str) -> list[Any]: ...
@@ -1285,5 +1310,8 @@ class VictoriaLogsRows:
     def __iter__(self) -> VictoriaLogsRows: ...
     def __next__(self) -> list[tuple[int, int, int, bytes]]:
         """Time, source, number and record of the next rows, after a short piece of work. Raises ValueError."""
+
+def release_memory() -> None:
+    """Return the core's free memory to the system."""
 
 def set_log_level(level: str) -> None: ...

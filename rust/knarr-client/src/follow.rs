@@ -136,10 +136,11 @@ impl Client {
                     }
                     Err(Interruption::Unreachable(why)) => {
                         observer.failed(&why);
-                        // End the back-off early if another request of this client reaches a server.
+                        // End the back-off early if another request of this client reaches a server. That server may
+                        // still be starting, so the delays after further failures begin anew.
                         tokio::select! {
                             () = back_off(&mut state, None) => {}
-                            _ = opened.changed() => {}
+                            _ = opened.changed() => state.backoff = BACKOFF_RECONNECT,
                         }
                     }
                     Err(Interruption::Failed { why, retry_after }) => {

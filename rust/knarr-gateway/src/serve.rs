@@ -38,6 +38,7 @@ use crate::limits::stream_usage;
 use crate::proxy;
 use crate::request_info::{RequestInfo, ResourcePath};
 use crate::route::{self, Route};
+use crate::wire::background::Background;
 use crate::wire::body::{ReplyBody, WatchBody};
 use crate::wire::negotiate;
 use crate::wire::reply::{self, AUDIT_ID, Reply, reply};
@@ -135,7 +136,7 @@ impl Gateway {
         if decided.is_ok() {
             return decided;
         }
-        match self.run_with_timeout(self.request_timeout, self.machinery.is_stale_since(seen)).await {
+        match Box::pin(self.run_with_timeout(self.request_timeout, self.machinery.is_stale_since(seen))).await {
             Some(Ok(false)) => decided,
             Some(Ok(true)) => decide(),
             Some(Err(unknown)) => Err(unknown),
@@ -394,7 +395,7 @@ impl Gateway {
                 return reply;
             }
             if path == leadership::PATH {
-                return self.serve_leadership(&call.info.query, &call.user).await;
+                return Box::pin(self.serve_leadership(&call.info.query, &call.user)).await;
             }
             // A cold route for /metrics takes precedence, because it adds further metrics.
             if path == "/metrics" && self.cold.find("GET", call.info).is_err() {
@@ -403,7 +404,7 @@ impl Gateway {
         }
         match self.cold.find(call.parts.method.as_str(), call.info) {
             Ok((handler, params)) => {
-                let reply = self.serve_cold_route(call, handler, params, body).await;
+                let reply = Box::pin(self.serve_cold_route(call, handler, params, body)).await;
                 let reply = reply.unwrap_or_else(|status| reply::status(&status));
                 self.unread.charge_response(&call.user.name, call.mutates(), reply).await
             }
@@ -441,6 +442,11 @@ impl Gateway {
             Err(status) => return reply::status(&status),
         };
         if matches!(request.verb, Verb::List | Verb::Watch) || (request.verb == Verb::Get && call.client.is_some()) {
+            match Background::parse(&call.info.query, self.machinery.store()) {
+                Ok(Some(background)) => Box::pin(background.wait_for_page(&call.info.query)).await,
+                Ok(None) => {}
+                Err(status) => return reply::status(&status),
+            }
             return Box::pin(
                 self.unread.build_within_budget(&call.user.name, || self.call_machinery(call, request.clone())),
             )
@@ -460,7 +466,7 @@ impl Gateway {
         // Offload a slow user's requests, except those that decode nothing and so cannot be slow.
         let is_slow = bytes > 0 && account_of(&call.client).is_some_and(UserLimiter::is_slow);
         let response = if is_slow || offload::is_expensive(&self.machinery, call.info, &request, bytes) {
-            self.offload.run(&call.user.name, self.machinery.call(request)).await
+            Box::pin(self.offload.run(&call.user.name, self.machinery.call(request))).await
         } else {
             Box::pin(self.machinery.handle(request)).await
         };
@@ -515,8 +521,9 @@ impl Gateway {
             Response::Watch { content_type, mut watcher, warnings, .. } => {
                 watcher.set_worker(self.offload.worker(call.user.clone()));
                 let pending_writes = call.peer.map(|peer| peer.pending_writes.clone()).unwrap_or_default();
-                let body = ReplyBody::Watch(Box::new(WatchBody::new(watcher, self.watches.clone(), pending_writes)));
-                let mut reply = reply(200, HeaderValue::from_static(content_type), body);
+                let mut body = Box::new(WatchBody::new(watcher, self.watches.clone(), pending_writes));
+                body.background = Background::parse(&call.info.query, self.machinery.store()).unwrap_or_default();
+                let mut reply = reply(200, HeaderValue::from_static(content_type), ReplyBody::Watch(body));
                 reply::add_warnings(&mut reply, &warnings);
                 reply
             }

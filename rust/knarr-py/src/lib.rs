@@ -21,12 +21,14 @@ mod module {
     use pyo3::types::PyBytes;
 
     #[pymodule_export]
+    use crate::allocator::release_memory;
+    #[pymodule_export]
     use crate::client::{
         completions::Completions,
         hollow::{HeldWatches, HollowNodes, Track, Volley},
         ownership::Ownership,
         transport::{Channels, Chunks, Pending, Transport, check},
-        view::{Counts, Lens, View, WatchStatus},
+        view::{Counts, Lens, Tracker, View, WatchStatus},
     };
     #[pymodule_export]
     use crate::logging::set_log_level;

@@ -23,6 +23,7 @@ mod pool;
 mod record;
 pub mod scan;
 mod selector;
+mod tracker;
 mod uid;
 mod view;
 
@@ -33,6 +34,7 @@ pub use path::{Batch, Change, ChangeKind, FieldRanges, Page, Projection};
 pub use pool::{Atom, Labels, Owner, TextPool};
 pub use record::Record;
 pub use selector::Selector;
+pub use tracker::Tracker;
 pub use uid::Uid;
 pub use view::View;
 pub use view::subscription::{Mapping, SubscriptionId};

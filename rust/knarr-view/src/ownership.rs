@@ -144,6 +144,9 @@ impl Ownership {
                 to_check.extend(family.uids);
             }
         }
+        if gone.is_empty() && left.is_empty() {
+            return to_check;
+        }
         for other in self.kinds.iter().flatten() {
             let view = other.lock();
             to_check.extend(gone.iter().filter(|uid| view.owned_by(uid).next().is_some()).cloned());

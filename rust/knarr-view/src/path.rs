@@ -31,6 +31,8 @@ struct TrieNode {
     fields: Vec<(Box<[u8]>, TrieNode)>,
     /// The paths below `[max]`. They are applied to every element, and the largest value wins.
     max: Option<Box<TrieNode>>,
+    /// The slots of the paths below `[max]`.
+    max_slots: Vec<usize>,
     /// The `[member=value]` filters, each with the paths below it.
     items: Vec<(Box<[u8]>, Box<str>, TrieNode)>,
 }
@@ -144,6 +146,7 @@ impl Projection {
             } else if let Some(inner) = rest.strip_prefix('[') {
                 let Some((choice, after)) = inner.split_once(']') else { return fail("a bracket does not close") };
                 if choice == "max" {
+                    node.max_slots.push(slot);
                     node = node.max.get_or_insert_default();
                     rest = after.strip_prefix('.').unwrap_or(after);
                     continue;
@@ -214,9 +217,8 @@ impl Projection {
                 match key {
                     b"type" => kind = Some(&lines[at.skip()?]),
                     b"object" => {
-                        let mut ahead = *at;
-                        let range = at.skip()?;
-                        object = Some((self.scan_object(lines, &mut ahead), range));
+                        let start = at.offset();
+                        object = Some((self.scan_object(lines, at)?, start..at.offset()));
                     }
                     _ => {
                         at.skip()?;
@@ -234,7 +236,6 @@ impl Projection {
                 Some(b"\"ERROR\"") => return Err(Error::Status(String::from_utf8_lossy(&lines[range]).into())),
                 _ => return Err(Error::Json { offset: range.start, why: "an unknown type of watch event" }),
             };
-            let field_ranges = field_ranges?;
             if kind != ChangeKind::Bookmark {
                 check_identity(&field_ranges, lines)?;
             }
@@ -293,18 +294,20 @@ fn collect_field_ranges(
             None => at.skip().map(drop),
         })?;
     } else if let Some(below) = node.max.as_deref().filter(|_| first == b'[') {
-        let mut best = ranges.to_vec();
+        let mut best = vec![0..0; node.max_slots.len()];
         cursor.for_each_element(|at| {
-            let mut found = vec![0..0; ranges.len()];
-            collect_field_ranges(below, text, at, &mut found)?;
-            for (best, found) in best.iter_mut().zip(found) {
+            collect_field_ranges(below, text, at, ranges)?;
+            for (best, &slot) in best.iter_mut().zip(&node.max_slots) {
+                let found = ranges[slot].clone();
                 if (found.len(), &text[found.clone()]) > (best.len(), &text[best.clone()]) {
                     *best = found;
                 }
             }
             Ok(())
         })?;
-        ranges.clone_from_slice(&best);
+        for (best, &slot) in best.into_iter().zip(&node.max_slots) {
+            ranges[slot] = best;
+        }
     } else if first == b'[' && !node.items.is_empty() {
         cursor.for_each_element(|at| {
             let mut again = *at;

@@ -29,6 +29,7 @@ impl<'t> Cursor<'t> {
     }
 
     /// The next byte that is not white space, without consuming it; 0 at the end.
+    #[inline]
     pub fn peek(&mut self) -> u8 {
         while let Some(b' ' | b'\n' | b'\t' | b'\r') = self.text.get(self.at) {
             self.at += 1;
@@ -48,11 +49,12 @@ impl<'t> Cursor<'t> {
     }
 
     /// Skips one string, with the cursor at its quote. Returns the raw text between the quotes.
+    #[inline]
     fn read_string(&mut self) -> Result<&'t [u8], Error> {
         self.expect_byte(b'"', "a string was expected")?;
         let start = self.at;
         loop {
-            let Some(plain) = self.text.get(self.at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) else {
+            let Some(plain) = self.text.get(self.at..).and_then(find_quote_or_escape) else {
                 self.at = self.at.max(self.text.len());
                 return self.fail("a string does not end");
             };
@@ -137,6 +139,27 @@ impl<'t> Cursor<'t> {
     }
 }
 
+/// Most strings are short. Comparing eight bytes at a time ends those before a call of memchr would have started.
+#[inline]
+fn find_quote_or_escape(text: &[u8]) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    // The lowest set bit of the result is in the first zero byte.
+    let zero_bytes = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
+    let mut at = 0;
+    while at < 48
+        && let Some(bytes) = text[at..].first_chunk()
+    {
+        let word = u64::from_le_bytes(*bytes);
+        let found =
+            zero_bytes(word ^ u64::from_le_bytes([b'"'; 8])) | zero_bytes(word ^ u64::from_le_bytes([b'\\'; 8]));
+        if found != 0 {
+            return Some(at + found.trailing_zeros() as usize / 8);
+        }
+        at += 8;
+    }
+    memchr::memchr2(b'"', b'\\', &text[at..]).map(|found| at + found)
+}
+
 /// Unquotes and unescapes a JSON string. Other values, such as numbers, are returned unchanged.
 pub fn unquote_json(raw: &[u8]) -> Cow<'_, str> {
     match raw {
@@ -206,6 +229,15 @@ mod tests {
             let text = format!(" {value} ,");
             let range = Cursor::new(text.as_bytes()).skip().expect(value);
             assert_eq!(&text[range], value);
+        }
+    }
+
+    #[test]
+    fn a_string_ends_at_its_quote_wherever_an_escape_is() {
+        for length in 0..70 {
+            let value = format!(r#""{0}\"é#{0}\\""#, "a".repeat(length));
+            let text = format!(r#"{value},"another string""#);
+            assert_eq!(Cursor::new(text.as_bytes()).skip(), Ok(0..value.len()));
         }
     }
 

@@ -20,6 +20,7 @@ use crate::selector::Selector;
 use crate::uid::Uid;
 
 mod notify;
+mod selector_index;
 pub mod subscription;
 
 type Ids = BTreeSet<u32>;
@@ -68,6 +69,8 @@ pub struct View {
     /// The number of updates that changed each slot.
     slot_changes: Map<usize, u64>,
     generation: u32,
+    /// Whether a reader waits for its own write, so that every change is urgent.
+    is_awaited: bool,
     held: u32,
     waiting: Vec<PendingStep>,
 }
@@ -156,6 +159,12 @@ impl View {
 
     pub fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &Record> {
         self.records_of(self.namespace_atom(namespace).and_then(|atom| self.by_namespace.get(&atom)))
+    }
+
+    /// Whether the JSON text in a record's slot contains `text`.
+    pub fn field_contains(&self, record: &Record, slot: usize, text: &str) -> bool {
+        let field = self.pool.text(record.slots[slot]);
+        field.len() >= text.len() && memchr::memmem::find(field, text.as_bytes()).is_some()
     }
 
     /// Records whose field (declared as indexed) has this JSON text. Errors: not indexed.

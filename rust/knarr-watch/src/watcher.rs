@@ -210,6 +210,11 @@ impl Watcher {
         self.last
     }
 
+    /// Whether it has events that are still being converted or encoded.
+    pub fn is_preparing_events(&self) -> bool {
+        self.job.is_some() || !self.pending.is_empty()
+    }
+
     /// Estimates the memory of the undelivered initial objects, plus two frames. The records count although they are
     /// shared, because a slow watch keeps them alive after the store has dropped them.
     pub fn initial_bytes(&self) -> usize {

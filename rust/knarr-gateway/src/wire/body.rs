@@ -17,6 +17,7 @@ use tokio::task::AbortHandle;
 use crate::conn::coalescing::PendingWrites;
 use crate::conn::connections::StreamGuard;
 use crate::limits::shares::Reservation;
+use crate::wire::background::Background;
 
 /// An error while a body is sent. It ends the connection or stream.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -260,12 +261,21 @@ pub struct WatchBody {
     metrics: Arc<WatchMetrics>,
     pending_writes: PendingWrites,
     guard: StreamGuard,
+    pub(crate) background: Option<Box<Background>>,
 }
 
 impl WatchBody {
     pub fn new(watcher: Watcher, metrics: Arc<WatchMetrics>, pending_writes: PendingWrites) -> Self {
         metrics.open.fetch_add(1, Ordering::Relaxed);
-        Self { watcher, held: None, ended: false, metrics, pending_writes, guard: StreamGuard::default() }
+        Self {
+            watcher,
+            held: None,
+            ended: false,
+            metrics,
+            pending_writes,
+            guard: StreamGuard::default(),
+            background: None,
+        }
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
@@ -288,6 +298,9 @@ impl WatchBody {
     }
 
     fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if let Some(background) = &mut self.background {
+            std::task::ready!(background.poll_pause(cx));
+        }
         let mut first = match self.poll_event(cx) {
             Poll::Ready(Some(bytes)) => bytes,
             other => return other,
@@ -311,6 +324,13 @@ impl WatchBody {
                 buffer
             });
             buffer.extend_from_slice(&next);
+        }
+        if let Some(background) = &mut self.background
+            && self.held.is_none()
+            && !self.ended
+            && !self.watcher.is_preparing_events()
+        {
+            background.begin_pause();
         }
         Poll::Ready(Some(joined.map_or(first, BytesMut::freeze)))
     }

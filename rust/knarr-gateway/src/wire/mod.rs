@@ -1,5 +1,6 @@
 //! The parts of HTTP requests and responses: bodies, content negotiation and upgrades.
 
+pub mod background;
 pub mod body;
 pub mod negotiate;
 pub mod reply;

@@ -2,6 +2,7 @@
 
 pub(crate) mod completions;
 pub(crate) mod hollow;
+mod notifier;
 pub(crate) mod ownership;
 pub(crate) mod plan;
 pub(crate) mod transport;

@@ -5,15 +5,13 @@
 //! method blocks, with the interpreter detached, and returns the result.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use knarr_base::BoxFuture;
 use knarr_client::{
-    ApiRequest, ApiResponse, Client, Config, Error, ExecPlugin, FollowOptions, Login, Observer, Socket, StepResult,
-    Stream,
+    ApiRequest, ApiResponse, Client, Config, Error, ExecPlugin, FollowOptions, Login, Socket, StepResult, Stream,
 };
 use knarr_value::{Value, json};
 use parking_lot::Mutex;
@@ -22,7 +20,8 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyList, PyType};
 use tokio::task::AbortHandle;
 
-use crate::client::completions::{Completions, Item, Queue};
+use crate::client::completions::{Completions, Item};
+use crate::client::notifier::Notifier;
 use crate::client::plan;
 use crate::client::view::View;
 use crate::errors::value_error;
@@ -407,8 +406,7 @@ impl Transport {
             list_accept: parse_header(list_accept)?,
             page,
         };
-        let (queue, last) = (completions.queue.clone(), Mutex::new(None));
-        let notifier = Notifier { queue, callback: Arc::new(told), pending: Arc::default(), last };
+        let notifier = Notifier::new(completions.queue.clone(), told, view.feed());
         let (client, feed) = (self.client.clone(), view.feed());
         let task = runtime()?.spawn(async move { client.follow(follow, feed, Arc::new(notifier)).await });
         Ok(Pending(task.abort_handle()))
@@ -417,63 +415,6 @@ impl Transport {
 
 pub fn to_duration(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds).map_err(value_error)
-}
-
-/// The minimum interval between change notifications. The first is sent at once, so only bursts are delayed.
-const CHANGES_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Passes notifications to the loop, and combines those that arrive before it runs.
-struct Notifier {
-    queue: Arc<Queue>,
-    callback: Arc<Py<PyAny>>,
-    pending: Arc<AtomicBool>,
-    /// When the latest change notification was sent, or is scheduled to be.
-    last: Mutex<Option<Instant>>,
-}
-
-impl Notifier {
-    fn notify(&self, event: &'static str, reason: &str) {
-        self.queue.push(Item::Notification {
-            callback: self.callback.clone(),
-            event,
-            reason: reason.into(),
-            pending: None,
-        });
-    }
-}
-
-impl Observer for Notifier {
-    fn changed(&self) {
-        if self.pending.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let item = Item::Notification {
-            callback: self.callback.clone(),
-            event: "changed",
-            reason: "".into(),
-            pending: Some(self.pending.clone()),
-        };
-        let now = Instant::now();
-        let due = self.last.lock().map_or(now, |last| (last + CHANGES_INTERVAL).max(now));
-        *self.last.lock() = Some(due);
-        if due == now {
-            self.queue.push(item);
-            return;
-        }
-        let queue = self.queue.clone();
-        tokio::spawn(async move {
-            tokio::time::sleep_until(due.into()).await;
-            queue.push(item);
-        });
-    }
-
-    fn synced(&self) {
-        self.notify("synced", "");
-    }
-
-    fn failed(&self, why: &str) {
-        self.notify("failed", why);
-    }
 }
 
 struct StreamState {

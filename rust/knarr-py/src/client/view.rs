@@ -156,6 +156,18 @@ impl View {
         self.feed.view().unsubscribe(SubscriptionId(subscription));
     }
 
+    fn report_newest(&self, subscription: usize, count: usize) {
+        self.feed.view().report_newest(SubscriptionId(subscription), count);
+    }
+
+    fn set_lazy(&self, subscription: usize) {
+        self.feed.view().set_lazy(SubscriptionId(subscription));
+    }
+
+    fn set_awaited(&self, is_awaited: bool) {
+        self.feed.view().set_awaited(is_awaited);
+    }
+
     /// The changed keys since the last call.
     fn take(&self, subscription: usize) -> Vec<String> {
         self.feed.view().take_changed_keys(SubscriptionId(subscription))
@@ -227,6 +239,34 @@ impl Counts {
             rows.append(self.make.bind(py).call1((self.row.bind(py), PyTuple::new(py, values)?))?)?;
         }
         Ok(rows)
+    }
+}
+
+/// What one reader has seen of a lens.
+#[pyclass(module = "knarr._core")]
+#[derive(Default)]
+pub(crate) struct Tracker(knarr_view::Tracker);
+
+#[pymethods]
+impl Tracker {
+    #[new]
+    fn new() -> Self {
+        Self::default()
+    }
+
+    #[pyo3(signature = (lens, controller = None))]
+    fn changes<'py>(
+        &mut self,
+        lens: &Bound<'py, Lens>,
+        controller: Option<&str>,
+    ) -> PyResult<(Bound<'py, PyList>, Vec<String>)> {
+        let (py, lens, controller) = (lens.py(), lens.get(), controller.map(Uid::new));
+        let view = lock(&lens.view);
+        let (changed, gone) = match &controller {
+            Some(uid) => self.0.update(view.pool(), &mut view.controlled_by(uid), None),
+            None => self.0.update(view.pool(), &mut view.all(), Some(&lens.slots)),
+        };
+        Ok((lens.build_rows(py, &view, changed)?, gone.iter().map(ToString::to_string).collect()))
     }
 }
 
@@ -302,6 +342,34 @@ impl Lens {
     fn in_namespace<'py>(&self, py: Python<'py>, namespace: &str) -> PyResult<Bound<'py, PyList>> {
         let view = lock(&self.view);
         self.build_rows(py, &view, view.in_namespace(namespace))
+    }
+
+    fn containing<'py>(
+        &self,
+        py: Python<'py>,
+        namespace: &str,
+        field: &str,
+        text: &str,
+    ) -> PyResult<Bound<'py, PyList>> {
+        let view = lock(&self.view);
+        let slot = view.slots(&[field]).map_err(view_error)?[0];
+        self.build_rows(
+            py,
+            &view,
+            view.in_namespace(namespace).filter(|record| view.field_contains(record, slot, text)),
+        )
+    }
+
+    fn revision(&self) -> u64 {
+        lock(&self.view).revision()
+    }
+
+    fn names_without_newer(&self, other: &Self, namespace: &str, revision: u64) -> Vec<String> {
+        // Copy the names, so that only one view is locked at a time.
+        let mut names: Vec<String> = lock(&self.view).all().map(|record| record.name.to_string()).collect();
+        let other = lock(&other.view);
+        names.retain(|name| other.get(namespace, name).is_none_or(|record| record.revision <= revision));
+        names
     }
 
     fn owned_by<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Bound<'py, PyList>> {

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use hashbrown::HashSet;
+
+use super::selector_index::SelectorIndex;
 use super::subscription::{Mapping, Subscription, SubscriptionId};
-use super::{OwnershipChanges, View};
+use super::{HASH, OwnershipChanges, View};
 use crate::Error;
 use crate::path::OWNERS;
 use crate::record::Record;
@@ -13,9 +16,10 @@ use crate::selector::Selector;
 impl View {
     // ---- ownership ----
 
-    /// Starts recording changes of `slots` for the garbage collector. All existing objects count as changed.
+    /// Starts recording changes of `slots` for the garbage collector. Existing objects that have one count as changed.
     pub(crate) fn track_ownership(&mut self, slots: [usize; 3]) {
-        let objects = self.slab.iter().flatten().map(|record| record.uid.clone()).collect();
+        let has_any = |record: &&Record| slots.iter().any(|&slot| !record.slots[slot].is_absent());
+        let objects = self.all().filter(has_any).map(|record| record.uid.clone()).collect();
         self.ownership_changes = Some((slots, OwnershipChanges { objects, former_owners: BTreeSet::new() }));
     }
 
@@ -42,25 +46,65 @@ impl View {
     /// Subscribes to creations, deletions and changes of `fields`. None subscribes to every change.
     pub fn subscribe(&mut self, fields: Option<&[&str]>, mapping: Mapping) -> Result<SubscriptionId, Error> {
         let slots = fields.map(|paths| self.slots(paths)).transpose()?;
-        let subscription = Subscription { slots, mapping, pending: BTreeSet::new(), ended: false };
+        let subscription = Subscription {
+            slots,
+            mapping,
+            pending: BTreeSet::new(),
+            is_lazy: false,
+            selectors: SelectorIndex::default(),
+            ended: false,
+        };
         let at = self.subscriptions.iter().position(|one| one.ended).unwrap_or(self.subscriptions.len());
         match self.subscriptions.get_mut(at) {
             Some(ended) => *ended = subscription,
             None => self.subscriptions.push(subscription),
         }
-        for id in 0..self.slab.len() {
-            if let Some(record) = self.slab[id].take() {
-                self.notify(&record, &[at]);
-                self.slab[id] = Some(record);
+        self.report_since(at, 0);
+        Ok(SubscriptionId(at))
+    }
+
+    /// Reports the `count` records that have changed last once more.
+    pub fn report_newest(&mut self, subscription: SubscriptionId, count: usize) {
+        let mut revisions: Vec<u64> = self.all().map(|record| record.revision).collect();
+        let older = revisions.len().saturating_sub(count);
+        if older < revisions.len() && subscription.0 < self.subscriptions.len() {
+            self.report_since(subscription.0, *revisions.select_nth_unstable(older).1);
+        }
+    }
+
+    fn report_since(&mut self, at: usize, revision: u64) {
+        let slab = std::mem::take(&mut self.slab);
+        let mut seen = HashSet::with_hasher(HASH);
+        for record in slab.iter().flatten().filter(|record| record.revision >= revision) {
+            if self.subscriptions[at].mapping.inputs(record).is_none_or(|inputs| seen.insert(inputs)) {
+                self.notify(record, &[at]);
             }
         }
-        Ok(SubscriptionId(at))
+        self.slab = slab;
+    }
+
+    /// Makes the keys of a subscription not urgent.
+    pub fn set_lazy(&mut self, subscription: SubscriptionId) {
+        if let Some(found) = self.subscriptions.get_mut(subscription.0) {
+            found.is_lazy = true;
+        }
+    }
+
+    pub fn set_awaited(&mut self, is_awaited: bool) {
+        self.is_awaited = is_awaited;
+    }
+
+    /// Whether a reader should learn of the last changes at once. Deferred ones are not known yet, so they count.
+    pub fn has_urgent_changes(&self) -> bool {
+        let has_keys = |each: &Subscription| !each.is_lazy && !each.pending.is_empty();
+        self.is_awaited || !self.waiting.is_empty() || self.subscriptions.iter().any(has_keys)
     }
 
     /// Ends a subscription; its id may be reused.
     pub fn unsubscribe(&mut self, subscription: SubscriptionId) {
         if let Some(found) = self.subscriptions.get_mut(subscription.0) {
             found.ended = true;
+            found.selectors = SelectorIndex::default();
             found.pending = BTreeSet::new();
         }
     }
@@ -86,16 +130,18 @@ impl View {
             if self.subscriptions[at].ended {
                 continue;
             }
-            let keys = self.map_to_keys(record, &self.subscriptions[at].mapping);
+            let mut selectors = std::mem::take(&mut self.subscriptions[at].selectors);
+            let keys = self.map_to_keys(record, &self.subscriptions[at].mapping, &mut selectors);
+            self.subscriptions[at].selectors = selectors;
             self.subscriptions[at].pending.extend(keys);
         }
     }
 
-    fn map_to_keys(&self, record: &Record, mapping: &Mapping) -> Vec<String> {
+    fn map_to_keys(&self, record: &Record, mapping: &Mapping, selectors: &mut SelectorIndex) -> Vec<String> {
         let namespace = || self.namespace(record);
         match mapping {
             Mapping::Containing { slot, text } | Mapping::NamespaceContaining { slot, text }
-                if memchr::memmem::find(self.pool.text(record.slots[*slot]), text.as_bytes()).is_none() =>
+                if !self.field_contains(record, *slot, text) =>
             {
                 Vec::new()
             }
@@ -120,15 +166,8 @@ impl View {
             }
             Mapping::Selected { view, slot, map, .. } => {
                 let other = view.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                let namespace = namespace();
-                let labels = self.labels(record);
-                let selects = |found: &&Record| {
-                    let text = other.pool.text(found.slots[*slot]);
-                    let selector = if *map { Selector::from_map(text) } else { Selector::from_label_selector(text) };
-                    selector.matches(labels)
-                };
-                let found = other.in_namespace(&namespace).filter(selects);
-                found.map(|found| format!("{namespace}/{}", found.name)).collect()
+                let parse = if *map { Selector::from_map } else { Selector::from_label_selector };
+                selectors.keys_selecting(&other, *slot, parse, &namespace(), self.labels(record))
             }
         }
     }

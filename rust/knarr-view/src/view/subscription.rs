@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use super::View;
+use super::selector_index::SelectorIndex;
+use crate::path::{LABELS, OWNERS};
+use crate::pool::Atom;
+use crate::record::Record;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SubscriptionId(pub usize);
@@ -32,11 +36,28 @@ pub enum Mapping {
     Selected { view: Arc<Mutex<View>>, slot: usize, map: bool, orphans: bool },
 }
 
+impl Mapping {
+    /// All that the keys of a record depend on. None if few records have the same.
+    pub(crate) fn inputs(&self, record: &Record) -> Option<[Atom; 3]> {
+        match self {
+            Self::Itself | Self::Containing { .. } | Self::NamespaceContaining { .. } => None,
+            Self::Namespace => Some([record.namespace; 3]),
+            Self::Field { slot } => Some([record.slots[*slot]; 3]),
+            Self::Controller { .. } | Self::Label { .. } | Self::Selected { .. } => {
+                Some([record.namespace, record.slots[LABELS], record.slots[OWNERS]])
+            }
+        }
+    }
+}
+
 pub(crate) struct Subscription {
     /// The slots whose changes are reported. None reports every new revision.
     pub slots: Option<Vec<usize>>,
     pub mapping: Mapping,
     pub pending: BTreeSet<String>,
+    /// Its keys rarely lead to work, so they are not urgent.
+    pub is_lazy: bool,
+    pub selectors: SelectorIndex,
     /// The subscription was cancelled, and its slot is free for reuse.
     pub ended: bool,
 }
