@@ -35,6 +35,7 @@ class Follower:
         list_accept: str = "",
         page: int = 500,
         namespace: str = "",
+        query: str = "",  # Encoded parameters for each list and watch.
     ) -> None:
         self.resource = resource
         self.synced = asyncio.Event()
@@ -48,6 +49,7 @@ class Follower:
         self._list_accept = list_accept or accept
         self._page = page
         self._namespace = namespace
+        self._query = query
 
     async def run(self) -> None:
         """Runs until cancelled. Errors of the server or the connection are logged, counted and retried."""
@@ -57,6 +59,7 @@ class Follower:
             self._view,
             self._on_notification,
             self.resource.path(self._namespace),
+            select=self._query,
             accept=self._accept,
             list_accept=self._list_accept,
             page=self._page,

@@ -28,7 +28,7 @@ from knarr.controllers.runtime.declare import (
     subscribe,
     view_requirements,
 )
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Delegation, Plan, Write
 from knarr.controllers.runtime.wakes import Every
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -110,6 +110,8 @@ class World:
     def step(self, controller: str, key: str, fails: Any = None) -> Plan:
         """Plan and execute, like the runner: groups in order, none after a failure."""
         plan = self.plan(controller, key)
+        if isinstance(plan, Delegation):
+            self._again |= {(controller, each) for each in plan.keys}
         for event in plan.events:
             self.events.append((event.reason, event.message))
         failed = False

@@ -375,3 +375,33 @@ def test_nodes_whose_pods_are_refused_hold_up_no_others(surge: bool, monkeypatch
     updated = [pod["spec"]["nodeName"] for pod in w.of(PODS) if pod["spec"]["containers"][0]["image"] == "b"]
     assert sorted(updated) == ["n2", "n4", "n5"]
     assert status(w)["numberReady"] == (6 if surge else 3)
+
+
+@pytest.mark.parametrize("limits", [(2, 0), ("20%", 0), (0, 2)])
+def test_counting_settled_nodes_gives_the_same_plans_as_examining_them(
+    limits: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(daemonset, "_BURST", 3)
+    w, rng = world(12, "a", *limits), random.Random(1)
+    settle(w)
+    memory = w.views["daemonset"].memory
+    for turn in range(80):
+        if turn % 30 == 0:
+            change(w, f"image-{turn}", *limits)
+        taints = rng.choice([[], [], [("k", "NoSchedule")], [("k", "NoExecute")]])
+        w.put(NODES, node(f"n{rng.randrange(14)}", *taints))
+        make_ready(w, 0.5, rng)
+        with monkeypatch.context() as patch:
+            patch.setitem(memory, "censuses", {})
+            patch.setattr(daemonset.Census, "_try_settle", lambda *_: False)
+            expected = w.plan("daemonset", "n/logs").writes
+        assert w.step("daemonset", "n/logs").writes == expected
+
+
+def test_a_new_node_is_the_only_one_that_is_examined() -> None:
+    w = world(20)
+    settle(w)
+    w.put(NODES, node("new"))
+    w.step("daemonset", "n/logs")
+    assert w.views["daemonset"].memory["censuses"]["n/logs"].open == {"new"}
+    assert (status(w)["desiredNumberScheduled"], status(w)["numberAvailable"]) == (21, 20)

@@ -4,7 +4,6 @@ and of the watches of a master that leads and stops leading."""
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -30,32 +29,35 @@ def node(name: str, heartbeat: str = "", **labels: str) -> dict[str, Any]:
     return {"metadata": {"name": name, "labels": labels}, "status": {"conditions": [ready]}}
 
 
-def test_a_healthy_node_and_its_pods_wake_only_its_monitoring() -> None:
+def test_a_healthy_node_and_its_pods_wake_no_controller() -> None:
     world = World(*load(None))
     for name in "abc":
         world.put(NODES, node(name))
         world.put(PODS, {"metadata": {"name": name, "namespace": "n"}, "spec": {"nodeName": name}})
-    assert Counter(controller for controller, _ in world.told()) == {"node-lifecycle": 3}
+    assert world.told() == []
 
 
-def test_all_nodes_are_read_again_only_after_a_change_of_a_declared_field() -> None:
-    world, compute = World(*load(None)), Mock(side_effect=lambda rows: [row.labels for row in rows])
+def test_a_node_is_read_again_only_after_a_change_of_a_declared_field() -> None:
+    world, summarize = World(*load(None)), Mock(side_effect=lambda row: row.labels["disk"])
 
     def read() -> tuple[Any, int]:
-        return from_all_rows(world.views["daemonset"], Node, compute), compute.call_count
+        return from_all_rows(world.views["daemonset"], Node, summarize, sorted), summarize.call_count
 
-    assert read() == ([], 1)
     world.put(NODES, node("a", disk="hdd"))
-    assert read() == ([{"disk": "hdd"}], 2)
+    assert read() == (["hdd"], 1)
     world.put(NODES, node("a", "2026-01-01T00:00:00Z", disk="hdd"))
-    assert read() == ([{"disk": "hdd"}], 2)
+    world.put(NODES, node("b", disk="tape"))
+    assert read() == (["hdd", "tape"], 2)
     world.put(NODES, node("a", disk="ssd"))
-    assert read() == ([{"disk": "ssd"}], 3)
+    assert read() == (["ssd", "tape"], 3)
     world.remove(NODES, "", "a")
-    assert read() == ([], 4)
-    for key in range(100):  # The number of results is limited.
-        from_all_rows(world.views["daemonset"], Node, len, key)
-    assert read() == ([], 5)
+    assert read() == (["tape"], 3)
+    world.put(NODES, node("broken"))
+    world.put(NODES, node("c", disk="hdd"))
+    with pytest.raises(KeyError):
+        read()
+    world.remove(NODES, "", "broken")
+    assert read()[0] == ["hdd", "tape"]
 
 
 def test_no_reconcile_reads_all_nodes_itself() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Callable
 from datetime import timedelta
 
 import pytest
@@ -16,29 +18,79 @@ from tests.unit.controllers.support import World
 from tests.unit.controllers.views import meta
 
 
-def test_a_node_that_is_seldom_looked_at_is_missed_in_time() -> None:
-    """It renews its Lease every 10 s for 43 s and dies: 50 s later it is Unknown, though it had only three checks."""
-    w = World(node_lifecycle.CONTROLLER)
-    ready = {"type": "Ready", "status": "True", "lastHeartbeatTime": "2026-01-01T00:00:00Z"}
-    w.put(NODES, {"metadata": {"name": "n1"}, "spec": {}, "status": {"conditions": [ready]}})
+class Monitored:
+    """Two nodes, of which n2 always renews its Lease. Only woken keys and due timers are reconciled."""
 
-    def renew(seconds: int) -> None:
-        at = f"2030-01-01T00:00:{seconds:02}.000000Z"  # by another clock
-        w.put(LEASES, meta("n1", "kube-node-lease") | {"spec": {"renewTime": at}})
+    def __init__(self) -> None:
+        self.world, self.second = World(node_lifecycle.CONTROLLER), 0
+        self.timers: dict[str, float] = dict.fromkeys(node_lifecycle.CONTROLLER.initial, 0)
+        self.reconciled: set[str] = set()
+        for name in ("n1", "n2"):
+            self.report(name)
+            self.renew(name)
 
-    def look() -> float:
-        plan = w.step("node-lifecycle", "/n1")
-        assert plan.writes == []
-        return plan.requeue_after or 0.0
+    def _node_time(self) -> str:
+        return f"2030-01-01T00:{self.second // 60:02}:{self.second % 60:02}Z"
 
-    renew(3)
-    for renewed in (33, 43):
-        assert look() == pytest.approx(30.0)
-        w.now += timedelta(seconds=30)
-        renew(renewed)
-    assert look() == pytest.approx(30.0)
-    w.now += timedelta(seconds=30.1)
-    assert w.step("node-lifecycle", "/n1").writes
+    def report(self, name: str) -> None:
+        ready = {"type": "Ready", "status": "True", "lastHeartbeatTime": self._node_time()}
+        metadata = {"name": name, "creationTimestamp": "2025-01-01T00:00:00Z"}
+        self.world.put(NODES, {"metadata": metadata, "status": {"conditions": [ready]}})
+
+    def renew(self, name: str) -> None:
+        self.world.put(LEASES, meta(name, "kube-node-lease") | {"spec": {"renewTime": self._node_time()}})
+
+    def seconds_until_lost(self, limit: int, heartbeat: Callable[[str], None] = lambda name: None) -> int | None:
+        for second in range(1, limit + 1):
+            self.second += 1
+            self.world.now += timedelta(seconds=1)
+            if second % 10 == 0:
+                self.renew("n2")
+                heartbeat("n1")
+            for key in {key for _, key in self.world.told()} | {
+                k for k, at in self.timers.items() if at <= self.second
+            }:
+                self.reconciled.add(key)
+                plan = self.world.step("node-lifecycle", key)
+                self.timers[key] = self.second + (plan.requeue_after or math.inf)
+                if plan.writes:
+                    assert key == "/n1"
+                    return second
+        return None
+
+
+@pytest.mark.parametrize("healthy_seconds", [0, 100])
+def test_only_a_silent_node_is_reconciled_and_it_is_lost_after_its_grace_period(healthy_seconds: int) -> None:
+    nodes = Monitored()
+    assert nodes.seconds_until_lost(healthy_seconds, nodes.renew) is None
+    assert nodes.reconciled <= {"/"}
+    assert nodes.seconds_until_lost(100) in range(50, 57)
+    assert nodes.reconciled == {"/", "/n1"}
+
+
+def test_a_late_node_loses_its_timer_once_it_renews_again() -> None:
+    nodes = Monitored()
+    assert nodes.seconds_until_lost(39) is None
+    assert nodes.timers["/n1"] < math.inf
+    assert nodes.seconds_until_lost(60, nodes.renew) is None
+    assert nodes.timers["/n1"] == math.inf
+    assert nodes.seconds_until_lost(100) in range(50, 57)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_status_reports_keep_a_node_without_renewals_ready(is_deleted: bool) -> None:
+    nodes = Monitored()
+    if is_deleted:
+        nodes.world.remove(LEASES, "kube-node-lease", "n1")
+    assert nodes.seconds_until_lost(200, nodes.report) is None
+    assert nodes.seconds_until_lost(100) in range(50, 57)
+
+
+def test_a_jump_of_the_masters_clock_loses_no_node() -> None:
+    nodes = Monitored()
+    assert nodes.seconds_until_lost(60, nodes.renew) is None
+    nodes.world.now += timedelta(hours=1)
+    assert nodes.seconds_until_lost(60, nodes.renew) is None
 
 
 @pytest.mark.parametrize("fault", ["stalled watch", "no response"])
@@ -46,6 +98,8 @@ def test_a_node_is_not_lost_unless_the_server_confirms_its_lease(fault: str, mon
     w = World(node_lifecycle.CONTROLLER)
     w.put(NODES, {"metadata": {"name": "n1"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}})
     lease = w.put(LEASES, meta("n1", "kube-node-lease") | {"spec": {"renewTime": "2026-01-01T00:00:00.000000Z"}})
+    for _ in range(10):
+        w.step("node-lifecycle", "/")
     w.settle()
     w.now += timedelta(seconds=60)
     assert w.plan("node-lifecycle", "/n1").writes

@@ -10,31 +10,35 @@
     labels kubernetes.io/os and /arch -> copied to their beta names
 
 A heartbeat is dated by when this process sees it change, as kube-controller-manager does: the node's own time does not
-matter. A healthy node is checked again after most of its grace period, not every few seconds, so that tens of thousands
-of nodes cost little. The time of its last heartbeat is then estimated from the difference between two of its
+matter. A healthy node that renews its Lease is never reconciled: a sweep wakes it if that is overdue (_silence.py).
+Only the other nodes have a timer. Their last heartbeat is estimated from the difference between two of their
 timestamps. Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
 """
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers._plans import patch_object, patch_status, reference_to
+from knarr.controllers.nodes._silence import SWEEPS_PER_GRACE, Sweeps
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
-from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Question, Views, Watch, Writes
+from knarr.controllers.runtime.cached import core_lens, from_all_rows
+from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, condition_status, split
-from knarr.controllers.runtime.plan import Event, Plan, Write, reference
+from knarr.controllers.runtime.plan import Delegation, Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
+_SWEEP: Final = "/"  # No node has this key.
+_ANY_TIME: Final = datetime.fromtimestamp(0, UTC)
 _POLL_SECONDS: Final = 5.0  # seconds between checks of an unhealthy node (node-monitor-period in Kubernetes)
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
 _GRACE: Final = 50.0  # seconds without heartbeat
-# A healthy node is checked after this fraction of the grace period. If its clock is set back, its last heartbeat is
+# A node's timer fires after this fraction of the grace period. If its clock is set back, its last heartbeat is
 # dated to the previous check, so the rest of the period must suffice for another heartbeat.
 _CHECK_FRACTION: Final = 0.6
 _STARTUP_GRACE: Final = 60.0  # grace period in seconds for a node that has never reported
@@ -90,7 +94,6 @@ class NodeHealth(NamedTuple):
     heartbeats: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
     received_at: datetime  # when the heartbeat arrived
     checked: datetime  # the time of the last check
-    settled_revision: int = 0  # the Node's revision, if it was Ready and needed no write
 
 
 class Lease(ObjectRow):
@@ -106,8 +109,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Check a Node's heartbeat, and update its conditions, taints and pods. The key is its `/name`."""
     plan = Plan()
     health: dict[str, NodeHealth] = views.memory.setdefault("heartbeats", {})
-    if (left := _remaining_grace_if_settled(views, health, key, now)) >= 0:
-        return Plan(requeue_after=_next_check_seconds(views, left))
+    if key == _SWEEP:
+        return _sweep(views, health)
     node = views[Node].get("", split(key)[1])
     if node is None:
         health.pop(key, None)
@@ -129,8 +132,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         patch["metadata"] = {"labels": labels}
     if patch:
         plan.writes.append(patch_object(NODES, node, patch, revision=node.revision, missing_ok=True))
-    elif state == "True":
-        health[key] = health[key]._replace(settled_revision=node.revision)
+    elif state == "True" and _renews_lease(views, node):
+        del health[key]
+        return Plan()
     if unhealthy:
         plan.requeue_after = min(plan.requeue_after, _POLL_SECONDS, wait + _MARGIN if wait else _POLL_SECONDS)
     if state == "Unknown":  # a node that still reports knows best whether its pods are ready
@@ -142,18 +146,35 @@ def _next_check_seconds(views: Views, left: float) -> float:
     return _POLL_SECONDS if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
 
 
-def _remaining_grace_if_settled(views: Views, health: dict[str, NodeHealth], key: str, now: datetime) -> float:
-    """Like `_remaining_grace`, for the common case that a healthy node has only renewed its Lease. That needs none of
-    the Node's fields. Negative in other cases."""
-    before, node = health.get(key), views[Identity].get("", name := split(key)[1])
-    if before is None or node is None or (node.uid, node.revision) != (before.uid, before.settled_revision):
-        return -1.0
-    lease = views[Lease].get(_LEASE_NAMESPACE, name)
-    if lease is None or lease.renewed == before.heartbeats[0]:
-        return -1.0
-    received_at = _heartbeat_time(before, lease.renewed, now)
-    health[key] = NodeHealth(node.uid, (lease.renewed, before.heartbeats[1]), received_at, now, node.revision)
-    return _grace_seconds(views) - (now - received_at).total_seconds()
+def _sweeps(views: Views) -> Sweeps:
+    sweeps: Sweeps = views.memory.setdefault("sweeps", Sweeps())
+    return sweeps
+
+
+def _sweep(views: Views, health: dict[str, NodeHealth]) -> Plan:
+    """Wake the nodes whose Lease is overdue or missing, unless they have a timer."""
+    sweeps, leases = _sweeps(views), core_lens(views, Lease)
+    sweeps.record(leases.revision())
+    names = core_lens(views, Node).names_without_newer(leases, _LEASE_NAMESPACE, sweeps.overdue_revision)
+    keys = [key for name in names if (key := f"/{name}") not in health]
+    return Delegation(keys=keys, requeue_after=_grace_seconds(views) / SWEEPS_PER_GRACE)
+
+
+def _renews_lease(views: Views, node: Node) -> bool:
+    lease = views[Lease].get(_LEASE_NAMESPACE, node.name)
+    return lease is not None and lease.revision > _sweeps(views).overdue_revision
+
+
+def _may_need_write(views: Views, key: str) -> bool:
+    """False for a Ready node that has no timer, and whose taints and labels are right."""
+    if key in views.memory.get("heartbeats", ()):
+        return True
+    node = views[Node].get("", key[1:])
+    return node is not None and (
+        condition_status(node.conditions, "Ready") != "True"
+        or bool(_beta_labels(node))
+        or _desired_taints(node, _ANY_TIME, evict=False) is not None
+    )
 
 
 def _is_lease_current(views: Views, node: Node) -> bool:
@@ -184,14 +205,16 @@ def _eviction_delay(views: Views, node: Node, now: datetime) -> float:
     """Seconds until the pods of a node that is not ready may be evicted. 0: now, or they already are."""
     zones: Zones = views.memory.setdefault("zones", Zones())
     if not zones.fresh(now):
-        states = (
-            (_zone_key(one), one.ready == "True" if one.excluded is None else None) for one in views[ZoneMember].all()
-        )
+        states = from_all_rows(views, ZoneMember, _zone_and_readiness, tuple)
         zones.refresh(states, rates_from_settings(views.settings), now)
     if zones.stopped:
         return float("inf")
     is_evicting = any((taint["key"], taint["effect"]) in _EVICTION_TAINTS for taint in node.taints or ())
     return 0.0 if is_evicting else zones.wait(_zone_key(node), now)
+
+
+def _zone_and_readiness(node: ZoneMember) -> tuple[str, bool | None]:
+    return _zone_key(node), node.ready == "True" if node.excluded is None else None
 
 
 def _zone_key(node: ZoneLabels) -> str:
@@ -206,20 +229,31 @@ def _grace_seconds(views: Views) -> float:
 
 def _remaining_grace(views: Views, node: Node, health: dict[str, NodeHealth], key: str, now: datetime) -> float:
     """Seconds left of the node's grace period; negative once it has expired. First seeing a node counts as a heartbeat,
-    unless it has neither a status nor a Lease."""
+    unless it has neither a status nor a Lease, or the sweeps have seen its Lease grow old."""
     lease = views[Lease].get(_LEASE_NAMESPACE, node.name)
     ready = condition(node.conditions, "Ready") or {}
     before = health[key] if key in health and health[key].uid == node.uid else None
     # A deleted Lease does not count as a heartbeat.
     renewed = lease.renewed if lease else before.heartbeats[0] if before else None
     heartbeats = (renewed, ready.get("lastHeartbeatTime"))
-    if before is None:
+    if before is None and lease and ready:
+        received_at = _last_swept_heartbeat(views, node, lease, heartbeats[1], now)
+    elif before is None:
         received_at = now if ready or lease else time_or_none(node.created) or now
     else:
         received_at = before.received_at if before.heartbeats == heartbeats else _heartbeat_time(before, renewed, now)
     health[key] = NodeHealth(node.uid, heartbeats, received_at, now)
     grace = _grace_seconds(views) if ready else _STARTUP_GRACE
     return grace - (now - received_at).total_seconds()
+
+
+def _last_swept_heartbeat(views: Views, node: Node, lease: Lease, reported: str | None, now: datetime) -> datetime:
+    """When the Lease was last renewed. A later status report counts too, and so does the creation of the Node."""
+    received_at = now - timedelta(seconds=_sweeps(views).used_grace(lease.revision) * _grace_seconds(views))
+    renewed_at, reported_at = time_or_none(lease.renewed), time_or_none(reported)
+    if renewed_at and reported_at and reported_at > renewed_at:
+        received_at += min(reported_at - renewed_at, now - received_at)
+    return min(now, max(received_at, time_or_none(node.created) or received_at))
 
 
 def _heartbeat_time(before: NodeHealth, renewed: str | None, now: datetime) -> datetime:
@@ -315,9 +349,8 @@ CONTROLLER = Controller(
     name="node-lifecycle",
     account="node-controller",
     watches=(
-        Watch(NODES, Node, (Itself(),)),
+        Watch(NODES, Node, (Itself(only_if=_may_need_write),)),
         Watch(NODES, ZoneMember),
-        Watch(NODES, Identity),
         Watch(LEASES, Lease),
         Watch(PODS, Pod, indexes=("spec.nodeName",)),
     ),
@@ -328,4 +361,5 @@ CONTROLLER = Controller(
         Writes(PODS, ("patch",), "status"),
     ),
     reconcile=reconcile,
+    initial=(_SWEEP,),
 )

@@ -19,7 +19,7 @@ from knarr.client.resources import NODES, PODS
 from knarr.controllers._plans import delete_object, patch_status
 from knarr.controllers.nodes._disruption_target import DisruptablePod, disruption_target
 from knarr.controllers.runtime.cached import from_all_rows
-from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 
@@ -50,14 +50,16 @@ class Pod(DisruptablePod):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """Check all pods, whatever the key. The deletion of a node only triggers the check earlier."""
-    plan = Plan(requeue_after=_PERIOD) if key == _KEY else Plan()
-    if key != _KEY and not _is_node_gone(views, key):
-        return plan
+    """Check all pods. The key of a deleted node only starts its quarantine."""
+    if key != _KEY:
+        if _is_node_gone(views, key):
+            views.memory.setdefault("missing", {}).setdefault(key[1:], now)
+        return Plan()
+    plan = Plan(requeue_after=_PERIOD)
     limit = int(views.settings.get("terminated_pod_gc_threshold", _FINISHED_MAX))
     # Only indexes are read, because there may be a million pods.
     nodes, pods = views[Node], views[Pod]
-    gone = pods.field_values(_NODE).keys() - from_all_rows(views, Node, _names) - {""}
+    gone = pods.field_values(_NODE).keys() - from_all_rows(views, Identity, _name, frozenset) - {""}
     for name in _confirm_deleted_nodes(views, plan, sorted(gone), now):
         for pod in pods.with_field(_NODE, name):
             plan.writes += _fail_and_delete(pod, disruption_target(pod, "True", "DeletionByPodGC", _NODE_GONE, now))
@@ -77,8 +79,8 @@ def _is_node_gone(views: Views, key: str) -> bool:
     return views[Node].get("", key[1:]) is None
 
 
-def _names(nodes: list[Node]) -> set[str]:
-    return {node.name for node in nodes}
+def _name(node: Identity) -> str:
+    return node.name
 
 
 def _surplus_pods(finished: list[Pod], limit: int) -> list[Pod]:
@@ -121,6 +123,7 @@ CONTROLLER = Controller(
     account="pod-garbage-collector",
     watches=(
         Watch(NODES, Node, (Itself(fields=(), only_if=_is_node_gone),)),
+        Watch(NODES, Identity),
         Watch(PODS, Pod, indexes=(_NODE, _DELETED, _PHASE)),
     ),
     writes=(Writes(PODS, ("delete",)), Writes(PODS, ("patch",), "status"), Writes(NODES, ("get",))),

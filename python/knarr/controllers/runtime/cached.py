@@ -1,28 +1,61 @@
-"""Results that depend on all rows of a kind, such as all Nodes. Reconciles share them until a row changes."""
+"""Cheap reads of kinds with many rows, for the built-in controllers."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Final, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
-from knarr.controllers.runtime.declare import Views
+from knarr._core import Lens, Tracker
+from knarr.controllers.runtime.declare import ObjectRow, Views
 
-R = TypeVar("R")
+R = TypeVar("R", bound=ObjectRow)
+S = TypeVar("S")
 T = TypeVar("T")
 
-_RESULTS_MAX: Final = 64
-"""The number of results for one row class. Tenants can create any number of DaemonSets, which need one each."""
+_CLAIM: Final = "Claim"  # Matches both persistentVolumeClaim and volumeClaimTemplate.
 
 
-def from_all_rows(views: Views, row: type[R], compute: Callable[[list[R]], T], key: Hashable = None) -> T:
-    """Return `compute(views[row].all())`, which runs again only after a row was added or removed, or a declared field
-    has changed. So the revisions of rows in the result may be old. The caller must not change the result.
+def core_lens(views: Views, row: type[Any]) -> Lens:
+    """`views[row]`, with the methods that are not public."""
+    lens: Lens = views._lenses[row]
+    return lens
 
-    key: identifies the result; by default `compute` does.
+
+def pods_with_claims(views: Views, row: type[R], namespace: str) -> list[R]:
+    """The pods of a namespace, without most of those that use no claim."""
+    return core_lens(views, row).containing(namespace, "spec.volumes", _CLAIM)
+
+
+class RowSummaries(Generic[S]):
+    """A value for each row, by uid. Only rows that have changed are read again."""
+
+    def __init__(self) -> None:
+        self.by_uid: dict[str, S] = {}
+        self._tracker = Tracker()
+
+    def update(self, views: Views, row: type[R], summarize: Callable[[R], S], controller: str | None = None) -> list[S]:
+        """Return all values. controller: limits the rows to those of this uid."""
+        try:
+            changed, gone = self._tracker.changes(core_lens(views, row), controller)
+            self.by_uid.update((each.uid, summarize(each)) for each in changed)
+        except BaseException:
+            self.by_uid, self._tracker = {}, Tracker()
+            raise
+        for uid in gone:
+            self.by_uid.pop(uid, None)
+        return list(self.by_uid.values())
+
+
+def from_all_rows(
+    views: Views, row: type[R], summarize: Callable[[R], S], combine: Callable[[list[S]], T], key: Hashable = None
+) -> T:
+    """Return `combine` of the summaries of all rows. A row is summarized again only after a declared field has changed,
+    and reconciles share the result until then. The caller must not change it.
+
+    key: identifies the result; by default `combine` does.
     """
-    lens, key = views._lenses[row], key or compute
-    cache: dict[Hashable, T] = lens.cache()
-    result = cache[key] = cache.pop(key) if key in cache else compute(lens.all())
-    if len(cache) > _RESULTS_MAX:
-        del cache[next(iter(cache))]
-    return result
+    cache: dict[Hashable, T] = core_lens(views, row).cache()
+    if (key := (summarize, key or combine)) not in cache:
+        summaries = views.memory.setdefault("summaries", {}).setdefault(summarize, RowSummaries())
+        cache[key] = combine(summaries.update(views, row, summarize))
+    return cache[key]

@@ -388,11 +388,11 @@ def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tu
             match wakes:
                 case Itself(containing=(path, text)):
                     identity = view.subscribe("containing", [*fields, path], argument=path, text=text)
-                case Itself() | Every():
+                case Itself():
                     identity = view.subscribe("itself", fields)
                 case ItsNamespace(containing=(path, text)):
                     identity = view.subscribe("namespace", [*fields, path], argument=path, text=text)
-                case ItsNamespace():
+                case ItsNamespace() | Every():
                     identity = view.subscribe("namespace", fields)
                 case ItsController(kind=kind):
                     identity = view.subscribe("controller", fields, argument=kind)

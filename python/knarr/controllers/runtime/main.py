@@ -24,6 +24,7 @@ from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import Resource
 from knarr.client.resources import LEASES
 from knarr.controllers import load
+from knarr.controllers.runtime.backlog import work_off
 from knarr.controllers.runtime.credentials import Credentials
 from knarr.controllers.runtime.declare import Controller, bind_views, subscribe, view_requirements
 from knarr.controllers.runtime.hooks import Hooks
@@ -123,7 +124,9 @@ async def _watch_and_reconcile(
         metrics.queue(controller.name)  # a follower exports these metrics too
     for resource, (fields, indexes, labels) in view_requirements(controllers).items():
         view = View(fields, indexes=indexes, label_index=labels)
-        sources[resource] = Source(client, resource, view, namespace=hooks.namespace)
+        # Nothing waits for a Lease, or for the views of a follower, so the server may take its time.
+        query = f"background={'true' if resource == LEASES else 'follower'}" if config.beside_server else ""
+        sources[resource] = Source(client, resource, view, namespace=hooks.namespace, query=query)
 
     async def run_controllers(connection: Connection) -> None:
         credentials = Credentials(connection, client, own_accounts=config.own_accounts)
@@ -201,6 +204,7 @@ async def _run_controllers(
             for runner in runners:
                 if not runner.controller.catalog:
                     group.create_task(runner.run())
+            group.create_task(work_off([runner.backlog for runner in runners]))
             _log.info("controllers work", extra={"controllers": [controller.name for controller in controllers]})
             if readers:  # Start these last, because their catalog must first list some 50 more kinds.
                 catalog = _start_catalog(client, sources, readers, group)

@@ -73,6 +73,13 @@ class Plan:
     executed: Callable[[ApiError | None], None] | None = None  # Gets the first failure of the writes, or None.
 
 
+@dataclass(slots=True)
+class Delegation(Plan):
+    """A plan of a built-in controller that also queues other keys of that controller."""
+
+    keys: list[str] = field(default_factory=list)
+
+
 def slow_start(count: int) -> list[int]:
     """The group for each of `count` writes: 1, 2, 4, ... at a time, so that an exhausted quota refuses only a few."""
     return [number.bit_length() - 1 for number in range(1, count + 1)]

@@ -18,6 +18,7 @@ from knarr.client.errors import ApiError, Conflict
 from knarr.client.events import Recorder
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
+from knarr.controllers.runtime.backlog import IMMEDIATE_KEYS, Backlog
 from knarr.controllers.runtime.declare import (
     Catalog,
     Controller,
@@ -32,7 +33,7 @@ from knarr.controllers.runtime.declare import (
 )
 from knarr.controllers.runtime.hooks import Hooks
 from knarr.controllers.runtime.metrics import Metrics
-from knarr.controllers.runtime.plan import Event, PermanentError, Plan, Write, reference
+from knarr.controllers.runtime.plan import Delegation, Event, PermanentError, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.shares import NamespaceThrottle, has_namespace_keys
 from knarr.controllers.runtime.sources import METADATA_ONLY, Source
@@ -51,6 +52,7 @@ _PRUNE_THRESHOLD: Final = 1000  # Per-key tables drop their expired entries at t
 # keeps an owner's reconciles few while many of its pods start.
 _DEBOUNCE_FACTOR: Final = 15
 _DEBOUNCE_MIN, _DEBOUNCE_MAX = 0.025, 0.25  # seconds
+_RECENT_FRACTION: Final = 0.005  # This part of a view, the objects that have changed last, skips the backlog.
 _SPARE_WORKERS: Final = 10  # extra workers, so that busy namespaces cannot starve the others
 _REQUESTS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
@@ -66,6 +68,7 @@ class Runner:
     client: returns a client with this controller's own user. It is called at the first write.
     may_act: whether the process still holds its Lease.
     shares: limits each namespace's CPU time and writes. Spare workers then serve the others while one is paused.
+        Without it, the backlog is not used either.
     """
 
     def __init__(
@@ -83,6 +86,7 @@ class Runner:
         self._may_act = may_act
         self.controller = controller
         self.queue = WorkQueue(metrics.queue(controller.name), self._namespace_of, controller.workers)
+        self.backlog = Backlog()
         self._shares = shares
         # A controller with one worker relies on handling one key at a time. Its spare workers only wait out pauses.
         self._serial_lock = asyncio.Lock() if controller.workers == 1 else None
@@ -100,7 +104,7 @@ class Runner:
         self._tasks: set[asyncio.Task[None]] = set()
         self._subscriptions: list[tuple[Source, int]] = []
         self._ownership = Ownership()
-        self._ownership_ids: dict[Resource, int] = {}
+        self._owner_kinds: dict[Resource, tuple[int, Source, Callable[[], None]]] = {}
         self._waiting: set[str] = set()  # keys with writes that the view has not received yet
         self._status_written_at: dict[str, float] = {}
         self._debounced_until: dict[str, float] = {}
@@ -110,17 +114,37 @@ class Runner:
         self._subscriptions.append((source, subscription))
 
         def enqueue(keys: list[str]) -> None:
-            self._enqueue_keys([key for key in keys if wakes.only_if(self._views, key)] if wakes.only_if else keys)
+            self._enqueue_keys([key for key in keys if self._may_have_work(wakes, key)] if wakes.only_if else keys)
 
+        translate = self._key_translation(wakes)
+        source.read(subscription, lambda keys: enqueue(translate(keys)))
+        if wakes.only_if:
+            source.view.set_lazy(subscription)
+        if self._shares is None or not (existing := source.view.take(subscription)):
+            return
+        if len(existing := translate(existing)) <= IMMEDIATE_KEYS:
+            enqueue(existing)
+            return
+        self.backlog.add(existing, enqueue)
+        if not isinstance(wakes, Every):  # The last leader may not have handled the latest changes.
+            source.view.report_newest(subscription, max(IMMEDIATE_KEYS, int(len(source.view) * _RECENT_FRACTION)))
+
+    def _may_have_work(self, wakes: Wakes, key: str) -> bool:
+        try:
+            return wakes.only_if is None or wakes.only_if(self._views, key)
+        except Exception:  # noqa: BLE001 - the reconcile reports the error, and the other keys are not lost.
+            return True
+
+    def _key_translation(self, wakes: Wakes) -> Callable[[list[str]], list[str]]:
+        """The function that turns the keys of the core into those of the controller."""
         if isinstance(wakes, Every):
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
             lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
-            source.read(subscription, lambda keys: enqueue(keys_to_wake(wakes, lens)))
-        elif isinstance(wakes, ItsController) and self._is_cluster_scoped(wakes.kind):
+            return lambda keys: keys_to_wake(wakes, lens)
+        if isinstance(wakes, ItsController) and self._is_cluster_scoped(wakes.kind):
             # The core gives the owner's key the namespace of its dependent.
-            source.read(subscription, lambda keys: enqueue([key[key.index("/") :] for key in keys]))
-        else:
-            source.read(subscription, enqueue)
+            return lambda keys: [key[key.index("/") :] for key in keys]
+        return lambda keys: keys
 
     def _is_cluster_scoped(self, kind: str) -> bool:
         return {each.resource.namespaced for each in self.controller.watches if each.resource.kind == kind} == {False}
@@ -129,19 +153,18 @@ class Runner:
         """Track the objects of a resource as owners and dependents."""
         resource = source.resource
         number = self._ownership.join(source.view, resource.group, resource.kind, resource.namespaced)
-        self._ownership_ids[resource] = number
         self._identities[resource] = source.view.lens(Identity, [])
 
-        def enqueue_changes() -> bool:
-            if self._ownership_ids.get(resource) != number:
-                return True
+        def enqueue_changes() -> None:
             self._enqueue_keys(self._ownership.take(number))
-            return False
 
-        source.add_waiter(enqueue_changes)
+        source.listeners.append(enqueue_changes)
+        self._owner_kinds[resource] = number, source, enqueue_changes
 
     def unfollow_ownership(self, resource: Resource) -> None:
-        self._ownership.part(self._ownership_ids.pop(resource))
+        number, source, listener = self._owner_kinds.pop(resource)
+        source.listeners.remove(listener)
+        self._ownership.part(number)
         del self._identities[resource]
 
     def leave(self) -> None:
@@ -149,7 +172,7 @@ class Runner:
         for source, subscription in self._subscriptions:
             source.leave(subscription)
         self._subscriptions.clear()
-        for resource in list(self._ownership_ids):
+        for resource in list(self._owner_kinds):
             self.unfollow_ownership(resource)
 
     def set_catalog(self, catalog: Catalog) -> None:
@@ -169,6 +192,7 @@ class Runner:
         self._metrics.told += len(keys)
         now = asyncio.get_running_loop().time()
         for key in keys:
+            self.backlog.discard(key)
             if key in self._waiting:  # The key is queued once the view has received its writes.
                 continue
             delay = self._debounced_until.get(key, 0.0) - now
@@ -292,6 +316,8 @@ class Runner:
             now = asyncio.get_running_loop().time()
             self._debounced_until = _prune_timestamps(self._debounced_until, now)
             self._debounced_until[key] = now + delay
+        if isinstance(plan, Delegation):
+            self._enqueue_keys(plan.keys)
         status_delay = self._throttle_status_writes(key, plan)
         failure = await self._execute(key, plan) if plan.writes or plan.events else None
         if plan.executed is not None:

@@ -39,7 +39,14 @@ class Source:
     """The view of one resource, and the informer that updates it."""
 
     def __init__(
-        self, client: HttpClient, resource: Resource, view: View, *, metadata_only: bool = False, namespace: str = ""
+        self,
+        client: HttpClient,
+        resource: Resource,
+        view: View,
+        *,
+        metadata_only: bool = False,
+        namespace: str = "",
+        query: str = "",
     ) -> None:
         self.namespace = namespace if resource.namespaced else ""  # "" means all.
         self.resource = resource
@@ -48,6 +55,7 @@ class Source:
         self.meta: Lens[Meta] = view.lens(Meta, META_PATHS)
         self._readers: list[tuple[int, Reader]] = []
         self._waiters: list[Callable[[], bool]] = []
+        self.listeners: list[Callable[[], None]] = []  # Called after changes; in a large view, a little later.
         self.informer = Follower(
             client,
             resource,
@@ -57,6 +65,7 @@ class Source:
             list_accept=METADATA_ONLY.format("List") if metadata_only else "",
             page=_LARGE_OBJECTS_PAGE if resource.group_resource in ("configmaps", "secrets") else _PAGE,
             namespace=self.namespace,
+            query=query,
         )
 
     @contextlib.asynccontextmanager
@@ -91,8 +100,11 @@ class Source:
         self.view.unsubscribe(subscription)
 
     def add_waiter(self, wake: Callable[[], bool]) -> None:
-        """Call `wake` after each change until it returns True."""
-        self._waiters.append(wake)
+        """Call `wake` now and right after each change, until it returns True."""
+        self.view.set_awaited(True)
+        if not wake():
+            self._waiters.append(wake)
+        self.view.set_awaited(bool(self._waiters))
 
     def dispatch(self) -> None:
         """Notify readers and waiters of changes."""
@@ -100,8 +112,11 @@ class Source:
             keys = self.view.take(subscription)
             if keys:
                 reader(keys)
+        for listener in self.listeners:
+            listener()
         if self._waiters:
             self._waiters = [wake for wake in self._waiters if not wake()]
+            self.view.set_awaited(bool(self._waiters))
 
 
 class CatalogSources:

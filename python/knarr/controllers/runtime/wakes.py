@@ -20,6 +20,7 @@ class Wakes:
     # The paths whose changes wake a key; by default, all of the row. `("*",)` means every change of the object.
     fields: tuple[str, ...] | None = None
     # Only for knarr's own controllers: gets the views and a key, and returns whether its reconcile may have work.
+    # A large view reports such keys in batches, up to half a second late.
     only_if: Callable[[Any, str], bool] | None = None
 
 

@@ -49,7 +49,7 @@ class PoolService(ObjectRow):
 
 class PoolNode(ObjectRow):
     created: Annotated[str | None, "metadata.creationTimestamp"]
-    labels: Annotated[dict[str, str] | None, "metadata.labels"]
+    control_plane: Annotated[str | None, f"metadata.labels['{_CONTROL_PLANE}']"]
     addresses: Annotated[list[dict[str, str]] | None, "status.addresses"]
     subnet: Annotated[str | None, f"metadata.annotations['{SUBNET_ANNOTATION}']"]
 
@@ -113,7 +113,7 @@ def is_in_subnet(address: str, subnet: str | None) -> bool:
 def choose_candidates(nodes: Collection[PoolNode]) -> list[str]:
     """The oldest nodes, so that Services share them and new nodes change nothing. Masters are left out if two other
     nodes remain: an address outlives the API only while all its candidates are up."""
-    workers = [each for each in nodes if _CONTROL_PLANE not in (each.labels or {})]
+    workers = [each for each in nodes if each.control_plane is None]
     return [each.name for each in heapq.nsmallest(CANDIDATES_MAX, workers if len(workers) > 1 else nodes, key=_age)]
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple
 
 from knarr.controllers.services._address_pool import PoolNode, choose_candidates, is_in_subnet
 from knarr.kits.node_readiness import serves_traffic
@@ -16,10 +16,11 @@ class Node(PoolNode):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     ready_reason: Annotated[str | None, "status.conditions[type=Ready].reason"]
     listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]
+    excluded: Annotated[str | None, f"metadata.labels['{_EXCLUDED}']"]
 
     @property
     def is_eligible(self) -> bool:
-        return serves_traffic(self.ready, self.ready_reason) and _EXCLUDED not in (self.labels or {})
+        return serves_traffic(self.ready, self.ready_reason) and self.excluded is None
 
     @property
     def address(self) -> str:
@@ -32,12 +33,24 @@ class Node(PoolNode):
         return found.get("ExternalIP") or found.get("InternalIP") or ""
 
 
+class NodeSummary(NamedTuple):
+    row: Node
+    is_eligible: bool
+    external: str
+    addresses: tuple[str, ...]
+
+
+def summarize(node: Node) -> NodeSummary:
+    addresses = tuple(each.get("address", "") for each in node.addresses or ())
+    return NodeSummary(node._replace(addresses=None), node.is_eligible, node.address, addresses)
+
+
 class BalancerNodes:
     """Indexes the Nodes. `pool` has the virtual addresses."""
 
-    def __init__(self, nodes: list[Node], pool: tuple[str, ...]) -> None:
-        external = {node.name: node.address for node in nodes}
-        eligible = [node for node in nodes if node.is_eligible]
+    def __init__(self, nodes: list[NodeSummary], pool: tuple[str, ...]) -> None:
+        external = {node.row.name: node.external for node in nodes}
+        eligible = [node.row for node in nodes if node.is_eligible]
         self.external_addresses = set(external.values())
         self.usable = {node.name: external[node.name] for node in eligible if external[node.name]}
         self.listeners: dict[str, list[str]] = {}  # The usable nodes on which a port such as TCP/80 is in use.
@@ -45,7 +58,7 @@ class BalancerNodes:
             if node.listening and node.name in self.usable:
                 for port in node.listening.split(","):
                     self.listeners.setdefault(port, []).append(node.name)
-        self.pool_addresses = {each.get("address", "") for node in nodes for each in node.addresses or ()} & set(pool)
+        self.pool_addresses = {each for node in nodes for each in node.addresses} & set(pool) if pool else set()
         self.in_pool_subnet = {node.name: node for node in eligible if pool and is_in_subnet(pool[0], node.subnet)}
         self._candidates = choose_candidates(self.in_pool_subnet.values())
 

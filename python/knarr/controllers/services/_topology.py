@@ -30,15 +30,19 @@ class UnsafeHintsError(Exception):
     """Hints would be unsafe. The message says why."""
 
 
-def zone_cpu_shares(nodes: Iterable[Node]) -> dict[str, float]:
-    """Each zone's part of the CPUs of the ready nodes, without masters. Empty unless all have a zone and CPUs."""
+def zone_and_millicores(node: Node) -> tuple[str | None, int] | None:
+    """None for a master, or a node that is not ready."""
+    counts = node.ready == "True" and node.control_plane is None and node.master is None
+    return (node.zone, Quantity(node.cpu or "0").milli) if counts else None
+
+
+def zone_cpu_shares(nodes: Iterable[tuple[str | None, int] | None]) -> dict[str, float]:
+    """Each zone's part of the nodes' CPUs. Empty unless all have a zone and CPUs."""
     cpus: Counter[str] = Counter()
-    for node in nodes:
-        if node.ready == "True" and node.control_plane is None and node.master is None:
-            millicores = Quantity(node.cpu or "0").milli
-            if not node.zone or millicores <= 0:
-                return {}
-            cpus[node.zone] += millicores
+    for (zone, millicores), count in Counter(filter(None, nodes)).items():
+        if not zone or millicores <= 0:
+            return {}
+        cpus[zone] += millicores * count
     return {zone: millicores / cpus.total() for zone, millicores in sorted(cpus.items())}
 
 

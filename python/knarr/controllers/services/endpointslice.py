@@ -37,7 +37,13 @@ from knarr.controllers.services._endpoints import (
     target_ref,
     trigger_time_annotation,
 )
-from knarr.controllers.services._topology import Node, UnsafeHintsError, assign_zone_hints, zone_cpu_shares
+from knarr.controllers.services._topology import (
+    Node,
+    UnsafeHintsError,
+    assign_zone_hints,
+    zone_and_millicores,
+    zone_cpu_shares,
+)
 
 MANAGER: Final = "endpointslice-controller.k8s.io"
 _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
@@ -157,7 +163,7 @@ def _add_zone_hints(
     views: Views, plan: Plan, service: Service, desired: dict[tuple[str, str], dict[str, Object]]
 ) -> None:
     """Adds hints to the ready endpoints. An Event tells when that begins, or why it is not possible."""
-    shares = from_all_rows(views, Node, zone_cpu_shares)
+    shares = from_all_rows(views, Node, zone_and_millicores, zone_cpu_shares)
     last_messages: dict[str, str] = views.memory.setdefault(f"{service.namespace}/{service.name}", {})
     about = reference_to(SERVICES, service)
     for family in sorted({family for family, _ in desired}):

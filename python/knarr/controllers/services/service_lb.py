@@ -29,7 +29,7 @@ from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
 from knarr.controllers.services import _address_pool as pool_rules
-from knarr.controllers.services._balancer_nodes import BalancerNodes, Node
+from knarr.controllers.services._balancer_nodes import BalancerNodes, Node, summarize
 from knarr.controllers.services._endpoints import SERVICE_NAME_LABEL
 from knarr.controllers.services._other_balancers import BalancerStatus, unless_replaced
 from knarr.network.virtual.pool import parse_pool
@@ -91,7 +91,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
                 plan.writes.append(_status_write(service, [], conditions))
         return plan
     pool = _pool(views)
-    nodes = from_all_rows(views, Node, partial(BalancerNodes, pool=pool), key=(BalancerNodes, pool))
+    nodes = from_all_rows(views, Node, summarize, partial(BalancerNodes, pool=pool), key=(BalancerNodes, pool))
     local = _nodes_with_endpoints(views, service) if service.policy == "Local" else None
     addresses: list[str] = []
     condition: Object = {}

@@ -27,6 +27,7 @@ from knarr.client.resources import (
     VOLUME_ATTACHMENTS,
 )
 from knarr.controllers._plans import delete_object, reference_to, requeue, with_kind
+from knarr.controllers.runtime.cached import pods_with_claims
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
@@ -98,7 +99,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if namespace:
         claim = views[Claim].get(namespace, name)
         if claim is not None and _attachable_volume(views, plan, claim) is not None:
-            pods = [pod for pod in views[Pod].in_namespace(namespace) if claim in _pod_claims(views, pod)]
+            pods = [pod for pod in pods_with_claims(views, Pod, namespace) if claim in _pod_claims(views, pod)]
             _create_attachments(views, plan, key, _desired_attachments(views, plan, pods))
         return plan
     pods = views[Pod].with_field("spec.nodeName", name) if len(views[Claim]) else []

@@ -275,11 +275,15 @@ def _node_of(views: Views, volume: Volume) -> Node | None:
     named = views[Node].get("", host)
     if named is not None and _host_name(named) == host:
         return named
-    return views[Node].get("", from_all_rows(views, Node, _names_by_host).get(host, ""))
+    return views[Node].get("", from_all_rows(views, Node, _host_and_name, _names_by_host).get(host, ""))
 
 
-def _names_by_host(nodes: list[Node]) -> dict[str, str]:
-    return {_host_name(node): node.name for node in reversed(nodes)}
+def _host_and_name(node: Node) -> tuple[str, str]:
+    return _host_name(node), node.name
+
+
+def _names_by_host(nodes: list[tuple[str, str]]) -> dict[str, str]:
+    return dict(reversed(nodes))
 
 
 def _volume_host_name(volume: Volume) -> str:

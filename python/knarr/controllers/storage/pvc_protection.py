@@ -11,6 +11,7 @@ from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
 from knarr.controllers._plans import patch_status
+from knarr.controllers.runtime.cached import pods_with_claims
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition_status, set_condition, split
 from knarr.controllers.runtime.plan import Plan, Write
@@ -55,7 +56,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     writes = [write for claim in claims for write in add_finalizer(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]
     writes += _update_conditions(views, namespace, claims, now)
     terminating = [claim for claim in claims if awaits_finalizer(claim, FINALIZER)]
-    unused = _removable_claims(terminating, views[PodState].in_namespace(namespace)) if terminating else []
+    unused = _removable_claims(terminating, pods_with_claims(views, PodState, namespace)) if terminating else []
     if not unused:
         return Plan(writes)
     # Confirm with the server: the view may lack a new pod, and deleting the claim may delete its data.
@@ -71,7 +72,7 @@ def _update_conditions(views: Views, namespace: str, claims: list[Claim], now: d
     bound = [claim for claim in claims if claim.phase == "Bound" and claim.deleted is None]
     if not bound:
         return []
-    pods = (pod for pod in views[PodState].in_namespace(namespace) if not pod.has_ended)
+    pods = (pod for pod in pods_with_claims(views, PodState, namespace) if not pod.has_ended)
     unused = {claim.name for claim in _unused_claims(bound, pods)}
     writes = []
     for claim in bound:

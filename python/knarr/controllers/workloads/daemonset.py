@@ -5,7 +5,8 @@
     pods that have ended, or are too many     ->  delete them; failed ones after a delay that doubles each time
     otherwise                                 ->  replace pods with an old template (`_daemonset/rollout.py`)
 
-`_daemonset/nodes.py` selects the nodes. Source: kubernetes `pkg/controller/daemon/daemon_controller.go`.
+`_daemonset/nodes.py` selects the nodes, and `_daemonset/census.py` leaves out those that need nothing.
+Source: kubernetes `pkg/controller/daemon/daemon_controller.go`.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ from knarr.controllers.runtime.objects import adopt, controller_reference, relea
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, ItsController, Itself
 from knarr.controllers.workloads import _revisions
-from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, Node, Pod, new_pod, select_nodes
+from knarr.controllers.workloads._daemonset.census import Census, drop_census, take_census
+from knarr.controllers.workloads._daemonset.nodes import REVISION, DaemonSet, Node, Pod, new_pod
 from knarr.controllers.workloads._daemonset.rollout import (
     RolloutStep,
     allows_surge,
@@ -46,10 +48,9 @@ class _ReconcileState:
     found: DaemonSet
     newest: LatestRevision
     now: datetime
-    pods: dict[str, list[Pod]]  # by their node
-    nodes: dict[str, int]  # all nodes, each with its position
-    wanted: set[str]  # nodes that should run a pod
-    staying: set[str]  # nodes whose pods may stay
+    census: Census
+    pods: dict[str, list[Pod]]  # the pods of the open nodes, by their node
+    wanted: set[str]  # the open nodes that should run a pod
 
     def add_event(self, reason: str, message: str, *, warning: bool) -> None:
         regarding = reference_to(DAEMON_SETS, self.found)
@@ -63,15 +64,23 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if found is None or found.deleted is not None:
         # Leave a terminating DaemonSet alone: its revisions are being deleted, in any order.
         views.memory.pop(key, None)
+        drop_census(views, key)
         return plan
     revisions = _revisions.claim_revisions(views, plan, DAEMON_SETS, found)
     newest = _revisions.ensure_latest_revision(views, plan, DAEMON_SETS, found, revisions, REVISION)
-    pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found))
-    state = _ReconcileState(views, plan, found, newest, now, _group_by_node(pods), *select_nodes(views, found))
     rejections: Counter[str] = views.memory.get(key) or Counter()
+    census = take_census(views, key, found, newest.hash, now)
+    if newest.duplicates:
+        census.open_all()
+    elif found.rolling is not None:
+        census.open_outdated(_BURST, rejections)
+    pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found, census))
+    state = _ReconcileState(views, plan, found, newest, now, census, _group_by_node(pods), census.open & census.wanted)
     step = _sync_nodes(state)
     if found.rolling is not None and not step.delete and not step.create:
-        step = plan_rolling_update(found, state.pods, state.wanted, newest.hash, now, rejections)
+        step = plan_rolling_update(
+            found, state.pods, state.wanted, newest.hash, now, rejections, census.settled_counts()
+        )
     step.create.sort(key=rejections.__getitem__)
     _track_rejections(state, key, step, rejections)
     _write_status(state)
@@ -90,7 +99,7 @@ def _track_rejections(state: _ReconcileState, key: str, step: RolloutStep, rejec
 
     def failed(error: str) -> list[Write]:
         counts = rejections + Counter([*nodes, nodes[0]])
-        state.views.memory[key] = Counter({node: counts[node] for node in counts.keys() & state.staying})
+        state.views.memory[key] = Counter({node: counts[node] for node in counts.keys() & state.census.staying})
         return []
 
     state.plan.failed = failed
@@ -116,22 +125,24 @@ def _prune_history(state: _ReconcileState, revisions: list[Revision], pods: list
     """Delete the oldest unused revisions. Unlike in a StatefulSet, revisions in use count towards the limit."""
     current = {state.newest.name, *(row.name for row in state.newest.duplicates)}
     past = [row for row in revisions if row.name not in current]
-    hashes = {(pod.labels or {}).get(REVISION) for pod in pods}
+    hashes = {(pod.labels or {}).get(REVISION) for pod in pods} | state.census.settled_hashes()
     used = {row.name for row in past if row.hash(REVISION) in hashes}
     state.plan.writes += _revisions.prune_history(state.found, past, used, _PODS_GROUP)
 
 
-def _claim_pods(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
-    """The set's pods. Adopts and releases pods according to the selector."""
+def _claim_pods(views: Views, plan: Plan, found: DaemonSet, census: Census) -> list[Pod]:
+    """The set's pods on the open nodes. Adopts and releases pods according to the selector."""
     lens = views[Pod]
-    strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
+    strays = {pod.uid for pod in in_same_namespace(found, lens.strays(found.uid, found.selector))}
+    orphans = [pod for pod in lens.orphans(found.selector, found.namespace) if pod.deleted is None]
+    if strays or orphans:
+        census.open_all()
     pods = []
-    for pod in in_same_namespace(found, lens.controlled_by(found.uid)):
+    for pod in census.open_pods(views):
         if pod.uid in strays:
             plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
         else:
             pods.append(pod)
-    orphans = (pod for pod in lens.orphans(found.selector, found.namespace) if pod.deleted is None)
     for pod in confirm_adoptable(views, DAEMON_SETS, found, orphans):
         owner = controller_reference(DAEMON_SETS, found.name, found.uid)
         plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, owner))
@@ -152,16 +163,18 @@ def _sync_nodes(state: _ReconcileState) -> RolloutStep:
     """Makes sure that each wanted node has one pod, and others none."""
     step = RolloutStep()
     _expire_backoffs(state)
-    for node in sorted(state.wanted | (state.nodes.keys() & state.pods.keys()), key=state.nodes.__getitem__):
+    for node in sorted(
+        state.wanted | (state.census.nodes.keys() & state.pods.keys()), key=state.census.nodes.__getitem__
+    ):
         pods = state.pods.get(node)
         if pods is None:
             step.create.append(node)
-        elif node in state.staying:
+        elif node in state.census.staying:
             _delete_surplus(state, node, pods, step)
         else:
             step.delete += [pod for pod in pods if pod.deleted is None]
     # Delete unbound pods whose node is gone: they cannot be scheduled, and nothing else removes them.
-    stranded = (pod for node, pods in state.pods.items() if node not in state.nodes for pod in pods)
+    stranded = (pod for node, pods in state.pods.items() if node not in state.census.nodes for pod in pods)
     step.delete += [pod for pod in stranded if not pod.node and pod.deleted is None]
     return step
 
@@ -233,23 +246,24 @@ def _plan_pod_writes(state: _ReconcileState, step: RolloutStep) -> None:
 
 
 def _write_status(state: _ReconcileState) -> None:
-    found, before = state.found, state.found.status or {}
-    existing = state.nodes.keys() & state.pods.keys()
+    found, before, settled = state.found, state.found.status or {}, state.census.settled_counts()
+    existing = state.census.nodes.keys() & state.pods.keys()
     first = [state.pods[node][0] for node in existing & state.wanted]
     # Check all pods, because a surge update waits for the second pod of a node.
     waits = {pod.uid: pod.seconds_until_available(found, state.now) for pods in state.pods.values() for pod in pods}
     if later := [wait for wait in waits.values() if wait]:
         requeue(state.plan, min(later) + 0.01)
-    available = sum(waits[pod.uid] == 0.0 for pod in first)
+    available = settled.available + sum(waits[pod.uid] == 0.0 for pod in first)
     status: Object = {
         "observedGeneration": found.generation or 0,
-        "desiredNumberScheduled": len(state.wanted),
-        "currentNumberScheduled": len(first),
+        "desiredNumberScheduled": len(state.census.wanted),
+        "currentNumberScheduled": settled.nodes + len(first),
         "numberMisscheduled": len(existing - state.wanted),
-        "numberReady": sum(pod.ready == "True" for pod in first),
-        "updatedNumberScheduled": sum(has_current_template(found, pod, state.newest.hash) for pod in first),
+        "numberReady": settled.available + sum(pod.ready == "True" for pod in first),
+        "updatedNumberScheduled": settled.updated
+        + sum(has_current_template(found, pod, state.newest.hash) for pod in first),
         "numberAvailable": available,
-        "numberUnavailable": len(state.wanted) - available,
+        "numberUnavailable": len(state.census.wanted) - available,
         "collisionCount": state.newest.collisions,
     }
     if any((before.get(name) or 0) != value for name, value in status.items()):

@@ -17,6 +17,7 @@ from knarr.client.resources import JOBS, PODS
 from knarr.controllers._ownership import confirm_adoptable, in_same_namespace, wake_possible_adopters
 from knarr.controllers._plans import patch_object, reference_to, requeue
 from knarr.controllers._pods import create_pods, delete_pod, pods_per_plan_max
+from knarr.controllers.runtime.cached import RowSummaries
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
@@ -35,7 +36,7 @@ from knarr.controllers.workloads._job.restarts import RestartCountCache
 from knarr.kits.text.timestamps import time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst_limit
-# A reconcile of a large Job reads all its pods, so it may create one new pod per this many existing pods.
+# A reconcile looks at all pods but the counted successes, so it may create one new pod per this many of them.
 _PODS_PER_CREATION: Final = 20
 # A large Job's pods end constantly, so its reconciles are throttled by one second per this many pods. A reconcile
 # takes about a tenth of that delay.
@@ -52,6 +53,7 @@ class _JobMemory:
     throttled_until: datetime | None = None  # the earliest next reconcile of a large Job
     streak: backoff.FailureStreak = field(default_factory=backoff.FailureStreak)
     restarts: RestartCountCache = field(default_factory=RestartCountCache)
+    pods: RowSummaries[Pod] = field(default_factory=RowSummaries)  # Without those that were counted as succeeded.
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -72,14 +74,18 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         memory = views.memory[key] = _JobMemory(job.uid)
     if memory.throttled_until is not None and memory.throttled_until > now:
         return Plan(requeue_after=(memory.throttled_until - now).total_seconds())
-    pods = _claim_pods(views, plan, job)
+    _claim_pods(views, plan, job)
     if plan.writes:
         return plan
+    pods = in_same_namespace(job, memory.pods.update(views, Pod, lambda pod: pod, job.uid))
     state = JobState(job, pods, views[PodDetail], views[PodFailure], now)
     counts = state.pod_counts()
     ending = _finish_condition(state, plan, _exceeds_restart_limit(views, state, plan, memory.restarts))
     if state.index_limit is None:
         memory.streak.update(pods, state.has_outcome, state.ended_at)
+    for pod in pods:
+        if pod.phase == "Succeeded" and not pod.tracked:
+            del memory.pods.by_uid[pod.uid]
     change: Change = ""
     if ending is not None:
         _delete_pods(state, plan, state.active, tracked=True)
@@ -110,8 +116,8 @@ def _warning(job: Job, reason: str, message: str) -> Event:
     return Event(reference_to(JOBS, job), reason, message, "Warning")
 
 
-def _claim_pods(views: Views, plan: Plan, job: Job) -> list[Pod]:
-    """The Job's pods. If some are being adopted or released, decide nothing else before that is done."""
+def _claim_pods(views: Views, plan: Plan, job: Job) -> None:
+    """Adopt and release pods. Nothing else may be decided before that is done."""
     pods = views[Pod]
     if job.deleted is None:
         owner = controller_reference(JOBS, job.name, job.uid)
@@ -127,7 +133,6 @@ def _claim_pods(views: Views, plan: Plan, job: Job) -> list[Pod]:
         for pod in confirm_adoptable(views, JOBS, job, orphans):
             body = {"metadata": {"ownerReferences": [owner], "finalizers": [TRACKING]}}
             plan.writes.append(_patch_pod(pod, body))
-    return in_same_namespace(job, pods.controlled_by(job.uid))
 
 
 def _patch_pod(pod: Pod, body: Object) -> Write:

@@ -6,15 +6,13 @@ Source: kubernetes `pkg/controller/daemon/{daemon_controller.go,util/daemonset_u
 
 from __future__ import annotations
 
-import hashlib
 from datetime import datetime
 from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import DAEMON_SETS
 from knarr.controllers._pods import pod_from_template, seconds_until_available
-from knarr.controllers.runtime.cached import from_all_rows
-from knarr.controllers.runtime.declare import ObjectRow, Views
+from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.workloads._revisions import RevisionOwner
 from knarr.pods import Placement, daemon_pod_spec
@@ -89,22 +87,6 @@ class NodeFilter:
         if placement.tolerates(node.taints, "NoSchedule", "NoExecute"):
             return True, True
         return False, placement.tolerates(node.taints, "NoExecute")
-
-
-def select_nodes(views: Views, daemon_set: DaemonSet) -> tuple[dict[str, int], set[str], set[str]]:
-    """Return all nodes with their positions, those that should run a pod, and those whose pods may stay."""
-
-    def select(nodes: list[Node]) -> tuple[set[str], set[str]]:
-        node_filter = NodeFilter(daemon_set)
-        verdicts = [(node.name, *node_filter.should_run(node)) for node in nodes]
-        return {name for name, wanted, _ in verdicts if wanted}, {name for name, _, stays in verdicts if stays}
-
-    key = hashlib.sha256(repr(daemon_set.template).encode()).digest()
-    return from_all_rows(views, Node, _positions), *from_all_rows(views, Node, select, key)
-
-
-def _positions(nodes: list[Node]) -> dict[str, int]:
-    return {node.name: position for position, node in enumerate(nodes)}
 
 
 def new_pod(daemon_set: DaemonSet, digest: str, node: str) -> Object:

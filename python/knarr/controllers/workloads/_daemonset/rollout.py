@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.workloads._daemonset.nodes import GENERATION, POD_GENERATION, REVISION, DaemonSet, Pod
@@ -24,6 +24,14 @@ class RolloutStep:
 
     delete: list[Pod] = field(default_factory=list)
     create: list[str] = field(default_factory=list)
+
+
+class SettledCounts(NamedTuple):
+    """The wanted nodes that a reconcile only counts (`census.py`). The pod of each is available or not ready."""
+
+    nodes: int
+    available: int
+    updated: int
 
 
 def allows_surge(found: DaemonSet) -> bool:
@@ -59,12 +67,13 @@ def plan_rolling_update(
     digest: str,
     now: datetime,
     refusals: Mapping[str, int],
+    settled: SettledCounts,
 ) -> RolloutStep:
     """Plan the next step of the rollout. on_nodes: the pods of each node; wanted: the nodes that should run a pod.
-    Nodes with fewer rejected writes go first."""
-    bounds = found.rolling or {}
+    Both lack the settled nodes. Nodes with fewer rejected writes go first."""
+    bounds, wanted_count = found.rolling or {}, len(wanted) + settled.nodes
     unavailable, surge = (
-        resolve_percentage(bounds.get(bound), len(wanted)) for bound in ("maxUnavailable", "maxSurge")
+        resolve_percentage(bounds.get(bound), wanted_count) for bound in ("maxUnavailable", "maxSurge")
     )
     nodes = sorted(wanted | on_nodes.keys(), key=lambda node: (refusals.get(node, 0), node))
     pairs = {node: _new_and_old_pod(found, on_nodes.get(node, []), digest) for node in nodes}
@@ -72,9 +81,10 @@ def plan_rolling_update(
     def is_available(pod: Pod | None) -> bool:
         return pod is not None and pod.seconds_until_available(found, now) == 0.0
 
+    not_ready = settled.nodes - settled.available
     if surge:
-        return _plan_with_surge(pairs, wanted, surge, is_available)
-    return _plan_without_surge(pairs, unavailable or min(1, len(wanted)), is_available)
+        return _plan_with_surge(pairs, wanted, surge, is_available, not_ready)
+    return _plan_without_surge(pairs, (unavailable or min(1, wanted_count)) - not_ready, is_available)
 
 
 def _plan_without_surge(
@@ -98,7 +108,11 @@ def _plan_without_surge(
 
 
 def _plan_with_surge(
-    pairs: Mapping[str, PodPair], wanted: set[str], limit: int, is_available: Callable[[Pod | None], bool]
+    pairs: Mapping[str, PodPair],
+    wanted: set[str],
+    limit: int,
+    is_available: Callable[[Pod | None], bool],
+    settled_not_ready: int,
 ) -> RolloutStep:
     """Create new pods next to old ones, on at most `limit` nodes at once, and delete the old ones when the new ones are
     available. Nodes that should not have a pod any more lose theirs when enough others are available."""
@@ -126,5 +140,5 @@ def _plan_with_surge(
         else:
             step.create.append(node)
     step.create += candidates[: max(0, limit - surging)]
-    step.delete += leaving[: max(0, serving - len(wanted))]
+    step.delete += leaving[: max(0, serving - len(wanted) - settled_not_ready)]
     return step

@@ -1,0 +1,57 @@
+"""The keys that exist when the controllers begin to act. Nearly all need no write, and the masters are busy then,
+because one of them has just failed. So these keys are queued gradually, and changes overtake them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final
+
+IMMEDIATE_KEYS: Final = 200
+"""A subscription with at most this many keys needs no backlog."""
+_BATCH_KEYS: Final = 100
+_CPU_SHARE: Final = 1 / 3
+_PAUSE_MIN, _PAUSE_MAX = 0.005, 0.2  # Seconds. The upper limit lets a busy process finish too.
+
+Enqueue = Callable[[list[str]], None]
+
+
+class Backlog:
+    """One controller's waiting keys, each with the functions that filter and queue it."""
+
+    def __init__(self) -> None:
+        self._keys: dict[str, tuple[Enqueue, ...]] = {}
+
+    def __len__(self) -> int:
+        return len(self._keys)
+
+    def add(self, keys: Iterable[str], enqueue: Enqueue) -> None:
+        for key in keys:
+            self._keys[key] = (*self._keys.get(key, ()), enqueue)
+
+    def discard(self, key: str) -> None:
+        self._keys.pop(key, None)
+
+    def release(self, count: int) -> None:
+        batches: dict[Enqueue, list[str]] = {}
+        for _ in range(min(count, len(self._keys))):
+            key, functions = self._keys.popitem()
+            for enqueue in functions:
+                batches.setdefault(enqueue, []).append(key)
+        for enqueue, keys in batches.items():
+            enqueue(keys)
+
+
+async def work_off(backlogs: Iterable[Backlog]) -> None:
+    """Release all keys, for the controllers in turn. Each pause grows with the CPU time used since the last one."""
+    turns, before = deque(filter(None, backlogs)), time.thread_time()
+    while turns:
+        used = time.thread_time() - before
+        before += used
+        await asyncio.sleep(min(max(used / _CPU_SHARE, _PAUSE_MIN), _PAUSE_MAX))
+        backlog = turns.popleft()
+        backlog.release(_BATCH_KEYS)
+        if backlog:
+            turns.append(backlog)
