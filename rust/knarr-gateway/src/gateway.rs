@@ -197,10 +197,8 @@ impl Gateway {
             self.machinery.set_webhooks(Arc::new(WebhookClient::new(&self.machinery)));
             let revocations = self.tokens.revocations.clone();
             let gateway = self;
-            let handler: listen::Handler = Arc::new(move |peer, request| {
-                let gateway = gateway.clone();
-                Box::pin(async move { gateway.serve_request(peer, request).await })
-            });
+            let handler: listen::Handler =
+                Arc::new(move |peer, request| Box::pin(gateway.clone().serve_request(peer, request)));
             listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
             Ok(())
         })

@@ -51,6 +51,7 @@ impl Machinery {
         })
     }
 
+    /// The verbs are boxed, so that a request does not allocate and copy the state of the largest one.
     async fn route(&self, request: &Request) -> Result<Response, Status> {
         let compiled = &request.kind.compiled;
         if compiled.virtual_kind {
@@ -67,23 +68,23 @@ impl Machinery {
             let registry = self.registry();
             let entry =
                 registry.find_storage_version(&creates.group, &creates.plural).ok_or_else(Status::no_such_path)?;
-            return subresource::create(self, request, entry, &creates.subresource).await;
+            return Box::pin(subresource::create(self, request, entry, &creates.subresource)).await;
         }
         if !request.subresource.is_empty() {
-            return subresource::handle(self, request).await;
+            return Box::pin(subresource::handle(self, request)).await;
         }
         if !compiled.verbs.iter().any(|verb| verb == request.verb.as_str()) {
             return Err(Status::method_not_supported(request.kind.name(), request.verb.as_str()));
         }
         match request.verb {
             Verb::Get => list::get(self, request).await,
-            Verb::List => list::list(self, request).await,
-            Verb::Watch => watch::watch(self, request).await,
-            Verb::Create => create::create(self, request).await,
-            Verb::Update => update::update(self, request).await,
-            Verb::Patch => patch::patch(self, request).await,
-            Verb::Delete => delete::delete(self, request).await,
-            Verb::DeleteCollection => delete::delete_collection(self, request).await,
+            Verb::List => Box::pin(list::list(self, request)).await,
+            Verb::Watch => Box::pin(watch::watch(self, request)).await,
+            Verb::Create => Box::pin(create::create(self, request)).await,
+            Verb::Update => Box::pin(update::update(self, request)).await,
+            Verb::Patch => Box::pin(patch::patch(self, request)).await,
+            Verb::Delete => Box::pin(delete::delete(self, request)).await,
+            Verb::DeleteCollection => Box::pin(delete::delete_collection(self, request)).await,
         }
     }
 

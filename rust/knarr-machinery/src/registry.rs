@@ -148,6 +148,8 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
 pub struct Registry {
     by_path: HashMap<(Str, Str, Str), Arc<KindEntry>>,
     by_kind: HashMap<(Str, Str, Str), Arc<KindEntry>>,
+    /// The result of `find_storage_version`, by group and plural. Admission asks several times for each write.
+    by_resource: HashMap<(Str, Str), Arc<KindEntry>>,
     all: Vec<Arc<KindEntry>>,
     generation: u64,
 }
@@ -165,12 +167,19 @@ impl Registry {
 
     /// Finds the storage version of a resource, or else any served version.
     pub fn find_storage_version(&self, group: &str, plural: &str) -> Option<&Arc<KindEntry>> {
-        let of = |entry: &&Arc<KindEntry>| entry.compiled.plural == plural && entry.compiled.group == group;
-        self.all
-            .iter()
-            .filter(of)
-            .find(|entry| entry.compiled.is_storage_version())
-            .or_else(|| self.all.iter().find(of))
+        self.by_resource.get(&(Str::from(group), Str::from(plural)))
+    }
+
+    /// Updates `by_resource` after a version of this kind was added or removed.
+    fn reindexed(mut self, CompiledKind { group, plural, .. }: &CompiledKind) -> Self {
+        let versions =
+            self.all.iter().filter(|entry| entry.compiled.plural == *plural && entry.compiled.group == *group);
+        let key = (group.clone(), plural.clone());
+        match versions.min_by_key(|entry| !entry.compiled.is_storage_version()) {
+            Some(entry) => self.by_resource.insert(key, Arc::clone(entry)),
+            None => self.by_resource.remove(&key),
+        };
+        self
     }
 
     /// Iterates over the kinds in the order in which they were added.
@@ -189,21 +198,21 @@ impl Registry {
         next.by_path.retain(|_, entry| !Arc::ptr_eq(entry, old));
         next.by_kind.retain(|_, entry| !Arc::ptr_eq(entry, old));
         next.all.retain(|entry| !Arc::ptr_eq(entry, old));
-        next
+        next.reindexed(&old.compiled)
     }
 
     pub(crate) fn with_kind(&self, entry: Arc<KindEntry>) -> Self {
         let compiled = &entry.compiled;
         let path = (compiled.group.clone(), compiled.version.clone(), compiled.plural.clone());
         let kind = (compiled.group.clone(), compiled.version.clone(), compiled.kind.clone());
-        let Self { mut by_path, mut by_kind, mut all, .. } = self.clone();
+        let Self { mut by_path, mut by_kind, by_resource, mut all, .. } = self.clone();
         match by_path.insert(path, Arc::clone(&entry)) {
             Some(before) => {
                 all.iter_mut().filter(|one| Arc::ptr_eq(one, &before)).for_each(|one| *one = Arc::clone(&entry));
             }
             None => all.push(Arc::clone(&entry)),
         }
-        by_kind.insert(kind, entry);
-        Self { by_path, by_kind, all, generation: self.generation + 1 }
+        by_kind.insert(kind, Arc::clone(&entry));
+        Self { by_path, by_kind, by_resource, all, generation: self.generation + 1 }.reindexed(compiled)
     }
 }

@@ -5,7 +5,7 @@ use knarr_base::{Revision, WallTime};
 use knarr_schema::HookSteps;
 use knarr_schema::admission::Operation;
 use knarr_schema::behavior::AllocationChanges;
-use knarr_schema::ownership::Manager;
+use knarr_schema::ownership::{self, Manager};
 use knarr_value::Value;
 
 use crate::encode::answer;
@@ -16,7 +16,7 @@ use crate::status::Status;
 use crate::write::admit::HookCache;
 use crate::write::allocate;
 use crate::write::body;
-use crate::write::commit::{CommitOutcome, ReadSet, WRITE_ATTEMPTS_MAX, invalid_object_status};
+use crate::write::commit::{CommitOutcome, ReadSet, WRITE_ATTEMPTS_MAX, invalid_object_status, keep_if_needed};
 use crate::write::meta;
 use crate::write::result::{WriteKind, WriteResult};
 
@@ -27,23 +27,49 @@ const NAME_TRIES: usize = 8;
 pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
     let options = body::validate_write_options(Verb::Create, &request.options, false)?;
     let entry = &request.kind;
-    let object = body::decode(machinery, entry, &request.body, &request.content_type, options.validation)?;
-    let (mut value, mut warnings) = (object.value, object.warnings);
-    entry.compiled.apply_defaults(&mut value);
+    let decode = || -> Result<_, Status> {
+        let mut object = body::decode(machinery, entry, &request.body, &request.content_type, options.validation)?;
+        entry.compiled.apply_defaults(&mut object.value);
+        Ok((object.value, object.warnings))
+    };
+    let (mut value, mut warnings) = decode()?;
     machinery.audit_object(entry, &value);
     let revision = meta::text(&value, "resourceVersion").parse::<u64>().unwrap_or(0);
-    meta::wipe_system_fields(&mut value);
-    meta::ensure_namespace(entry, &request.namespace, &mut value)?;
-    warnings.extend(meta::dedup_owners(&mut value));
+    warnings.extend(clean_metadata(request, &mut value)?);
     let manager = Manager::new(request.options.manager(), "", entry.api_version.clone());
-    let mut value = machinery.update_managed_fields(entry, None, value, &manager).await;
+    let now = machinery.clock.wall();
+    let own = |value: Value| entry.with_schema(|schema| ownership::update(schema, None, value, &manager, now));
+    let has_webhook = entry.custom_kind_with_webhook().is_some();
+    let mut value =
+        if has_webhook { machinery.update_managed_fields(entry, None, value, &manager).await } else { own(value) };
     if revision != 0 {
         meta::set(&mut value, "resourceVersion", revision.to_string().as_str());
     }
-    let created = create_object(machinery, request, value, options.dry_run, &mut warnings).await;
+    // Retries are rare, so they decode the body again, unless that could call a webhook. A create with a
+    // resourceVersion never reaches the store, and so is never retried.
+    let copy = has_webhook.then(|| value.clone());
+    let rebuild = || -> Result<Value, Status> {
+        if let Some(copy) = &copy {
+            return Ok(copy.clone());
+        }
+        let (mut value, _) = decode()?;
+        clean_metadata(request, &mut value)?;
+        Ok(own(value))
+    };
+    let created = create_object(machinery, request, value, &rebuild, options.dry_run, &mut warnings).await;
     let created = created.map_err(|status| status.with_warnings(&warnings))?;
     answer::write_response(machinery, request, created, warnings).await
 }
+
+/// Removes what clients may not set, and sets the namespace. Returns the warning about duplicate owners.
+fn clean_metadata(request: &Request, value: &mut Value) -> Result<Option<String>, Status> {
+    meta::wipe_system_fields(value);
+    meta::ensure_namespace(&request.kind, &request.namespace, value)?;
+    Ok(meta::dedup_owners(value))
+}
+
+/// Returns a new object as it was before admission, for a retry.
+pub(crate) type Rebuild<'a> = &'a (dyn Fn() -> Result<Value, Status> + Sync);
 
 /// Admits, validates and stores a decoded object that already has its defaults and managedFields. Used by create, and
 /// by an apply or update of a missing object.
@@ -53,6 +79,7 @@ pub(crate) async fn create_object(
     machinery: &Machinery,
     request: &Request,
     value: Value,
+    rebuild: Rebuild<'_>,
     dry_run: bool,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Status> {
@@ -68,16 +95,17 @@ pub(crate) async fn create_object(
         name: None,
         hooks: HookCache::default(),
     };
+    let given_version = meta::text(&value, "resourceVersion").to_owned();
+    let mut first = Some(value);
     loop {
         warnings.truncate(earlier_warnings);
         let mut reads = ReadSet::for_request(request);
-        let mut new = value.clone();
+        let mut new = first.take().map_or_else(rebuild, Ok)?;
         reject_if_crd_terminating(machinery, request, &new, &mut reads)?;
         let claims = admit_and_validate(machinery, request, &mut new, &mut state, &mut reads, warnings).await?;
         let counted = machinery.counter_ops(request, Operation::Create, (Some(&new), None), &mut reads)?;
         // Reject a resourceVersion only after admission and validation, to match Kubernetes' order of errors.
         // There, the store does that, so a dry run succeeds and returns it.
-        let given_version = meta::text(&value, "resourceVersion");
         if !dry_run && !given_version.is_empty() {
             return Err(Status::internal_without_reason("resourceVersion should not be set on objects to be created"));
         }
@@ -93,10 +121,12 @@ pub(crate) async fn create_object(
             if let Some(existing) = machinery.get_record(&key)? {
                 return Err(already_exists(request, &name, &existing.value, generates));
             }
-            return Ok(create_result(stored, new, Revision(given_version.parse().unwrap_or(0))));
+            return Ok(create_result(stored, Some(new), Revision(given_version.parse().unwrap_or(0))));
         }
         let extra = allocate::claim_ops(machinery, claims).and(counted);
-        let (stored, committed) = machinery.put(entry, &key, Revision(0), (&mut new, stored), &reads, extra).await?;
+        let mut new = keep_if_needed(request, new, &stored);
+        let (stored, committed) =
+            machinery.put(entry, &key, Revision(0), (new.as_mut(), stored), &reads, extra).await?;
         match committed {
             CommitOutcome::Done(revision) => return Ok(create_result(stored, new, revision)),
             CommitOutcome::Changed(existing) => {
@@ -139,8 +169,8 @@ fn reject_if_crd_terminating(
     Ok(())
 }
 
-fn create_result(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
-    WriteResult { kind: WriteKind::Create, stored, value: Some(value), revision }
+fn create_result(stored: Bytes, value: Option<Value>, revision: Revision) -> WriteResult {
+    WriteResult { kind: WriteKind::Create, stored, value, revision }
 }
 
 fn already_exists(request: &Request, name: &str, existing: &[u8], generated: bool) -> Status {

@@ -148,7 +148,8 @@ async fn create_missing(
     };
     machinery.guard.get().map_or(Ok(()), |guard| guard.may_create(request))?;
     meta::remove(&mut value, "resourceVersion");
-    create::create_object(machinery, request, value, options.dry_run, warnings).await
+    let rebuild: create::Rebuild<'_> = &|| Ok(value.clone());
+    create::create_object(machinery, request, value.clone(), rebuild, options.dry_run, warnings).await
 }
 
 enum AttemptOutcome {
@@ -238,7 +239,7 @@ async fn try_update(
         let stored = machinery.to_stored(entry, &new).await?;
         let released = allocate::release_ops(machinery, request, &old);
         let counted = machinery.counter_ops(request, Operation::Delete, (None, Some(&old)), &mut reads)?;
-        let written = update_result(stored, new, record.mod_revision);
+        let written = update_result(stored, Some(new), record.mod_revision);
         if options.dry_run {
             return Ok(AttemptOutcome::Unwritten(written));
         }
@@ -251,16 +252,18 @@ async fn try_update(
     }
     let counted = machinery.counter_ops(request, Operation::Update, (Some(&new), Some(&old)), &mut reads)?;
     if options.dry_run {
-        return Ok(AttemptOutcome::Unwritten(update_result(stored, new, record.mod_revision)));
+        return Ok(AttemptOutcome::Unwritten(update_result(stored, Some(new), record.mod_revision)));
     }
     let extra = allocate::claim_ops(machinery, claims).and(counted);
+    drop(old);
+    let mut new = commit::keep_if_needed(request, new, &stored);
     let (stored, committed) =
-        machinery.put(entry, &key, record.mod_revision, (&mut new, stored), &reads, extra).await?;
+        machinery.put(entry, &key, record.mod_revision, (new.as_mut(), stored), &reads, extra).await?;
     AttemptOutcome::from_commit(committed, |revision| update_result(stored, new, revision))
 }
 
-fn update_result(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
-    WriteResult { kind: WriteKind::Update, stored, value: Some(value), revision }
+fn update_result(stored: Bytes, value: Option<Value>, revision: Revision) -> WriteResult {
+    WriteResult { kind: WriteKind::Update, stored, value, revision }
 }
 
 /// Checks that the new object's uid and resourceVersion, if set, match the stored object.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_base::{Revision, Term};
 use knarr_schema::behavior::Refusal;
 use knarr_schema::{FieldError, ObjectQuery};
@@ -14,7 +15,7 @@ use knarr_value::{Str, Value, stored};
 
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
-use crate::request::Request;
+use crate::request::{Encoding, Request};
 use crate::reserve::{Put, WriterClass};
 use crate::status::{Resource, Status};
 use crate::versions;
@@ -153,11 +154,12 @@ impl Machinery {
         entry: &KindEntry,
         key: &Bytes,
         expected: Revision,
-        (object, stored): (&mut Value, Bytes),
+        (object, stored): (Option<&mut Value>, Bytes),
         reads: &ReadSet,
         extra: ExtraOps,
     ) -> Result<(Bytes, CommitOutcome), Status> {
         let committed = self.commit(key, expected, Some(stored.clone()), reads, extra.clone()).await?;
+        let Some(object) = object else { return Ok((stored, committed)) };
         if !matches!(committed, CommitOutcome::TooLarge) || object.remove_path(&["metadata", "managedFields"]).is_none()
         {
             return Ok((stored, committed));
@@ -192,6 +194,15 @@ impl Machinery {
             },
         }))
     }
+}
+
+/// Returns an encoded object's value if it is still needed: for a response in protobuf, for the template of renewals, or
+/// because the object may be too large. Freeing it before the sync lets the next request reuse memory that is in the cache.
+pub(crate) fn keep_if_needed(request: &Request, value: Value, stored: &[u8]) -> Option<Value> {
+    let is_needed = request.accept.encoding == Encoding::Protobuf
+        || !request.kind.compiled.heartbeat_path.is_empty()
+        || stored.len() > INLINE_BYTES_MAX;
+    is_needed.then_some(value)
 }
 
 pub(crate) fn invalid_object_status(entry: &KindEntry, name: &str, errors: &[FieldError]) -> Status {
