@@ -13,7 +13,8 @@ load() {
     printf %s "$result" | "$python" -c 'import json, sys; sys.exit(json.load(sys.stdin)["stopped"] or 0)'
 }
 
-joining=$("$knarr" init --data-dir "$first" --config=/dev/null --runtime hollow --node-name first --node-ip 127.81.0.1 --port 7543 -o json |
+joining=$("$knarr" init --data-dir "$first" --config=/dev/null --runtime hollow --node-name first --node-ip 127.81.0.1 --port 7543 \
+    --node-cidr-mask-size 26 -o json |
     "$python" -c 'import json, sys; print("--server {server} --ca-hash {ca_hash} --token {master_token}".format_map(json.load(sys.stdin)))')
 export KUBECONFIG="$first/admin.conf"
 "$knarr" apply -f "$here/crd.yaml"
