@@ -1,10 +1,12 @@
 //! Accepts connections: TLS, then HTTP/1.1 or HTTP/2 as negotiated by ALPN. The API server and the node's server both
 //! use it.
 
-use std::future::Future;
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::Request;
@@ -19,6 +21,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::authn::revocation::{Credential, Revocations};
 use crate::authn::x509;
+use crate::conn::batching::batch_writes;
 use crate::conn::coalescing::{CoalescingStream, PendingWrites};
 use crate::conn::connections::{Connection, ConnectionGuard, Connections, StreamGuard};
 use crate::conn::revocable::{self, ConnectionCredentials, RevocableStream};
@@ -206,11 +209,7 @@ async fn serve_connection(
             Ok::<_, std::convert::Infallible>(answer)
         }
     });
-    let io = TokioIo::new(CoalescingStream::new(
-        RevocableStream { stream, credentials: credentials.clone() },
-        pending_writes,
-        open,
-    ));
+    let io = CoalescingStream::new(RevocableStream { stream, credentials: credentials.clone() }, pending_writes, open);
     if h2 {
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder
@@ -219,35 +218,50 @@ async fn serve_connection(
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_send_buf_size(SEND_BUFFER_BYTES)
             .max_header_list_size(HEADER_BYTES_MAX);
-        let connection = builder.serve_connection(io, service);
-        drive_until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &credentials, grace).await;
+        let (io, mut flusher) = batch_writes(io);
+        let connection = pin!(builder.serve_connection(TokioIo::new(io), service));
+        drive_until_stopped(
+            connection,
+            |connection, cx| flusher.poll_connection(connection, cx),
+            |connection| connection.graceful_shutdown(),
+            stop,
+            &credentials,
+            grace,
+        )
+        .await;
     } else {
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(SEND_BUFFER_BYTES);
-        let connection = builder.serve_connection(io, service).with_upgrades();
-        drive_until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &credentials, grace).await;
+        let connection = pin!(builder.serve_connection(TokioIo::new(io), service).with_upgrades());
+        drive_until_stopped(
+            connection,
+            |connection, cx| connection.poll(cx).map(drop),
+            |connection| connection.graceful_shutdown(),
+            stop,
+            &credentials,
+            grace,
+        )
+        .await;
     }
 }
 
 /// Drives a connection, and ignores its errors. When the server stops or a credential is revoked, the connection gets
 /// `grace` to end.
-async fn drive_until_stopped<C, E>(
-    connection: C,
-    shut_down: impl FnOnce(std::pin::Pin<&mut C>),
+async fn drive_until_stopped<C>(
+    mut connection: Pin<&mut C>,
+    mut poll: impl FnMut(Pin<&mut C>, &mut Context<'_>) -> Poll<()>,
+    shut_down: impl FnOnce(Pin<&mut C>),
     mut stop: watch::Receiver<bool>,
     credentials: &ConnectionCredentials,
     grace: Duration,
-) where
-    C: Future<Output = Result<(), E>>,
-{
-    let mut connection = std::pin::pin!(connection);
+) {
     let stopped = tokio::select! {
-        _ = &mut connection => false,
+        () = poll_fn(|cx| poll(connection.as_mut(), cx)) => false,
         _ = stop.wait_for(|stop| *stop) => true,
         () = credentials.wait_for_revocation() => true,
     };
     if stopped {
         shut_down(connection.as_mut());
-        let _ = tokio::time::timeout(grace, connection).await;
+        let _ = tokio::time::timeout(grace, poll_fn(|cx| poll(connection.as_mut(), cx))).await;
     }
 }

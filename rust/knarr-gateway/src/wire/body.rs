@@ -310,20 +310,15 @@ impl WatchBody {
             self.held = Some(first);
             return Poll::Ready(Some(frame));
         }
-        let mut joined: Option<BytesMut> = None;
+        let (mut others, mut length) = (Vec::new(), first.len());
         // Join all events that are ready, up to the size limit.
         while let Poll::Ready(Some(next)) = self.poll_event(cx) {
-            let length = joined.as_ref().map_or(first.len(), BytesMut::len);
             if length + next.len() > JOINED_BYTES_MAX {
                 self.held = Some(next);
                 break;
             }
-            let buffer = joined.get_or_insert_with(|| {
-                let mut buffer = BytesMut::with_capacity((first.len() + next.len()) * 2);
-                buffer.extend_from_slice(&first);
-                buffer
-            });
-            buffer.extend_from_slice(&next);
+            length += next.len();
+            others.push(next);
         }
         if let Some(background) = &mut self.background
             && self.held.is_none()
@@ -332,7 +327,12 @@ impl WatchBody {
         {
             background.begin_pause();
         }
-        Poll::Ready(Some(joined.map_or(first, BytesMut::freeze)))
+        if others.is_empty() {
+            return Poll::Ready(Some(first));
+        }
+        let mut joined = BytesMut::with_capacity(length);
+        std::iter::once(first).chain(others).for_each(|event| joined.extend_from_slice(&event));
+        Poll::Ready(Some(joined.freeze()))
     }
 }
 
