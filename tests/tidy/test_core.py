@@ -63,6 +63,7 @@ IMPORTERS = {
     "kits/build_stamp.py": "the version",
     "kits/log_format.py": "the level of the core's log",
     "kits/process_metrics.py": "the metrics that the core keeps for a process, and the dates of certificates",
+    "kits/system/memory.py": "the free memory of the core's allocator",
     "kits/text/quantity.py": "quantities",
     "load": "nodes, requests and watches of a load test",
     "network/dns.py": "the name server",

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Any, Final, Generic, TypeVar
 
-from knarr._core import Lens, Tracker
+from knarr._core import Lens
+from knarr._core import Tracker as Tracker
 from knarr.controllers.runtime.declare import ObjectRow, Views
 
 R = TypeVar("R", bound=ObjectRow)

@@ -14,8 +14,7 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from knarr._core import Tracker
-from knarr.controllers.runtime.cached import core_lens
+from knarr.controllers.runtime.cached import Tracker, core_lens
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.workloads._daemonset.nodes import GENERATION, REVISION, DaemonSet, Node, NodeFilter, Pod
 from knarr.controllers.workloads._daemonset.rollout import SettledCounts, has_current_template
