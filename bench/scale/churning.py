@@ -14,6 +14,7 @@ from knarr.load.script import Load
 from bench.scale.steady import POD, TIMEOUT
 
 CHURN_PER_SECOND = 50
+LIFETIME_SECONDS = 10  # longer than the service level of a start, so that a late pod is counted
 QUIET_SECONDS = 50
 
 nodes = int(os.environ.get("SCALE_NODES", "1000"))
@@ -36,4 +37,5 @@ async def steps(load: Load) -> None:
     await load.step("pause", duration=QUIET_SECONDS)
     record_step("churn")
     churned = POD | {"metadata": {"name": "churned"}}
-    await load.step("churn", object=churned, rate=CHURN_PER_SECOND, duration=float(os.environ["SCALE_SECONDS"]))
+    seconds = float(os.environ["SCALE_SECONDS"])
+    await load.step("churn", object=churned, rate=CHURN_PER_SECOND, duration=seconds, lifetime=LIFETIME_SECONDS)

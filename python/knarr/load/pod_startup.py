@@ -9,7 +9,7 @@ from knarr import _core
 from knarr.load.slo import FAILED, CallKind, LatencyRecorder
 
 _START: Final = CallKind("start", "pods")
-_LATE_SECONDS: Final = 5.0  # seconds; a pod that has waited for less than this when the run ends is not judged
+_LATE_SECONDS: Final = 5.0  # a pod that has waited for less than this when it is deleted or the run ends is not judged
 
 
 class StartupTracker:
@@ -40,16 +40,21 @@ class StartupTracker:
                 self._early[key] = None if ready is None else now - ready
             elif ready is not None:
                 self._record_startup(began, now - ready)
+            else:
+                self._record_if_late(began, now)
 
     def end(self) -> int:
         """Count pods that have waited too long as failed. Returns how many are still waiting."""
         self.poll()
-        late = time.monotonic() - _LATE_SECONDS - self._start_delay
-        waiting = [time.monotonic() - shown for _, owned, shown in self._track.waiting() if owned]
+        now = time.monotonic()
+        waiting = [now - shown for _, owned, shown in self._track.waiting() if owned]
         for began in [*self._sent.values(), *waiting]:
-            if began < late:
-                self._recorder.add(_START, began, FAILED)
+            self._record_if_late(began, now)
         return len(self._sent) + len(waiting)
+
+    def _record_if_late(self, began: float, now: float) -> None:
+        if now - began > _LATE_SECONDS + self._start_delay:
+            self._recorder.add(_START, began, FAILED)
 
     def _record_startup(self, began: float, ready: float) -> None:
         self._recorder.add(_START, began, max(0.0, ready - began - self._start_delay))

@@ -6,12 +6,14 @@ from __future__ import annotations
 import re
 import xml.dom.minidom
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
 from knarr.load.host import connection_budget, is_local
 from knarr.load.html_report import comparison_page, render_page
+from knarr.load.pod_startup import StartupTracker
 from knarr.load.report import format_comparison, format_result
 from knarr.load.server_metrics import MetricsScrape
 from knarr.load.server_metrics import latency_rows as served
@@ -163,3 +165,11 @@ def test_only_servers_of_this_machine_and_its_namespaces_are_here(tmp_path: Path
     }
     assert [server for server, here in answers.items() if here] == ["127.0.0.5", "[::1]", "10.9.0.1", "10.9.0.2"]
     assert not is_local(Connection(("https://127.0.0.1",), proxy="http://192.0.2.1:80"), tmp_path)
+
+
+@pytest.mark.parametrize(("waited", "failed"), [(1.0, []), (8.0, [1])])
+def test_a_pod_that_is_deleted_before_it_started_fails_if_it_was_late(waited, failed):
+    recorder = LatencyRecorder()
+    track = SimpleNamespace(starts=lambda: [("default/web", True, waited, None)])
+    StartupTracker(track, recorder, start_delay=0.5).poll()
+    assert [row["failed"] for row in recorder.rows()] == failed
