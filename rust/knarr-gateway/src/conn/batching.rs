@@ -23,6 +23,12 @@ const RECORD_BYTES: usize = 16 << 10;
 /// A connection counts as busy for this long after a write.
 const BUSY_PERIOD: Duration = Duration::from_millis(10);
 
+/// The most that is copied in one call. Above some 2 KiB, glibc's `memcpy` uses `rep movsb`. On AMD's Zen 3 that is many
+/// times slower unless both sides are aligned alike, which the headers of frames and records prevent.
+const COPY_BYTES_MAX: usize = 2 << 10;
+/// Enough pieces for a full batch and a frame's header.
+const PIECES_MAX: usize = BATCH_BYTES_MAX / COPY_BYTES_MAX + 2;
+
 /// Up to this size, a batch has a buffer of its own and may wait for more frames.
 const SMALL_BYTES_MAX: usize = 4 << 10;
 
@@ -42,7 +48,9 @@ struct Buffered<S> {
 impl<S: AsyncWrite + Unpin> Buffered<S> {
     /// Writes from the buffer and then from `parts`. Returns how many bytes of `parts` were written.
     fn poll_send(&mut self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<Result<usize>> {
-        let all = [&[IoSlice::new(&self.buffer)], parts].concat();
+        let whole = std::iter::once(&self.buffer[..]).chain(parts.iter().map(|part| &part[..]));
+        let pieces = whole.flat_map(|part| part.chunks(COPY_BYTES_MAX));
+        let all: Vec<_> = pieces.take(PIECES_MAX).map(IoSlice::new).collect();
         let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, &all))?;
         let buffered = written.min(self.buffer.len());
         self.buffer.drain(..buffered);
@@ -103,7 +111,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for BatchingStream<S> {
             shared.buffer = large;
         }
         shared.buffer.reserve(bytes);
-        parts.iter().for_each(|part| shared.buffer.extend_from_slice(part));
+        let pieces = parts.iter().flat_map(|part| part.chunks(COPY_BYTES_MAX));
+        pieces.for_each(|piece| shared.buffer.extend_from_slice(piece));
         Poll::Ready(Ok(bytes))
     }
 
