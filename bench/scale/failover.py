@@ -1,5 +1,5 @@
 """Three masters under hollow nodes of the agent's profile. While pods come and go, the leader's server is killed, and
-then each master is restarted in turn.
+then the next leader is restarted. It has to hand over both its leadership and its nodes.
 
 The scenario and a writer of this module reach the masters through a forwarder, as the clients on a host do.
 """
@@ -35,10 +35,9 @@ from tests.support.programs import ROOT
 
 SCENARIO = Path(__file__).with_name("churning.py")
 FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "25")
-# before the first fault, and from each to the next: a hand-over takes up to a minute, and the last node returns to a
-# master 70 s after that serves again
-CALM_SECONDS, FAULT_SECONDS = 30, 160
-FAULTS = 4
+CALM_SECONDS = 15  # before the first fault, and after the last one's time
+# The last node returns to a master 70 s after that serves again. Before a restart, the hand-over takes up to a minute.
+KILL_SECONDS, RESTART_SECONDS = 95, 145
 MEASURED_SECONDS = 30  # the end of the quiet time
 WRITE_SECONDS = 0.05
 PROBE = "/api/v1/namespaces/default/configmaps"
@@ -151,7 +150,7 @@ def measure(directory: Path, nodes: int, pods: int, on_etcd: bool) -> list[Row]:
             "SCALE_NODES": str(nodes),
             "SCALE_PODS": str(pods),
             "SCALE_NOTES": str(directory),
-            "SCALE_SECONDS": str(CALM_SECONDS + FAULTS * FAULT_SECONDS + CALM_SECONDS),
+            "SCALE_SECONDS": str(CALM_SECONDS + KILL_SECONDS + RESTART_SECONDS + CALM_SECONDS),
             "PYTHONPATH": str(ROOT),
         }
         pool = ThreadPoolExecutor(1)
@@ -168,29 +167,28 @@ def cause_faults(
     group: Group, connect: Callable[[], Connection], began: float, run: Future[dict[str, Any]]
 ) -> list[Row]:
     since, writer, times = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"), Writer(connect), []
-    restarts = []
     with writer.running():
         sleep_until(began + CALM_SECONDS)
         times.append(kill_leader(group))
-        for number, host in enumerate(group.masters, 1):
-            sleep_until(began + CALM_SECONDS + number * FAULT_SECONDS)
-            times.append(time.monotonic())
-            restart(host)
-            restarts.append(time.monotonic() - times[-1])
-        sleep_until(began + CALM_SECONDS + FAULTS * FAULT_SECONDS)
+        sleep_until(began + CALM_SECONDS + KILL_SECONDS)
+        leader = group.leader()
+        times.append(time.monotonic())
+        restart(leader)
+        restart_seconds = time.monotonic() - times[-1]
+        sleep_until(began + CALM_SECONDS + KILL_SECONDS + RESTART_SECONDS)
         times.append(time.monotonic())
     counts, not_ready = [connections(host) for host in group.masters], were_not_ready(connect, since)
     result = run.result()
     offset = next(step["at"] for step in result["steps"] if step["step"].startswith("churn")) - began
     pauses = [writer.longest_pause(*period) for period in pairwise(times)]
     misses = [last_miss(result, start + offset, end + offset) for start, end in pairwise(times)]
-    print(f"measured: pauses {pauses}, misses {misses}, errors {result['errors']}", file=sys.stderr)
+    print(f"failed requests: {result['errors']}", file=sys.stderr)
     return [
         ("leader killed: longest pause of writes", "s", pauses[0]),
         ("leader killed: until the service levels hold for good", "s", misses[0]),
-        ("each master restarted: longest `knarr down` and `knarr up`", "s", max(restarts)),
-        ("each master restarted: longest pause of writes", "s", max(pauses[1:])),
-        ("each master restarted: until the service levels hold for good", "s", max(misses[1:])),
+        ("leader restarted: `knarr down` and `knarr up`", "s", restart_seconds),
+        ("leader restarted: longest pause of writes", "s", pauses[1]),
+        ("leader restarted: until the service levels hold for good", "s", misses[1]),
         ("were NotReady at any time", "nodes", not_ready),
         ("connections at the end: the master with the fewest", "%", 100 * min(counts) / sum(counts)),
         ("connections at the end: the master with the most", "%", 100 * max(counts) / sum(counts)),
