@@ -86,6 +86,30 @@ def test_status_reports_keep_a_node_without_renewals_ready(is_deleted: bool) -> 
     assert nodes.seconds_until_lost(100) in range(50, 57)
 
 
+def test_a_new_leader_loses_a_node_in_time_whose_last_heartbeat_was_a_status_report() -> None:
+    nodes = Monitored()
+    nodes.second = 40
+    nodes.report("n1")
+    nodes.renew("n2")
+    assert nodes.seconds_until_lost(100) in range(50, 57)
+
+
+@pytest.mark.parametrize("fault", ["stall", "errors"])
+def test_nodes_get_a_whole_grace_period_after_an_outage_of_the_server(fault, monkeypatch) -> None:
+    nodes = Monitored()
+    assert nodes.seconds_until_lost(39) is None
+    respond = nodes.world.respond
+
+    def respond_late(question):
+        nodes.world.now += timedelta(seconds=20)
+        return respond(question)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(nodes.world, "respond", respond_late if fault == "stall" else lambda _: ConnectionFailed("down"))
+        nodes.world.step("node-lifecycle", "/")
+    assert nodes.seconds_until_lost(100) in range(50, 57)
+
+
 def test_a_jump_of_the_masters_clock_loses_no_node() -> None:
     nodes = Monitored()
     assert nodes.seconds_until_lost(60, nodes.renew) is None

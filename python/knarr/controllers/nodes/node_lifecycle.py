@@ -24,7 +24,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers._plans import patch_object, patch_status, reference_to
-from knarr.controllers.nodes._silence import SWEEPS_PER_GRACE, Sweeps
+from knarr.controllers.nodes._silence import SWEEPS_PER_GRACE, Outages, Sweeps
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
 from knarr.controllers.runtime.cached import core_lens, from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
@@ -110,7 +110,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     health: dict[str, NodeHealth] = views.memory.setdefault("heartbeats", {})
     if key == _SWEEP:
-        return _sweep(views, health)
+        return _sweep(views, health, now)
     node = views[Node].get("", split(key)[1])
     if node is None:
         health.pop(key, None)
@@ -120,7 +120,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan.requeue_after = _next_check_seconds(views, left)
     if left < 0 and state != "Unknown":
         # Taints and pods are handled once the view has this write, because the node may report meanwhile.
-        if _is_lease_current(views, node):
+        if not _outages(views).occurred_within(_grace_seconds(views), now) and _is_lease_current(views, node):
             plan.writes.append(_mark_unknown(node, now))
         return plan
     unhealthy = state in ("False", "Unknown")  # a new node has its grace period to report
@@ -151,8 +151,23 @@ def _sweeps(views: Views) -> Sweeps:
     return sweeps
 
 
-def _sweep(views: Views, health: dict[str, NodeHealth]) -> Plan:
+def _outages(views: Views) -> Outages:
+    outages: Outages = views.memory.setdefault("outages", Outages())
+    return outages
+
+
+def _check_server(views: Views, health: dict[str, NodeHealth], now: datetime) -> None:
+    """Find out whether the server responds, but only while some node is late."""
+    outages, responses = _outages(views), []
+    if health:
+        outages.begin_request(now)
+        responses += views.ask(Question(LEASES.path(_LEASE_NAMESPACE, min(health)[1:])))
+    outages.end_request(now, any(isinstance(each, ApiError) and not isinstance(each, NotFound) for each in responses))
+
+
+def _sweep(views: Views, health: dict[str, NodeHealth], now: datetime) -> Plan:
     """Wake the nodes whose Lease is overdue or missing, unless they have a timer."""
+    _check_server(views, health, now)
     sweeps, leases = _sweeps(views), core_lens(views, Lease)
     sweeps.record(leases.revision())
     names = core_lens(views, Node).names_without_newer(leases, _LEASE_NAMESPACE, sweeps.overdue_revision)
@@ -249,11 +264,15 @@ def _remaining_grace(views: Views, node: Node, health: dict[str, NodeHealth], ke
 
 def _last_swept_heartbeat(views: Views, node: Node, lease: Lease, reported: str | None, now: datetime) -> datetime:
     """When the Lease was last renewed. A later status report counts too, and so does the creation of the Node."""
-    received_at = now - timedelta(seconds=_sweeps(views).used_grace(lease.revision) * _grace_seconds(views))
+
+    def written_by(revision: int) -> datetime:
+        return now - timedelta(seconds=_sweeps(views).used_grace(revision) * _grace_seconds(views))
+
+    received_at, latest = written_by(lease.revision), written_by(max(lease.revision, node.revision))
     renewed_at, reported_at = time_or_none(lease.renewed), time_or_none(reported)
     if renewed_at and reported_at and reported_at > renewed_at:
-        received_at += min(reported_at - renewed_at, now - received_at)
-    return min(now, max(received_at, time_or_none(node.created) or received_at))
+        received_at += min(reported_at - renewed_at, latest - received_at)
+    return min(latest, max(received_at, time_or_none(node.created) or received_at))
 
 
 def _heartbeat_time(before: NodeHealth, renewed: str | None, now: datetime) -> datetime:
