@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 from knarr import _core
+from knarr.cluster.api import admin_client
+from knarr.cluster.config import load
 
 from tests.cluster.test_masters import Group, run_group, voters
 from tests.support.clusters import eventually
@@ -41,6 +43,7 @@ def test_a_stopping_master_serves_as_a_follower_while_its_nodes_move(group: Grou
         down = pool.submit(first.down)
         eventually(lambda: all(b"[-]shutdown" in node.request("GET", "/readyz")[1] for node in nodes))
         assert not json.loads(nodes[0].request("GET", "/knarr/v1/members")[1])["standing"]["leads"]
+        assert admin_client.probe(load(str(first.data_dir)), "/readyz")[1] == admin_client.STOPPING
         assert nodes[0].request("DELETE", f"{LEASES}/node")[0] == 200
         eventually(lambda: forwarder.chosen() == addresses[1])
     assert down.result().code == 0

@@ -156,3 +156,10 @@ def test_damaged_records_are_ignored(master: Config, content: bytes) -> None:
     ):
         (master.paths.data_dir / name).write_bytes(content)
     assert "nothing is running" in told(master)
+
+
+def test_a_master_that_hands_over_its_nodes_is_not_reported_as_lost():
+    stopping, down = {"name": "m1", "problem": admin_client.STOPPING}, {"name": "m2", "problem": "refused"}
+    problem = master_status.problem([stopping])
+    assert problem.message.startswith("master m1 is stopping") and "remove" not in problem.hint
+    assert master_status.problem([stopping, down]).message == "master m2 is down: refused"

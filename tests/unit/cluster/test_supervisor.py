@@ -82,6 +82,17 @@ def test_a_unit_adopts_only_the_roles_in_its_cgroup(
     successor.stop()
 
 
+def test_a_server_that_was_told_to_hand_over_is_not_adopted(running, monkeypatch):
+    monkeypatch.setattr(supervisor.handover, "request_handover", Mock(side_effect=SystemExit))
+    with pytest.raises(SystemExit):
+        running.stop()
+    monkeypatch.setattr(supervisor.handover, "request_handover", Mock())
+    successor = Supervisor(running.config)
+    successor.adopt()
+    assert [name for name, role in successor.roles.items() if role.process] == ["controllers", "agent"]
+    successor.stop()
+
+
 def test_a_stalled_server_is_reported_with_its_last_log_line(running: Supervisor) -> None:
     running.config.paths.log("server").write_text("starting\nwaiting for a leader\n")
     server = running.roles["server"]
@@ -188,3 +199,18 @@ def test_loglevel_rejects_roles_that_report_no_version(running: Supervisor, monk
     with pytest.raises(Refusal, match="fixed log level: server, controllers, agent"):
         loglevel.command.callback(None, "debug")
     assert not running.config.paths.log_level.exists()
+
+
+def test_status_names_a_majority_that_is_lost_while_it_asks(running, monkeypatch):
+    readiness = iter([(b"ok", ""), (None, "/readyz returns 500")])
+    members = {"members": [{"name": "n", "address": "127.0.0.1:1", "voter": True}], "standing": {"leader": None}}
+    responses = {admin_client.MEMBERS: (json.dumps(members).encode(), "")}
+
+    def probe(_config, path, _at=""):
+        return next(readiness) if path == "/readyz" else responses.get(path, (None, f"{path} returns 504"))
+
+    host_certificates.ensure(running.config)
+    running.config.save()
+    monkeypatch.setattr(admin_client, "probe", probe)
+    monkeypatch.setattr(host_status, "_root_causes", lambda *_: iter(()))
+    assert host_status.problem(host_status.status(running.config)).message == "no majority of the masters responds"

@@ -9,6 +9,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import encryption
+from knarr.cluster.api.admin_client import STOPPING
 from knarr.cluster.config import load
 from knarr.cluster.hosts.membership import expects_heartbeats
 from knarr.cluster.pki.rotation_state import RETIRED
@@ -52,7 +53,7 @@ def format_status(found: dict[str, Any]) -> str:
         f"server      {found['server']} ({'ready' if found['ready'] else 'not ready'})",
         *([f"why         {found['why']}"] if "why" in found else []),
         *master_lines(found),
-        *(f"down        master {each['name']} at {each['address']}" for each in found["masters"] if each["problem"]),
+        *(_unready_master_line(each) for each in found["masters"] if each["problem"]),
         *address_status.lines(found.get("virtualAddresses", [])),
         *etcd_lines(found),
         *store_quota.lines(found["cluster"]),
@@ -132,3 +133,8 @@ def master_lines(found: dict[str, Any]) -> list[str]:
         silent = "" if each["heard"] or not expects_heartbeats(standing, each) else ", not responding"
         lines.append(f"            {each['name']} at {each['address']} ({role}{behind}{silent})")
     return lines
+
+
+def _unready_master_line(master: dict[str, str]) -> str:
+    state = "stopping" if master["problem"] == STOPPING else "down"
+    return f"{state:12}master {master['name']} at {master['address']}"

@@ -21,6 +21,7 @@ SECONDS_MAX = 5.0  # The timeout of a probe, and of a request while there is ano
 LAST_SERVER_SECONDS_MAX = 60.0
 MEMBERS = "/knarr/v1/members"
 NO_NODE = "its Node does not exist"
+STOPPING = "it is stopping, and hands its nodes over to the other masters"
 PRESSURES = ("DiskPressure", "MemoryPressure", "PIDPressure")
 CERTIFICATE_REJECTED = (
     "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
@@ -114,6 +115,8 @@ def probe(config: Config, path: str, at: str = "") -> tuple[bytes | None, str]:
         return None, CERTIFICATE_REJECTED
     except ApiError as error:
         text = error.body.decode(errors="replace") or error.message
+        if text.startswith("[-]shutdown "):
+            return None, STOPPING
         lines = [line for line in text.splitlines() if not line.startswith("[+]")]  # /readyz lists passed checks too
         return None, f"{path} returns {error.code}: {'; '.join(lines)}"
 

@@ -42,9 +42,11 @@ def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
     roles = describe_roles(config)
     readyz, why = admin_client.probe(config, "/readyz")
+    conditions = admin_client.node_conditions(config) if readyz == b"ok" else {}
+    if conditions.get("Ready", {}).get("status") == "Unknown":  # A leader may have just lost its majority.
+        readyz, why = admin_client.probe(config, "/readyz")
     ready = readyz == b"ok"
     members = json.loads(admin_client.get(config, "/knarr/v1/members") or b"{}") if config.master else {}
-    conditions = admin_client.node_conditions(config) if ready else {}
     problems = {
         "reason": admin_client.why_not_ready(conditions) if ready else "the API server is not ready",
         "failingTasks": admin_client.failing_tasks(conditions),
@@ -192,6 +194,8 @@ def _api_problem(found: dict[str, Any]) -> Refusal | None:
     if found["ready"]:
         return None
     why = found.get("why", "/readyz is not ok")
+    if found["role"] == "master" and why == admin_client.STOPPING:
+        return master_status.stopping_problem(found["node"]["name"])
     if found["role"] == "master":
         return Refusal(f"the API server is not ready: {why}", f"see {found['dataDir']}/logs/server.log")
     hint = f"run `knarr status` on a master. If the masters have new addresses, {JOIN_AGAIN}"

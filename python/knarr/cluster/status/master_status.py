@@ -37,13 +37,21 @@ def status(config: Config, members: Sequence[dict[str, Any]]) -> list[dict[str, 
 
 
 def problem(found: Sequence[dict[str, str]]) -> Refusal | None:
-    down = [each for each in found if each["problem"]]
+    stopping = [each["name"] for each in found if each["problem"] == admin_client.STOPPING]
+    down = [each for each in found if each["problem"] and each["name"] not in stopping]
     if not down:
-        return None
+        return stopping_problem(stopping[0]) if stopping else None
     name = down[0]["name"]
     return Refusal(
         "; ".join(f"master {each['name']} is down: {each['problem']}" for each in down),
         f"run `knarr status` on {name}. Only if it is lost for good: `knarr host remove {name}` on another master",
+    )
+
+
+def stopping_problem(name: str) -> Refusal:
+    return Refusal(
+        f"master {name} is stopping, and hands its nodes over to the other masters",
+        f"that takes at most a minute; then `knarr up` on {name} starts it again",
     )
 
 

@@ -149,6 +149,7 @@ class Supervisor:
         """
         state = read_state(self.config)
         same = state.get("config") == repr(self.config)
+        was_stopping = state.get("stopping", False)  # Its server may have begun a hand-over, which cannot be undone.
         for name, role in reversed(self.roles.items()):
             entry = state.get("roles", {}).get(name)
             process = Process.from_json(entry)
@@ -156,7 +157,7 @@ class Supervisor:
                 continue
             outside = own_cgroup_only and systemd.cgroup_of(process.pid) != systemd.cgroup_of(os.getpid())
             # restart a role that was still starting, because nobody reads its pipe any more
-            if outside or not same or not entry.get("ready"):
+            if outside or not same or not entry.get("ready") or (name == "server" and was_stopping):
                 process.end(STOP_SECONDS_MAX[name])
                 continue
             role.pidfd = process.open()
@@ -463,6 +464,8 @@ class Supervisor:
         self.stop_renewal()
         self.stop_pods_at_shutdown()
         if (server := self.roles.get("server")) and server.process is not None and server.ready:
+            with suppress(OSError):
+                self.save_state()
             handover.request_handover(server.process, self.config.paths.handover)
         self.stop_roles()
         self.config.paths.renewal_failures.unlink(missing_ok=True)
@@ -507,6 +510,7 @@ class Supervisor:
             "supervisor": me.to_json() if me else None,
             "version": str(BUILD),
             "announced": self.announced,
+            "stopping": self.stopping,
             "config": repr(self.config),
             "server": self.config.server_url,
             "roles": {
