@@ -64,10 +64,14 @@ class _Program:
         # Inside a pod, some clients would prefer the pod's real cluster to KUBECONFIG.
         for name in ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT", "KUBERNETES_MASTER"):
             environment.pop(name, None)
+        group, sign = (None, 1) if has_terminal else (0, -1)
         with _watchdog() as pipe:
-            child = subprocess.Popen(command, env=environment, process_group=None if has_terminal else 0)
-            self._target = child.pid if has_terminal else -child.pid
-            os.write(pipe, b"%d\n" % self._target)
+            # The child names itself, because this process may be killed as soon as the program runs.
+            def register() -> None:
+                os.write(pipe, b"%d\n" % (sign * os.getpid()))
+
+            child = subprocess.Popen(command, env=environment, process_group=group, preexec_fn=register)
+            self._target = sign * child.pid
             if self._early_signal:
                 child.send_signal(self._early_signal)
             code = child.wait()
