@@ -22,7 +22,6 @@ SECTIONS = (
     "crowd",
     "scale/1000",
     "scale/1000 --peer",
-    "scale/10000",
     "restart",
     "failover/10000",
     "failover/20000",
