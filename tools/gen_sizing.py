@@ -22,12 +22,12 @@ ROWS: Final = {
 
 
 def fit(amounts: Mapping[int, float]) -> tuple[float, float]:
-    """The fixed part and the cost of a node, from the amounts at two numbers of nodes. If the line through both would
-    not rise, or would start below zero, the higher amount counts as the cost of the larger run's nodes."""
+    """The fixed part and the cost of a node, from the amounts at two numbers of nodes. A node costs its share of the
+    larger run, and the fixed part is what that leaves of the smaller one. A line through both runs would follow their
+    noise, and could promise far too little for large clusters."""
     (few, low), (many, high) = sorted(amounts.items())
-    per_node = (high - low) / (many - few)
-    fixed = low - per_node * few
-    return (fixed, per_node) if per_node > 0 and fixed >= 0 else (0.0, max(low, high) / many)
+    per_node = high / many
+    return max(0.0, low - per_node * few), per_node
 
 
 def table(sections: Mapping[str, Section]) -> str:

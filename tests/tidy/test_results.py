@@ -83,14 +83,14 @@ def test_an_outdated_run_stays_until_its_series_is_complete():
 
 
 def test_sizing_follows_the_two_largest_runs_on_the_embedded_store():
-    for run, cores in {"5000": 9, "10000": 0.3, "20000": 0.5, "30000 --etcd": 9}.items():
+    for run, cores in {"5000": 9, "10000": 0.3, "20000": 0.4, "30000 --etcd": 9}.items():
         record(f"failover/{run}", f"scale {run}", "a", Figure("quiet: CPU of the leader", "cores", {run: cores}))
     assert "| CPU of a master | cores | 0.1 | 0.02 | 0.2 | 0.7 | 2.1 |" in render("sizing", results.load())
 
 
-@pytest.mark.parametrize("amounts", [{10: 1, 20: 5}, {10: 5, 20: 4}, {10: 5, 20: 5}])
-def test_sizing_is_never_negative_and_always_grows(amounts):
-    assert fit(amounts) == (0, 0.25)
+@pytest.mark.parametrize(("smaller", "fixed"), [(1, 0), (5, 2.5), (6, 3.5)])
+def test_sizing_is_never_negative_and_always_grows(smaller, fixed):
+    assert fit({10: smaller, 20: 5}) == (fixed, 0.25)
 
 
 def test_each_published_section_has_one_table_and_the_other_parts_are_listed():
