@@ -25,6 +25,7 @@ ADDRESS = "127.77.0.61"
 
 @pytest.fixture(scope="module")
 def master(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """No two tests may join with the same address: a stopped node keeps it until its Lease expires."""
     with cluster(tmp_path_factory.mktemp("master"), ADDRESS) as made:
         yield made
 
@@ -202,16 +203,16 @@ def roles(folder: Path) -> dict[str, int]:
 
 
 def test_a_host_of_another_cluster_keeps_what_it_has(master: Cluster, tmp_path: Path) -> None:
-    with cluster(tmp_path, "127.77.0.69") as other:
+    with cluster(tmp_path, "127.77.0.72") as other:
         before = (other.data_dir / "config.json").read_bytes()
-        done = join(master, other.data_dir, "node-9", "127.77.0.69")
+        done = join(master, other.data_dir, "node-9", other.address)
         assert done.code == 1 and "belongs to another cluster" in done.err.splitlines()[0], done
         assert (other.data_dir / "config.json").read_bytes() == before
         # nor does a host whose settings are lost
         assert other.down().code == 0
         for name in ("config.json", "config.copy"):
             (other.data_dir / name).unlink()
-        done = join(master, other.data_dir, "node-9", "127.77.0.69")
+        done = join(master, other.data_dir, "node-9", other.address)
         assert done.code == 1 and "config.json is gone" in done.err.splitlines()[0], done
         assert os.path.exists(other.data_dir / "store") and (other.data_dir / "pki" / "ca.key").exists()
         (other.data_dir / "config.json").write_bytes(before)
@@ -257,10 +258,10 @@ def test_the_name_of_a_live_node_is_free_only_after_its_lease_expires(master: Cl
 
 
 def test_a_host_that_has_left_joins_again_with_its_volumes(master: Cluster, folder: Path) -> None:
-    assert join(master, folder, "returning", "127.77.0.62").code == 0
+    assert join(master, folder, "returning", "127.77.0.71").code == 0
     volume = folder / "volumes" / "pvc-1"
     volume.mkdir(parents=True)
     done = run(KNARR, "leave", "--data-dir", folder, stdin="")
     assert done.code == 0 and f"except for these volumes:\n  {volume}" in done.err, done
-    done = join(master, folder, "returning", "127.77.0.62")
+    done = join(master, folder, "returning", "127.77.0.71")
     assert done.code == 0 and volume.exists(), done

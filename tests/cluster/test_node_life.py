@@ -21,7 +21,7 @@ from knarr.agent.node.status import STATUS_PERIOD_SECONDS
 from tests.support.clusters import KNARR, Cluster, cluster, eventually, run
 from tests.support.nodes import joined
 
-ADDRESSES = ("127.78.0.61", "127.78.0.62")
+ADDRESSES = ("127.78.0.61", "127.78.0.62", "127.78.0.63")
 GRACE_SECONDS = 20  # twice the period of a Lease
 
 
@@ -94,7 +94,7 @@ def test_a_node_is_cordoned_drained_deleted_and_comes_back_with_its_agent(first:
 
 def test_pods_of_a_dead_node_start_elsewhere(first: Cluster, tmp_path: Path) -> None:
     with ExitStack() as stack:
-        lost = stack.enter_context(joined(first, tmp_path / "c", "c", ADDRESSES[1]))
+        lost = stack.enter_context(joined(first, tmp_path / "c", "c", ADDRESSES[2]))
         eventually(lambda: is_ready(first, "c"))
         first.ok("create", "-f", "-", stdin=deployment("stays", 4))
         eventually(lambda: running(first, "stays").count("c") == 2)
