@@ -1,5 +1,5 @@
 """Three masters under hollow nodes of the agent's profile. While pods come and go, the leader's server is killed, and
-then the next leader is restarted. It has to hand over both its leadership and its nodes.
+then each master is restarted in turn, as for an upgrade.
 
 The scenario and a writer of this module reach the masters through a forwarder, as the clients on a host do.
 """
@@ -150,7 +150,7 @@ def measure(directory: Path, nodes: int, pods: int, on_etcd: bool) -> list[Row]:
             "SCALE_NODES": str(nodes),
             "SCALE_PODS": str(pods),
             "SCALE_NOTES": str(directory),
-            "SCALE_SECONDS": str(CALM_SECONDS + KILL_SECONDS + RESTART_SECONDS + CALM_SECONDS),
+            "SCALE_SECONDS": str(CALM_SECONDS + KILL_SECONDS + len(group.masters) * RESTART_SECONDS + CALM_SECONDS),
             "PYTHONPATH": str(ROOT),
         }
         pool = ThreadPoolExecutor(1)
@@ -167,28 +167,29 @@ def cause_faults(
     group: Group, connect: Callable[[], Connection], began: float, run: Future[dict[str, Any]]
 ) -> list[Row]:
     since, writer, times = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"), Writer(connect), []
+    restarts = []
     with writer.running():
         sleep_until(began + CALM_SECONDS)
         times.append(kill_leader(group))
         sleep_until(began + CALM_SECONDS + KILL_SECONDS)
-        leader = group.leader()
-        times.append(time.monotonic())
-        restart(leader)
-        restart_seconds = time.monotonic() - times[-1]
-        sleep_until(began + CALM_SECONDS + KILL_SECONDS + RESTART_SECONDS)
+        for number, host in enumerate(group.masters, 1):
+            times.append(time.monotonic())
+            restart(host)
+            restarts.append(time.monotonic() - times[-1])
+            sleep_until(began + CALM_SECONDS + KILL_SECONDS + number * RESTART_SECONDS)
         times.append(time.monotonic())
     counts, not_ready = [connections(host) for host in group.masters], were_not_ready(connect, since)
     result = run.result()
     offset = next(step["at"] for step in result["steps"] if step["step"].startswith("churn")) - began
     pauses = [writer.longest_pause(*period) for period in pairwise(times)]
     misses = [last_miss(result, start + offset, end + offset) for start, end in pairwise(times)]
-    print(f"failed requests: {result['errors']}", file=sys.stderr)
+    print(f"for each fault: pauses {pauses}, misses {misses}; failed requests: {result['errors']}", file=sys.stderr)
     return [
         ("leader killed: longest pause of writes", "s", pauses[0]),
         ("leader killed: until the service levels hold for good", "s", misses[0]),
-        ("leader restarted: `knarr down` and `knarr up`", "s", restart_seconds),
-        ("leader restarted: longest pause of writes", "s", pauses[1]),
-        ("leader restarted: until the service levels hold for good", "s", misses[1]),
+        ("each master restarted: longest `knarr down` and `knarr up`", "s", max(restarts)),
+        ("each master restarted: longest pause of writes", "s", max(pauses[1:])),
+        ("each master restarted: until the service levels hold for good", "s", max(misses[1:])),
         ("were NotReady at any time", "nodes", not_ready),
         ("connections at the end: the master with the fewest", "%", 100 * min(counts) / sum(counts)),
         ("connections at the end: the master with the most", "%", 100 * max(counts) / sum(counts)),
