@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::Revision;
-use knarr_store::{KeySpace, MirroredChange, Record};
+use knarr_store::{KeySpace, MirroredChange, Record, StoreError};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -16,7 +16,7 @@ use crate::api::{
     Client, Event, EventType, KeyValue, RangeRequest, RangeResponse, RequestUnion, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
-use crate::client::{CallError, FailoverClient, require_leader, revision_of, to_record};
+use crate::client::{CallError, FailoverClient, require_leader, revision_of, to_record, to_store_error};
 use crate::layout::KeyKind;
 use crate::pages::Pager;
 use crate::read_lease::RevisionQueue;
@@ -60,20 +60,31 @@ async fn open_etcd_watch(
 }
 
 impl Shared {
-    /// The revision up to which etcd's history is compacted, or 0. etcd reports it only when it cancels a watch.
-    async fn fetch_compact_revision(&self) -> Result<Revision, Status> {
-        // Watch the cluster's marker key. It always exists, so the watch gets an event unless it is compacted.
+    /// The first revision from `wanted` on that etcd has not compacted.
+    async fn first_readable_revision(&self, wanted: Revision) -> Result<Revision, CallError> {
+        // Ask with a read first. For a watch, etcd decodes all history from its start, and blocks writes meanwhile.
+        let read = RangeRequest { revision: wanted.0.cast_signed(), ..RangeRequest::count(self.layout.cluster_key()) };
+        match self.client.range(RESPONSE_TIMEOUT, read).await {
+            Ok(_) => Ok(wanted),
+            Err(CallError::Refused(status)) if matches!(to_store_error(&status), StoreError::Compacted { .. }) => {
+                let compacted = timeout(RESPONSE_TIMEOUT, self.fetch_compact_revision(wanted)).await;
+                compacted.map_err(|_| CallError::Unanswered)?.map_err(CallError::Refused)?.ok_or(CallError::Unanswered)
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// The revision up to which etcd's history is compacted. etcd reports it only when it cancels a watch, so this
+    /// watches from a revision that is `gone`. None if the watch ends for another reason.
+    async fn fetch_compact_revision(&self, gone: Revision) -> Result<Option<Revision>, Status> {
         let (_requests, mut stream) =
-            open_etcd_watch(&self.client, (self.layout.cluster_key(), Bytes::new()), Revision(1)).await?;
+            open_etcd_watch(&self.client, (self.layout.cluster_key(), Bytes::new()), gone).await?;
         while let Some(message) = stream.message().await? {
             if message.canceled {
-                return Ok(Revision(message.compact_revision.cast_unsigned()));
-            }
-            if !message.events.is_empty() {
-                break;
+                return Ok((message.compact_revision > 0).then(|| Revision(message.compact_revision.cast_unsigned())));
             }
         }
-        Ok(Revision(0))
+        Ok(None)
     }
 
     /// Loads the state at a recent revision, and returns the current one. The watch then adds the history in between.
@@ -82,9 +93,8 @@ impl Shared {
         let answer = self.client.range(RESPONSE_TIMEOUT, marker).await?;
         let now = revision_of(answer.header.as_ref());
         self.etcd_id.store(answer.header.map_or(0, |header| header.cluster_id), Ordering::Relaxed);
-        let compacted = timeout(RESPONSE_TIMEOUT, self.fetch_compact_revision()).await;
-        let oldest = compacted.map_err(|_| CallError::Unanswered)?.map_err(CallError::Refused)?;
-        let at = Revision(now.0.saturating_sub(INITIAL_HISTORY_REVISIONS)).max(oldest).max(Revision(1));
+        let wanted = Revision(now.0.saturating_sub(INITIAL_HISTORY_REVISIONS).max(1));
+        let at = self.first_readable_revision(wanted).await?;
         let (mut from, end) = self.layout.full_range();
         let revision = at.0.cast_signed();
         let rest = |key: Bytes| RangeRequest { key, range_end: end.clone(), revision, ..RangeRequest::default() };

@@ -222,6 +222,32 @@ fn a_compaction_by_somebody_else_and_a_restored_backup_are_noticed() {
 }
 
 #[test]
+fn a_start_does_not_make_etcd_read_its_old_history() {
+    let (etcd, runtime, port) = (Etcd::start(1), runtime(), peer::free_port());
+    etcd.kill(0);
+    etcd.run(0, &["--listen-metrics-urls", &format!("http://127.0.0.1:{port}")]);
+    let other = etcd.open_with(&Options { prefix: "/other".into(), ..etcd.options("other", &Arc::default()) });
+    runtime.block_on(async {
+        for _ in 0..60 {
+            other.txn(put(SPACE, "old", vec![7; 1_000_000])).await.unwrap();
+        }
+        // These fill the revisions that a start reads as history.
+        for _ in 0..100 {
+            let writes: Vec<_> = (0..100).map(|key| tokio::spawn(other.txn(put(SPACE, key.to_string(), "")))).collect();
+            for write in writes {
+                write.await.unwrap().unwrap();
+            }
+        }
+    });
+    other.close();
+    let allocated = || peer::read_metric(port, "go_memstats_alloc_bytes_total");
+    let before = allocated();
+    leading(&etcd.open("a"));
+    let bytes = allocated() - before;
+    assert!(bytes < 60e6, "etcd allocated {bytes} bytes");
+}
+
+#[test]
 fn an_etcd_that_cannot_be_used_is_refused_before_anything_is_written() {
     let etcd = Etcd::start(1);
     let good = etcd.options("a", &Arc::default());

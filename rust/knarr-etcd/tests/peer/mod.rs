@@ -3,7 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 #![allow(dead_code, reason = "not every test uses everything")]
 
-use std::net::TcpListener;
+use std::io::{Write, read_to_string};
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -41,7 +42,7 @@ pub struct Etcd {
 }
 
 /// A port below the range of outgoing connections, which could take it before etcd starts or while it is down.
-fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let first = std::process::id() as usize * 100;
     std::iter::repeat_with(|| u16::try_from(12_000 + (first + COUNT.fetch_add(1, Ordering::Relaxed)) % 8_000).unwrap())
@@ -55,6 +56,14 @@ pub fn wait(what: &str, mut done: impl FnMut() -> bool) {
         assert!(begin.elapsed() < DEADLINE, "{what} did not happen within {DEADLINE:?}");
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// Reads a metric without labels from the port of etcd's `--listen-metrics-urls`.
+pub fn read_metric(port: u16, name: &str) -> f64 {
+    let mut connection = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    let text = read_to_string(connection).unwrap();
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).unwrap().parse().unwrap()
 }
 
 /// A CA and a certificate for loopback, for servers and clients: `NAME-ca.crt`, `NAME.crt`, `NAME.key`.
