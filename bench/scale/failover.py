@@ -13,7 +13,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
@@ -35,6 +35,8 @@ from tests.support.programs import ROOT
 
 SCENARIO = Path(__file__).with_name("churning.py")
 FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "25")
+# Some virtual machines evict idle pages although memory is free. etcd then stalls when it reads or compacts old keys.
+ETCD_FLAGS = ("--memory-mlock",)
 CALM_SECONDS = 15  # before the first fault, and after the last one's time
 # The last node returns to a master 70 s after that serves again. Before a restart, the hand-over takes up to a minute.
 KILL_SECONDS, RESTART_SECONDS = 95, 145
@@ -137,7 +139,7 @@ def measure(directory: Path, nodes: int, pods: int, on_etcd: bool) -> list[Row]:
     """pods: on each node."""
     with ExitStack() as stack:
         members = [(f"127.80.1.{number}", ()) for number in (1, 2, 3)]
-        store: Sequence[str] = stack.enter_context(etcd(directory / "etcd", members)).flags if on_etcd else ()
+        store = stack.enter_context(etcd(directory / "etcd", members, ETCD_FLAGS)).flags if on_etcd else ()
         group = stack.enter_context(three(directory, (*FLAGS, *store)))
         group.leader()
         first = group.masters[0]

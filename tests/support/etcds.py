@@ -120,12 +120,14 @@ class Etcd:
 
 
 @contextmanager
-def etcd(folder: Path, hosts: Sequence[tuple[str, tuple[str, ...]]] = (("127.0.0.1", ()),)) -> Iterator[Etcd]:
+def etcd(
+    folder: Path, hosts: Sequence[tuple[str, tuple[str, ...]]] = (("127.0.0.1", ()),), flags: Sequence[str] = ()
+) -> Iterator[Etcd]:
     """A running etcd."""
     made = Etcd(folder, hosts)
     try:
         for member in range(len(hosts)):
-            made.start(member)
+            made.start(member, *flags)
 
         def healthy() -> bool:
             assert made.ctl("endpoint", "health").code == 0, (folder / "log").read_text()[-2000:]
