@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import json
 import os
 import shutil
 from pathlib import Path
@@ -19,6 +20,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.status import host_status, master_status
 from knarr.cluster.supervision import failures
 from knarr.kits.crypto.certificates import is_issued_by, key_hash, pem_of
+from knarr.kits.system.process import Process
 
 DAY = datetime.timedelta(days=1)
 
@@ -163,3 +165,11 @@ def test_a_master_that_hands_over_its_nodes_is_not_reported_as_lost():
     problem = master_status.problem([stopping])
     assert problem.message.startswith("master m1 is stopping") and "remove" not in problem.hint
     assert master_status.problem([stopping, down]).message == "master m2 is down: refused"
+
+
+@pytest.mark.parametrize(("stopping", "said"), [(True, "knarr is stopping on this host"), (False, "are not running")])
+def test_roles_that_a_stop_has_ended_are_not_reported_as_failed(master, stopping, said):
+    master.paths.run.mkdir(exist_ok=True)
+    state = {"supervisor": Process.of(os.getpid()).to_json(), "stopping": stopping, "roles": {}}
+    master.paths.state.write_text(json.dumps(state))
+    assert said in told(master)

@@ -172,6 +172,8 @@ def _process_problem(found: dict[str, Any]) -> Refusal | None:
         return Refusal("nothing is running here", START_HINT)
     if found.get("rejected"):
         return Refusal(admin_client.CERTIFICATE_REJECTED, JOIN_AS_MASTER if found["role"] == "master" else JOIN_AGAIN)
+    if down and found["roles"]["supervisor"].get("stopping"):
+        return Refusal("knarr is stopping on this host", f"wait until it has stopped; then {START_HINT}")
     if down:
         hint = START_HINT if "supervisor" in down else f"see {found['dataDir']}/logs"
         return Refusal(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running", hint)
@@ -244,6 +246,8 @@ def describe_roles(config: Config) -> dict[str, dict[str, Any]]:
     roles = {"supervisor": describe_process(supervisor, 0)}
     if supervisor and state:
         roles["supervisor"]["version"] = state.get("version", "")
+        if state.get("stopping") and Process.from_json(state.get("supervisor")):
+            roles["supervisor"]["stopping"] = True
     for name in config.processes:
         entry = state.get("roles", {}).get(name, {})
         recorded = Process.from_json(entry)
