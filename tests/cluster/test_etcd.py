@@ -118,7 +118,7 @@ def test_a_second_master_joins_and_takes_over(server: Etcd, tmp_path: Path) -> N
             assert second.down().code == 0
             create_and_await_pods(first, "third")
             status = (KNARR, "status", "--data-dir", first.data_dir)
-            eventually(lambda: "master node-2 is down" in run(*status).err)
+            eventually(lambda: f"master node-2 is down: https://{second.address}:{second.port} " in run(*status).err)
             assert run(KNARR, "host", "remove", "node-2", "--data-dir", first.data_dir).code == 0
             eventually(lambda: run(*status).code == 0)
         finally:
@@ -267,7 +267,8 @@ def test_an_etcd_that_cannot_be_used_is_refused_in_one_line(server: Etcd, tmp_pa
         assert not (tmp_path / "data").exists(), "something was written"
         return done.err
 
-    assert "no etcd answers at 127.0.0.1:1" in refused("--store", "etcd://127.0.0.1:1", *server.files)
+    absent = refused("--store", "etcd://127.0.0.1:1", *server.files)
+    assert "no etcd answers at 127.0.0.1:1" in absent and "hint: check etcd and its logs" in absent
     certificates(tmp_path, ["127.0.0.1"])
     wrong = refused("--store", server.url, "--store-ca", str(tmp_path / "ca.crt"))
     assert "is not signed by the given CA" in wrong

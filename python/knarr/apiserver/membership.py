@@ -12,6 +12,8 @@ from knarr.errors import Conflict
 from knarr.kits.objects import Object
 
 PROBE_SECONDS_MAX = 3.0
+# etcd lists only the masters that run, so each also records its port on its Node.
+PORT_ANNOTATION = "knarr.dev/api-port"
 
 
 def api_addresses(members: Iterable[Object]) -> list[str]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, answer
 from knarr.apiserver.local import ANY_REVISION, list_master_nodes
-from knarr.apiserver.membership import api_addresses
+from knarr.apiserver.membership import PORT_ANNOTATION, api_addresses
 from knarr.apiserver.routes.join import internal_addresses
 from knarr.errors import StatusError
 
@@ -25,11 +27,13 @@ def list_masters(context: RouteContext, request: Request) -> Response:
 
 def _masters_with_nodes(context: RouteContext) -> dict[str, str]:
     """The addresses of the masters' Nodes, by name."""
-    return {
-        node["metadata"]["name"]: f"[{host}]:{context.port}" if ":" in host else f"{host}:{context.port}"
-        for node in list_master_nodes(context.local, ANY_REVISION)
-        for host in internal_addresses(node)[:1]
-    }
+    found = {}
+    for node in list_master_nodes(context.local, ANY_REVISION):
+        recorded = node["metadata"].get("annotations", {}).get(PORT_ANNOTATION, "")
+        port = recorded if re.fullmatch("[0-9]{1,5}", recorded) and int(recorded) < 1 << 16 else context.port
+        for host in internal_addresses(node)[:1]:
+            found[node["metadata"]["name"]] = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return found
 
 
 ROUTES = [BuiltInRoute("GET", "/knarr/v1/masters", list_masters, authorizes=True)]

@@ -1,4 +1,4 @@
-"""Gives a master's Node its role label, and the taint of `--control-plane-only`.
+"""Gives a master's Node its role label, the taint of `--control-plane-only`, and on etcd its port.
 
 The master's server does this, because NodeRestriction lets no node choose its role or change its taints.
 """
@@ -9,6 +9,7 @@ import logging
 from typing import Any
 
 from knarr.apiserver.local import ANY_REVISION, Local
+from knarr.apiserver.membership import PORT_ANNOTATION
 from knarr.cluster.config import Config
 from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.errors import StatusError
@@ -25,6 +26,9 @@ def reconcile(local: Local, config: Config) -> bool:
     try:
         node = local.request("get", *address, query=ANY_REVISION)
         if patch := master_node_patch(node, config.control_plane_only):
+            local.request("patch", *address, body=patch, content_type="application/merge-patch+json")
+        if config.store and node["metadata"].get("annotations", {}).get(PORT_ANNOTATION) != str(config.port):
+            patch = {"metadata": {"annotations": {PORT_ANNOTATION: str(config.port)}}}
             local.request("patch", *address, body=patch, content_type="application/merge-patch+json")
     except StatusError as error:
         if error.code in (404, 409, 503):

@@ -104,7 +104,7 @@ def check_etcd(config: Config) -> None:
     run_in_child(check_connection, "etcd could not be checked")
 
 
-HINT = "check --store, --store-ca, --store-cert, --store-key and --store-prefix"
+HINT = "check etcd and its logs, and --store, --store-ca, --store-cert, --store-key and --store-prefix"
 
 
 def settings_for_joining(config: Config) -> dict[str, Any]:
