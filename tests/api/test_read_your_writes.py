@@ -10,7 +10,7 @@ import pytest
 from knarr import Cluster
 from knarr.client import Invalid
 
-from tests.cluster.test_custom import boat, definition
+from tests.cluster.api.test_custom import boat, definition
 
 
 @pytest.fixture(scope="module")

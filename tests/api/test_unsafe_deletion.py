@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 from knarr import Cluster, _core
 
-from tests.cluster.test_recovery import SECTIONS
+from tests.cluster.hosts.test_recovery import SECTIONS
 from tests.support.clusters import eventually
 from tests.support.targets import Target
 

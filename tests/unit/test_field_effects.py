@@ -26,7 +26,7 @@ from knarr.controllers.services import endpointslice
 from knarr.errors import Conflict, Invalid
 from knarr.network.services import parse_service
 
-from tests.unit.agent import test_isolation as isolation
+from tests.unit.agent.pods import test_isolation as isolation
 from tests.unit.controllers import test_service_lb as balancers
 from tests.unit.controllers import test_storage as storage
 from tests.unit.controllers.support import World

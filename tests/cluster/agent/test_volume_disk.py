@@ -16,7 +16,7 @@ from knarr.agent.local_volumes import LocalVolumes
 
 from tests.cluster.agent.node import TestNode
 from tests.support.polling import until
-from tests.unit.agent.test_volume_bin import binned, create, discard
+from tests.unit.agent.volumes.test_volume_bin import binned, create, discard
 
 KIB = 1 << 10
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from knarr.files.encryption_file import Key, render
 
+from tests.cluster.backup.test_old_stores import master_in, unpack
 from tests.cluster.encryption.files import digests, holders
-from tests.cluster.test_old_stores import master_in, unpack
 from tests.compatibility.old_stores.dump import ADDRESS, get, serving
 from tests.support.clusters import KNARR, ROOT, Cluster, Done, run
 

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.backup.test_old_stores import load_keys, master_in, unpack
 from tests.cluster.encryption.files import holders
 from tests.cluster.encryption.test_commands import LOGIN, STORED, WORD
-from tests.cluster.test_masters import Group
-from tests.cluster.test_old_stores import load_keys, master_in, unpack
+from tests.cluster.hosts.test_masters import Group
 from tests.compatibility.old_stores.dump import get
 from tests.support.clusters import KNARR, Cluster, Done, eventually, free_port, run
 from tests.support.etcds import Etcd, etcd

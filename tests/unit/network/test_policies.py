@@ -1,6 +1,6 @@
 """Goal: NetworkPolicies allow exactly what Kubernetes' documentation says. Method: policies and pods with the expected
 elements; hypothesis compares the state after many changes with one that is made from the result alone. What the kernel
-does with the elements is in tests/cluster/test_network_policies.py."""
+does with the elements is in tests/cluster/network/test_network_policies.py."""
 
 from __future__ import annotations
 
