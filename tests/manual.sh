@@ -9,7 +9,7 @@
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
 #   authorization, clients, conformance, drill, fuzz, histories, instructions, kubelet, packages, record, scheduler, services,
-#   soak, suites, upgrade                                                    NAME --help lists the arguments
+#   mutations, soak, suites, upgrade                                         NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
 # ROUNDS=N, SEED=N: databases makes this many backups, and chooses its kills by this seed.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
@@ -21,6 +21,12 @@ for script in "$(dirname "$0")/manual/$name/run.sh" "$(dirname "$0")/peers/$name
 done
 cd "$(dirname "$0")/.."
 . tests/support/lib.sh
+
+use_coverage() {
+    use_python
+    pip install --disable-pip-version-check -q 'coverage>=7.17,<8'
+    [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount node=nodejs systemd-analyze=systemd zstd=zstd
+}
 
 use_cluster() {
     use_python
@@ -70,9 +76,7 @@ test_backups() {
 }
 
 test_coverage() {
-    use_python
-    pip install --disable-pip-version-check -q 'coverage>=7.17,<8'
-    [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount node=nodejs systemd-analyze=systemd zstd=zstd
+    use_coverage
     [ $# -gt 0 ] || set -- tests/unit
     report=$PWD/.cache/coverage
     rm -rf "$report"
@@ -192,6 +196,11 @@ test_monitoring() {
     get_programs promtool prometheus
     python -m tests.manual.monitoring.rules "$(program_path promtool)"
     offline python -m tests.manual.monitoring.run "$(program_path prometheus)"
+}
+
+test_mutations() {
+    use_coverage
+    python -m tests.manual.mutations.run "$@"
 }
 
 test_odd() {

@@ -56,6 +56,7 @@ jobs:
           - clients
           - controllers
           - coverage
+          - mutations
           - csi
           - dashboard
           - databases
