@@ -22,7 +22,7 @@ IMPORTERS = {
     "agent/runtime/docker/streams.py": "SPDY, for streams that a CRI runtime would serve",
     "agent/server/dispatch.py": "the node's HTTPS server",
     "apiserver/admission_manifests.py": "policies and webhooks from files",
-    "kits/pod_amounts.py": "quantities that keep their units",
+    "conventions/pod_amounts.py": "quantities that keep their units",
     "apiserver/aggregation/aggregator.py": "the connections to aggregated API servers",
     "apiserver/aggregation/monitor.py": "the documents that are read through them",
     "apiserver/encryption/manager.py": "the encryption of the store",
@@ -77,7 +77,7 @@ IMPORTERS = {
     "sdk/informer.py": "the check of its arguments against the types",
     "apiserver/bootstrap/repair.py": "the machinery's names of objects, to find the deleted ones cheaply",
     "cluster/hosts/restored_store.py": "the objects of a restored store, before a server runs on it",
-    "kits/volume_backup_states.py": "a view, to read a few fields of thousands of volumes",
+    "conventions/volume_backup_states.py": "a view, to read a few fields of thousands of volumes",
     "cluster/roles/server_handover.py": "the store's leadership and the gateway's connections at a planned stop",
 }
 

@@ -18,9 +18,9 @@ from knarr.apiserver.discovery import Kind
 from knarr.apiserver.local import Local
 from knarr.apiserver.openapi import custom_schemas, documents
 from knarr.apiserver.registry import Registry
+from knarr.conventions.type_tables import load_type_table
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
-from knarr.kits.type_tables import load_type_table
 
 _RESOURCE: Final = ("admissionregistration.k8s.io", "v1", "validatingadmissionpolicies")
 _MANAGER: Final = {"fieldManager": "validatingadmissionpolicy-status", "force": "true"}

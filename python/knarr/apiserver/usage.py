@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from knarr.codec import Quantity, QuantityError
-from knarr.kits.node_address import node_address
+from knarr.conventions.node_address import node_address
 from knarr.kits.objects import Object
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""The masters' side of `kits/image_space.py`: removes unused loaded images for nodes whose disks are short."""
+"""The masters' side of `conventions/image_space.py`: removes unused loaded images for nodes whose disks are short."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import NODES
 from knarr.cluster import unused_images
 from knarr.cluster.unused_images import UnusedImages
-from knarr.kits.image_space import REQUEST_LABEL, RESPONSE_ANNOTATION, SpaceRequest, SpaceResponse
+from knarr.conventions.image_space import REQUEST_LABEL, RESPONSE_ANNOTATION, SpaceRequest, SpaceResponse
 
 log = logging.getLogger(__name__)
 

@@ -6,10 +6,10 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
+from knarr.conventions.pod_claims import claim_names
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
 from knarr.diagnosis.objects import at, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.wording import command, format_names
-from knarr.kits.pod_claims import claim_names
 
 CLAIM_FINALIZER: Final = "kubernetes.io/pvc-protection"
 VOLUME_FINALIZER: Final = "kubernetes.io/pv-protection"

@@ -1,13 +1,13 @@
-"""Directories of local volumes that the cluster has forgotten in a restore; see kits/volume_reports.py."""
+"""Directories of local volumes that the cluster has forgotten in a restore; see conventions/volume_reports.py."""
 
 from __future__ import annotations
 
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUMES
+from knarr.conventions.volume_reports import UnconfirmedVolume, unconfirmed_volumes
 from knarr.diagnosis.inquiry import Cause, Inquiry
 from knarr.diagnosis.objects import at, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.reader import MISSING
-from knarr.kits.volume_reports import UnconfirmedVolume, unconfirmed_volumes
 
 _REASON = "EarlierVolumeFound"
 

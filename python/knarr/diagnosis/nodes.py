@@ -9,6 +9,8 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, POD_DISRUPTION_BUDGETS, PODS
+from knarr.conventions.image_space import PRUNE_HINT, unused_images_size
+from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS, pod_traffic_problem
 from knarr.diagnosis import forgotten_volumes
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict
 from knarr.diagnosis.labels import SelectorIndex
@@ -25,8 +27,6 @@ from knarr.diagnosis.objects import (
 )
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.wording import command, format_count, format_names
-from knarr.kits.image_space import PRUNE_HINT, unused_images_size
-from knarr.kits.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS, pod_traffic_problem
 
 DISK_SHARE_HINT: Final = (
     "enlarge the node's disk, or delete files of that namespace, or claims whose data is no longer needed. To reach the"

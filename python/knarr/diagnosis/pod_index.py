@@ -11,11 +11,11 @@ from typing import Any, Final, TypeVar
 from knarr.client.protocol import Object
 from knarr.client.workloads import container_ports
 from knarr.codec import json_dumps
+from knarr.conventions.pod_claims import claim_names
 from knarr.diagnosis import mounts
 from knarr.diagnosis.budget import Budget
 from knarr.diagnosis.labels import LabelIndex, Labelled
 from knarr.diagnosis.objects import at, condition, controller_of
-from knarr.kits.pod_claims import claim_names
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.pods import pod_total
 

@@ -13,12 +13,12 @@ from typing import Final, NamedTuple
 from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS
 from knarr.codec import Quantity, json_dumps
+from knarr.conventions.pod_claims import claim_names
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
 from knarr.diagnosis.nodes import not_ready_causes
 from knarr.diagnosis.objects import at, condition, name_of, namespace_of
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import format_count, format_names, format_quantity
-from knarr.kits.pod_claims import claim_names
 from knarr.pods import Placement, host_ports, pod_total
 
 _CORDON: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}

@@ -1,1 +1,1 @@
-"""Small helpers that import nothing else of knarr."""
+"""Utilities that import nothing of knarr but its core. Rules about API objects belong in `knarr.conventions`."""

@@ -11,7 +11,7 @@ from typing import Any
 
 from knarr.client import Client, Informer
 from knarr.client.resources import NAMESPACES
-from knarr.kits.node_readiness import POD_TRAFFIC
+from knarr.conventions.node_readiness import POD_TRAFFIC
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, report_member_health, supervise
 from knarr.network import bridge, cni_files, dns, firewall, nft, replacements

@@ -13,7 +13,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONFIG_MAPS
 from knarr.controllers.runtime.declare import Controller, Watch, watched_paths
 from knarr.controllers.runtime.wakes import Every, NamedByField, SelectedBy
-from knarr.kits.type_tables import load_type_table
+from knarr.conventions.type_tables import load_type_table
 from knarr.operators.arguments import DNS_NAME, SELECTOR_KEYS, UsageError, check_name, check_type
 
 _STEP: Final = re.compile(r"\['(?P<quoted>.*?)'\]|\[(?P<filter>[^\]]*)\]|(?P<name>[^.\[]+)")

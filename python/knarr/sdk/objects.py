@@ -14,8 +14,8 @@ from yaml.representer import Representer, SafeRepresenter
 from knarr.client.errors import ApiError
 from knarr.client.errors import InputError as InputError
 from knarr.client.kubeconfig import did_you_mean
+from knarr.conventions.type_tables import load_type_table
 from knarr.files.documents import SUFFIXES, documents, flatten_lists, manifest_files
-from knarr.kits.type_tables import load_type_table
 
 
 class Object(dict[str, Any]):

@@ -21,7 +21,7 @@ from knarr.cluster.api import admin_client
 from knarr.cluster.ingress.settings import IMAGE
 from knarr.cluster.roles import admin_tasks
 from knarr.cluster.status import host_status
-from knarr.kits.image_space import REQUEST_LABEL, SpaceRequest
+from knarr.conventions.image_space import REQUEST_LABEL, SpaceRequest
 from knarr.kits.tasks import TaskSet
 from knarr.testing.cluster import Cluster
 

@@ -11,8 +11,8 @@ from knarr.client.errors import ApiError
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.status import volume_status
+from knarr.conventions.volume_backups import DUE_ANNOTATION, EXCLUDED, PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
 from knarr.kits.text.timestamps import format_time
-from knarr.kits.volume_backups import DUE_ANNOTATION, EXCLUDED, PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
 
 from tests.cluster.diagnosis.manifests import claim, deployment, item, mounting, pod
 from tests.cluster.diagnosis.steps import create, explained, user_who_reads

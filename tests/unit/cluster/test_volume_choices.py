@@ -13,8 +13,8 @@ from knarr.cluster.volumes.repository import Snapshot, select_expired
 from knarr.cluster.volumes.service import select_runnable
 from knarr.cluster.volumes.sources import Source, choose
 from knarr.cluster.volumes.tasks import Request, State, Task
+from knarr.conventions.volume_backups import DUE_ANNOTATION, RESULT_ANNOTATION, BackupResult
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
-from knarr.kits.volume_backups import DUE_ANNOTATION, RESULT_ANNOTATION, BackupResult
 
 CLAIM, HOUR = "shop/data", 3600
 

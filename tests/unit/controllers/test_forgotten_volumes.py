@@ -11,7 +11,7 @@ from knarr.agent.local_volumes import Record
 from knarr.agent.node.volume_report import has_unknown_claim, plan_annotations
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.controllers.storage._rows import SELECTED_NODE
-from knarr.kits.volume_reports import UNCONFIRMED_MAX, UNCONFIRMED_PREFIX, unconfirmed_volumes
+from knarr.conventions.volume_reports import UNCONFIRMED_MAX, UNCONFIRMED_PREFIX, unconfirmed_volumes
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.test_storage import MODULES, change, claim, state, world

@@ -15,9 +15,9 @@ import pytest
 from knarr.client import ApiError
 from knarr.cluster.config import Config
 from knarr.cluster.status import parts_status
+from knarr.conventions.node_readiness import POD_TRAFFIC
 from knarr.diagnosis.inquiry import Inquiry
 from knarr.diagnosis.nodes import check_node
-from knarr.kits.node_readiness import POD_TRAFFIC
 from knarr.network.pod_routes import probes, reachability
 from knarr.network.pod_routes.probes import Answers, Target
 from knarr.network.pod_routes.reachability import PEERS_MAX, ROUNDS, SILENT_ROUNDS, Fault, Plan, Reachability

@@ -1,6 +1,6 @@
 """Asks the masters to remove unused loaded images when the disk is short, and tells eviction whether to wait for that.
 
-A node never drops a loaded image by itself, because it may have the last copy. See `kits/image_space.py`.
+A node never drops a loaded image by itself, because it may have the last copy. See `conventions/image_space.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from knarr.client import ApiError, Client
 from knarr.client.resources import NODES
-from knarr.kits.image_space import REQUEST_LABEL, SpaceRequest, SpaceResponse
+from knarr.conventions.image_space import REQUEST_LABEL, SpaceRequest, SpaceResponse
 from knarr.kits.tasks import TaskSet
 from knarr.kits.text.byte_sizes import format_bytes
 

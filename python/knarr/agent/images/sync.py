@@ -28,7 +28,7 @@ from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
 from knarr.containerd.layout import repack
-from knarr.kits.node_address import node_address
+from knarr.conventions.node_address import node_address
 from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff, Latch
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from knarr.kits.node_address import PROVIDED_ADDRESS, provided_address
+from knarr.conventions.node_address import PROVIDED_ADDRESS, provided_address
 
 from ..config import AgentConfig
 

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from knarr.kits.node_address import node_addresses
+from knarr.conventions.node_address import node_addresses
 
 from ..errors import AgentError
 

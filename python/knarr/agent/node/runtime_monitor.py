@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from knarr.client import ApiError
 from knarr.client.protocol import Client
 from knarr.client.resources import NODES
-from knarr.kits.runtime_handlers import LABEL_PREFIX
+from knarr.conventions.runtime_handlers import LABEL_PREFIX
 from knarr.kits.tasks import Latch, TaskFailure, describe_error, report_healthy
 from knarr.kits.ticks import until_tick
 

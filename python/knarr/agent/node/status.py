@@ -16,9 +16,9 @@ from knarr.client import AlreadyExists, ApiError, Invalid, NotFound
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.client.resources import LEASES, NODES
+from knarr.conventions.image_space import UNUSED_IMAGES
+from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS, PODS_CANNOT_START
 from knarr.kits.api_level import KUBERNETES
-from knarr.kits.image_space import UNUSED_IMAGES
-from knarr.kits.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS, PODS_CANNOT_START
 from knarr.kits.system.user_namespace import is_in_user_namespace
 from knarr.kits.tasks import Latch, TaskFailure, TaskHealth, report_healthy
 from knarr.kits.text.quantity import quantity

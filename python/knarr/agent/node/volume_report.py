@@ -2,8 +2,8 @@
 
 A node may not write PersistentVolumes. The provisioner reads the list, and records on each volume that its directory
 exists. That mark survives even if the node loses its own records. The list also shows the node which of its volumes a
-restored cluster has forgotten; see kits/volume_reports.py. `knarr volume list` asks only the nodes that have a list or
-a count.
+restored cluster has forgotten; see conventions/volume_reports.py. `knarr volume list` asks only the nodes that have a
+list or a count.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Any
 from knarr.client import Conflict
 from knarr.client.protocol import Client
 from knarr.client.resources import NODES
-from knarr.kits.tasks import Latch, report_healthy
-from knarr.kits.volume_reports import (
+from knarr.conventions.volume_reports import (
     REPORT_ANSWER,
     REPORT_REQUEST,
     UNCONFIRMED_MAX,
     UNCONFIRMED_PREFIX,
     unconfirmed_volumes,
 )
+from knarr.kits.tasks import Latch, report_healthy
 
 from ..local_volumes import LocalVolumes, Record
 from ..volumes import in_disk_thread

@@ -17,7 +17,7 @@ from dataclasses import replace
 from fractions import Fraction
 from typing import Any, NamedTuple
 
-from knarr.kits.pod_amounts import Amounts, parse_amounts, peak_total, sum_amounts
+from knarr.conventions.pod_amounts import Amounts, parse_amounts, peak_total, sum_amounts
 from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 
 from ..runtime import Limits

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from knarr.kits.pod_claims import claim_names
+from knarr.conventions.pod_claims import claim_names
 from knarr.kits.shares import TENANT
 from knarr.kits.tasks import Backoff, describe_error, supervise
 

@@ -22,10 +22,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from knarr.conventions.volume_backups import Consistency
 from knarr.kits import restic
 from knarr.kits.system.programs import Ended
 from knarr.kits.text.byte_sizes import format_bytes
-from knarr.kits.volume_backups import Consistency
 
 from ..host.freezer import Freezer
 from ..local_volumes import Lineage, Record

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any, Final
 
+from knarr.conventions.type_tables import load_type_table
 from knarr.kits.objects import Object
-from knarr.kits.type_tables import load_type_table
 
 META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1."
 _COMBINATORS: Final = ("allOf", "anyOf", "oneOf", "not")

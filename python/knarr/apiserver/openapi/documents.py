@@ -20,9 +20,9 @@ from knarr.apiserver.discovery import GroupVersion, Kind, group_version, subreso
 from knarr.apiserver.openapi import checks, custom_schemas, gnostic
 from knarr.apiserver.openapi import paths as openapi_paths
 from knarr.apiserver.openapi.custom_schemas import META
+from knarr.conventions.type_tables import load_type_table
 from knarr.kits.api_level import API_LEVEL
 from knarr.kits.objects import Object
-from knarr.kits.type_tables import load_type_table
 
 log = logging.getLogger("knarr.apiserver")
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from knarr import codec
+from knarr.apiserver import debug_pages
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import JSON, Request, Response
 from knarr.errors import StatusError
-from knarr.kits import debug_pages
 
 _PATHS = ("/flagz", "/healthz", "/livez", "/metrics", "/readyz", "/version")
 

@@ -28,8 +28,8 @@ from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, answer
 from knarr.apiserver.local import CONTROL_PLANE
 from knarr.apiserver.routes.encryption import keys_for_new_master
+from knarr.conventions.node_address import node_address, node_addresses
 from knarr.errors import Conflict, NotFound, StatusError
-from knarr.kits.node_address import node_address, node_addresses
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import parse_time
 from knarr.network.pod_routes.pod_ranges import NAMESPACE, added_ranges

@@ -8,8 +8,8 @@ from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, answer
 from knarr.apiserver.local import ANY_REVISION, list_master_nodes
 from knarr.apiserver.membership import PORT_ANNOTATION, api_addresses
+from knarr.conventions.node_address import node_address
 from knarr.errors import StatusError
-from knarr.kits.node_address import node_address
 
 READERS = {"system:masters", "system:nodes"}
 

@@ -15,8 +15,8 @@ from knarr.client.wire import Blocking, finish
 from knarr.cluster.api.masters import known_addresses
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
-from knarr.kits.image_space import unused_images_size
-from knarr.kits.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS
+from knarr.conventions.image_space import unused_images_size
+from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS
 from knarr.kits.system.load import stretch
 
 T = TypeVar("T")

@@ -20,7 +20,7 @@ from knarr.cluster.ingress.settings import COPIES, COPIES_NAMESPACE, MANAGER, NA
 from knarr.cluster.roles.record_keeper import RECORDS, RecordKeeper
 from knarr.cluster.volumes.service import VolumeService
 from knarr.controllers.runtime.leadership import Leadership
-from knarr.kits.image_space import REQUEST_LABEL
+from knarr.conventions.image_space import REQUEST_LABEL
 from knarr.kits.tasks import Latch, TaskSet
 
 

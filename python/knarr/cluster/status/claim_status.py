@@ -14,8 +14,8 @@ from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES,
 from knarr.cluster.api.admin_client import SECONDS_MAX, send_to_master
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+from knarr.conventions.pod_claims import claim_names
 from knarr.kits.objects import Object
-from knarr.kits.pod_claims import claim_names
 
 CLAIMS_SHOWN_MAX: Final = 5
 _PAGE_SIZE: Final = 500

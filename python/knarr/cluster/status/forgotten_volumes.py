@@ -11,8 +11,8 @@ from knarr.cluster.api.admin_client import get
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.status.conflicts import list_items
+from knarr.conventions.volume_reports import UnconfirmedVolume, unconfirmed_volumes
 from knarr.kits.objects import Object
-from knarr.kits.volume_reports import UnconfirmedVolume, unconfirmed_volumes
 
 VOLUMES_MAX: Final = 50  # Each takes two requests.
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"

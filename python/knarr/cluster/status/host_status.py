@@ -34,9 +34,9 @@ from knarr.cluster.status import (
 )
 from knarr.cluster.supervision import failures
 from knarr.cluster.supervision.processes import containerd_of, find_by_command_line, read_state
+from knarr.conventions.image_space import PRUNE_HINT, UNUSED_IMAGES
+from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS
 from knarr.kits.build_stamp import BUILD
-from knarr.kits.image_space import PRUNE_HINT, UNUSED_IMAGES
-from knarr.kits.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS
 from knarr.kits.system.process import Process
 from knarr.kits.text.timestamps import format_time
 

@@ -14,8 +14,8 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import registration, synced
 from knarr.cluster.settings.parsing import PARTS
 from knarr.cluster.status.conflicts import FINDERS, list_items, name_some
+from knarr.conventions.node_readiness import POD_TRAFFIC, pod_traffic_problem
 from knarr.kits.api_level import KUBERNETES
-from knarr.kits.node_readiness import POD_TRAFFIC, pod_traffic_problem
 from knarr.kits.objects import Object
 
 CONFLICTS: Final = "knarr.dev/conflicts"  # See agent/node/conflicts.py.

@@ -13,9 +13,9 @@ from knarr.client.resources import CONFIG_MAPS, PERSISTENT_VOLUMES
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+from knarr.conventions.volume_backup_states import PAGE_SIZE, WORST_FIRST, VolumeBackupState, read_page
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.human_time import duration
-from knarr.kits.volume_backup_states import PAGE_SIZE, WORST_FIRST, VolumeBackupState, read_page
 
 LISTED_MAX: Final = 100  # volumes in the JSON
 SHOWN_MAX: Final = 10  # volumes in the text

@@ -19,10 +19,10 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.tenants import dry_runs, hosts, objects, rights
 from knarr.cluster.tenants.settings import HOSTS, NAME, OPTIONS, Tenant
 from knarr.cluster.waiting import wait_until
+from knarr.conventions.volume_backups import PROVISIONED_BY
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object
 from knarr.kits.text.quantity import quantity
-from knarr.kits.volume_backups import PROVISIONED_BY
 
 _WAIT_SECONDS: Final = 60
 _RESOURCES: Final = {

@@ -19,9 +19,9 @@ from knarr.cluster.volumes.rest_server import RepositoryDamaged
 from knarr.cluster.volumes.results import record_result
 from knarr.cluster.volumes.storage import TargetFull
 from knarr.cluster.volumes.target import TURN_ON, Target, open_target
+from knarr.conventions.volume_backups import DAMAGED, BackupResult
 from knarr.kits import restic
 from knarr.kits.text.timestamps import format_time
-from knarr.kits.volume_backups import DAMAGED, BackupResult
 
 DESCRIPTIONS = {
     "unchanged": "nothing changed while it was read",

@@ -14,7 +14,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects
 from knarr.cluster.volumes.sources import Source
 from knarr.controllers.storage.local_path import BIN, FINALIZER, NAME
-from knarr.kits.volume_backups import PROVISIONED_BY
+from knarr.conventions.volume_backups import PROVISIONED_BY
 
 DEFAULT_CLASS: Final = "local-path"
 VOLUMES_DIRECTORY: Final = "knarr.dev/volumes"  # an annotation of a Node

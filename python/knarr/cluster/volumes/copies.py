@@ -19,7 +19,7 @@ from knarr.cluster.volumes.rest_server import RepositoryDamaged
 from knarr.cluster.volumes.results import record_result
 from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.target import open_target
-from knarr.kits.volume_backups import BackupResult
+from knarr.conventions.volume_backups import BackupResult
 
 RENEWAL_SECONDS: Final = 15.0
 SENDER_SECONDS_MAX: Final = 5.0  # How long a failed copy waits to hear whether the sender is the cause.

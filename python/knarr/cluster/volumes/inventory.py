@@ -11,7 +11,7 @@ from knarr.client.errors import ApiError, Forbidden
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUMES
 from knarr.cluster.volumes import objects
-from knarr.kits.volume_backups import is_local_path
+from knarr.conventions.volume_backups import is_local_path
 
 NODE_MARKS: Final = ("knarr.dev/created-volumes", "knarr.dev/bin-entries")
 NODES_ALWAYS_ASKED_MAX: Final = 20  # In a larger cluster, only nodes with one of those annotations are asked.

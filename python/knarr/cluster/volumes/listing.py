@@ -11,10 +11,10 @@ from knarr.cluster.volumes import objects
 from knarr.cluster.volumes.inventory import Inventory, Item
 from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.tasks import Task
+from knarr.conventions.volume_backups import BackupResult, verdict
 from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
-from knarr.kits.volume_backups import BackupResult, verdict
 
 Document = dict[str, Any]
 

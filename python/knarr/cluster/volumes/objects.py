@@ -11,8 +11,8 @@ from knarr.client.errors import NotFound
 from knarr.client.protocol import Client, Object, Resource
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS
 from knarr.cluster.refusal import Refusal
-from knarr.kits.pod_claims import claim_names
-from knarr.kits.volume_backups import is_local_path
+from knarr.conventions.pod_claims import claim_names
+from knarr.conventions.volume_backups import is_local_path
 
 HOSTNAME: Final = "kubernetes.io/hostname"
 CREATED: Final = "knarr.dev/directory-created"

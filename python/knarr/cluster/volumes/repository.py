@@ -15,10 +15,10 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes.agents import BUFFER_BYTES, Channel
 from knarr.cluster.volumes.rest_server import Access, RepositoryDamaged, RestServer
 from knarr.cluster.volumes.target import PASSWORD_FLAG, Target
+from knarr.conventions.volume_backups import DAMAGED
 from knarr.kits.restic import Restic, ResticError
 from knarr.kits.system.paths import short_id
 from knarr.kits.text.timestamps import seconds_or_zero
-from knarr.kits.volume_backups import DAMAGED
 
 CHECKED_DATA: Final = "2%"  # Each check also reads this much of the data, chosen at random.
 

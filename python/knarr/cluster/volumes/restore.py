@@ -24,9 +24,9 @@ from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import Inventory, read_inventory, read_node
 from knarr.cluster.volumes.results import record_result
 from knarr.cluster.volumes.sources import Source
+from knarr.conventions.volume_backups import BackupResult
 from knarr.kits.restic import ResticError
 from knarr.kits.text.timestamps import format_time
-from knarr.kits.volume_backups import BackupResult
 
 
 class Restore:

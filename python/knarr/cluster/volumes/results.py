@@ -1,4 +1,4 @@
-"""Records the outcome of backups on PersistentVolumes; kits/volume_backups.py reads it."""
+"""Records the outcome of backups on PersistentVolumes; conventions/volume_backups.py reads it."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from knarr.client.errors import NotFound
 from knarr.client.protocol import Client
 from knarr.client.resources import PERSISTENT_VOLUMES
 from knarr.cluster.refusal import Refusal
+from knarr.conventions.volume_backups import RESULT_ANNOTATION, BackupResult
 from knarr.kits.text.timestamps import format_time
-from knarr.kits.volume_backups import RESULT_ANNOTATION, BackupResult
 
 
 async def record_result(client: Client, volume: str, result: BackupResult, failure: Refusal | None = None) -> None:

@@ -10,8 +10,8 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.cluster.volumes import objects
 from knarr.cluster.volumes.tasks import Task
+from knarr.conventions.volume_backups import DAMAGED, EXCLUDED, BackupResult, due_time
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
-from knarr.kits.volume_backups import DAMAGED, EXCLUDED, BackupResult, due_time
 
 FIRST_BACKUP_SECONDS: Final = 600  # A new volume gets this long to be filled, unless the schedule comes first.
 RETRY_SECONDS: Final = 300

@@ -23,9 +23,9 @@ from knarr.cluster.settings.parsing import NEVER, parse_schedule
 from knarr.cluster.volumes import objects, schedule, tasks
 from knarr.cluster.volumes.results import record_result
 from knarr.cluster.volumes.tasks import Request, Task
+from knarr.conventions.volume_backups import DUE_ANNOTATION, RESULT_ANNOTATION, BackupResult, is_local_path
 from knarr.kits.restic import remove_other_caches
 from knarr.kits.system.paths import read_if_present, short_id
-from knarr.kits.volume_backups import DUE_ANNOTATION, RESULT_ANNOTATION, BackupResult, is_local_path
 
 PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that each of its rounds checks
 PRESENCE_WAIT_SECONDS: Final = 1.0

@@ -9,7 +9,7 @@ from knarr.client.resources import NODES, RUNTIME_CLASSES
 from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
-from knarr.kits.runtime_handlers import CLASSES, LABEL_PREFIX
+from knarr.conventions.runtime_handlers import CLASSES, LABEL_PREFIX
 
 RECREATE_SECONDS: Final = 300.0
 """A deleted class stays away this long, so that a user or a chart can create its own."""

@@ -9,7 +9,7 @@ from typing import Annotated, NamedTuple
 from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.services._address_pool import PoolNode, choose_candidates, is_in_subnet
-from knarr.kits.node_readiness import serves_traffic
+from knarr.conventions.node_readiness import serves_traffic
 from knarr.network.balancer_status import EXCLUDED_LABEL
 from knarr.network.values import parse_address
 from knarr.network.virtual.pool import parse_pool

@@ -16,7 +16,7 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watc
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
-from knarr.kits.node_readiness import serves_traffic
+from knarr.conventions.node_readiness import serves_traffic
 
 _NAMESPACE: Final = "kube-system"
 _SERVICE: Final = "kube-dns"

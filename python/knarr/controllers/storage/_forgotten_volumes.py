@@ -3,8 +3,8 @@
     restore --> each Node is asked for a report --> new claims wait for the answers, for a limited time
     a Node marks a volume of the claim's name, and no PersistentVolume has it --> the claim waits for its owner
 
-kits/volume_reports.py explains the marks. In a cluster that was never restored, a Node can hold back only the claims
-that were scheduled to it.
+conventions/volume_reports.py explains the marks. In a cluster that was never restored, a Node can hold back only the
+claims that were scheduled to it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.runtime.plan import Write
 from knarr.controllers.storage._rows import Claim, Node, Volume
-from knarr.kits.volume_reports import (
+from knarr.conventions.volume_reports import (
     REPORT_ANSWER,
     REPORT_REQUEST,
     UNCONFIRMED_PREFIX,

@@ -33,7 +33,7 @@ from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
 from knarr.controllers.storage._rows import Volume
-from knarr.kits.text.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_volume_name
+from knarr.conventions.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_volume_name
 
 VOLUME_KEY: Final = "knarr.dev/volume"
 """Key of a VolumeAttachment's annotation (the volume's unique name) and label (a digest of that name)."""

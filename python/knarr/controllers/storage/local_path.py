@@ -43,8 +43,8 @@ from knarr.controllers.storage._rows import (
     require_claim_gone,
     require_claim_unchanged,
 )
+from knarr.conventions.volume_reports import unconfirmed_volumes
 from knarr.kits.text.quantity import resource_amount
-from knarr.kits.volume_reports import unconfirmed_volumes
 
 NAME: Final = "knarr.dev/local-path"
 FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from knarr.codec import Quantity
-from knarr.kits.pod_amounts import Amounts, max_amounts, parse_amounts, peak_total, sum_amounts
+from knarr.conventions.pod_amounts import Amounts, max_amounts, parse_amounts, peak_total, sum_amounts
 from knarr.kubectl.session import Object
 
 ZERO: Final = Quantity(0)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from knarr.client.errors import ApiError, Forbidden
 from knarr.codec import Quantity
-from knarr.kits.pod_amounts import Amounts, sum_amounts
+from knarr.conventions.pod_amounts import Amounts, sum_amounts
 from knarr.kubectl.describe.amounts import ZERO, pod_limits, pod_requests
 from knarr.kubectl.describe.containers import describe_resources
 from knarr.kubectl.describe.registry import describes

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from knarr.client import ApiError, Client, NotFound
 from knarr.client.resources import NODES
-from knarr.kits.node_readiness import is_node_ready, with_hint
+from knarr.conventions.node_readiness import is_node_ready, with_hint
 from knarr.kits.tasks import report_healthy
 from knarr.kits.ticks import until_tick
 from knarr.network.pod_routes import probes

@@ -23,7 +23,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple
 
-from knarr.kits.node_address import node_addresses
+from knarr.conventions.node_address import node_addresses
 from knarr.network.merging import Change
 from knarr.network.pod_routes.node_link import NodeLink, parse_link
 from knarr.network.values import Warn, ignore_warning, parse_address, parse_each, parse_network

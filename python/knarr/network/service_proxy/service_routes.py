@@ -14,7 +14,7 @@ from typing import Any
 
 from knarr.client import Client
 from knarr.client.resources import SERVICE_CIDRS
-from knarr.kits.node_address import node_addresses
+from knarr.conventions.node_address import node_addresses
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch
 from knarr.kits.ticks import until_tick

@@ -39,8 +39,8 @@ from knarr.client.resources import (
     SECRETS,
     VOLUME_ATTACHMENTS,
 )
+from knarr.conventions.csi_names import attachment_name
 from knarr.kits.tasks import TaskSet
-from knarr.kits.text.csi_names import attachment_name
 
 from tests.support.polling import DEADLINE_SECONDS, until
 

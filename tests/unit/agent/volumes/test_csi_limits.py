@@ -10,8 +10,8 @@ from knarr.agent.volumes.csi import manager, registry
 from knarr.agent.volumes.empty_dir import EmptyDir
 from knarr.agent.volumes.errors import AttachLimitExceeded
 from knarr.client.resources import CSI_DRIVERS, CSI_NODES, VOLUME_ATTACHMENTS
+from knarr.conventions.csi_names import attachment_name
 from knarr.kits.tasks import Latch
-from knarr.kits.text.csi_names import attachment_name
 
 from tests.cluster.agent.node import TestNode
 from tests.support.polling import until

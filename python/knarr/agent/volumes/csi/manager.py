@@ -21,8 +21,8 @@ from weakref import WeakValueDictionary
 from knarr.client import ApiError
 from knarr.client.protocol import Client
 from knarr.client.resources import NODES, VOLUME_ATTACHMENTS
+from knarr.conventions.csi_names import attachment_name, unique_volume_name
 from knarr.kits.tasks import Latch, TaskSet, report_healthy
-from knarr.kits.text.csi_names import attachment_name, unique_volume_name
 
 from ...host import mounts
 from ..disk_queue import in_disk_thread

@@ -20,8 +20,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from knarr.conventions.csi_names import digest
 from knarr.kits.system.paths import write_atomic
-from knarr.kits.text.csi_names import digest
 
 from ...host import mounts
 

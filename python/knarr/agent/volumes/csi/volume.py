@@ -14,7 +14,7 @@ from typing import Any
 
 from knarr.client import ApiError, NotFound
 from knarr.client.resources import CSI_DRIVERS, SECRETS
-from knarr.kits.text.csi_names import digest
+from knarr.conventions.csi_names import digest
 
 from ...host import mounts
 from ...pods.observed import timestamp

@@ -4,7 +4,7 @@ import pytest
 from knarr.agent.images.sync import node_server_url
 from knarr.agent.node.duplicate import foreign_address
 from knarr.apiserver.usage import agent_address
-from knarr.kits.node_address import PROVIDED_ADDRESS
+from knarr.conventions.node_address import PROVIDED_ADDRESS
 from knarr.network.pod_routes.routes import parse_peer
 
 OWN, OTHER = "192.0.2.7", "10.0.0.7"

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from knarr._core import View
-from knarr.kits import volume_backups
+from knarr.conventions import volume_backups
+from knarr.conventions.volume_backups import BackupResult, Verdict
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
-from knarr.kits.volume_backups import BackupResult, Verdict
 
 PAGE_SIZE: Final = 1000
 WORST_FIRST: Final[tuple[Verdict, ...]] = ("failing", "overdue", "none", "good", "excluded")
