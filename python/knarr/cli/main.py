@@ -29,10 +29,8 @@ def main() -> None:
     name, arguments = Path(sys.argv[0]).name, sys.argv[1:]
     if arguments[:1] == ["help"]:
         arguments = [*arguments[1:], "--help"]
-    if not name.startswith("kubectl") and arguments[:1] == ["__complete"] and {*arguments[1:-1][:1]} & {*verb_names()}:
-        from knarr.cli.root import complete
-
-        return complete(arguments[1:-1], arguments[-1])
+    if not name.startswith("kubectl") and arguments[:1] == ["__complete"] and _complete_own(arguments[1:]):
+        return
     if name.startswith("kubectl") or _is_for_kubectl(arguments):
         from knarr import kubectl
 
@@ -41,17 +39,29 @@ def main() -> None:
         sys.exit(kubectl.main(arguments, name, local_kubeconfig, others))
 
     gc.set_threshold(*usual_thresholds)
+    from knarr.cli.colors import highlight
     from knarr.cli.root import root
     from knarr.cluster.refusal import Refusal, os_error_refusal
 
     try:
         root(arguments, prog_name="knarr")
     except Refusal as refusal:
-        print(refusal.text(), file=sys.stderr)
+        print(highlight(refusal.text(), sys.stderr), file=sys.stderr)
         sys.exit(1)
     except OSError as cause:  # For example, the disk is full or a permission is missing.
-        print(os_error_refusal(cause).text(), file=sys.stderr)
+        print(highlight(os_error_refusal(cause).text(), sys.stderr), file=sys.stderr)
         sys.exit(1)
+
+
+def _complete_own(words: list[str]) -> bool:
+    """Print the completions of the last word, if it belongs to one of knarr's own commands."""
+    if not {*words[:-1]} & {*verb_names()} or _is_for_kubectl(words[:-1]):
+        return False
+    from knarr.cli.completion import complete
+
+    if (candidates := complete(words[:-1], words[-1])) is not None:
+        print(candidates)
+    return candidates is not None
 
 
 def _is_for_kubectl(arguments: list[str]) -> bool:

@@ -6,10 +6,13 @@ from __future__ import annotations
 import importlib
 import re
 import sys
+from pathlib import Path
 from typing import Any, Final
 
 import click
 
+from knarr.cli import verbs
+from knarr.cli.flag_order import arrange
 from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
@@ -44,12 +47,13 @@ _SYNONYMS: Final = {
     "info": "status",
     "compose": "apply (see docs/start/compose.md)",
 }
-#: A subcommand can be called by each name of its row.
-_ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
 
 
 class Verbs(click.Group):
     """A group whose commands are the modules of `knarr.cli.verbs`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, arrange(ctx, args))
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return [name for name in verb_names() if not _lacks_linux(name)]
@@ -75,11 +79,7 @@ class Verbs(click.Group):
             synonym = _SYNONYMS.get(args[0])
             near = [synonym] if synonym else similar_commands(args[0], [*kubectl_names(), *verb_names()])
             ctx.fail(f"No such command {args[0]!r}." + (f" Did you mean {' or '.join(near)}?" if near else ""))
-        name, command, rest = super().resolve_command(ctx, args)
-        if isinstance(command, click.Group) and rest and rest[0] not in command.commands:
-            aliases = (alias for row in _ALIASES if rest[0] in row for alias in row if alias in command.commands)
-            rest = [next(aliases, rest[0]), *rest[1:]]
-        return name, command, rest
+        return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         groups = {title: names.split() for title, names in GROUPS.items()}
@@ -91,8 +91,12 @@ class Verbs(click.Group):
                     formatter.write_dl([(name.ljust(width), self._summary(ctx, name)) for name in names])
 
     def _summary(self, ctx: click.Context, name: str) -> str:
+        if name in _KUBECTL_SUMMARIES:
+            return _KUBECTL_SUMMARIES[name]
+        if docstring := _docstring_in_source(name):
+            return _first_sentence(docstring)
         command = self.get_command(ctx, name)
-        return str(command.short_help) if command else _KUBECTL_SUMMARIES.get(name, "")
+        return str(command.short_help) if command else ""
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         from knarr.kubectl.main import command_names as kubectl_names
@@ -115,6 +119,16 @@ def _lacks_linux(name: str) -> bool:
     return sys.platform != "linux" and name not in CLIENT_VERBS and name in verb_names()
 
 
+def _docstring_in_source(verb: str) -> str:
+    """The docstring of a command, or "". Importing all commands would make `knarr --help` several times slower."""
+    try:
+        source = Path(verbs.__path__[0], f"{verb}.py").read_text(encoding="utf-8")
+    except OSError:
+        return ""
+    match = re.search(r'^def command\(.*?"""(.*?)"""', source, re.MULTILINE | re.DOTALL)
+    return match[1] if match else ""
+
+
 def _first_sentence(text: str) -> str:
     return re.split(r"(?<=\.) ", " ".join(text.split()), maxsplit=1)[0]
 
@@ -126,14 +140,3 @@ def root() -> None:
 
     Begin with `sudo knarr up --detach`. kubectl's commands work, too: `knarr get pods`.
     `knarr help COMMAND` explains a command."""
-
-
-def complete(words: list[str], current: str) -> None:
-    """Print what may follow one of knarr's own commands, in the format of kubectl's completion."""
-    from click.shell_completion import ShellComplete
-
-    from knarr.kubectl.completion import format_candidates
-
-    items = ShellComplete(root, {}, "knarr", "").get_completions(words, current)
-    plain = [(item.value, (item.help or "").partition("\n")[0]) for item in items if item.type == "plain"]
-    print(format_candidates(plain, files=not plain))

@@ -83,6 +83,21 @@ def complete(
         return [], False
 
 
+def complete_objects(session: Session, kind: str, words: Sequence[str], current: str) -> list[tuple[str, str]]:
+    """The names that begin with `current`, for the program's other commands. kind: a resource, a section of the
+    kubeconfig, or "" if the arguments name it as for `get`. words: the arguments so far."""
+    try:
+        if kind in _SECTION_BY_COMMAND.values():
+            candidates = _complete_config_entries(session, kind)
+        elif kind:
+            candidates = _complete_names(session, kind)
+        else:
+            candidates = _complete_argument(session, "get", Line(session.flags, list(words)), current)
+        return [(word, about) for word, about in candidates if word.startswith(current)]
+    except (ApiError, CommandError, ConfigError, OSError):
+        return []
+
+
 def _pending_flag(flags: Sequence[Flag], before: Sequence[str], current: str) -> tuple[Flag | None, str]:
     """The flag whose value is being typed, and what stands before the value in the same word."""
     name, equals, _ = current.partition("=")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Final
 
 from knarr.client import resources
 from knarr.client.errors import ApiError, NotFound
@@ -13,17 +12,8 @@ from knarr.client.protocol import Resource
 from knarr.client.wire import finish, iterate_blocking
 from knarr.kits.text.timestamps import format_time
 from knarr.kubectl.session import Session
-from knarr.kubectl.similar_objects import similar_object
+from knarr.kubectl.similar_objects import WORKLOADS, similar_object
 from knarr.logs.query import LogQuery
-
-_CANDIDATES: Final = (
-    resources.DEPLOYMENTS,
-    resources.STATEFUL_SETS,
-    resources.DAEMON_SETS,
-    resources.CRON_JOBS,
-    resources.JOBS,
-    resources.PODS,
-)
 
 
 def describe_search(query: LogQuery) -> str:
@@ -57,7 +47,7 @@ def find_wrong_name(session: Session, query: LogQuery, resource: Resource | None
         near = similar_object(session.http, [resources.NAMESPACES], "", namespace).replace("namespace/", "-n ")
     elif resource and (not namespace or _is_missing(session, resource, namespace, name)):
         problem = f"there is no {resource.kind.lower()} {name}"
-        near = similar_object(session.http, dict.fromkeys((resource, *_CANDIDATES)), namespace, name)
+        near = similar_object(session.http, dict.fromkeys((resource, *WORKLOADS)), namespace, name)
         if not namespace and near in ("", f"{resource.kind.lower()}/{name}"):
             return ""
     else:

@@ -70,11 +70,12 @@ def main(
     kubeconfig if the user has none. `others` maps the program's other commands to their help, for completion."""
     if isinstance(arguments, str):
         raise TypeError(f"arguments must be a list of words, not the string {arguments!r}")
+    hints: list[str] = []
     try:
         if arguments and arguments[0] == _COMPLETE:
             _complete(list(arguments[1:]), program, fallback, others or {})
         else:
-            _run(list(arguments), program, fallback)
+            _run(list(arguments), program, fallback, hints)
         sys.stdout.flush()
         return 0
     except Exit as exit_:
@@ -89,10 +90,20 @@ def main(
         sys.stdout.flush()
         text = format_for_user(error)
         print(text, end="" if text.endswith("\n") else "\n", file=sys.stderr)
+        _print_hints(hints)
         return 1
 
 
-def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
+def _print_hints(hints: Sequence[str]) -> None:
+    from knarr.kits.log_format import escape_unprintable
+    from knarr.kits.text.color import paint
+
+    for hint in hints:
+        print(paint("hint:", "cyan", sys.stderr), escape_unprintable(hint), file=sys.stderr)
+
+
+def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str]) -> None:
+    """If the command fails, it may have added to `hints`."""
     if arguments[:1] == ["help"]:
         arguments = [*arguments[1:], "--help"]
     preferences = kuberc.load(arguments)
@@ -121,6 +132,7 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
 
         use_kustomization(line.flags)
     session = Session(line.flags, program, fallback)
+    session.hints = hints
     if "record" in line.flags and line.flags.record:
         from knarr.kubectl.resource.mutation import change_cause
 

@@ -101,6 +101,12 @@ class Session:
         self._fallback = fallback
         self._warnings = 0
         self.change_cause = ""  # with --record: the command line
+        self.hints: list[str] = []  # printed after the command's error
+
+    @property
+    def is_kubectl(self) -> bool:
+        """Whether the output must be exactly kubectl's, without knarr's additions."""
+        return self.program.startswith("kubectl")
 
     # ---- the server ----
 

@@ -7,13 +7,33 @@ from contextlib import suppress
 from difflib import get_close_matches
 from typing import Final
 
+from knarr.client import resources
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import ConfigError
 from knarr.client.protocol import Resource
 from knarr.client.wire import finish
 from knarr.codec import json_loads
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.session import Session
 
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
+WORKLOADS: Final = (
+    resources.DEPLOYMENTS,
+    resources.STATEFUL_SETS,
+    resources.DAEMON_SETS,
+    resources.CRON_JOBS,
+    resources.JOBS,
+    resources.PODS,
+)
+
+
+def similar_workload(session: Session, name: str) -> str:
+    """The workload or pod that a bare name may stand for, such as `deployment/web`; "" also if there is no server."""
+    try:
+        return similar_object(session.http, WORKLOADS, session.namespace, name)
+    except (ApiError, CommandError, ConfigError, OSError):
+        return ""
 
 
 def similar_object(http: HttpClient, resources: Iterable[Resource], namespace: str, name: str) -> str:

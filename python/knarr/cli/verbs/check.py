@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 import click
 
 from knarr.cli import options
+from knarr.cli.colors import highlight
 from knarr.cluster import checks, startup
 from knarr.cluster.refusal import Refusal
 
@@ -29,8 +31,8 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
         options.print_json({"ok": not failed, "checks": rows})
     else:
         for name, result in results:
-            click.echo(f"{result.status:9}{name:15}{result.message}")
+            click.echo(highlight(f"{result.status:9}{name:15}{result.message}", sys.stdout))
             if result.fix:
-                click.echo(f"{'':24}fix: {result.fix}")
+                click.echo(highlight(f"{'':24}fix: {result.fix}", sys.stdout))
     if failed:
         raise Refusal(f"these checks failed: {', '.join(failed)}", "apply the fixes, then run `knarr check` again")

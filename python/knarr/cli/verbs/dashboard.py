@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from knarr.cli.global_flags import connection_flags, open_connection
 from knarr.cluster.refusal import Refusal
 
 if TYPE_CHECKING:
@@ -14,10 +15,9 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--kubeconfig", metavar="FILE", help="The cluster and the user.  [default: as for kubectl]")
-@click.option("--context", "context_name", metavar="NAME", help="The context of the kubeconfig to use.")
+@connection_flags
 @click.option("-p", "--port", type=click.IntRange(0, 65535), default=8002, show_default=True, help="0: any free port.")
-def command(kubeconfig: str | None, context_name: str | None, port: int) -> None:
+def command(port: int) -> None:
     """Serve a read-only web page about the cluster on 127.0.0.1, with your own rights, until interrupted.
 
     Open the URL that it prints. Whoever has that URL and can reach the port can read what you can."""
@@ -25,11 +25,11 @@ def command(kubeconfig: str | None, context_name: str | None, port: int) -> None
     import gc
 
     from knarr.cli.role import GC_THRESHOLDS
-    from knarr.client.kubeconfig import ConfigError, connect
+    from knarr.client.kubeconfig import ConfigError
 
     gc.set_threshold(*GC_THRESHOLDS)
     try:
-        asyncio.run(_serve(connect(kubeconfig, context_name or ""), port))
+        asyncio.run(_serve(open_connection(), port))
     except ConfigError as error:
         raise Refusal(str(error)) from None
 

@@ -51,6 +51,7 @@ def enable(
 ) -> None:
     """Install or update Traefik. An option keeps its last value unless it is given; `none` resets it."""
     from knarr.cluster.ingress import install
+    from knarr.cluster.ingress.crashes import find_crash
     from knarr.cluster.ingress.options import parse_options, parse_traefik_args
     from knarr.cluster.status import ingress_status
 
@@ -66,7 +67,13 @@ def enable(
     if not timeout:
         click.echo("ingress is enabled; `knarr status` shows when it serves")
         return
-    click.echo("\n".join(ingress_status.lines(ingress_status.wait_until_serving(config, timeout, click.echo))))
+
+    def report_delay(cause: str) -> None:
+        click.echo(cause)
+        if crash := find_crash(config):
+            raise crash
+
+    click.echo("\n".join(ingress_status.lines(ingress_status.wait_until_serving(config, timeout, report_delay))))
     tls = ",tls=web-tls' --annotation kubernetes.io/tls-acme=true" if settings.acme_email else "'"
     click.echo(f"next        knarr create ingress web --class traefik --rule 'HOST/*=SERVICE:PORT{tls}")
 

@@ -9,14 +9,14 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
+from knarr.cli.global_flags import connection_flags, given_flags, open_connection
 from knarr.cluster.lifecycle import say_on_stderr
 from knarr.cluster.refusal import Refusal
 
 
 @click.command()
 @click.argument("scenario", metavar="SCENARIO|FILE | compare A B", nargs=-1, required=True)
-@click.option("--kubeconfig", metavar="FILE", help="The server to test.  [default: as for kubectl]")
-@click.option("--context", "context_name", metavar="NAME", help="The context of the kubeconfig to use.")
+@connection_flags
 @click.option("--nodes", type=click.IntRange(0), help="Number of hollow nodes. 0: use the cluster's own nodes.")
 @click.option("--watches", type=click.IntRange(1), help="Number of watches per hollow node. A real node has 18.")
 @click.option("--profile", type=click.Choice(["kubelet", "agent"]), help="Whose watches the hollow nodes hold.")
@@ -38,8 +38,6 @@ def command(
     context: click.Context,
     /,
     scenario: tuple[str, ...],
-    kubeconfig: str | None,
-    context_name: str | None,
     output: str,
     html: str | None,
     yes_load_this_server: bool,
@@ -53,7 +51,7 @@ def command(
 
     if scenario[0] == "compare":
         flags = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
-        if len(scenario) != 3 or not {*flags} <= {"scenario", "html"}:
+        if len(scenario) != 3 or not {*flags} <= {"scenario", "html"} or given_flags():
             raise click.UsageError("compare takes two files, and no option but --html")
         results = report.load_result(scenario[1]), report.load_result(scenario[2])
         click.echo(report.format_comparison(*results))
@@ -66,14 +64,14 @@ def command(
     import asyncio
     import logging
 
-    from knarr.client.kubeconfig import ConfigError, NoKubeconfigError, connect
+    from knarr.client.kubeconfig import ConfigError, NoKubeconfigError
     from knarr.load.host import is_local
     from knarr.load.run import run
     from knarr.load.scenario import load_scenario
 
     chosen = load_scenario(scenario[0], {name: value for name, value in given.items() if value is not None})
     try:
-        connection = connect(kubeconfig, context_name or "", local=False)
+        connection = open_connection(local=False)
     except NoKubeconfigError:
         hint = "name one with --kubeconfig or KUBECONFIG; `knarr status` shows that of this host's cluster"
         raise Refusal("no kubeconfig names the server to put load on", hint) from None

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import sys
 from typing import Any
 
 import click
 
 from knarr.cli import options
+from knarr.cli.colors import highlight
 from knarr.cluster import encryption
 from knarr.cluster.api.admin_client import STOPPING
 from knarr.cluster.config import load
@@ -40,7 +42,7 @@ def command(data_dir: str | None, output: str | None) -> None:
 
     If something is down or failing, the exit code is 1, and a hint says what to do."""
     found = host_status.status(load(data_dir))
-    click.echo(json.dumps(found, indent=1) if output == "json" else format_status(found))
+    click.echo(json.dumps(found, indent=1) if output == "json" else highlight(format_status(found), sys.stdout))
     problem = host_status.problem(found)
     if problem is not None:
         raise problem

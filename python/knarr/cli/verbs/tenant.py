@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from knarr.cli.global_flags import connection_flags, open_connection
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.tenants.settings import LEVELS, Tenant, check_namespace, parse_changes
 
@@ -40,9 +41,8 @@ def _quota_option(name: str, text: str) -> Callable[[_Function], _Function]:
 )
 @click.option("--pod-security", type=click.Choice(LEVELS), help=f"Its level.  [default: {_DEFAULTS.pod_security}]")
 @click.option("-o", "--output", type=click.Choice(["yaml"]), help="Only print the manifests, without asking a cluster.")
-@click.option("--kubeconfig", metavar="FILE", help="The cluster and its administrator.  [default: as for kubectl]")
-@click.option("--context", "context_name", metavar="NAME", help="The context of the kubeconfig to use.")
-def command(namespace: str, output: str | None, kubeconfig: str | None, context_name: str | None, **flags: Any) -> None:
+@connection_flags
+def command(namespace: str, output: str | None, **flags: Any) -> None:
     """Make a namespace safe for a colleague, and give access to it.
 
     It creates the namespace if necessary, and sets its role, Pod Security, quotas and host names. Run it again to
@@ -55,20 +55,20 @@ def command(namespace: str, output: str | None, kubeconfig: str | None, context_
     if output:
         click.echo("---\n".join(map(yaml_dump, all_objects(Tenant(namespace, **changes)))), nl=False)
     else:
-        click.echo(_summary(_install(namespace, changes, kubeconfig, context_name or "")))
+        click.echo(_summary(_install(namespace, changes)))
 
 
-def _install(namespace: str, changes: Mapping[str, Any], kubeconfig: str | None, context_name: str) -> Tenant:
+def _install(namespace: str, changes: Mapping[str, Any]) -> Tenant:
     from knarr.client.errors import ApiError
     from knarr.client.http import HttpClient
-    from knarr.client.kubeconfig import ConfigError, connect
+    from knarr.client.kubeconfig import ConfigError
     from knarr.client.wire import Blocking
     from knarr.cluster.tenants.install import install
     from knarr.cluster.tenants.settings import NAME
     from knarr.diagnosis.wording import printable
 
     try:
-        client = HttpClient(connect(kubeconfig, context_name), user_agent=NAME, wire=Blocking())
+        client = HttpClient(open_connection(), user_agent=NAME, wire=Blocking())
         try:
             tenant, problems = install(client, namespace, changes)
         finally:

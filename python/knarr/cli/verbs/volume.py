@@ -11,6 +11,7 @@ import click
 
 from knarr.cli import options
 from knarr.cli.confirmation import confirm_on_terminal
+from knarr.cli.global_flags import connection_flags, given_flags, open_session
 from knarr.cluster.refusal import Refusal
 
 if TYPE_CHECKING:
@@ -24,12 +25,13 @@ NAMESPACE = click.option("-n", "--namespace", metavar="NAME", default="", help="
 
 
 @click.group()
+@connection_flags
 def command() -> None:
     """List, back up, restore and move local volumes.
 
     CLAIM is NAME or NAMESPACE/NAME. These commands need an administrator's rights. They use the cluster of --data-dir
-    if that is given, and otherwise the one that `knarr get` uses. The work is done by the cluster, and goes on after
-    Ctrl-C.
+    if that is given, and otherwise the one that `knarr get` uses, also with flags such as --context. The work is done
+    by the cluster, and goes on after Ctrl-C.
     """
 
 
@@ -74,19 +76,18 @@ class _Cluster:
 
 def _connect(data_dir: str | None) -> tuple[Connection, str]:
     """The connection, and the default namespace."""
-    from knarr.cli.client_setup import local_kubeconfig
     from knarr.client.kubeconfig import ConfigError
     from knarr.cluster.api.admin_client import admin_connection, require_master
     from knarr.cluster.config import load
     from knarr.kubectl.errors import CommandError
-    from knarr.kubectl.flags import parse
-    from knarr.kubectl.session import GLOBAL, Session
 
     if data_dir is not None:
+        if given_flags():
+            raise click.UsageError(f"--data-dir and {given_flags()[0].partition('=')[0]} each select a cluster")
         require_master(config := load(data_dir))
         return admin_connection(config), "default"
     try:
-        session = Session(parse(GLOBAL, [], command="knarr volume").flags, "knarr", local_kubeconfig)
+        session = open_session()
         return session.http.connection, session.namespace
     except (CommandError, ConfigError) as error:
         raise Refusal(str(error).removeprefix("error: "), "run it on a master, or set KUBECONFIG") from None

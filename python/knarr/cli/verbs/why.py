@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import re
+import sys
 from typing import TYPE_CHECKING
 
 import click
 
+from knarr.cli.colors import highlight
+from knarr.cli.global_flags import open_session, session_flags
 from knarr.cluster.refusal import Refusal
 
 if TYPE_CHECKING:
@@ -14,12 +17,13 @@ if TYPE_CHECKING:
     from knarr.kubectl.session import Session
 
 
-@click.command(context_settings={"ignore_unknown_options": True})
-@click.argument("arguments", metavar="[KIND/NAME]", nargs=-1, type=click.UNPROCESSED)
+@click.command()
+@click.argument("arguments", metavar="[KIND/NAME]", nargs=-1)
 @click.option("-n", "--namespace", metavar="NAME", default="", help="The namespace.  [default: as for kubectl]")
 @click.option("-A", "--all-namespaces", is_flag=True, help="Examine the whole cluster, including its nodes.")
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True)
 @click.option("--connect", is_flag=True, help="Also send `GET /` to the pods of Services, through the API server.")
+@session_flags
 @click.pass_context
 def command(
     context: click.Context,
@@ -38,32 +42,30 @@ def command(
     import gc
     import json
 
-    from knarr.cli.client_setup import local_kubeconfig, use_utf8_output
+    from knarr.cli.client_setup import use_utf8_output
     from knarr.cli.role import GC_THRESHOLDS
     from knarr.client.errors import ApiError, InputError
     from knarr.client.kubeconfig import ConfigError
     from knarr.diagnosis.wording import printable
-    from knarr.kubectl.errors import CommandError, UsageError, format_for_user
-    from knarr.kubectl.flags import parse
-    from knarr.kubectl.session import GLOBAL, Session
+    from knarr.kubectl.errors import CommandError, format_for_user
+    from knarr.kubectl.similar_objects import similar_workload
 
     gc.set_threshold(*GC_THRESHOLDS)
-    try:
-        line = parse(GLOBAL, [f"--namespace={namespace}", *arguments], command="knarr why")
-    except UsageError as error:
-        raise click.UsageError(str(error).partition("\n")[0]) from None
-    words = line.words[0].rsplit("/", 1) if len(line.words) == 1 else line.words
+    session = open_session(namespace)
+    words = arguments[0].rsplit("/", 1) if len(arguments) == 1 else list(arguments)
     if words and (len(words) != 2 or not all(words) or "/" in words[1]):
+        if len(words) == 1 and (near := similar_workload(session, words[0])):
+            raise click.UsageError(f"name the object with its kind; did you mean {printable(near)}?")
         raise click.UsageError("name one object as KIND/NAME, such as deployment/web, or nothing for the namespace")
     if words and all_namespaces:
         raise click.UsageError("an object is in one namespace: use -n instead of -A")
     try:
-        diagnosis = _diagnose(Session(line.flags, "knarr", local_kubeconfig), words, all_namespaces, connect)
+        diagnosis = _diagnose(session, words, all_namespaces, connect)
     except (ApiError, CommandError, ConfigError, InputError) as error:
         message = re.sub(r"^(error|Error from server[^:]*): ", "", format_for_user(error))
         raise Refusal(printable(message)) from None
     use_utf8_output()
-    click.echo(json.dumps(diagnosis.to_dict(), indent=2) if output == "json" else str(diagnosis))
+    click.echo(json.dumps(diagnosis.to_dict(), indent=2) if output == "json" else highlight(str(diagnosis), sys.stdout))
     context.exit(0 if diagnosis.status == "healthy" else 1)
 
 

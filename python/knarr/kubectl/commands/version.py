@@ -12,9 +12,10 @@ from knarr.codec import yaml_dump
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.resource.kustomize import installed_version
 from knarr.kubectl.session import VERSION, Object, Session
 
-_KUSTOMIZE: Final = "v5.8.1"
+_KUSTOMIZE: Final = "v5.8.1"  # the one that kubectl has built in
 _SKEW_MAX: Final = 1  # minor versions between client and server
 
 
@@ -24,7 +25,9 @@ def _version(session: Session, line: Line) -> None:
         raise CommandError(f"extra arguments: [{' '.join(line.words)}]")
     if flags.output not in ("", "json", "yaml"):
         raise CommandError("--output must be 'yaml' or 'json'")
-    versions: Object = {"clientVersion": _client_version(), "kustomizeVersion": _KUSTOMIZE}
+    versions: Object = {"clientVersion": _client_version()}
+    if kustomize := _KUSTOMIZE if session.is_kubectl else installed_version():
+        versions["kustomizeVersion"] = kustomize
     failure: Exception | None = None
     if not flags.client:
         try:
@@ -37,7 +40,9 @@ def _version(session: Session, line: Line) -> None:
     elif flags.output == "yaml":
         session.say(yaml_dump(versions))
     else:
-        session.say(f"Client Version: {VERSION}\nKustomize Version: {_KUSTOMIZE}")
+        session.say(f"Client Version: {VERSION}")
+        if kustomize:
+            session.say(f"Kustomize Version: {kustomize}")
         if server:
             session.say(f"Server Version: {server['gitVersion']}")
     if failure:

@@ -15,6 +15,15 @@ _MISSING: Final = (
 )
 
 
+def installed_version() -> str:
+    """The version of the program kustomize, or "" if there is none that works."""
+    try:
+        done = subprocess.run(["kustomize", "version"], capture_output=True, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        return ""
+    return done.stdout.decode(errors="replace").strip()
+
+
 def build_kustomization(directory: str, options: Sequence[str] = ()) -> bytes:
     """Run `kustomize build`, and return its YAML. Raises CommandError."""
     try:

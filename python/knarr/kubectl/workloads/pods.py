@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from knarr.client.errors import NotFound
 from knarr.client.workloads import (
     DEFAULT_CONTAINER,
     PodSortKey,
@@ -51,7 +52,14 @@ def choose_container(pod: Object, name: str, notify: Callable[[str], None] | Non
 def fetch_by_name(session: Session, word: str) -> Item:
     """Fetch the object named by `TYPE/NAME`. A bare name means a pod. Raises CommandError, ApiError."""
     place = resolve_arguments(session, Line(Flags(()), [word if "/" in word else f"pods/{word}"]))[0]
-    return Item(place, fetch_one(session, place))
+    try:
+        return Item(place, fetch_one(session, place))
+    except NotFound:
+        from knarr.kubectl.similar_objects import similar_workload
+
+        if not session.is_kubectl and (near := similar_workload(session, place.name)):
+            session.hints.append(f"did you mean {near}?")
+        raise
 
 
 def fetch_targets(session: Session, words: Sequence[str]) -> Iterator[Item]:

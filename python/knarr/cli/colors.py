@@ -1,0 +1,31 @@
+"""Colours the words of a report that say how things stand, if it goes to a terminal."""
+
+from __future__ import annotations
+
+import re
+from typing import IO, Any, Final
+
+from knarr.kits.text.color import Style, paint, wants_color
+
+#: Each pattern's group is what gets the style. The patterns fit `why`, `status`, `check` and errors.
+_RULES: Final[tuple[tuple[str, Style], ...]] = (
+    (r"^(error|down|failing)\b", "red"),
+    (r"^(warning|unknown|progressing|stopping)\b", "yellow"),
+    (r"^(ok)\b", "green"),
+    (r"^ *(hint:|fix:)", "cyan"),
+    (r"\((not ready|NotReady)\)$", "red"),
+    (r"\((ready|Ready)\)$", "green"),
+    (r"\A\S+ \S+ is (unhealthy):", "red"),
+    (r"\A\S+ \S+ is (progressing):", "yellow"),
+    (r"\A\S+ \S+ is (healthy):", "green"),
+    (r"\A.*: (no problem found)$", "green"),
+)
+
+
+def highlight(text: str, stream: IO[Any] | None) -> str:
+    if not wants_color(stream):
+        return text
+    for pattern, style in _RULES:
+        for match in reversed(list(re.finditer(pattern, text, re.MULTILINE))):
+            text = text[: match.start(1)] + paint(match[1], style, stream) + text[match.end(1) :]
+    return text

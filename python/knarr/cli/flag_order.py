@@ -1,0 +1,137 @@
+"""Lets a flag stand anywhere: before the command, between its words, or after it, as with kubectl.
+
+click wants each option right after the command that declares it, so the words are put into that order first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from knarr.cli.global_flags import ConnectionOption, given_flags
+
+if TYPE_CHECKING:
+    from knarr.kubectl.flags import Flag
+
+#: A subcommand can be called by each name of its row.
+_ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
+#: These are not global, but many commands have them. Their value may look like a command: `--data-dir store`.
+_COMMON_WITH_VALUE: Final = ("--data-dir", "--config", "--output", "-o")
+
+
+@dataclass(slots=True)
+class _Level:
+    """A command or group of the command line, and the words that click must find after its name."""
+
+    name: str
+    command: click.Command
+    options: dict[str, click.Option]
+    words: list[str] = field(default_factory=list)
+
+
+def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
+    """Move each flag to the command that declares it. Global flags without an option of click go to `given_flags`.
+    Raises click.UsageError for a global flag that the command would not obey."""
+    rest = list(arguments)
+    levels = [_level(context, "", context.command)]
+    strays: list[list[str]] = []  # flags with their values, which the command before them does not declare
+    while rest and rest[0] != "--":
+        level = levels[-1]
+        if _is_flag(rest[0]):
+            flag = _pop_flag(context, rest, levels)
+            if _flag_name(flag[0]) in level.options:
+                level.words += flag
+            else:
+                strays.append(flag)
+        elif isinstance(level.command, click.Group):
+            name = _subcommand_name(context, level.command, rest[0])
+            if (command := level.command.get_command(context, name)) is None:
+                return [*_joined(levels), *rest]  # click reports it
+            del rest[0]
+            levels.append(_level(context, name, command))
+        elif level.command.context_settings.get("allow_interspersed_args", True):
+            level.words.append(rest.pop(0))
+        else:
+            break
+    for flag in reversed(strays):  # in front, so that the last of a repeated flag still wins
+        _place(context, flag, levels)
+    return [*_joined(levels), *rest]
+
+
+def _level(context: click.Context, name: str, command: click.Command) -> _Level:
+    options = [each for each in command.get_params(context) if isinstance(each, click.Option)]
+    return _Level(name, command, {word: each for each in options for word in (*each.opts, *each.secondary_opts)})
+
+
+def _joined(levels: Iterable[_Level]) -> list[str]:
+    return [word for level in levels for word in (level.name, *level.words)][1:]
+
+
+def _subcommand_name(context: click.Context, group: click.Group, word: str) -> str:
+    known = group.list_commands(context)
+    aliases = (alias for row in _ALIASES if word in row for alias in row if alias in known)
+    return word if word in known else next(aliases, word)
+
+
+def _is_flag(word: str) -> bool:
+    return word.startswith("-") and word != "-"
+
+
+def _flag_name(word: str) -> str:
+    return word.partition("=")[0] if word.startswith("--") else word[:2]
+
+
+def _global_flag(name: str) -> Flag | None:
+    from knarr.kubectl.session import GLOBAL  # Roles never get here, so they do not keep it in memory.
+
+    return next((each for each in GLOBAL if name.replace("_", "-") in (f"--{each.name}", f"-{each.short}")), None)
+
+
+def _pop_flag(context: click.Context, rest: list[str], levels: Sequence[_Level]) -> list[str]:
+    """Remove the first word, which is a flag, and its value. Returns them."""
+    word = rest.pop(0)
+    name = _flag_name(word)
+    if word.startswith("-n="):  # click would keep the equals sign.
+        return [name, word.removeprefix("-n=")]
+    if word != name or not rest:
+        return [word]
+    if option := next((level.options[name] for level in reversed(levels) if name in level.options), None):
+        has_value = not (option.is_flag or option.count)
+    elif known := _global_flag(name):
+        has_value = not known.value_is_optional
+    else:
+        group = levels[-1].command
+        is_command = isinstance(group, click.Group) and group.get_command(
+            context, _subcommand_name(context, group, rest[0])
+        )
+        has_value = name in _COMMON_WITH_VALUE or not (is_command or _is_flag(rest[0]))
+    return [word, rest.pop(0)] if has_value else [word]
+
+
+def _place(context: click.Context, flag: list[str], levels: Sequence[_Level]) -> None:
+    name = _flag_name(flag[0])
+    last = levels[-1]
+    if owner := next((level for level in levels if name in level.options), None):
+        option = owner.options[name]
+        if flag == [name] and not (option.is_flag or option.count) and not context.resilient_parsing:
+            raise click.BadOptionUsage(name, f"Option {name!r} requires an argument.", context)
+        owner.words[:0] = flag
+        return
+    known = _global_flag(name)
+    markers = [each for level in levels for each in level.options.values() if isinstance(each, ConnectionOption)]
+    if known and any(each.admits(known.name) for each in markers):
+        given_flags(context)[:0] = flag
+    elif not known or context.resilient_parsing or last.command.context_settings.get("ignore_unknown_options"):
+        last.words[:0] = flag
+    elif not isinstance(last.command, click.Group):  # For a group, click says that its command is missing.
+        raise click.UsageError(_rejection(name, levels, is_client=bool(markers)), context)
+
+
+def _rejection(name: str, levels: Sequence[_Level], *, is_client: bool) -> str:
+    text = f"`knarr{' '.join(level.name for level in levels)}` does not take {name}"
+    if not is_client and "--data-dir" in levels[-1].options and "--kubeconfig" not in levels[-1].options:
+        return f"{text}: it works with this host's cluster as a whole, which --data-dir selects."
+    return f"{text}."
