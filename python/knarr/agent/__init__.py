@@ -5,7 +5,7 @@ scheduler.
 
 Start reading at `pods/step.py`, which decides what to do (a pure function of pod, observed state and time), and
 `pods/status.py`, which computes the reported status (pure). `pods/worker.py` carries out the decisions for one pod,
-`parts.py` builds everything, and `agent.py` starts it. Each directory is described in its `__init__.py`.
+`parts/` builds everything, and `agent.py` starts it. Each directory is described in its `__init__.py`.
 
 This module imports nothing heavy, because the supervisor imports it for `remove_node`.
 """

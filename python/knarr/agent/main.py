@@ -34,16 +34,16 @@ async def serve(
         starting = asyncio.create_task(_start(agent, on_ready, companions))
         stopping, down = asyncio.create_task(stop.wait()), asyncio.create_task(host_down.wait())
         releasing = asyncio.create_task(_release_memory_regularly())
-        displaced = asyncio.create_task(agent.parts.node.displaced.wait())
+        displaced = asyncio.create_task(agent.node.displaced.wait())
         await asyncio.wait((starting, stopping, down, displaced), return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
         await asyncio.wait((stopping, down, displaced), return_when=asyncio.FIRST_COMPLETED)
         for task in (starting, down, releasing, displaced):
             task.cancel()
-        if agent.parts.node.displacement is not None:
+        if agent.node.displacement is not None:
             stopping.cancel()
-            raise agent.parts.node.displacement
+            raise agent.node.displacement
         if not stop.is_set():
             shutdown = asyncio.create_task(agent.shut_down())
             await asyncio.wait((stopping, shutdown), return_when=asyncio.FIRST_COMPLETED)
@@ -56,7 +56,7 @@ async def serve(
 async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: Sequence[CompanionTask]) -> None:
     await agent.serve(companions)
     if "pod-network" not in agent.config.disabled:  # Otherwise it waits for an add-on, which needs a running cluster.
-        await agent.parts.node.ready.wait()
+        await agent.node.ready.wait()
     if on_ready is not None:
         on_ready()
 

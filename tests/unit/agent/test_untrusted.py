@@ -57,7 +57,9 @@ async def test_a_termination_message_is_read_off_the_loop_before_the_end_is_repo
         "knarr.agent.pods.actions.read_termination_message",
         lambda *_: "on the loop" if threading.current_thread() is loop_thread else "last words",
     )
-    monkeypatch.setattr("knarr.agent.parts.WorkerContext", lambda **parts: WorkerContext(**parts | {"mounts": True}))
+    monkeypatch.setattr(
+        "knarr.agent.parts.pods.WorkerContext", lambda **parts: WorkerContext(**parts | {"mounts": True})
+    )
     async with TestNode(tmp_path, "hollow") as node:
         node.run("p", {}, restartPolicy="Never")
         await node.until_ready("p")
@@ -66,7 +68,7 @@ async def test_a_termination_message_is_read_off_the_loop_before_the_end_is_repo
         (container,) = await hollow.containers()
         if restart:
             monkeypatch.setattr(hollow, "close", AsyncMock())
-            monkeypatch.setattr("knarr.agent.parts._connect_runtime", AsyncMock(return_value=hollow))
+            monkeypatch.setattr("knarr.agent.parts.runtime._connect_runtime", AsyncMock(return_value=hollow))
             await node.stop_agent()
         await hollow.stop_container(container.id, 0)
         if restart:
@@ -237,7 +239,7 @@ async def test_a_container_that_outlives_its_sandbox_stays_under_the_network_pol
 async def test_a_pods_cgroup_gets_the_nodes_limit_of_processes(tmp_path: Path, monkeypatch) -> None:
     shares = PidShares(groups := Mock(), int, 50, dict)
     monkeypatch.setattr(
-        "knarr.agent.parts.WorkerContext", lambda **parts: WorkerContext(**parts | {"pid_shares": shares})
+        "knarr.agent.parts.pods.WorkerContext", lambda **parts: WorkerContext(**parts | {"pid_shares": shares})
     )
     async with TestNode(tmp_path, "hollow") as node:
         node.run("p", {})

@@ -112,7 +112,8 @@ def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> Non
     assert {str(file.relative_to(package)) for file in files if "Informer(" in file.read_text()} == {
         "agent/images/sync.py",
         "agent/node/status.py",
-        "agent/parts.py",
+        "agent/parts/network.py",
+        "agent/parts/pods.py",
         "agent/pods/referenced_objects.py",  # only for pods that name ConfigMaps or Secrets
         "agent/volumes/csi/registry.py",  # only with a CSI driver
         "agent/volumes/pod_certificates.py",  # only for pods with such a volume

@@ -50,6 +50,7 @@ COLLECT_SECONDS = 300.0
 class Housekeeper:
     def __init__(
         self,
+        *,
         config: AgentConfig,
         runtime: Runtime,
         workers: Callable[[], Sequence[PodWorker]],

@@ -1,0 +1,57 @@
+"""The parts that use the service proxy's credentials: the node's network, and the images that nodes copy over it."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from knarr.client.informer import Informer, VersionSink
+from knarr.client.resources import SERVICES
+
+from ..pods.env import LINKED_FIELDS, LinkedServices
+from .base import BaseParts
+
+if TYPE_CHECKING:
+    from ..images.sync import LoadedImages
+    from ..node.networking import Networking
+
+
+@dataclass(frozen=True, kw_only=True)
+class NetworkParts:
+    services: LinkedServices
+    service_watch: Informer
+    network: Networking | None = None
+    loaded_images: LoadedImages | None = None
+
+    async def sync_images(self) -> None:
+        if self.loaded_images is not None:
+            await self.loaded_images.run()
+
+
+def build_network(base: BaseParts, stack: AsyncExitStack) -> NetworkParts:
+    config = base.config
+    node = base.node
+    services = LinkedServices()
+    if not config.real or config.proxy_kubeconfig is None:
+        links = VersionSink(services.on_change)
+        watch = Informer(base.connections.own, SERVICES, links, changed_fields=LINKED_FIELDS, paced=True)
+        return NetworkParts(services=services, service_watch=watch)
+
+    from ..images.sync import create_loaded_images
+    from ..node.networking import Networking
+
+    proxy = base.connections.proxy()
+    network = Networking(
+        config,
+        proxy,
+        base.recorder,
+        pod_cidrs=lambda: base.pod_cidrs.configured,
+        workers=base.table.workers,
+        own_node=lambda: node.node,
+        report=node.conflicts.report,
+    )
+    images = create_loaded_images(config, base.connections.requests, proxy, node.report_loaded_images)
+    stack.push_async_callback(images.close)
+    watch = network.share_services(services.on_change)
+    return NetworkParts(services=services, service_watch=watch, network=network, loaded_images=images)

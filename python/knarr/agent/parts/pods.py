@@ -1,0 +1,181 @@
+"""The manager of the node's pods, what their workers share, and their cgroups."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+
+from knarr.client.informer import Informer, VersionSink
+from knarr.client.resources import PODS
+from knarr.kits.tasks import Latch
+
+from ..config import AgentConfig, instance_id
+from ..devices.manager import DeviceManager
+from ..host.cgroups import root_path
+from ..host.freezer import Freezer
+from ..host.pid_shares import PidShares
+from ..images.pull import ImagePuller
+from ..images.pull_records import PullRecords
+from ..node.machine import unreserved_resources
+from ..node.orphans import OrphanRemover
+from ..node.pressure import check_admission
+from ..node.qos_cgroups import QosGroups
+from ..pods import admission
+from ..pods.manager import PodManager
+from ..pods.pleg import Pleg
+from ..pods.referenced_objects import ObjectCache, TokenCache
+from ..pods.shared import WorkerContext
+from ..pods.status import Host
+from ..pools import Pools
+from ..runtime import Runtime
+from ..user_namespaces.manager import UserNamespaces
+from .base import BaseParts
+from .network import NetworkParts
+from .runtime import RuntimeParts
+from .volumes import VolumeParts
+
+
+@dataclass(frozen=True, kw_only=True)
+class PodParts:
+    manager: PodManager
+    shared: WorkerContext
+    pod_watch: Informer
+    qos: QosGroups | None
+    pull_records: PullRecords | None
+
+
+async def build_pods(
+    base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts, network: NetworkParts, stack: AsyncExitStack
+) -> PodParts:
+    config = base.config
+    table = base.table
+    pods_changed = Latch()
+    qos, pid_shares = await _prepare_cgroups(base, runtime, pods_changed)
+    pools = Pools(base.node.machine.memory, config.max_pods)
+    objects = ObjectCache(base.connections.objects, table.objects_changed, pools)
+    stack.push_async_callback(objects.close)
+
+    volumes.csi.add_plugin_type("DevicePlugin", base.device_plugins.serve_discovered)
+    devices = DeviceManager(base.device_plugins, config.pods_dir, table.active_pods, table.objects_changed)
+    user_namespaces = UserNamespaces(config, runtime.runtime)
+
+    def pod_stopped(uid: str) -> None:
+        devices.release(uid)
+        user_namespaces.release(uid)
+
+    orphans = _orphan_remover(base, runtime, volumes, pod_stopped)
+    pull_records = _open_pull_records(config, runtime.runtime)
+    shared = WorkerContext(
+        client=base.connections.requests,
+        recorder=base.recorder,
+        allocatable=base.node.allocatable,
+        check_resize=lambda request: table.check_resize(request, base.node.node),
+        check_disk_share=base.disk_shares.reason_to_wait,
+        check_network=base.pod_cidrs.why_not_ready,
+        running_pods=table.running_pods,
+        runtime=runtime.runtime,
+        logs=runtime.logs,
+        cgroups=runtime.cgroups,
+        facts=runtime.facts,
+        host=Host((config.node_ip,), runtime.info.name),
+        pleg=Pleg(runtime.runtime, instance_id(config), lambda: table.workers, orphans.remove_if_unknown),
+        images=ImagePuller(runtime.runtime, registries=base.registries, records=pull_records),
+        csi=volumes.csi,
+        local_volumes=volumes.local_volumes,
+        unpacked_images=volumes.unpacked_images,
+        trust_bundles=volumes.trust_bundles,
+        certificates=volumes.certificates,
+        services=lambda: tuple(network.services.objects.values()),
+        secure_pod=None if network.network is None else network.network.secure_pod,
+        objects=objects,
+        tokens=TokenCache(base.connections.requests),
+        pools=pools,
+        pid_shares=pid_shares,
+        backoff_max=config.max_container_restart_period,
+        mounts=config.real,
+        devices=devices if config.real else None,
+        user_namespaces=user_namespaces if config.real else None,
+        pod_stopped=pod_stopped,
+    )
+    manager = PodManager(
+        config,
+        shared,
+        table,
+        base.node,
+        admit_handlers=_admit_handlers(base),
+        orphans=orphans,
+        tasks=base.tasks,
+        pods_changed=pods_changed.set,
+    )
+    watch = _pod_watch(base, manager)
+    return PodParts(manager=manager, shared=shared, pod_watch=watch, qos=qos, pull_records=pull_records)
+
+
+async def _prepare_cgroups(
+    base: BaseParts, runtime: RuntimeParts, pods_changed: Latch
+) -> tuple[QosGroups, PidShares] | tuple[None, None]:
+    cgroups = runtime.cgroups
+    if cgroups is None:
+        return None, None
+    config = base.config
+    instance = instance_id(config)
+    driver = runtime.info.cgroup_driver
+
+    def for_pods() -> dict[str, int]:
+        return unreserved_resources(base.node.machine, config)
+
+    qos = QosGroups(cgroups, instance, driver, for_pods, base.table.active_pods, pods_changed, runtime.legacy_slices)
+    await qos.prepare()
+    Freezer.of(cgroups).thaw_pods(root_path(instance, driver))
+    pid_shares = PidShares(
+        cgroups, lambda: for_pods()["pid"], config.pod_max_pids, lambda: base.table.cgroups(runtime.facts())
+    )
+    return qos, pid_shares
+
+
+def _orphan_remover(
+    base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts, pod_stopped: Callable[[str], None]
+) -> OrphanRemover:
+    return OrphanRemover(
+        runtime=runtime.runtime,
+        logs=runtime.logs,
+        csi=volumes.csi,
+        cgroups=runtime.cgroups,
+        facts=runtime.facts,
+        node=base.node,
+        table=base.table,
+        tasks=base.tasks,
+        pod_stopped=pod_stopped,
+    )
+
+
+def _open_pull_records(config: AgentConfig, runtime: Runtime) -> PullRecords | None:
+    if not config.real:
+        return None
+    from ..images.sync import loaded_image_ids
+
+    return PullRecords(config.data_dir / "agent" / "image-pulls", runtime, partial(loaded_image_ids, config))
+
+
+def _admit_handlers(base: BaseParts) -> list[admission.Handler]:
+    return [
+        lambda request: check_admission(
+            request.pod, base.pressures.now, base.disk_shares.is_freeing_space(request.pod)
+        ),
+        *admission.FIT_HANDLERS,
+        partial(admission.check_sysctls, allowed_unsafe=base.config.allowed_unsafe_sysctls),
+    ]
+
+
+def _pod_watch(base: BaseParts, manager: PodManager) -> Informer:
+    return Informer(
+        base.connections.pods,
+        PODS,
+        VersionSink(manager.on_change),
+        field_selector=f"spec.nodeName={base.config.node_name}",
+        consistent=True,  # Pods missing from the first list are removed, so a stale list would kill pods.
+        paced=True,
+        urgent=True,
+    )

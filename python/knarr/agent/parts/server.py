@@ -1,0 +1,98 @@
+"""The node's API, and the interface for other tasks in the agent's process."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import cache, partial
+
+from knarr.client.resources import NODES
+from knarr.kits.prometheus import render_text
+
+from ..companion import Companion
+from ..credentials import Credentials
+from ..log_store.search import LogSearches
+from ..node.volume_inventory import VolumeInventory
+from ..server import node_metrics
+from ..server.access import Access
+from ..server.dispatch import NodeApi
+from ..server.handlers import Handlers, Jobs
+from ..server.pod_facts import PodFacts
+from .base import BaseParts
+from .network import NetworkParts
+from .pods import PodParts
+from .runtime import RuntimeParts
+from .volumes import VolumeParts
+
+
+@dataclass(frozen=True, kw_only=True)
+class ServerParts:
+    handlers: Handlers
+    api: NodeApi
+    companion: Companion
+
+
+def build_server(
+    base: BaseParts,
+    runtime: RuntimeParts,
+    volumes: VolumeParts,
+    network: NetworkParts,
+    pods: PodParts,
+    stack: AsyncExitStack,
+) -> ServerParts:
+    config = base.config
+    client = base.connections.requests
+    searches = LogSearches(runtime.logs, config.node_name)
+    stack.callback(searches.close)
+    handlers = Handlers(
+        runtime.runtime,
+        runtime.facts,
+        base.table.all_workers,
+        machine=lambda: base.node.machine,
+        own_metrics=partial(_render_metrics, base, runtime, volumes),
+        volumes=volumes.local_volumes,
+        configz=node_metrics.configz(config, runtime.info.cgroup_driver),
+        sandbox_image="" if config.cri_endpoint else config.sandbox_image,
+        cgroups=runtime.cgroups,
+        read_node=partial(client.get, NODES, config.node_name),
+        load_pod=pods.manager.load_parked,
+        search_logs=searches.search,
+        pod_facts=PodFacts(pods.shared, base.table.all_workers).read,
+        export_image=None if network.loaded_images is None else network.loaded_images.export,
+        has_bin=config.volume_bin_seconds > 0,
+        list_volumes=VolumeInventory(volumes.local_volumes, volumes.sizes, config.volume_bin_seconds).read,
+        volume_jobs=cache(partial(_volume_jobs, base, runtime, volumes)),
+    )
+    api = NodeApi(config, handlers, Access(client, config.node_name))
+    stack.push_async_callback(api.close)
+    companion = Companion(
+        client=client,
+        config=config,
+        node=lambda: base.node.node,
+        handlers=handlers,
+        tell_loaded=base.node.report_loaded_images,
+        credentials=Credentials(api, pods.shared.tokens, base.table.workers),
+        sync_images=network.sync_images,
+        proxy_client=base.connections.proxy,
+    )
+    return ServerParts(handlers=handlers, api=api, companion=companion)
+
+
+def _render_metrics(base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts) -> str:
+    of_node = node_metrics.render(base.config, base.table, base.recorder.dropped, runtime.logs.metrics())
+    return of_node + render_text([volumes.certificates.metrics(), *volumes.volume_meter.metrics()])
+
+
+def _volume_jobs(base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts) -> Jobs:
+    from ..volume_jobs.jobs import VolumeJobs  # Imported late, because many nodes never need it.
+    from ..volume_jobs.node import Node
+
+    node = Node(
+        config=base.config,
+        volumes=volumes.local_volumes,
+        runtime=runtime.runtime,
+        cgroups=runtime.cgroups,
+        facts=runtime.facts,
+        workers=base.table.all_workers,
+    )
+    return VolumeJobs(node)

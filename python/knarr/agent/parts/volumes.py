@@ -1,0 +1,73 @@
+"""What provides the volumes of pods, and the tasks that look after local volumes."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+
+from knarr.kits.tasks import Latch
+
+from ..host import kubelet_directories
+from ..images.unpacked import UnpackedImages
+from ..local_volumes import LocalVolumes
+from ..node.bin_keeper import BinKeeper
+from ..node.volume_meter import VolumeMeter
+from ..node.volume_report import VolumeReport
+from ..node.volume_sizes import VolumeSizes
+from ..volumes.csi.manager import CsiManager
+from ..volumes.pod_certificates import PodCertificates
+from ..volumes.trust_bundles import TrustBundles
+from .base import BaseParts
+
+
+@dataclass(frozen=True, kw_only=True)
+class VolumeParts:
+    csi: CsiManager
+    trust_bundles: TrustBundles
+    certificates: PodCertificates
+    unpacked_images: UnpackedImages
+    local_volumes: LocalVolumes
+    sizes: VolumeSizes
+    volume_report: VolumeReport
+    volume_meter: VolumeMeter
+    bin_keeper: BinKeeper
+    bin_changed: Latch
+
+
+def build_volumes(base: BaseParts, stack: AsyncExitStack) -> VolumeParts:
+    config = base.config
+    client = base.connections.requests
+    csi = CsiManager(client, config.node_name, kubelet_directories.root(config), config.pods_dir)
+    stack.push_async_callback(csi.close)
+    trust_bundles = TrustBundles(base.connections.own, base.table.objects_changed)
+    stack.push_async_callback(trust_bundles.close)
+    certificates = PodCertificates(client, lambda: base.node.node, base.table.objects_changed)
+    stack.push_async_callback(certificates.close)
+    sizes = VolumeSizes()
+    stack.callback(sizes.close)
+
+    volumes_changed, bin_changed = Latch(), Latch()
+
+    def wake_tasks() -> None:
+        volumes_changed.set()
+        bin_changed.set()
+
+    def is_in_use(claim: str) -> bool:
+        return any(worker.names_claim(claim) for worker in base.table.all_workers())
+
+    on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, wake_tasks)
+    volumes = LocalVolumes(config.data_dir, config.volumes_path, on_change=on_change)
+    return VolumeParts(
+        csi=csi,
+        trust_bundles=trust_bundles,
+        certificates=certificates,
+        unpacked_images=UnpackedImages(config),
+        local_volumes=volumes,
+        sizes=sizes,
+        volume_report=VolumeReport(client, config.node_name, volumes, volumes_changed),
+        volume_meter=VolumeMeter(client, volumes, sizes, base.recorder, is_in_use),
+        bin_keeper=BinKeeper(volumes, base.recorder, config.volume_bin_seconds),
+        bin_changed=bin_changed,
+    )
