@@ -22,7 +22,7 @@ GENERATORS = {
     "kinds": ("tools.gen_kinds", "the built-in kinds' documents, for the Rust tests that judge them"),
     "resources": ("tools.gen_resources", "a constant for each built-in resource, for clients"),
     "roles": ("tools.gen_roles", "the controllers' roles, from what they declare to write"),
-    "types": ("tools.gen_types", "the fields of every stable kind, for editors and type checkers"),
+    "types": ("tools.gen_types", "the fields of every stable kind, and the keys of the agent's Pod, for type checkers"),
     "endpoints": ("tools.gen_endpoints", "docs/reference/endpoints.md: every endpoint, and its language"),
     "reference": ("tools.gen_reference", "the other pages of docs/reference: kinds, commands and flags"),
     "python": ("tools.gen_python", "the reference of the public Python API, from the docstrings"),

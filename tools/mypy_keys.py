@@ -11,7 +11,7 @@ from mypy.errorcodes import TYPEDDICT_ITEM
 from mypy.plugin import MethodContext, Plugin
 from mypy.plugins.default import typed_dict_get_callback
 from mypy.typeops import try_getting_str_literals
-from mypy.types import TPDICT_FB_NAMES, Type, TypedDictType
+from mypy.types import Type, TypedDictType
 
 
 def _check_key(context: MethodContext) -> Type:
@@ -28,11 +28,21 @@ def _check_get(context: MethodContext) -> Type:
     return typed_dict_get_callback(context)  # Only one plugin is asked, so do what mypy's own does.
 
 
+def _check_contains(context: MethodContext) -> Type:
+    # mypy catches the errors of `__contains__`, and then tries `__iter__`. Report this one past it.
+    errors = context.api.msg.errors
+    watchers, errors._watchers = errors._watchers, []
+    try:
+        return _check_key(context)
+    finally:
+        errors._watchers = watchers
+
+
 class KnownKeys(Plugin):
     def get_method_hook(self, fullname: str) -> Callable[[MethodContext], Type] | None:
         owner, _, method = fullname.rpartition(".")
-        if owner in (*TPDICT_FB_NAMES, "typing.Mapping"):
-            return {"get": _check_get, "__contains__": _check_key}.get(method)
+        if owner == "typing.Mapping":
+            return {"get": _check_get, "__contains__": _check_contains}.get(method)
         return None
 
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from .errors import AgentError
 from .pods.referenced_objects import TokenCache
 from .pods.worker import PodWorker
 from .server.dispatch import NodeApi
 from .volumes.projected import TOKEN_SECONDS
+
+if TYPE_CHECKING:
+    from .pods import v1
 
 POLL_SECONDS = 0.1
 WRITE_SECONDS_MAX = 30.0
@@ -48,7 +51,7 @@ class Credentials:
         )
 
 
-def _projected_tokens(pod: Mapping[str, Any]) -> Iterator[tuple[str, str, int]]:
+def _projected_tokens(pod: v1.Pod) -> Iterator[tuple[str, str, int]]:
     """Yield the volume name, audience and lifetime of each token."""
     for volume in pod["spec"].get("volumes") or ():
         for source in (volume.get("projected") or {}).get("sources") or ():

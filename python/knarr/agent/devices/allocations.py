@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.kits.text.quantity import resource_amount, whole_value
 
 from ..pods.resources import init_and_main_containers, is_sidecar
 from ..runtime import ContainerSpec, Device, Mount
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 ANNOTATION = "knarr.dev/devices"
 """An annotation of containers in the runtime: their device ids by resource, in JSON. Pods cannot set it."""
@@ -46,7 +49,7 @@ PodAllocations = dict[str, dict[str, Allocation]]
 """By resource, and then by container."""
 
 
-def requested_counts(pod: Mapping[str, Any], resource: str) -> dict[str, int]:
+def requested_counts(pod: v1.Pod, resource: str) -> dict[str, int]:
     """How many devices each container needs, in the order in which they start."""
     limits = ((c["name"], (c.get("resources") or {}).get("limits") or {}) for c in init_and_main_containers(pod))
     return {name: count for name, amounts in limits if (count := whole_value(resource_amount(amounts, resource)))}
@@ -56,7 +59,7 @@ def device_ids(allocations: Collection[Allocation]) -> set[str]:
     return {device for allocation in allocations for device in allocation.ids}
 
 
-def reusable_ids(pod: Mapping[str, Any], container: str, allocated: Mapping[str, Allocation]) -> set[str]:
+def reusable_ids(pod: v1.Pod, container: str, allocated: Mapping[str, Allocation]) -> set[str]:
     """The pod's devices that no other container uses while this one runs."""
     names = [each["name"] for each in init_and_main_containers(pod)]
     exiting = {each["name"] for each in pod["spec"].get("initContainers") or () if not is_sidecar(each)}

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Final
 
 from ..pods.observed import is_deleting
 from ..runtime import Container
@@ -22,9 +22,10 @@ from .allocations import Allocation, PodAllocations, device_ids, requested_count
 from .errors import AllocationFailed, DeviceError
 from .plugins import DevicePlugins
 
-HEALTH_FIELD = "allocatedResourcesStatus"
+if TYPE_CHECKING:
+    from ..pods import v1
 
-Pod = Mapping[str, Any]
+HEALTH_FIELD: Final = "allocatedResourcesStatus"
 
 
 class DeviceManager:
@@ -34,7 +35,7 @@ class DeviceManager:
         self,
         plugins: DevicePlugins,
         pods_dir: Path,
-        active_pods: Callable[[], Iterable[Pod]],
+        active_pods: Callable[[], Iterable[v1.Pod]],
         wake: Callable[[str], None],
     ) -> None:
         self.plugins, self.active_pods = plugins, active_pods
@@ -61,7 +62,7 @@ class DeviceManager:
         """A container's allocations, by resource."""
         return {name: each[container] for name, each in self._pods.get(uid, {}).items() if container in each}
 
-    async def prepare_pod(self, pod: Pod, disk: DiskQueue) -> None:
+    async def prepare_pod(self, pod: v1.Pod, disk: DiskQueue) -> None:
         """Allocate for all containers while none runs. CNI plugins look the devices up. Raises DeviceError, OSError."""
         for resource, counts in self._requests(pod).items():
             await self._reserve(pod, resource, counts, replace_unhealthy=True)
@@ -69,7 +70,7 @@ class DeviceManager:
                 await self._allocate(pod["metadata"]["uid"], resource, container)
         await self._save(pod["metadata"]["uid"], disk)
 
-    async def prepare_container(self, pod: Pod, container: str, disk: DiskQueue) -> dict[str, Allocation]:
+    async def prepare_container(self, pod: v1.Pod, container: str, disk: DiskQueue) -> dict[str, Allocation]:
         """Return the allocations of a container that is about to start. Raises DeviceError, OSError."""
         uid = pod["metadata"]["uid"]
         for resource, counts in self._requests(pod).items():
@@ -84,11 +85,11 @@ class DeviceManager:
         await self._save(uid, disk)
         return self.of_container(uid, container)
 
-    def _requests(self, pod: Pod) -> dict[str, dict[str, int]]:
+    def _requests(self, pod: v1.Pod) -> dict[str, dict[str, int]]:
         resources = self.plugins.resources().union(*self._pods.values())
         return {name: counts for name in sorted(resources) if (counts := requested_counts(pod, name))}
 
-    async def _reserve(self, pod: Pod, resource: str, counts: Mapping[str, int], replace_unhealthy: bool) -> None:
+    async def _reserve(self, pod: v1.Pod, resource: str, counts: Mapping[str, int], replace_unhealthy: bool) -> None:
         """Choose devices for those of the containers that have none. Either all get theirs, or nothing changes."""
         uid = pod["metadata"]["uid"]
         async with self._locks[resource]:
@@ -103,7 +104,7 @@ class DeviceManager:
             self._pods.setdefault(uid, {}).setdefault(resource, {}).update({name: chosen[name] for name in missing})
 
     async def _choose(
-        self, pod: Pod, resource: str, container: str, count: int, chosen: Mapping[str, Allocation]
+        self, pod: v1.Pod, resource: str, container: str, count: int, chosen: Mapping[str, Allocation]
     ) -> tuple[str, ...]:
         reused = sorted(reusable_ids(pod, container, chosen))[:count]
         if not (needed := count - len(reused)):
@@ -138,18 +139,18 @@ class DeviceManager:
             await disk.run(partial(checkpoint.write, self._pods_dir / uid, content))
             self._saved[uid] = content
 
-    def add_health(self, pod: Pod, status: dict[str, Any]) -> None:
+    def add_health(self, pod: v1.Pod, status: v1.PodStatus) -> None:
         """Add the health of devices to a new status. A pod that has released them keeps the last report."""
         before = {each["name"]: each.get(HEALTH_FIELD) for each in pod["status"].get("containerStatuses") or ()}
         for entry in status.get("containerStatuses") or ():
-            current = [
+            current: list[v1.ResourceStatus] = [
                 {"name": name, "resources": [self._health(name, device) for device in allocation.ids]}
                 for name, allocation in sorted(self.of_container(pod["metadata"]["uid"], entry["name"]).items())
             ]
             if reported := current or before.get(entry["name"]):
                 entry[HEALTH_FIELD] = reported
 
-    def _health(self, resource: str, device: str) -> dict[str, str]:
+    def _health(self, resource: str, device: str) -> v1.ResourceHealth:
         state = self.plugins.state(resource, device)
         health = "Unknown" if state is None else "Healthy" if state.is_healthy else "Unhealthy"
         return {"resourceID": device, "health": health}

@@ -6,7 +6,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import grpc
 import grpc.aio
@@ -15,7 +15,10 @@ from ..pods.resources import is_sidecar
 from ._messages import device_plugin_pb2 as plugin_pb
 from ._messages import pod_resources_pb2 as pb
 from .errors import DeviceError
-from .manager import DeviceManager, Pod
+from .manager import DeviceManager
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 log = logging.getLogger(__name__)
 
@@ -86,7 +89,7 @@ class PodResources:
                 response.devices.extend(self._describe_devices(resource, plugin.healthy_ids()))
         return response
 
-    def _describe_pod(self, pod: Pod) -> pb.PodResources:
+    def _describe_pod(self, pod: v1.Pod) -> pb.PodResources:
         metadata, spec = pod["metadata"], pod["spec"]
         described = pb.PodResources(name=metadata["name"], namespace=metadata["namespace"])
         for container in (*filter(is_sidecar, spec.get("initContainers") or ()), *spec["containers"]):

@@ -6,13 +6,13 @@ import asyncio
 import logging
 import shutil
 import sys
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from knarr.kits import tree
 from knarr.kits.shares import FairThreads
@@ -29,6 +29,7 @@ from .sources import LogSource, PodSources
 if TYPE_CHECKING:
     from knarr._core import LogStore
 
+    from ..pods import v1
     from .shipping import Shipper
 
 log = logging.getLogger(__name__)
@@ -154,12 +155,12 @@ class LogCollector:
 
     # Containers
 
-    async def expect(self, pod: Mapping[str, Any], name: str, attempt: int) -> None:
+    async def expect(self, pod: v1.Pod, name: str, attempt: int) -> None:
         """Register a log before its container starts, so that it is found even after a crash and a deletion."""
         if (tracking := self._track(pod, name, attempt, running=True)) is not None:
             await asyncio.shield(asyncio.wrap_future(tracking))
 
-    def observe(self, pod: Mapping[str, Any], containers: Iterable[Container]) -> None:
+    def observe(self, pod: v1.Pod, containers: Iterable[Container]) -> None:
         """Update the store after the pod's labels or the states of its containers have changed."""
         for container in containers:
             self._track(pod, container.name, container.attempt, container.state is not ContainerState.EXITED)
@@ -167,7 +168,7 @@ class LogCollector:
         if tracked is not None and not any(each.running for each in tracked.logs.values()):
             tracked.sources = PodSources()  # Free the cached pod object; there can be many finished pods.
 
-    def _track(self, pod: Mapping[str, Any], name: str, attempt: int, running: bool) -> Future[None] | None:
+    def _track(self, pod: v1.Pod, name: str, attempt: int, running: bool) -> Future[None] | None:
         if not self.is_enabled or not self._config.real:
             return None
         tracked, key = self._pods.setdefault(log_dir_name(pod), _TrackedPod()), (name, f"{attempt}.log")
@@ -193,7 +194,7 @@ class LogCollector:
         """Return the namespace of a pod's log directory, or of a log file in it."""
         return (path if path.parent == self._logs_dir else path.parent.parent).name.partition("_")[0]
 
-    def _path(self, pod: Mapping[str, Any], name: str, attempt: int) -> Path:
+    def _path(self, pod: v1.Pod, name: str, attempt: int) -> Path:
         return self._logs_dir.joinpath(log_dir_name(pod), name, f"{attempt}.log")
 
     async def flush(self, path: Path) -> None:
@@ -202,7 +203,7 @@ class LogCollector:
             await self._drain(self.store.flush, path)
 
     @asynccontextmanager
-    async def removing(self, pod: Mapping[str, Any], containers: Iterable[Container]) -> AsyncIterator[None]:
+    async def removing(self, pod: v1.Pod, containers: Iterable[Container]) -> AsyncIterator[None]:
         """Store the last lines before the block removes the containers, because Docker removes their logs too."""
         containers = list(containers) if self._config.real else []
         self.observe(pod, containers)

@@ -15,6 +15,8 @@ from ..pods.podspec import every_container
 if TYPE_CHECKING:
     from knarr._core import LogLabels
 
+    from ..pods import v1
+
 _SCHEDULED_JOB = re.compile(r"(.+)-([0-9]{8,9})")
 _LATE_MINUTES_MAX = 366 * 24 * 60
 
@@ -42,12 +44,12 @@ class PodSources:
         self._shared = LogSource()
         self._images: dict[str, str] = {}
 
-    def get(self, pod: Mapping[str, Any], name: str, attempt: int) -> LogSource:
+    def get(self, pod: v1.Pod, name: str, attempt: int) -> LogSource:
         if pod is not self._pod:
             self._update(pod)
         return replace(self._shared, container=name, attempt=attempt, image=self._images.get(name, ""))
 
-    def _update(self, pod: Mapping[str, Any]) -> None:
+    def _update(self, pod: v1.Pod) -> None:
         from knarr._core import LogLabels
 
         metadata, shared = pod["metadata"], self._shared

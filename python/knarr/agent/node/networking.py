@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 from knarr.client.protocol import Client
 from knarr.network.linux.listeners import Socket
@@ -66,12 +66,12 @@ class Networking:
         return self._network.cluster_cidr
 
     def _pods(self) -> list[LocalPod]:
-        return [LocalPod(w.pod, s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]
+        return [LocalPod(_plain(w), s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]
 
     def _host_ports(self) -> dict[Socket, dict[str, Any]]:
         """Map each host port to its pod. hostNetwork pods are skipped, because they listen directly, without rules."""
         return {
-            Socket(address, protocol.lower(), port): worker.pod
+            Socket(address, protocol.lower(), port): _plain(worker)
             for worker in self._workers.values()
             if not worker.ended and not worker.pod["spec"].get("hostNetwork")
             for address, protocol, port in worker.demands.ports
@@ -89,3 +89,8 @@ class Networking:
         except NetworkError as error:
             self._recorder.pod(self._workers[uid].pod, "Warning", "NetworkNotReady", str(error))
             raise StartFailed(CREATING, str(error)) from None
+
+
+def _plain(worker: PodWorker) -> dict[str, Any]:
+    """The worker's pod for knarr.network, which does not know the agent's types."""
+    return cast("dict[str, Any]", worker.pod)

@@ -10,13 +10,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from knarr.kits.text.quantity import quantity, resource_amount, whole_value
 from knarr.pods import Placement, qos_class
 
 from ..pods.observed import Rejection
 from ..pods.resources import CRITICAL_PRIORITY, is_sidecar, pod_total
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 MEMORY, PIDS = "memory.available", "pid.available"
 POD_LIMIT, CONTAINER_LIMIT, EMPTY_DIR_LIMIT = "ephemeralpodfs.limit", "ephemeralcontainerfs.limit", "emptydirfs.limit"
@@ -72,12 +75,12 @@ def resource(signal: str) -> str:
     return _RESOURCES.get(signal, "ephemeral-storage")
 
 
-def is_critical(pod: Mapping[str, Any]) -> bool:
+def is_critical(pod: v1.Pod) -> bool:
     """Whether node pressure spares the pod. There are no static pods here, whatever an annotation claims."""
     return (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
 
 
-def check_admission(pod: Mapping[str, Any], pressures: Sequence[str], frees_disk: bool = False) -> Rejection | None:
+def check_admission(pod: v1.Pod, pressures: Sequence[str], frees_disk: bool = False) -> Rejection | None:
     """Why a node under pressure does not start this pod, or None."""
     pressures = [each for each in pressures if not (frees_disk and each == DISK_PRESSURE)]
     if not pressures or is_critical(pod):
@@ -93,7 +96,7 @@ def check_admission(pod: Mapping[str, Any], pressures: Sequence[str], frees_disk
 class Usage:
     """The usage of a running pod."""
 
-    pod: Mapping[str, Any]
+    pod: v1.Pod
     memory: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
     disk: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
     volumes: int = 0  # bytes on disk
@@ -228,12 +231,12 @@ def exceeded_limit(usage: Usage) -> tuple[str, str] | None:
     return None
 
 
-def has_storage_limit(pod: Mapping[str, Any]) -> bool:
+def has_storage_limit(pod: v1.Pod) -> bool:
     """Whether a container has an ephemeral-storage limit."""
     return bool(_storage_limits(pod))
 
 
-def _storage_limits(pod: Mapping[str, Any], with_sidecars: bool = True) -> dict[str, str]:
+def _storage_limits(pod: v1.Pod, with_sidecars: bool = True) -> dict[str, str]:
     sidecars = filter(is_sidecar, pod["spec"].get("initContainers") or ()) if with_sidecars else ()
     return {
         c["name"]: c["resources"]["limits"]["ephemeral-storage"]

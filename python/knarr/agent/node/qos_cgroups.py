@@ -10,13 +10,16 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.kits.tasks import Latch, report_failure, report_healthy
 
 from ..host.cgroups import Cgroups, legacy_burstable_path, missing_controller_message, qos_class_path, root_path
 from ..pods.resources import SHARES_MIN, pod_total, qos_class, shares
 from ..runtime import CgroupDriver, Limits
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 SYNC_SECONDS = 10.0
 BATCH_SECONDS = 0.5
@@ -26,7 +29,7 @@ Settings = tuple[Limits, int | None]
 """A cgroup's CPU and memory settings, and its pid limit."""
 
 
-def _weight_of(pods: Iterable[Mapping[str, Any]], *classes: str) -> Settings:
+def _weight_of(pods: Iterable[v1.Pod], *classes: str) -> Settings:
     requested = sum(pod_total(pod["spec"], "requests")["cpu"] for pod in pods if qos_class(pod) in classes)
     return Limits(cpu_shares=shares(requested)), None
 
@@ -37,15 +40,15 @@ class QosGroups:
     instance: str
     driver: CgroupDriver
     unreserved: Callable[[], Mapping[str, int]]  # the resources for all pods together
-    pods: Callable[[], Iterable[Mapping[str, Any]]]  # the pods that have not ended
+    pods: Callable[[], Iterable[v1.Pod]]  # the pods that have not ended
     pods_changed: Latch
     legacy_uids: Collection[str] = ()  # the pods in legacy slices
     _applied: dict[str, Settings] = field(default_factory=dict)
 
     def _desired_settings(self) -> dict[str, Settings]:
         instance, driver, total = self.instance, self.driver, self.unreserved()
-        legacy: list[Mapping[str, Any]] = []
-        current: list[Mapping[str, Any]] = []
+        legacy: list[v1.Pod] = []
+        current: list[v1.Pod] = []
         for pod in self.pods():
             (legacy if self.legacy_uids and pod["metadata"]["uid"] in self.legacy_uids else current).append(pod)
         memory = total["memory"] if self.cgroups.has("memory") else 0

@@ -5,255 +5,50 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.kits.shares import FairSlots
-from knarr.kits.tasks import Backoff, Latch, TaskSet
 
 from ..devices.errors import AllocationFailed
 from ..runtime import Container, ContainerState, RuntimeCallError, Sandbox
-from ..volumes import Context, PodVolumes, Token, in_disk_thread
+from ..volumes import in_disk_thread
 from . import interrupted
 from . import step as steps
 from .container_start import ContainerStarter, StartFailed, read_termination_message
-from .env import Sources
-from .limits import PodSize
-from .observed import CrashBackoff, Failure, Rejection, has_run, is_deleting
+from .observed import CrashBackoff, Failure, has_run, is_deleting
 from .pleg import EXIT_POLL_DELAYS
-from .podspec import cgroup, dns_warnings, every_container, pod_dir
+from .podspec import cgroup, dns_warnings, every_container, target_of
 from .probing.hooks import HookError, run_hook
-from .probing.probes import ContainerProbes
-from .referenced_objects import ObjectsOfKind, check_node_affinity, volume_of
 from .resize_actions import Resizer
 from .resources import init_and_main_containers, pod_huge_pages, pod_limits
 from .shared import WorkerContext
-from .status_reporter import Reporter
+from .state import ContainerHistory, PodState
+
+if TYPE_CHECKING:
+    from . import v1
 
 log = logging.getLogger(__name__)
 
 
-@dataclass
-class ContainerHistory:
-    """The state of a container that lasts across its restarts."""
-
-    failure: Failure | None = None
-    backoff: CrashBackoff | None = None
-    backoff_reported: bool = False
-    restarting: bool = False  # It was killed in order to restart it.
-
-
-@dataclass
-class ContainerRun:
-    """The operations in progress for one run of a container."""
-
-    probes: ContainerProbes | None = None
-    grace: int | None = None  # the grace period of the current kill, in seconds
-    post_start: bool = False  # Its postStart hook is still running.
-    message: str | None = None  # its termination message, once that has been read
-    may_stop: asyncio.Event | None = None  # A sidecar's kill waits for this event.
-
-
-class PodActions:
-    """A pod on this node, and all operations on it. `begin` starts an action; the latch is set when it ends."""
+class PodActions(PodState):
+    """All operations on a pod. `begin` starts an action; the latch is set when it ends."""
 
     def __init__(
         self,
         shared: WorkerContext,
-        pod: dict[str, Any],
+        pod: v1.Pod,
         sandboxes: tuple[Sandbox, ...],
         containers: tuple[Container, ...],
     ) -> None:
-        self.uid: str = pod["metadata"]["uid"]
-        self.namespace: str = pod["metadata"]["namespace"]
-        self.name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
         self._resizer = Resizer(shared, pod, self._restart, self._record_event)
-        self.pod = pod = self._resizer.update_pod(pod)
-        self.finished = False
-        self.sandboxes = {s.id: s for s in sandboxes}
-        self.containers = {c.id: c for c in containers}
-        self._shared = shared
-        self._latch = Latch()
-        self._tasks = TaskSet(f"pod/{pod['metadata']['name']}")
-        self._running_actions: dict[tuple[str, str], asyncio.Task[Any]] = {}
-        self._histories: dict[str, ContainerHistory] = defaultdict(ContainerHistory)
-        self._runs: dict[str, ContainerRun] = defaultdict(ContainerRun)
-        self._rejection: Rejection | None = None
-        self._sandbox_retry = Backoff(0.5, 10.0)
-        self._sandbox_retry_at = 0.0
-        self._stopped_sandboxes: set[str] = set()
-        self._directory = pod_dir(shared.facts(), pod)
-        self._interrupted = interrupted.read(self._directory / interrupted.SHUTDOWN_FILE) if containers else set()
-        self._superseded = frozenset(interrupted.read(self._directory / interrupted.RESTART_FILE) if containers else ())
-        self._action_error: BaseException | None = None
-        self._cleaned = False
-        self._gone = False
-        self._size = PodSize(pod)
-        self._volumes = PodVolumes(self._context(), shared.pools)
-        self._reporter = Reporter(shared.client, pod)
+        super().__init__(shared, self._resizer.update_pod(pod), sandboxes, containers)
         self._starter = ContainerStarter(
             shared.runtime, shared.images, self._volumes, shared.pools, shared.devices, shared.user_namespaces
         )
-
-    def _record_event(self, kind: str, reason: str, message: str, container: str = "") -> None:
-        self._shared.recorder.pod(self.pod, kind, reason, message, container)
-
-    def _warn(self, reason: str, message: str, container: str = "") -> None:
-        self._record_event("Warning", reason, message, container)
-
-    def _fail_admission(self, reason: str, message: str) -> None:
-        self._warn(reason, message)
-        self._rejection = self._rejection or Rejection(reason, f"Pod was rejected: {message}")
-        self._latch.set()
-
-    def _context(self) -> Context:
-        shared = self._shared
-
-        async def token(audience: str, seconds: int) -> Token:
-            return await shared.tokens.get(self.pod, audience, seconds)
-
-        async def volume(claim: str) -> Mapping[str, Any]:
-            found = await volume_of(shared.client, self.pod, claim)
-            if not context.has_started():  # A started pod keeps its volumes even if the node's labels change.
-                await check_node_affinity(shared.client, found, shared.facts().name)
-            return found
-
-        folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
-        context = Context(
-            self.pod, folder, self._sources, token, volume, None, mounts, mounts, self._warn, self._shares_claim
-        )
-        return replace(
-            context,
-            inform=partial(self._record_event, "Normal"),
-            csi=shared.csi,
-            local=shared.local_volumes,
-            images=shared.unpacked_images,
-            trust_bundles=shared.trust_bundles,
-            certificates=shared.certificates,
-            reject=self._fail_admission,
-        )
-
-    def image_ids(self) -> list[str]:
-        return [*(container.image_ref for container in self.containers.values()), *self._volumes.image_ids()]
-
-    async def volume_statistics(self) -> list[dict[str, Any]]:
-        return [] if self._cleaned else await self._volumes.statistics()
-
-    def volume_states(self) -> list[tuple[str, bool]]:
-        return [] if self._cleaned else self._volumes.states()
-
-    def writable_claims(self) -> set[str]:
-        """The names of the claims that the pod's spec does not declare read-only."""
-        volumes = self.pod["spec"].get("volumes") or ()
-        claims = filter(None, (volume.get("persistentVolumeClaim") for volume in volumes))
-        ephemeral = {f"{self.pod['metadata']['name']}-{volume['name']}" for volume in volumes if "ephemeral" in volume}
-        return ephemeral | {claim["claimName"] for claim in claims if not claim.get("readOnly")}
-
-    def _shares_claim(self, claim: str) -> bool:
-        """Whether another running pod uses this claim. Terminating pods do not count."""
-        return any(
-            (volume.get("persistentVolumeClaim") or {}).get("claimName") == claim
-            for pod in self._shared.running_pods()
-            if pod["metadata"]["namespace"] == self.namespace
-            and pod["metadata"]["uid"] != self.uid
-            and not is_deleting(pod)
-            for volume in pod["spec"].get("volumes") or ()
-        )
-
-    def is_running(self) -> bool:
-        return not self._gone and any(c.state is ContainerState.RUNNING for c in self.containers.values())
-
-    def _sources(self) -> Sources:
-        shared = self._shared
-        if self.pod["spec"].get("hostNetwork"):
-            ips = shared.host.ips
-        else:
-            newest = max(self.sandboxes.values(), key=lambda s: s.attempt, default=None)
-            ips = newest.ips if newest is not None else ()
-        return Sources(
-            config_maps=ObjectsOfKind(shared.objects, self.pod, self._size.references, "ConfigMap"),
-            secrets=ObjectsOfKind(shared.objects, self.pod, self._size.references, "Secret"),
-            services=shared.services(),
-            allocatable=shared.allocatable(),
-            pod_ips=ips,
-            host_ips=shared.host.ips,
-        )
-
-    def _address(self) -> str:
-        """Return the pod's IP for probes and hooks, or "" if its sandbox has ended."""
-        return str(next(iter(self._sources().pod_ips), ""))
-
-    async def _read_objects(self) -> None:
-        """Watch the objects that the pod references, and wait until they are cached. Raises TimeoutError."""
-        async with self._shared.pools.loop_seconds.computing():
-            self._shared.objects.use(self.uid, self.namespace, self._size.references)
-        await self._shared.objects.synced(self.uid)
-
-    def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
-        """Replace the pod's sandboxes and containers by the runtime's complete records."""
-        # Keep the known IPs: lists omit them, and containers that outlive their sandbox still use them.
-        known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}
-        self.sandboxes = {key: replace(s, ips=s.ips or known.get(key, ())) for key, s in sandboxes.items()}
-        for container in containers.values():
-            self._store_container(container)
-        for gone in self.containers.keys() - containers.keys():
-            del self.containers[gone]
-        self._latch.set()
-
-    def connected_sandboxes(self) -> list[Sandbox]:
-        """Return the sandboxes that can send packets, including dead ones whose containers still run."""
-        used = {c.sandbox_id for c in self.containers.values() if c.state is ContainerState.RUNNING}
-        return [sandbox for sandbox in self.sandboxes.values() if sandbox.ready or sandbox.id in used]
-
-    def on_container_change(self, container: Container) -> None:
-        self._store_container(container)
-        self._latch.set()
-
-    def _store_container(self, container: Container) -> None:
-        known = self.containers.get(container.id)
-        if known is not None:
-            container = replace(container, sandbox_id=container.sandbox_id or known.sandbox_id)
-        self.containers[container.id] = container
-
-    def _unread_messages(self) -> list[Container]:
-        """The containers that have ended, and whose termination messages have not been read."""
-        if not self._shared.mounts:  # Hollow containers write no termination messages.
-            return []
-        ended = (c for c in self.containers.values() if c.state is ContainerState.EXITED)
-        return [c for c in ended if self._runs[c.id].message is None]
-
-    async def _read_messages(self) -> None:
-        for container in self._unread_messages():
-            read = partial(read_termination_message, self._shared.facts(), self.pod, container)
-            self._runs[container.id].message = container.message or await in_disk_thread(read)
-
-    def _spawn(self, key: tuple[str, str], work: Any) -> None:
-        task = self._tasks.spawn(work, "/".join(key))
-        self._running_actions[key] = task
-
-        def done(ended: asyncio.Task[Any]) -> None:
-            if self._running_actions.get(key) is ended:
-                del self._running_actions[key]
-            if not ended.cancelled() and (error := ended.exception()) is not None:
-                self._action_failed(key, error)
-            self._latch.set()
-
-        task.add_done_callback(done)
-
-    def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
-        """Pass the error to the worker's loop, which retries after a back-off."""
-        self._action_error = error
-        if key[0] == "kill":
-            self._runs[key[1]].grace = None
-
-    def _cancel(self, *kinds: str) -> None:
-        for (kind, _), task in self._running_actions.items():
-            if kind in kinds:
-                task.cancel()
 
     def begin(self, action: steps.Action) -> None:
         match action:
@@ -282,9 +77,17 @@ class PodActions:
                 self._rejection = rejection
                 self._latch.set()
 
-    def _spawn_once(self, what: str, which: str, work: Callable[[], Any]) -> None:
-        if (what, which) not in self._running_actions:
-            self._spawn((what, which), work())
+    def _unread_messages(self) -> list[Container]:
+        """The containers that have ended, and whose termination messages have not been read."""
+        if not self._shared.mounts:  # Hollow containers write no termination messages.
+            return []
+        ended = (c for c in self.containers.values() if c.state is ContainerState.EXITED)
+        return [c for c in ended if self._runs[c.id].message is None]
+
+    async def _read_messages(self) -> None:
+        for container in self._unread_messages():
+            read = partial(read_termination_message, self._shared.facts(), self.pod, container)
+            self._runs[container.id].message = container.message or await in_disk_thread(read)
 
     def _supersede(self) -> None:
         if any(kind == "start" for kind, _ in self._running_actions):
@@ -412,7 +215,7 @@ class PodActions:
         attempt = max((c.attempt for c in self.containers.values() if c.name == name), default=-1) + 1
         attempt = max(attempt, restarts)
         history = self._histories[name]
-        target_name = spec.get("targetContainerName")
+        target_name = target_of(pod, name)
         targets = [c for c in self.containers.values() if c.name == target_name and c.state is ContainerState.RUNNING]
         try:
             if shared.secure_pod is not None:
@@ -481,14 +284,12 @@ class PodActions:
         return False
 
     async def _run_hook(
-        self, pool: FairSlots, hook: Mapping[str, Any], spec: Mapping[str, Any], container_id: str
+        self, pool: FairSlots, hook: v1.LifecycleHandler, spec: v1.Container, container_id: str
     ) -> None:
         async with nullcontext() if "sleep" in hook else pool.hold():
             await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
 
-    async def _run_post_start_hook(
-        self, spec: Mapping[str, Any], container: Container, hook: Mapping[str, Any]
-    ) -> None:
+    async def _run_post_start_hook(self, spec: v1.Container, container: Container, hook: v1.LifecycleHandler) -> None:
         try:
             await self._run_hook(self._shared.pools.post_start_hooks, hook, spec, container.id)
         except HookError as error:
@@ -535,7 +336,7 @@ class PodActions:
         deadline = shared.clock() + action.grace
         if first:
             self._record_event("Normal", "Killing", action.message, action.name)
-            hook = ((spec or {}).get("lifecycle") or {}).get("preStop")
+            hook = None if spec is None else (spec.get("lifecycle") or {}).get("preStop")
             if spec is not None and hook and action.grace > 0:
                 await self._run_pre_stop_hook(spec, action.id, hook, action.grace)
         if (may_stop := self._runs[action.id].may_stop) is not None:
@@ -553,7 +354,7 @@ class PodActions:
         await self._refresh_container(action.id)
 
     async def _run_pre_stop_hook(
-        self, spec: Mapping[str, Any], container_id: str, hook: Mapping[str, Any], grace: float
+        self, spec: v1.Container, container_id: str, hook: v1.LifecycleHandler, grace: float
     ) -> None:
         try:
             async with asyncio.timeout(grace):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 from knarr.pods import Placement, host_ports
@@ -15,6 +15,9 @@ from knarr.pods import Placement, host_ports
 from .observed import Rejection
 from .resources import RESOURCES, pod_total
 from .security import sysctls
+
+if TYPE_CHECKING:
+    from . import v1
 
 OS_LABEL = "kubernetes.io/os"
 SAFE_SYSCTLS = (
@@ -44,7 +47,7 @@ class PodRequirements:
     huge_pages: tuple[tuple[str, int], ...] = ()  # resource names and bytes
 
 
-def demands(pod: Mapping[str, Any]) -> PodRequirements:
+def demands(pod: v1.Pod) -> PodRequirements:
     requests = pod_total(pod["spec"], "requests")
     pages = tuple((name, amount) for name, amount in requests.items() if amount and name not in RESOURCES)
     return PodRequirements(tuple(requests[name] for name in RESOURCES), frozenset(host_ports(pod["spec"])), pages)
@@ -52,7 +55,7 @@ def demands(pod: Mapping[str, Any]) -> PodRequirements:
 
 @dataclass(frozen=True)
 class Request:
-    pod: Mapping[str, Any]
+    pod: v1.Pod
     node: Mapping[str, Any]
     own: PodRequirements
     others: Sequence[PodRequirements]  # the admitted pods that have not ended
@@ -110,7 +113,7 @@ FIT_HANDLERS: tuple[Handler, ...] = (check_os, check_resources, check_placement)
 
 
 def admit(
-    pod: Mapping[str, Any],
+    pod: v1.Pod,
     node: Mapping[str, Any],
     others: Iterable[PodRequirements],
     handlers: Sequence[Handler] = (*FIT_HANDLERS, check_sysctls),

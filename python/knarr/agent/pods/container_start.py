@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.kits import tree
 
@@ -43,6 +42,9 @@ from .podspec import (
 )
 from .resources import container_huge_pages
 from .security import sandbox_security, with_groups
+
+if TYPE_CHECKING:
+    from . import v1
 
 MESSAGE_BYTES_MAX = 4096
 FALLBACK_BYTES_MAX, FALLBACK_LINES_MAX = 2048, 80
@@ -84,13 +86,13 @@ class ContainerStarter:
         self._last_pulls: dict[str, LastPull] = {}  # by the name of a container that has not been created since
         self._misconfigured: set[str] = set()  # the names of containers whose last request could not be built
 
-    def sandbox_request(self, pod: Mapping[str, Any], facts: NodeFacts, attempt: int) -> SandboxSpec:
+    def sandbox_request(self, pod: v1.Pod, facts: NodeFacts, attempt: int) -> SandboxSpec:
         """Return the sandbox's request. It is cached, so that its containers are created with the same values."""
         if self._sandbox_request is None or self._sandbox_request.attempt != attempt:
             self._sandbox_request = sandbox_spec(pod, facts, attempt)
         return self._sandbox_request
 
-    def prepare_pod(self, pod: Mapping[str, Any], facts: NodeFacts) -> None:
+    def prepare_pod(self, pod: v1.Pod, facts: NodeFacts) -> None:
         """Create the folders that the sandbox needs."""
         if not facts.real:
             return
@@ -99,7 +101,7 @@ class ContainerStarter:
         if pod["spec"].get("initContainers"):
             sidecar_limits_marker(facts, pod).touch()
 
-    async def run_sandbox(self, pod: Mapping[str, Any], spec: SandboxSpec) -> str:
+    async def run_sandbox(self, pod: v1.Pod, spec: SandboxSpec) -> str:
         """Reserve the pod's ids and devices, and start its sandbox. Raises RuntimeCallError, OSError."""
         if self._user_namespaces is not None and has_user_namespace(pod):
             spec = await self._user_namespaces.assign(spec)
@@ -111,7 +113,7 @@ class ContainerStarter:
     def _starting(self, spec: SandboxSpec) -> AbstractContextManager[None]:
         return nullcontext() if self._user_namespaces is None else self._user_namespaces.starting(spec)
 
-    async def _with_user_namespace(self, pod: Mapping[str, Any], sandbox: Sandbox, spec: SandboxSpec) -> SandboxSpec:
+    async def _with_user_namespace(self, pod: v1.Pod, sandbox: Sandbox, spec: SandboxSpec) -> SandboxSpec:
         if self._user_namespaces is None or not has_user_namespace(pod):
             return spec
         spec = await self._user_namespaces.assign(spec)
@@ -122,8 +124,8 @@ class ContainerStarter:
 
     async def start(
         self,
-        pod: Mapping[str, Any],
-        container: Mapping[str, Any],
+        pod: v1.Pod,
+        container: v1.Container,
         sandbox: Sandbox,
         attempt: int,
         restarts: int,
@@ -144,8 +146,8 @@ class ContainerStarter:
 
     async def _start(
         self,
-        pod: Mapping[str, Any],
-        container: Mapping[str, Any],
+        pod: v1.Pod,
+        container: v1.Container,
         sandbox: Sandbox,
         attempt: int,
         restarts: int,
@@ -162,7 +164,7 @@ class ContainerStarter:
             names = dict.fromkeys(each.get("name", "") for each in pod["spec"].get("imagePullSecrets") or ())
             secrets = [facts.sources.secrets.get(each) for each in names]
 
-            async def pull(source: Mapping[str, Any], record: RecordEvent) -> tuple[str, Image | None]:
+            async def pull(source: v1.Container, record: RecordEvent) -> tuple[str, Image | None]:
                 return await self._images.ensure(pod["metadata"]["uid"], source, sandbox_request, secrets, record)
 
             await self._volumes.mount_images(container, pull)
@@ -238,7 +240,7 @@ class ContainerStarter:
         record_event("Normal", "Started", "Container started")
         return await self._runtime.container(container_id)
 
-    async def _with_env_files(self, facts: NodeFacts, container: Mapping[str, Any]) -> NodeFacts:
+    async def _with_env_files(self, facts: NodeFacts, container: v1.Container) -> NodeFacts:
         references = env_files.references(container)
         contents = await self._volumes.disk.run(lambda: env_files.read(references, self._volumes.path_of))
         async with self._pools.loop_seconds.computing():
@@ -275,7 +277,7 @@ class ContainerStarter:
             return await self._runtime.create_container(sandbox_id, spec, sandbox_request)
 
     async def _prepare_mounts(
-        self, pod: Mapping[str, Any], container: Mapping[str, Any], sandbox: Sandbox, attempt: int, facts: NodeFacts
+        self, pod: v1.Pod, container: v1.Container, sandbox: Sandbox, attempt: int, facts: NodeFacts
     ) -> tuple[Mount, ...]:
         if not facts.real:
             return self._volumes.container_mounts(container, facts.sources)
@@ -299,7 +301,7 @@ def _report_config_error(error: Exception, record_event: RecordEvent) -> StartFa
     return StartFailed(reason, str(error))
 
 
-def _hosts_mount(pod: Mapping[str, Any], sandbox: Sandbox, facts: NodeFacts) -> Mount:
+def _hosts_mount(pod: v1.Pod, sandbox: Sandbox, facts: NodeFacts) -> Mount:
     path = hosts_path(facts, pod)
     host_file = read_or_empty(HOSTS) if pod["spec"].get("hostNetwork") else ""
     # Written in place, because the pod's running containers have mounted this file.
@@ -310,7 +312,7 @@ def _hosts_mount(pod: Mapping[str, Any], sandbox: Sandbox, facts: NodeFacts) -> 
     return Mount(HOSTS, str(path), selinux_relabel=True)
 
 
-def _termination_mount(pod: Mapping[str, Any], container: Mapping[str, Any], attempt: int, facts: NodeFacts) -> Mount:
+def _termination_mount(pod: v1.Pod, container: v1.Container, attempt: int, facts: NodeFacts) -> Mount:
     path = termination_file(facts, pod, container["name"], attempt)
     path.parent.mkdir(parents=True, exist_ok=True)
     tree.remove(path)
@@ -319,7 +321,7 @@ def _termination_mount(pod: Mapping[str, Any], container: Mapping[str, Any], att
     return Mount(container.get("terminationMessagePath") or "/dev/termination-log", str(path), selinux_relabel=True)
 
 
-def read_termination_message(facts: NodeFacts, pod: Mapping[str, Any], container: Container) -> str:
+def read_termination_message(facts: NodeFacts, pod: v1.Pod, container: Container) -> str:
     """Return a container's termination message. With FallbackToLogsOnError, a container that failed without a
     message gets the end of its log."""
     if TERMINATION_PATH not in container.annotations:
@@ -346,5 +348,5 @@ def _read_log_tail(path: Path) -> str:
     return text[-FALLBACK_BYTES_MAX:].decode(errors="replace")
 
 
-def log_path(facts: NodeFacts, pod: Mapping[str, Any], container: Container) -> Path:
+def log_path(facts: NodeFacts, pod: v1.Pod, container: Container) -> Path:
     return log_dir(facts, pod) / container.name / f"{container.attempt}.log"

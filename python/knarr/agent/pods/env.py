@@ -14,12 +14,15 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
 from itertools import chain
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from knarr.kits.text.gofmt import quoted
 from knarr.kits.text.quantity import quantity, resource_amount
 
 from ..runtime import RuntimeCallError
+
+if TYPE_CHECKING:
+    from . import v1
 
 _SUBSCRIPT = re.compile(r"metadata\.(labels|annotations)\['(.*)'\]")
 _REFERENCE = re.compile(r"\$\$|\$\(([^)]*)\)")
@@ -103,11 +106,11 @@ def format_map(values: Mapping[str, str] | None) -> str:
 _POD_LEVEL = ("cpu", "memory")  # the resources that can have pod-level limits and that resourceFieldRef supports
 
 
-def field_value(pod: Mapping[str, Any], path: str, sources: Sources) -> str:
+def field_value(pod: v1.Pod, path: str, sources: Sources) -> str:
     """The value of a fieldRef. Raises ConfigError for an unsupported path."""
     metadata, spec = pod["metadata"], pod["spec"]
     if found := _SUBSCRIPT.fullmatch(path):
-        return str((metadata.get(found[1]) or {}).get(found[2], ""))
+        return str(_metadata_map(metadata, found[1]).get(found[2], ""))
     simple: dict[str, str] = {
         "metadata.name": metadata["name"],
         "metadata.namespace": metadata["namespace"],
@@ -122,11 +125,15 @@ def field_value(pod: Mapping[str, Any], path: str, sources: Sources) -> str:
     if path in simple:
         return simple[path]
     if path in ("metadata.labels", "metadata.annotations"):
-        return format_map(metadata.get(path.removeprefix("metadata.")))
+        return format_map(_metadata_map(metadata, path.removeprefix("metadata.")))
     raise ConfigError(f"unsupported fieldPath: {path}")
 
 
-def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mapping[str, Any], sources: Sources) -> str:
+def _metadata_map(metadata: v1.ObjectMeta, name: str) -> Mapping[str, str]:
+    return (metadata.get("labels") if name == "labels" else metadata.get("annotations")) or {}
+
+
+def resource_value(pod: v1.Pod, container_name: str, selector: v1.ResourceFieldSelector, sources: Sources) -> str:
     """The value of a resourceFieldRef: the amount divided by the divisor, rounded up."""
     name = selector.get("containerName") or container_name
     spec = pod["spec"]
@@ -138,7 +145,7 @@ def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mappin
     if which not in ("limits", "requests") or not resource:
         raise ConfigError(f"unsupported container resource : {selector['resource']}")
     resources = container.get("resources") or {}
-    value = resource_amount(resources.get(which), resource)
+    value = resource_amount(resources.get("limits") if which == "limits" else resources.get("requests"), resource)
     if which == "limits" and not value and resource in _POD_LEVEL:
         value = resource_amount((spec.get("resources") or {}).get("limits"), resource)
     if which == "limits" and not value and not resource.startswith("hugepages-"):
@@ -208,7 +215,7 @@ def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
     return made
 
 
-def _linked_services(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def _linked_services(pod: v1.Pod, services: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Select the API server's Service and, with enableServiceLinks, those of the pod's namespace."""
     namespace = pod["metadata"]["namespace"]
     wanted = pod["spec"].get("enableServiceLinks") is not False
@@ -223,7 +230,7 @@ def _linked_services(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any
     return [chosen[name] for name in sorted(chosen)]
 
 
-def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: Sources) -> dict[str, str]:
+def environment(pod: v1.Pod, container: v1.Container, sources: Sources) -> dict[str, str]:
     """The container's variables in order. Raises ConfigError if an object or key is missing and not optional."""
     services = service_variables(_linked_services(pod, sources.services))
     own: dict[str, str] = {}
@@ -249,12 +256,27 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     return {**sources.device_variables, **services, **own}
 
 
+def variable_references(container: v1.Container) -> Iterator[tuple[str, str, str]]:
+    """Yield the kind, name and key of each ConfigMap or Secret that variables come from. envFrom has the key ""."""
+    for source in container.get("envFrom") or ():
+        if whole := source.get("configMapRef"):
+            yield "ConfigMap", whole.get("name", ""), ""
+        if whole := source.get("secretRef"):
+            yield "Secret", whole.get("name", ""), ""
+    for variable in container.get("env") or ():
+        origin = variable.get("valueFrom") or {}
+        if entry := origin.get("configMapKeyRef"):
+            yield "ConfigMap", entry.get("name", ""), entry.get("key", "")
+        if entry := origin.get("secretKeyRef"):
+            yield "Secret", entry.get("name", ""), entry.get("key", "")
+
+
 def is_binary(text: str) -> bool:
     """Whether the text has bytes of a Secret or an env file that are not UTF-8."""
     return not text.isascii() and _ESCAPED_BYTE.search(text) is not None
 
 
-def _referenced_data(kind: str, ref: Mapping[str, Any], sources: Sources) -> Mapping[str, str]:
+def _referenced_data(kind: str, ref: v1.ConfigMapEnvSource | v1.SecretEnvSource, sources: Sources) -> Mapping[str, str]:
     """Return the data of a ConfigMap or Secret. Raises ConfigError if it is missing and not optional."""
     found = (sources.secrets if kind == "Secret" else sources.config_maps).get(ref.get("name", ""))
     if found is None and not ref.get("optional"):
@@ -262,7 +284,7 @@ def _referenced_data(kind: str, ref: Mapping[str, Any], sources: Sources) -> Map
     return (found or {}).get("data") or {}
 
 
-def _resolve_env_from(source: Mapping[str, Any], sources: Sources) -> dict[str, str]:
+def _resolve_env_from(source: v1.EnvFromSource, sources: Sources) -> dict[str, str]:
     if ref := source.get("configMapRef"):
         data = _referenced_data("ConfigMap", ref, sources)
     else:
@@ -273,16 +295,14 @@ def _resolve_env_from(source: Mapping[str, Any], sources: Sources) -> dict[str, 
     return {prefix + key: value for key, value in sorted(data.items())}
 
 
-def _resolve_value_from(
-    pod: Mapping[str, Any], container: Mapping[str, Any], origin: Mapping[str, Any], sources: Sources
-) -> str | None:
+def _resolve_value_from(pod: v1.Pod, container: v1.Container, origin: v1.EnvVarSource, sources: Sources) -> str | None:
     """The value of a valueFrom; None if it is optional and missing."""
-    if ref := origin.get("fieldRef"):
-        return field_value(pod, ref["fieldPath"], sources)
-    if ref := origin.get("resourceFieldRef"):
-        return resource_value(pod, container["name"], ref, sources)
-    if ref := origin.get("fileKeyRef"):
-        return sources.env_files.get((ref["volumeName"], ref["path"]), {}).get(ref["key"])
+    if field_ref := origin.get("fieldRef"):
+        return field_value(pod, field_ref["fieldPath"], sources)
+    if resource_ref := origin.get("resourceFieldRef"):
+        return resource_value(pod, container["name"], resource_ref, sources)
+    if file_ref := origin.get("fileKeyRef"):
+        return sources.env_files.get((file_ref["volumeName"], file_ref["path"]), {}).get(file_ref["key"])
     namespace = pod["metadata"]["namespace"]
     if not (ref := origin.get("configMapKeyRef") or origin.get("secretKeyRef")):
         raise ConfigError("unsupported valueFrom")

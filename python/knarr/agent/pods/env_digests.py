@@ -7,9 +7,12 @@ import json
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from .env import ConfigError, Sources
+from .env import ConfigError, Sources, variable_references
+
+if TYPE_CHECKING:
+    from . import v1
 
 _ANNOTATION: Final = "knarr.dev/env-digests"
 _OBJECTS_MAX: Final = 16  # This limits the annotation's size.
@@ -18,27 +21,24 @@ Lookup = Callable[[str, str], Mapping[str, Any] | None]
 """Returns the Secret or ConfigMap with this kind and name. Raises ConfigError if it is not known."""
 
 
-def env_annotation(container: Mapping[str, Any], sources: Sources) -> dict[str, str]:
+def env_annotation(container: v1.Container, sources: Sources) -> dict[str, str]:
     """The annotation for a new container. It is empty if no variable comes from a Secret or ConfigMap."""
     objects = {"Secret": sources.secrets, "ConfigMap": sources.config_maps}
     digests = _digests(container, lambda kind, name: objects[kind].get(name))
     return {_ANNOTATION: json.dumps(digests)} if digests else {}
 
 
-def changed_sources(container: Mapping[str, Any], annotations: Mapping[str, str], lookup: Lookup) -> dict[str, bool]:
+def changed_sources(container: v1.Container, annotations: Mapping[str, str], lookup: Lookup) -> dict[str, bool]:
     """Whether the used keys of each `Kind/name` have changed since the start. Omits those that cannot be compared."""
     before = json.loads(annotations.get(_ANNOTATION) or "{}")
     now = _digests(container, lookup) if before else {}
     return {source: digest != before[source] for source, digest in now.items() if source in before}
 
 
-def _digests(container: Mapping[str, Any], lookup: Lookup) -> dict[str, str]:
+def _digests(container: v1.Container, lookup: Lookup) -> dict[str, str]:
     used: defaultdict[tuple[str, str], set[str]] = defaultdict(set)  # The key "" stands for all keys.
-    for entry in (*(container.get("envFrom") or ()), *(each.get("valueFrom") for each in container.get("env") or ())):
-        for field, reference in (entry or {}).items():
-            if reference and field.startswith(("secret", "configMap")):
-                kind = "Secret" if field.startswith("secret") else "ConfigMap"
-                used[kind, reference.get("name", "")].add(reference.get("key", ""))
+    for kind, name, key in variable_references(container):
+        used[kind, name].add(key)
     digests = {}
     for (kind, name), keys in list(used.items())[:_OBJECTS_MAX]:
         with suppress(ConfigError):

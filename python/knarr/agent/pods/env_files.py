@@ -6,15 +6,18 @@ Source: Kubernetes, pkg/kubelet/util/env/env_util.go.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.kits import tree
 from knarr.kits.text.gofmt import quoted
 
 from ..volumes import VolumeError, subpath
 from .env import ConfigError, FileName
+
+if TYPE_CHECKING:
+    from . import v1
 
 FILES_MAX, BYTES_MAX = 32, 1 << 20
 """The limits for all env files of one container together."""
@@ -30,8 +33,8 @@ _ENTRY = re.compile(
 """A comment, KEY='VALUE', or the end. As in a shell, a blank after the = makes the value empty."""
 
 
-def references(container: Mapping[str, Any]) -> dict[FileName, list[Mapping[str, Any]]]:
-    found: dict[FileName, list[Mapping[str, Any]]] = {}
+def references(container: v1.Container) -> dict[FileName, list[v1.FileKeySelector]]:
+    found: dict[FileName, list[v1.FileKeySelector]] = {}
     for variable in container.get("env") or ():
         if ref := (variable.get("valueFrom") or {}).get("fileKeyRef"):
             found.setdefault((ref["volumeName"], ref["path"]), []).append(ref)
@@ -64,7 +67,7 @@ def _read_below(root: Path, path: str, bytes_max: int) -> bytes:
         raise ConfigError(f"{UNREADABLE}: {path} is not a regular file inside its volume") from None
 
 
-def resolve(path: Path, content: bytes, refs: Collection[Mapping[str, Any]]) -> dict[str, str]:
+def resolve(path: Path, content: bytes, refs: Collection[v1.FileKeySelector]) -> dict[str, str]:
     """Return the values that are not empty. Raises ConfigError if a required key has none."""
     values = {key: value for key, value in parse(content, {ref["key"] for ref in refs}).items() if value}
     for ref in refs:

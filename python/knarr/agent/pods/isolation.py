@@ -7,15 +7,17 @@ pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..runtime import ContainerSpec, HandlerFeatures, Runtime, SELinuxLabel
 from .env import ConfigError
+
+if TYPE_CHECKING:
+    from . import v1
 
 RECURSIVE_MOUNTS = "knarr.dev/recursive-read-only"
 """An annotation of containers: the mount paths that are recursively read-only, in JSON."""
@@ -39,7 +41,7 @@ class IsolationSupport:
 
 
 async def detect_support(
-    runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec, handler: str
+    runtime: Runtime, container: v1.Container, spec: ContainerSpec, handler: str
 ) -> IsolationSupport:
     """Detect the node's features, asking the runtime only if the container needs that. Raises RuntimeCallError."""
     host = _host_support()
@@ -70,9 +72,7 @@ def thermal_paths(cpus: Path = CPUS) -> tuple[str, ...]:
     return tuple(sorted(map(str, cpus.glob("cpu[0-9]*/thermal_throttle"))))
 
 
-def enforce(
-    pod: Mapping[str, Any], container: Mapping[str, Any], spec: ContainerSpec, support: IsolationSupport
-) -> ContainerSpec:
+def enforce(pod: v1.Pod, container: v1.Container, spec: ContainerSpec, support: IsolationSupport) -> ContainerSpec:
     """Adapt the spec to this node's features. `spec.mounts` must begin with the container's volumeMounts. Raises
     ConfigError if the container would be less isolated than the pod requires."""
     if pod["spec"].get("hostUsers") is False and not spec.namespaces.host_ids:
@@ -116,7 +116,7 @@ def _check_selinux(label: SELinuxLabel, support: IsolationSupport) -> None:
         raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled on the host")
 
 
-def _is_recursive_readonly(mount: Mapping[str, Any], support: IsolationSupport) -> bool:
+def _is_recursive_readonly(mount: v1.VolumeMount, support: IsolationSupport) -> bool:
     possible = support.recursive_readonly
     mode = mount.get("recursiveReadOnly")
     if mode == "Enabled" and not possible:

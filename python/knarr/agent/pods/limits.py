@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..pools import Pools
 from .podspec import every_container, object_references
+
+if TYPE_CHECKING:
+    from . import v1
 
 REASON = "NodeLimitExceeded"
 CONTAINERS_MAX = 250
@@ -21,7 +23,7 @@ CERTIFICATES_MAX = 32
 WORKER_BYTES = 32 << 10
 
 
-def memory_bytes(pod: Mapping[str, Any]) -> int:
+def memory_bytes(pod: v1.Pod) -> int:
     """Estimate the memory of a pod and its worker. Counting in JSON text is much faster than walking the object."""
     text = json.dumps(pod)
     return WORKER_BYTES + len(text) + 200 * text.count("{") + 80 * (text.count(",") + text.count("["))
@@ -30,7 +32,7 @@ def memory_bytes(pod: Mapping[str, Any]) -> int:
 class PodSize:
     """Counts a pod's parts. `excess` describes the limit that the pod exceeds, or is ""."""
 
-    def __init__(self, pod: Mapping[str, Any]) -> None:
+    def __init__(self, pod: v1.Pod) -> None:
         self._holder = pod["metadata"]["namespace"], pod["metadata"]["uid"]
         containers, volumes = every_container(pod), pod["spec"].get("volumes") or ()
         mounts = [mount for container in containers for mount in container.get("volumeMounts") or ()]

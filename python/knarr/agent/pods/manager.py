@@ -13,6 +13,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from knarr.client import NotFound
 from knarr.client.protocol import Object
@@ -26,11 +27,14 @@ from ..node.status import NodeStatus
 from ..node.teardown import pods_on_disk
 from . import limits
 from .admission import Handler, admit
-from .observed import Rejection, is_deleting, is_finished
+from .observed import Rejection, as_pod, is_deleting, is_finished
 from .pleg import PodRecords
 from .shared import WorkerContext
 from .table import ParkedPod, PodTable
 from .worker import PodWorker
+
+if TYPE_CHECKING:
+    from . import v1
 
 log = logging.getLogger(__name__)
 
@@ -98,6 +102,9 @@ class PodManager:
         if pod is None:
             self._on_deleted(key[0], self._uids.pop(key))
             return
+        self._on_revision(key, as_pod(pod))
+
+    def _on_revision(self, key: tuple[str, str], pod: v1.Pod) -> None:
         uid = self._uids[key] = pod["metadata"]["uid"]
         if uid in self._table.retrying:
             self._table.retrying[uid] = pod
@@ -125,7 +132,7 @@ class PodManager:
         elif has_leftovers:
             self._orphans.remove_if_unknown(uid)
 
-    def _dispatch(self, pod: Object, force: bool = False) -> None:
+    def _dispatch(self, pod: v1.Pod, force: bool = False) -> None:
         """Pass a revision of a pod to its worker, start a worker, or park the pod. `force` ignores the share."""
         metadata, workers = pod["metadata"], self._table.workers
         namespace, uid = metadata["namespace"], metadata["uid"]
@@ -145,7 +152,7 @@ class PodManager:
             self._finishing[uid] = entry
             self._pod_finished.set()
 
-    def _was_started_by_earlier_agent(self, pod: Object) -> bool:
+    def _was_started_by_earlier_agent(self, pod: v1.Pod) -> bool:
         """Whether an earlier run of the agent has started the pod and not cleaned it up."""
         uid = pod["metadata"]["uid"]
         sandboxes = self.unclaimed_records.get(uid, PodRecords()).sandboxes
@@ -153,12 +160,12 @@ class PodManager:
             return True
         return any(sandbox.ready for sandbox in sandboxes) or (self._config.pods_dir / uid).exists()
 
-    def _fits_memory_share(self, pod: Object, size: int) -> bool:
+    def _fits_memory_share(self, pod: v1.Pod, size: int) -> bool:
         """Whether the pod fits its namespace's share. Always False for a parked pod: only `_resume` starts it."""
         metadata = pod["metadata"]
         return metadata["uid"] not in self._table.parked and self._pools.pod_bytes.fits(metadata["namespace"], size)
 
-    def _start_worker(self, pod: Object) -> None:
+    def _start_worker(self, pod: v1.Pod) -> None:
         uid = pod["metadata"]["uid"]
         records = self.unclaimed_records.get(uid, PodRecords())
         worker = PodWorker(self._shared, pod, tuple(records.sandboxes), tuple(records.containers))
@@ -210,7 +217,7 @@ class PodManager:
             self._table.parked[worker.uid] = entry
             self._parked_with_leftovers.add(worker.uid)
 
-    def _park(self, pod: Object, entry: ParkedPod) -> None:
+    def _park(self, pod: v1.Pod, entry: ParkedPod) -> None:
         namespace, uid = pod["metadata"]["namespace"], pod["metadata"]["uid"]
         if uid not in self._table.parked and not is_finished(pod):
             share = f"memory for pod objects (at most {self._pools.pod_bytes.share >> 20} MiB)"
@@ -259,10 +266,10 @@ class PodManager:
         pod, records = await self._read_pod_and_records(namespace, name, uid)
         return None if pod is None else PodWorker(self._shared, pod, (), tuple(records.containers))
 
-    async def _read_pod_and_records(self, namespace: str, name: str, uid: str) -> tuple[Object | None, PodRecords]:
+    async def _read_pod_and_records(self, namespace: str, name: str, uid: str) -> tuple[v1.Pod | None, PodRecords]:
         async with self._pools.pod_reads.hold(namespace):
             records = (await self._shared.pleg.snapshot(uid)).get(uid, PodRecords())
             try:
-                return await self._shared.client.get(PODS, name, namespace), records
+                return as_pod(await self._shared.client.get(PODS, name, namespace)), records
             except NotFound:
                 return None, records

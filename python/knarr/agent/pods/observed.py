@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from knarr.kits.text.timestamps import format_time
 
 from ..config import CRASH_BACKOFF_MAX
 from ..runtime import Container, ContainerState, Sandbox
+
+if TYPE_CHECKING:
+    from . import v1
 
 
 @dataclass(frozen=True)
@@ -47,6 +50,10 @@ class Rejection:
     disruption: bool = False  # whether to set the condition DisruptionTarget
 
 
+def _no_totals() -> v1.PodStatus:
+    return {}
+
+
 @dataclass(frozen=True)
 class ObservedState:
     sandboxes: tuple[Sandbox, ...] = ()  # newest first
@@ -63,12 +70,12 @@ class ObservedState:
     gone: bool = False  # The object is no longer in the API.
     restarting: frozenset[str] = frozenset()  # names of containers that restart whatever their exit code is
     hooks: frozenset[str] = frozenset()  # ids of containers whose postStart hook is running
-    resources: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # applied, by container id
-    resize: tuple[Mapping[str, Any], ...] = ()  # the conditions of an unfinished resize
+    resources: Mapping[str, v1.ResourceRequirements] = field(default_factory=dict)  # applied, by container id
+    resize: tuple[v1.PodCondition, ...] = ()  # the conditions of an unfinished resize
     dead: frozenset[str] = frozenset()  # ids of unready sandboxes that may still hold an address and host ports
     shutdown_grace: int | None = None  # the longest grace period, if the host shuts down
     superseded: frozenset[str] = frozenset()  # ids of the containers from before a restart of the whole pod
-    totals: Mapping[str, Any] = field(default_factory=dict)  # the status fields with the pod's resources
+    totals: v1.PodStatus = field(default_factory=_no_totals)  # the status fields with the pod's resources
     backoff_max: float = CRASH_BACKOFF_MAX  # seconds
 
     def newest(self, name: str) -> Container | None:
@@ -101,24 +108,30 @@ def _rfc3339(second: int) -> str:
     return format_time(second)
 
 
-def reported_statuses(status: Mapping[str, Any]) -> list[dict[str, Any]]:
+def as_pod(decoded: dict[str, Any]) -> v1.Pod:
+    """Give a type to a Pod that has come from the API server, which has validated it."""
+    return cast("v1.Pod", decoded)
+
+
+def reported_statuses(status: v1.PodStatus) -> list[v1.ContainerStatus]:
     """Return the entries of the main and init containers in a pod's status."""
     return [*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ())]
 
 
-def has_run(pod: Mapping[str, Any]) -> bool:
+def has_run(pod: v1.Pod) -> bool:
     """Whether the pod's status shows that one of its containers was ever created."""
     return any(each.get("containerID") or each.get("lastState") for each in reported_statuses(pod.get("status") or {}))
 
 
-def log_name(pod: Mapping[str, Any]) -> str:
+def log_name(pod: v1.Pod) -> str:
     """Format the pod as kubelet's messages do."""
-    return "{name}_{namespace}({uid})".format_map(pod["metadata"])
+    metadata = pod["metadata"]
+    return f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
 
 
-def is_deleting(pod: Mapping[str, Any]) -> bool:
+def is_deleting(pod: v1.Pod) -> bool:
     return bool(pod["metadata"].get("deletionTimestamp"))
 
 
-def is_finished(pod: Mapping[str, Any]) -> bool:
+def is_finished(pod: v1.Pod) -> bool:
     return (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")

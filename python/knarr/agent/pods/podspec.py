@@ -15,15 +15,18 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 from ..host.cgroups import pod_cgroup_path
 from ..runtime import CgroupDriver, ContainerSpec, Image, Mount, PortMapping, SandboxSpec
 from . import env as environment
-from .env import ConfigError, Sources, expand, expand_all, find_variable_references
+from .env import ConfigError, Sources, expand, expand_all, find_variable_references, variable_references
 from .env_digests import env_annotation
 from .resources import container_limits, is_sidecar, overhead_limits, qos_class, sandbox_limits
 from .security import container_security, namespaces, sandbox_security, sysctls
+
+if TYPE_CHECKING:
+    from . import v1
 
 POD_NAME = "io.kubernetes.pod.name"
 POD_NAMESPACE = "io.kubernetes.pod.namespace"
@@ -79,13 +82,19 @@ class NodeFacts:
     """The cgroups that pods keep from an earlier release, by uid."""
 
 
-def every_container(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+def every_container(pod: v1.Pod) -> list[v1.Container]:
     """List the pod's init, main and ephemeral containers, in this order."""
     spec = pod["spec"]
     return [*spec.get("initContainers", ()), *spec.get("containers", ()), *spec.get("ephemeralContainers", ())]
 
 
-def container_hash(container: Mapping[str, Any]) -> str:
+def target_of(pod: v1.Pod, name: str) -> str | None:
+    """The container whose processes this ephemeral container wants to see."""
+    ephemeral = pod["spec"].get("ephemeralContainers") or ()
+    return next((each.get("targetContainerName") for each in ephemeral if each["name"] == name), None)
+
+
+def container_hash(container: v1.Container) -> str:
     """Hash the fields whose change requires a new container. Only the image can change in a running pod."""
     return _hash_name_and_image(container["name"], container.get("image", ""))
 
@@ -95,33 +104,33 @@ def _hash_name_and_image(name: str, image: str) -> str:
     return hashlib.sha256(json.dumps([name, image]).encode()).hexdigest()[:8]
 
 
-def pod_dir(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+def pod_dir(node: NodeFacts, pod: v1.Pod) -> Path:
     return node.pods_dir / str(pod["metadata"]["uid"])
 
 
-def log_dir(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+def log_dir(node: NodeFacts, pod: v1.Pod) -> Path:
     return node.logs_dir / log_dir_name(pod)
 
 
-def log_dir_name(pod: Mapping[str, Any]) -> str:
+def log_dir_name(pod: v1.Pod) -> str:
     metadata = pod["metadata"]
     return f"{metadata['namespace']}_{metadata['name']}_{metadata['uid']}"
 
 
-def hosts_path(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+def hosts_path(node: NodeFacts, pod: v1.Pod) -> Path:
     return pod_dir(node, pod) / "etc-hosts"
 
 
-def sidecar_limits_marker(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+def sidecar_limits_marker(node: NodeFacts, pod: v1.Pod) -> Path:
     """Sidecars' storage limits apply only if this file exists. Release 0.3 ignored them, and its pods must run on."""
     return pod_dir(node, pod) / "sidecar-limits"
 
 
-def termination_file(node: NodeFacts, pod: Mapping[str, Any], container: str, attempt: int) -> Path:
+def termination_file(node: NodeFacts, pod: v1.Pod, container: str, attempt: int) -> Path:
     return pod_dir(node, pod) / "containers" / container / str(attempt)
 
 
-def hostname(pod: Mapping[str, Any], cluster_domain: str) -> tuple[str, str]:
+def hostname(pod: v1.Pod, cluster_domain: str) -> tuple[str, str]:
     """Return the hostname, and the fully qualified domain or ""."""
     spec, metadata = pod["spec"], pod["metadata"]
     if spec.get("hostnameOverride"):
@@ -171,13 +180,13 @@ def _sanitize_word(text: str) -> str:
     return re.sub(r"[^!-~]|[#;]", "_", text)
 
 
-def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
+def dns(pod: v1.Pod, node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
     """Return the nameservers, search domains and options for the pod's resolv.conf."""
     servers, searches, options = _requested_dns(pod, node)
     return servers[:DNS_SERVERS_MAX], _truncate_searches(searches), options
 
 
-def dns_warnings(pod: Mapping[str, Any], node: NodeFacts) -> list[str]:
+def dns_warnings(pod: v1.Pod, node: NodeFacts) -> list[str]:
     """Return a DNSConfigForming message for each list that is too long for the pod's resolv.conf."""
     servers, searches, _ = _requested_dns(pod, node)
     warnings = []
@@ -190,7 +199,7 @@ def dns_warnings(pod: Mapping[str, Any], node: NodeFacts) -> list[str]:
     return warnings
 
 
-def _requested_dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
+def _requested_dns(pod: v1.Pod, node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
     spec = pod["spec"]
     policy = spec.get("dnsPolicy") or "ClusterFirst"
     servers, searches, options = parse_resolv_conf(node.resolv_conf)
@@ -230,7 +239,7 @@ def _unique_words(values: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(_sanitize_word, values)))
 
 
-def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, host_file: str) -> str:
+def hosts_file(pod: v1.Pod, ips: Sequence[str], cluster_domain: str, host_file: str) -> str:
     """Render the pod's /etc/hosts. `host_file` is the node's /etc/hosts, which hostNetwork pods get."""
     spec = pod["spec"]
     if spec.get("hostNetwork"):
@@ -248,7 +257,7 @@ def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, 
     return text
 
 
-def identity_labels(pod: Mapping[str, Any], instance: str) -> dict[str, str]:
+def identity_labels(pod: v1.Pod, instance: str) -> dict[str, str]:
     metadata = pod["metadata"]
     return {
         POD_NAME: metadata["name"],
@@ -258,7 +267,7 @@ def identity_labels(pod: Mapping[str, Any], instance: str) -> dict[str, str]:
     }
 
 
-def cgroup(pod: Mapping[str, Any], node: NodeFacts) -> str:
+def cgroup(pod: v1.Pod, node: NodeFacts) -> str:
     """The pod's cgroup. Its sandbox and all of its containers are inside."""
     if not node.real:
         return ""
@@ -266,7 +275,7 @@ def cgroup(pod: Mapping[str, Any], node: NodeFacts) -> str:
     return node.legacy_slices.get(uid) or pod_cgroup_path(node.instance, qos_class(pod), uid, node.cgroup_driver)
 
 
-def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> SandboxSpec:
+def sandbox_spec(pod: v1.Pod, node: NodeFacts, attempt: int) -> SandboxSpec:
     """Build the pod's sandbox request. Raises ConfigError if the kernel would reject the hostname."""
     metadata, spec = pod["metadata"], pod["spec"]
     servers, searches, options = dns(pod, node)
@@ -311,8 +320,8 @@ def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> Sandb
 
 
 def container_spec(
-    pod: Mapping[str, Any],
-    container: Mapping[str, Any],
+    pod: v1.Pod,
+    container: v1.Container,
     attempt: int,
     restarts: int,
     image_id: str,
@@ -358,21 +367,21 @@ def container_spec(
     )
 
 
-def _ports_annotation(container: Mapping[str, Any]) -> dict[str, str]:
+def _ports_annotation(container: v1.Container) -> dict[str, str]:
     """Return the annotation from which monitoring agents read a container's ports."""
-    fields = ("name", "hostPort", "containerPort", "protocol", "hostIP")
+    fields: Final = ("name", "hostPort", "containerPort", "protocol", "hostIP")
     ports = [{field: port[field] for field in fields if port.get(field)} for port in container.get("ports") or ()]
     text = json.dumps(ports, separators=(",", ":"))
     return {CONTAINER_PORTS: text} if ports and len(text) <= PORTS_BYTES_MAX else {}
 
 
-def role(pod: Mapping[str, Any], container: Mapping[str, Any]) -> Literal["main", "init", "sidecar"]:
+def role(pod: v1.Pod, container: v1.Container) -> Literal["main", "init", "sidecar"]:
     if all(each["name"] != container["name"] for each in pod["spec"].get("initContainers") or ()):
         return "main"
     return "sidecar" if is_sidecar(container) else "init"
 
 
-def subpath(mount: Mapping[str, Any], container_variables: Callable[[], Mapping[str, str]]) -> str:
+def subpath(mount: v1.VolumeMount, container_variables: Callable[[], Mapping[str, str]]) -> str:
     """The mount's subPath, or its expanded subPathExpr. Raises ConfigError if it leads outside the volume."""
     path = str(mount.get("subPath") or "")
     if expression := mount.get("subPathExpr"):
@@ -391,28 +400,20 @@ def subpath(mount: Mapping[str, Any], container_variables: Callable[[], Mapping[
     return path
 
 
-def object_references(pod: Mapping[str, Any]) -> set[tuple[str, str]]:
+def object_references(pod: v1.Pod) -> set[tuple[str, str]]:
     """Return the kind and name of each ConfigMap, Secret and RuntimeClass that the pod needs."""
-    found: set[tuple[str, str]] = set()
-    for container in every_container(pod):
-        for source in container.get("envFrom") or ():
-            if ref := source.get("configMapRef"):
-                found.add(("ConfigMap", ref.get("name", "")))
-            if ref := source.get("secretRef"):
-                found.add(("Secret", ref.get("name", "")))
-        for variable in container.get("env") or ():
-            origin = variable.get("valueFrom") or {}
-            if ref := origin.get("configMapKeyRef"):
-                found.add(("ConfigMap", ref.get("name", "")))
-            if ref := origin.get("secretKeyRef"):
-                found.add(("Secret", ref.get("name", "")))
+    references = {(kind, name) for each in every_container(pod) for kind, name, _ in variable_references(each)}
     for volume in pod["spec"].get("volumes") or ():
-        for source in (volume, *((volume.get("projected") or {}).get("sources") or ())):
-            if ref := source.get("configMap"):
-                found.add(("ConfigMap", ref.get("name", "")))
-            if ref := source.get("secret"):
-                found.add(("Secret", ref.get("secretName") or ref.get("name", "")))
-    for ref in pod["spec"].get("imagePullSecrets") or ():
-        found.add(("Secret", ref.get("name", "")))
-    found.add(("RuntimeClass", pod["spec"].get("runtimeClassName") or ""))
-    return {(kind, name) for kind, name in found if name}
+        if config_map := volume.get("configMap"):
+            references.add(("ConfigMap", config_map.get("name", "")))
+        if secret := volume.get("secret"):
+            references.add(("Secret", secret.get("secretName", "")))
+        for source in (volume.get("projected") or {}).get("sources") or ():
+            if projected := source.get("configMap"):
+                references.add(("ConfigMap", projected.get("name", "")))
+            if projected := source.get("secret"):
+                references.add(("Secret", projected.get("name", "")))
+    for pull_secret in pod["spec"].get("imagePullSecrets") or ():
+        references.add(("Secret", pull_secret.get("name", "")))
+    references.add(("RuntimeClass", pod["spec"].get("runtimeClassName") or ""))
+    return {(kind, name) for kind, name in references if name}

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from knarr.client import ApiError, NotFound
 from knarr.client.informer import Informer, VersionSink
@@ -37,6 +37,9 @@ from knarr.pods import Placement
 from ..pools import Pools
 from ..volumes import Token, VolumeError
 from .env import ConfigError
+
+if TYPE_CHECKING:
+    from . import v1
 
 log = logging.getLogger(__name__)
 
@@ -210,7 +213,7 @@ class ObjectCache:
 class ObjectsOfKind(Mapping[str, Mapping[str, Any] | None]):
     """A pod's objects of one kind, by name. Each is looked up when it is needed, which may raise ConfigError."""
 
-    def __init__(self, objects: ObjectCache, pod: Mapping[str, Any], wanted: set[tuple[str, str]], kind: str) -> None:
+    def __init__(self, objects: ObjectCache, pod: v1.Pod, wanted: set[tuple[str, str]], kind: str) -> None:
         self._get = partial(objects.get, pod["metadata"]["uid"], kind, pod["metadata"]["namespace"])
         self._wanted, self._kind = wanted, kind
 
@@ -265,7 +268,7 @@ class TokenCache:
         cached = self._tokens.get((uid, audience, seconds))
         return cached is not None and key_id_of_token(cached.token.value) != key_id
 
-    async def get(self, pod: Mapping[str, Any], audience: str, seconds: int) -> Token:
+    async def get(self, pod: v1.Pod, audience: str, seconds: int) -> Token:
         """Return the cached token, renewing it if due. If renewal fails, the old token is used as long as it is
         valid. Raises VolumeError."""
         metadata = pod["metadata"]
@@ -306,7 +309,7 @@ class TokenCache:
         return token
 
 
-async def volume_of(client: Client, pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+async def volume_of(client: Client, pod: v1.Pod, name: str) -> Mapping[str, Any]:
     """The PersistentVolume that a claim is bound to. Raises VolumeError if there is none (yet)."""
     metadata = pod["metadata"]
     namespace = metadata["namespace"]

@@ -15,7 +15,7 @@ import json
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from knarr.conventions.pod_amounts import Amounts, parse_amounts, peak_total, sum_amounts
 from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
@@ -23,9 +23,12 @@ from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 from ..runtime import Limits
 from .admission import FIT_HANDLERS, PodRequirements, admit, demands
 from .observed import Rejection, reported_statuses
-from .resources import init_and_main_containers, qos_class
+from .resources import CONTAINER_LISTS, Part, init_and_main_containers, qos_class
 
-Resources = Mapping[str, Any]
+if TYPE_CHECKING:
+    from . import v1
+
+PARTS: tuple[Part, ...] = ("limits", "requests")
 NAMES = ("cpu", "memory")
 PENDING, IN_PROGRESS = "PodResizePending", "PodResizeInProgress"
 DEFERRED, INFEASIBLE, ERROR = "Deferred", "Infeasible", "Error"
@@ -44,7 +47,7 @@ class ResizeCondition(NamedTuple):
 class DeferredResize(NamedTuple):
     """A pod with the resources that it asks for, and the Unix time since when it waits for them."""
 
-    pod: Mapping[str, Any]
+    pod: v1.Pod
     since: float
 
     def rank(self) -> tuple[int, bool, float]:
@@ -52,27 +55,32 @@ class DeferredResize(NamedTuple):
         return -(self.pod["spec"].get("priority") or 0), qos_class(self.pod) != "Guaranteed", self.since
 
 
-def requested_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
+def requested_resources(pod: v1.Pod) -> dict[str, v1.ResourceRequirements]:
     by_name = {each["name"]: each.get("resources") or {} for each in init_and_main_containers(pod)}
     return by_name | {POD_LEVEL: pod["spec"].get("resources") or {}}
 
 
-def effective_resources(pod: Mapping[str, Any], container: Mapping[str, Any]) -> Resources:
+def effective_resources(pod: v1.Pod, container: v1.Container | v1.ContainerStatus) -> v1.ResourceRequirements:
     """The container's resources, with the pod-level limits where it has none."""
-    own: Resources = container.get("resources") or {}
+    own: v1.ResourceRequirements = container.get("resources") or {}
     shared, limits = (pod["spec"].get("resources") or {}).get("limits") or {}, own.get("limits") or {}
     inherited = {n: shared[n] for n in NAMES if resource_amount(shared, n) and not resource_amount(limits, n)}
     return {**own, "limits": limits | inherited} if inherited else own
 
 
-def status_totals(pod: Mapping[str, Any]) -> dict[str, Any]:
+def status_totals(pod: v1.Pod) -> v1.PodStatus:
     """The fields `resources` and `allocatedResources` of a pod that has what its spec says. They include overhead."""
-    totals = {part: total for part in ("limits", "requests") if (total := _total(pod["spec"], part))}
-    return {"resources": totals} | ({"allocatedResources": totals["requests"]} if "requests" in totals else {})
+    totals: v1.ResourceRequirements = {}
+    for part in PARTS:
+        if total := _total(pod["spec"], part):
+            totals[part] = total
+    if "requests" in totals:
+        return {"resources": totals, "allocatedResources": totals["requests"]}
+    return {"resources": totals}
 
 
-def _total(spec: Mapping[str, Any], part: str) -> dict[str, str]:
-    def amounts_of(owner: Mapping[str, Any]) -> Amounts:
+def _total(spec: v1.PodSpec, part: Part) -> dict[str, str]:
+    def amounts_of(owner: v1.Container | v1.PodSpec) -> Amounts:
         return parse_amounts((owner.get("resources") or {}).get(part))
 
     total, overhead = peak_total(spec, amounts_of) | amounts_of(spec), parse_amounts(spec.get("overhead"))
@@ -81,19 +89,19 @@ def _total(spec: Mapping[str, Any], part: str) -> dict[str, str]:
     return {name: str(amount) for name, amount in sum_amounts([total, overhead]).items()}
 
 
-def request_and_limit(resources: Resources | None, name: str) -> tuple[Fraction, Fraction]:
+def request_and_limit(resources: v1.ResourceRequirements | None, name: str) -> tuple[Fraction, Fraction]:
     """Return the request and the limit of one resource, each 0 if it is not set."""
     resources = resources or {}
     return resource_amount(resources.get("requests"), name), resource_amount(resources.get("limits"), name)
 
 
-def same_resources(one: Resources | None, other: Resources | None) -> bool:
+def same_resources(one: v1.ResourceRequirements | None, other: v1.ResourceRequirements | None) -> bool:
     return one == other or all(request_and_limit(one, name) == request_and_limit(other, name) for name in NAMES)
 
 
-def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
+def allocated_resources(pod: v1.Pod) -> dict[str, v1.ResourceRequirements]:
     """Allocated resources by container, from the status of a pod that was running before the agent started."""
-    found: dict[str, Resources] = {}
+    by_name: dict[str, v1.ResourceRequirements] = {}
     entries = {entry["name"]: entry for entry in reported_statuses(pod.get("status") or {})}
     for container in init_and_main_containers(pod):
         entry = entries.get(container["name"]) or {}
@@ -101,31 +109,34 @@ def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
         if "resources" not in entry:
             continue
         requests = {**(reported.get("requests") or {}), **(entry.get("allocatedResources") or {})}
-        allocated = dict(spec)
-        for part, have in (("requests", requests), ("limits", reported.get("limits") or {})):
+        allocated = spec.copy()
+        for part in PARTS:
+            have = requests if part == "requests" else reported.get("limits") or {}
             if part in spec:
                 resizable = [name for name in NAMES if resource_amount(spec[part], name)]
                 fixed = {name: amount for name, amount in spec[part].items() if name not in resizable}
                 allocated[part] = fixed | {name: have[name] for name in resizable if name in have}
-        found[container["name"]] = allocated
-    shown = {name: entries[name]["resources"] for name in found}
-    return found | {POD_LEVEL: _allocated_pod_level(pod, found, shown)}
+        by_name[container["name"]] = allocated
+    shown = {name: entries[name]["resources"] for name in by_name}
+    return by_name | {POD_LEVEL: _allocated_pod_level(pod, by_name, shown)}
 
 
 def _allocated_pod_level(
-    pod: Mapping[str, Any], own: Mapping[str, Resources], shown: Mapping[str, Resources]
-) -> Resources:
+    pod: v1.Pod, own: Mapping[str, v1.ResourceRequirements], shown: Mapping[str, v1.ResourceRequirements]
+) -> v1.ResourceRequirements:
     """own, shown: the containers' resources, without and with the inherited limits that their statuses show."""
-    wanted: Resources = pod["spec"].get("resources") or {}
+    wanted: v1.ResourceRequirements = pod["spec"].get("resources") or {}
     status = pod.get("status") or {}
     if not wanted or "resources" not in status:
         return wanted
-    overhead, allocated = parse_amounts(pod["spec"].get("overhead")), {}
-    for part, texts in (("requests", status.get("allocatedResources")), ("limits", status["resources"].get("limits"))):
+    overhead = parse_amounts(pod["spec"].get("overhead"))
+    allocated: v1.ResourceRequirements = {}
+    for part in PARTS:
+        texts = status.get("allocatedResources") if part == "requests" else status["resources"].get("limits")
         totals = parse_amounts({name: texts[name] for name in wanted.get(part) or () if texts and name in texts})
         allocated[part] = {name: str(total and total - overhead.get(name, 0)) for name, total in totals.items()}
     # Without a pod-level limit, the status has the sum of the containers' limits. No container must inherit that.
-    specs = (with_allocated_resources(dict(pod), {**each, POD_LEVEL: {}})["spec"] for each in (own, shown))
+    specs = (with_allocated_resources(pod, {**each, POD_LEVEL: {}})["spec"] for each in (own, shown))
     sums = [status["resources"].get("limits"), *(_total(spec, "limits") for spec in specs)]
     for name in NAMES:
         is_resized = resource_amount(allocated["limits"], name) != resource_amount(wanted.get("limits"), name)
@@ -134,16 +145,16 @@ def _allocated_pod_level(
     return allocated
 
 
-def with_allocated_resources(pod: dict[str, Any], allocated: Mapping[str, Resources]) -> dict[str, Any]:
+def with_allocated_resources(pod: v1.Pod, allocated: Mapping[str, v1.ResourceRequirements]) -> v1.Pod:
     """The pod with its allocated resources in the spec. Returns `pod` itself if nothing differs."""
     requested = requested_resources(pod).items()
     changed = {name for name, wanted in requested if not same_resources(wanted, allocated.get(name, wanted))}
     if not changed:
         return pod
-    spec = dict(pod["spec"])
+    spec = pod["spec"].copy()
     if POD_LEVEL in changed:
         spec["resources"] = allocated[POD_LEVEL]
-    for field in ("containers", "initContainers"):
+    for field in CONTAINER_LISTS:
         if field in spec:
             spec[field] = [{**c, "resources": allocated[c["name"]]} if c["name"] in changed else c for c in spec[field]]
     return {**pod, "spec": spec}
@@ -158,7 +169,7 @@ def check_in_turn(
     """Check a resize, and leave room for the deferred ones that fit and rank before it. held: all demands, by uid."""
     reserved = dict(held)
 
-    def check(pod: Mapping[str, Any]) -> Rejection | None:
+    def check(pod: v1.Pod) -> Rejection | None:
         return check_resize(pod, node, (each for uid, each in reserved.items() if uid != pod["metadata"]["uid"]))
 
     if (rejection := check(request.pod)) is not None:
@@ -171,9 +182,7 @@ def check_in_turn(
     return check(request.pod)
 
 
-def check_resize(
-    pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[PodRequirements]
-) -> Rejection | None:
+def check_resize(pod: v1.Pod, node: Mapping[str, Any], others: Iterable[PodRequirements]) -> Rejection | None:
     """Why the node cannot provide what the spec asks for, or None. others: demands of the other pods."""
     own = demands(pod)
     allocatable = (node.get("status") or {}).get("allocatable") or {}
@@ -188,7 +197,7 @@ def check_resize(
     return admit(pod, node, others, FIT_HANDLERS)
 
 
-def needs_restart(container: Mapping[str, Any], applied: Resources | None) -> bool:
+def needs_restart(container: v1.Container, applied: v1.ResourceRequirements | None) -> bool:
     """Whether the resizePolicy requires a restart for this change."""
     policy = {p["resourceName"]: p.get("restartPolicy") for p in container.get("resizePolicy") or ()}
     wanted = container.get("resources")
@@ -198,13 +207,13 @@ def needs_restart(container: Mapping[str, Any], applied: Resources | None) -> bo
     )
 
 
-def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None) -> int:
+def lowered_memory_limit(container: v1.Container, applied: v1.ResourceRequirements | None) -> int:
     """The new memory limit in bytes, if it is lower than the one in effect and is set without a restart; else 0."""
     (_, new), (_, old) = request_and_limit(container.get("resources"), "memory"), request_and_limit(applied, "memory")
     return whole_value(new) if (new < old or not old) and not needs_restart(container, applied) else 0
 
 
-def for_update(container: Mapping[str, Any]) -> Mapping[str, Any]:
+def for_update(container: v1.Container) -> v1.Container:
     """The spec for an update in place. A missing CPU request counts as 0 here, but as the limit at a start."""
     resources = container.get("resources") or {}
     return {**container, "resources": {**resources, "requests": {"cpu": "0", **(resources.get("requests") or {})}}}
@@ -224,20 +233,20 @@ def max_limits(one: Limits, other: Limits) -> Limits:
     )
 
 
-def conditions(pending: ResizeCondition | None, progress: ResizeCondition | None) -> list[dict[str, Any]]:
+def conditions(pending: ResizeCondition | None, progress: ResizeCondition | None) -> list[v1.PodCondition]:
     """Return the conditions of a resize, without times. `progress` has a reason only after an error."""
-    return [
-        {"type": kind, "status": "True", "observedGeneration": why.generation}
-        | ({"reason": why.reason, "message": why.message} if why.reason else {})
-        for kind, why in ((PENDING, pending), (IN_PROGRESS, progress))
-        if why is not None
-    ]
+    return [_condition(kind, why) for kind, why in ((PENDING, pending), (IN_PROGRESS, progress)) if why is not None]
 
 
-def event_message(stage: str, pod: Mapping[str, Any], generation: int, error: str = "") -> str:
+def _condition(kind: str, why: ResizeCondition) -> v1.PodCondition:
+    condition: v1.PodCondition = {"type": kind, "status": "True", "observedGeneration": why.generation}
+    return {**condition, "reason": why.reason, "message": why.message} if why.reason else condition
+
+
+def event_message(stage: str, pod: v1.Pod, generation: int, error: str = "") -> str:
     reported: dict[str, Any] = {
         field: [{"name": c["name"], "resources": c.get("resources") or {}} for c in pod["spec"].get(field) or ()]
-        for field in ("initContainers", "containers")
+        for field in CONTAINER_LISTS
     }
     reported |= {"generation": generation, "error": error}
     return f"Pod resize {stage}: {json.dumps({k: v for k, v in reported.items() if v}, separators=(',', ':'))}"

@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..runtime import Container, ContainerState, Limits, RuntimeCallError
 from . import resize
 from .observed import reported_statuses
 from .podspec import cgroup
-from .resize import POD_LEVEL, DeferredResize, ResizeCondition, Resources
+from .resize import POD_LEVEL, DeferredResize, ResizeCondition
 from .resources import container_limits, init_and_main_containers, pod_limits
 from .shared import WorkerContext
+
+if TYPE_CHECKING:
+    from . import v1
 
 RETRY_SECONDS = 5.0
 """Time until a deferred or failed resize is tried again."""
@@ -25,7 +28,7 @@ class Resizer:
     def __init__(
         self,
         shared: WorkerContext,
-        pod: dict[str, Any],
+        pod: v1.Pod,
         restart: Callable[[Container, str], None],
         record_event: Callable[[str, str, str], None],
     ) -> None:
@@ -37,8 +40,11 @@ class Resizer:
         self.pending: ResizeCondition | None = None
         self.progress: ResizeCondition | None = None
         self.deferred: DeferredResize | None = None
-        status, allocated = pod.get("status") or {}, self.update_pod(pod)
-        self.applied: dict[str, Resources] = {  # the resources in effect, with inherited limits, by container id
+        status = pod.get("status") or {}
+        allocated = self.update_pod(pod)
+        self.applied: dict[
+            str, v1.ResourceRequirements
+        ] = {  # the resources in effect, with inherited limits, by container id
             entry["containerID"].partition("://")[2]: resize.effective_resources(allocated, entry)
             for entry in reported_statuses(status)
             if entry.get("containerID") and "resources" in entry
@@ -49,12 +55,12 @@ class Resizer:
             self.totals["resources"] = status["resources"]
             self.progress = ResizeCondition(_generation(pod))
 
-    def update_pod(self, pod: dict[str, Any]) -> dict[str, Any]:
+    def update_pod(self, pod: v1.Pod) -> v1.Pod:
         """Store a new revision of the pod, and return it with the allocated resources."""
         self._wanted = pod
         return resize.with_allocated_resources(pod, self._allocated)
 
-    def allocate(self, pod: dict[str, Any], now: float) -> dict[str, Any]:
+    def allocate(self, pod: v1.Pod, now: float) -> v1.Pod:
         """Allocate the requested resources and return the pod with them. If the node has no room, return `pod`."""
         wanted, generation = self._wanted, _generation(self._wanted)
         if resize.with_allocated_resources(wanted, self._allocated) is wanted:
@@ -77,32 +83,32 @@ class Resizer:
         self._record_event("Normal", "ResizeStarted", resize.event_message("started", wanted, generation))
         return {**wanted, "status": pod.get("status") or {}}
 
-    def started(self, container_id: str, pod: Mapping[str, Any], spec: Mapping[str, Any]) -> None:
+    def started(self, container_id: str, pod: v1.Pod, spec: v1.Container) -> None:
         self.applied[container_id] = resize.effective_resources(pod, spec)
 
     def outdated_containers(
-        self, pod: Mapping[str, Any], containers: Mapping[str, Container]
-    ) -> list[tuple[Any, Container]]:
+        self, pod: v1.Pod, containers: Mapping[str, Container]
+    ) -> list[tuple[v1.Container, Container]]:
         """Running containers whose resources differ from the allocated ones. Their specs include inherited limits."""
         if len(self.applied) > len(containers):
             self.applied = {key: value for key, value in self.applied.items() if key in containers}
         running = {c.name: c for c in containers.values() if c.state is ContainerState.RUNNING}
-        found = []
+        outdated: list[tuple[v1.Container, Container]] = []
         for spec in init_and_main_containers(pod):
             if (container := running.get(spec["name"])) is not None:
                 wanted = resize.effective_resources(pod, spec)
                 if not resize.same_resources(self.applied.setdefault(container.id, wanted), wanted):
-                    found.append(({**spec, "resources": wanted}, container))
-        if found and self.progress is None:
+                    outdated.append(({**spec, "resources": wanted}, container))
+        if outdated and self.progress is None:
             self.progress = ResizeCondition(_generation(pod))
-        return found
+        return outdated
 
     def wake_at(self, now: float) -> float:
         allocate_at = math.inf if self.pending is None else self._allocate_at
         return min(allocate_at, self.apply_at if self.apply_at > now else math.inf)
 
     async def advance(
-        self, pod: Mapping[str, Any], outdated: list[tuple[Any, Container]], progress: ResizeCondition
+        self, pod: v1.Pod, outdated: list[tuple[v1.Container, Container]], progress: ResizeCondition
     ) -> None:
         """Resize the outdated containers. If there are none, give the pod's cgroup its final limits."""
         try:
@@ -121,7 +127,7 @@ class Resizer:
                 message = resize.event_message("completed", pod, progress.generation)
                 self._record_event("Normal", "ResizeCompleted", message)
 
-    async def _resize_pod(self, pod: Mapping[str, Any]) -> None:
+    async def _resize_pod(self, pod: v1.Pod) -> None:
         shared, path, limits = self._shared, cgroup(pod, self._shared.facts()), pod_limits(pod)
         if shared.cgroups is not None and shared.pid_shares is not None:
             if 0 < limits.memory < (used := await asyncio.to_thread(shared.cgroups.working_set, path)):
@@ -130,12 +136,12 @@ class Resizer:
         self._widened, self._applied_pod_level = None, pod["spec"].get("resources") or {}
         self.totals = self.totals | {"resources": resize.status_totals(pod)["resources"]}
 
-    async def _resize_containers(self, pod: Mapping[str, Any], outdated: list[tuple[Any, Container]]) -> None:
+    async def _resize_containers(self, pod: v1.Pod, outdated: list[tuple[v1.Container, Container]]) -> None:
         shared, facts = self._shared, self._shared.facts()
         before = {spec["name"]: self.applied[container.id] for spec, container in outdated}
         await self._check_memory(outdated)
         if shared.pid_shares is not None:
-            old = resize.with_allocated_resources(dict(pod), before | {POD_LEVEL: self._applied_pod_level})
+            old = resize.with_allocated_resources(pod, before | {POD_LEVEL: self._applied_pod_level})
             widened = resize.max_limits(self._widened or pod_limits(old), pod_limits(pod))
             await shared.pid_shares.configure_pod(cgroup(pod, facts), widened)
             self._widened = widened
@@ -147,7 +153,7 @@ class Resizer:
             await shared.runtime.update_container(container.id, limits)
             self.applied[container.id] = spec["resources"]
 
-    async def _check_memory(self, outdated: list[tuple[Any, Container]]) -> None:
+    async def _check_memory(self, outdated: list[tuple[v1.Container, Container]]) -> None:
         """Raise RuntimeCallError if a new memory limit is below the container's usage, which would get it killed."""
         limits = {c.id: resize.lowered_memory_limit(spec, self.applied[c.id]) for spec, c in outdated}
         if not any(limits.values()):
@@ -158,7 +164,7 @@ class Resizer:
                 raise _below_usage(f'container "{container.name}"', limits[container.id], used[container.id])
 
 
-def _generation(pod: Mapping[str, Any]) -> int:
+def _generation(pod: v1.Pod) -> int:
     return int(pod["metadata"].get("generation", 0))
 
 

@@ -8,12 +8,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from fractions import Fraction
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from knarr import pods
 from knarr.kits.text.quantity import milli_value, quantity, resource_amount, whole_value
 
 from ..runtime import Limits
+
+if TYPE_CHECKING:
+    from . import v1
 
 QUOTA_PERIOD_US = 100_000
 QUOTA_MIN_US = 1_000
@@ -26,38 +29,41 @@ CRITICAL_PRIORITY = 2_000_000_000
 NODE_CRITICAL = "system-node-critical"
 RESOURCES = ("cpu", "memory", "ephemeral-storage")
 HUGE_PAGES_PREFIX, HUGE_PAGE_SIZES_MAX = "hugepages-", 8
+CONTAINER_LISTS: tuple[Literal["initContainers", "containers"], ...] = ("initContainers", "containers")
+
+Part = Literal["requests", "limits"]
 
 
-def is_sidecar(container: Mapping[str, Any]) -> bool:
+def is_sidecar(container: v1.Container) -> bool:
     """Whether an init container is a sidecar. Main containers can have this policy too."""
     return container.get("restartPolicy") == "Always"
 
 
-def init_and_main_containers(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+def init_and_main_containers(pod: v1.Pod) -> list[v1.Container]:
     return [*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]]
 
 
-def pod_total(spec: Mapping[str, Any], which: str) -> dict[str, int]:
+def pod_total(spec: v1.PodSpec, which: Part) -> dict[str, int]:
     """Sum the pod's "requests" or "limits". Resources that the node does not manage are skipped; there may be many."""
 
-    def managed(amounts: Mapping[str, Any]) -> dict[str, Any]:
+    def managed(amounts: Mapping[str, str]) -> dict[str, str]:
         pages = (name for name, value in amounts.items() if name.startswith(HUGE_PAGES_PREFIX) and value != "0")
         return {name: amounts[name] for name in (*RESOURCES, *islice(pages, HUGE_PAGE_SIZES_MAX)) if name in amounts}
 
-    def reduced(owner: Mapping[str, Any]) -> dict[str, Any]:
+    def reduced(owner: v1.Container | v1.PodSpec) -> dict[str, Any]:
         amounts = managed((owner.get("resources") or {}).get(which) or {})
         return {"restartPolicy": owner.get("restartPolicy"), "resources": {which: amounts}}
 
-    containers = {field: list(map(reduced, spec.get(field) or ())) for field in ("containers", "initContainers")}
+    containers = {field: list(map(reduced, spec.get(field) or ())) for field in CONTAINER_LISTS}
     return pods.pod_total({**reduced(spec), **containers, "overhead": managed(spec.get("overhead") or {})}, which)
 
 
-def _huge_page_requests(spec: Mapping[str, Any]) -> dict[str, int]:
+def _huge_page_requests(spec: v1.PodSpec) -> dict[str, int]:
     """The pod's huge pages in bytes, by resource name. Their requests always equal their limits."""
     return {name: amount for name, amount in pod_total(spec, "requests").items() if amount and name not in RESOURCES}
 
 
-def pod_huge_pages(pod: Mapping[str, Any]) -> dict[int, int]:
+def pod_huge_pages(pod: v1.Pod) -> dict[int, int]:
     """The pod's huge pages in bytes, by page size."""
     return {page_size(name): amount for name, amount in _huge_page_requests(pod["spec"]).items()}
 
@@ -67,7 +73,7 @@ def page_size(name: str) -> int:
     return whole_value(quantity(name.partition("-")[2]))
 
 
-def container_huge_pages(pod: Mapping[str, Any], container: Mapping[str, Any]) -> dict[int, int]:
+def container_huge_pages(pod: v1.Pod, container: v1.Container) -> dict[int, int]:
     """The container's limit for each page size of its pod. The pod's cgroup forbids the other sizes."""
     own = (container.get("resources") or {}).get("limits") or {}
     return {
@@ -76,7 +82,7 @@ def container_huge_pages(pod: Mapping[str, Any], container: Mapping[str, Any]) -
     }
 
 
-def qos_class(pod: Mapping[str, Any]) -> str:
+def qos_class(pod: v1.Pod) -> str:
     """Guaranteed, Burstable or BestEffort. The class that the API server set at creation has priority."""
     return str(pod.get("status", {}).get("qosClass") or pods.qos_class(pod["spec"]))
 
@@ -95,13 +101,13 @@ def quota(millicores: int) -> int:
     return min(max(millicores * QUOTA_PERIOD_US // 1000, QUOTA_MIN_US), LIMIT_MAX) if millicores else 0
 
 
-def _amount(owner: Mapping[str, Any], part: str, name: str) -> Fraction:
+def _amount(owner: v1.Container | v1.PodSpec, part: Part, name: str) -> Fraction:
     """Return a resource's request or limit in a container or pod spec, or 0 if it is not set."""
     return resource_amount((owner.get("resources") or {}).get(part), name)
 
 
 def container_limits(
-    pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int, unified: Mapping[str, str] | None = None
+    pod: v1.Pod, container: v1.Container, memory_capacity: int, unified: Mapping[str, str] | None = None
 ) -> Limits:
     """Return the container's cgroup values. `memory_capacity` is the node's, and `unified` has cgroup v2 files."""
     requests = (container.get("resources") or {}).get("requests") or {}
@@ -120,7 +126,7 @@ def container_limits(
     )
 
 
-def pod_limits(pod: Mapping[str, Any]) -> Limits:
+def pod_limits(pod: v1.Pod) -> Limits:
     """Return the pod cgroup's values. A limit needs a pod-level limit, or limits on all containers including init."""
     spec = pod["spec"]
     members = init_and_main_containers(pod)
@@ -134,14 +140,14 @@ def pod_limits(pod: Mapping[str, Any]) -> Limits:
     return _cgroup_limits(request, limits["cpu"] if limited("cpu") else 0, limits["memory"] if limited("memory") else 0)
 
 
-def sandbox_limits(pod: Mapping[str, Any]) -> Limits:
+def sandbox_limits(pod: v1.Pod) -> Limits:
     """Sum the containers' resources, without the overhead. Runtimes such as Kata size their VM by this sum."""
-    spec = {key: value for key, value in pod["spec"].items() if key != "overhead"}
+    spec: v1.PodSpec = {**pod["spec"], "overhead": {}}
     limits = pod_total(spec, "limits")
     return _cgroup_limits(pod_total(spec, "requests")["cpu"], limits["cpu"], limits["memory"])
 
 
-def overhead_limits(pod: Mapping[str, Any]) -> Limits:
+def overhead_limits(pod: v1.Pod) -> Limits:
     """What the pod's RuntimeClass adds for the sandbox itself."""
     if not (overhead := pod["spec"].get("overhead")):
         return Limits()
@@ -153,7 +159,7 @@ def _cgroup_limits(request_millicores: int, limit_millicores: int, memory: int) 
     return Limits(shares(request_millicores), quota(limit_millicores), QUOTA_PERIOD_US, min(memory, LIMIT_MAX))
 
 
-def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int) -> int:
+def oom_score(pod: v1.Pod, container: v1.Container, memory_capacity: int) -> int:
     spec = pod["spec"]
     if (spec.get("priority") or 0) >= CRITICAL_PRIORITY and spec.get("priorityClassName") == NODE_CRITICAL:
         return GUARANTEED_OOM_SCORE
@@ -164,7 +170,7 @@ def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capac
         return BESTEFFORT_OOM_SCORE
     share = _unclaimed_memory_per_container(spec)
 
-    def score(one: Mapping[str, Any]) -> int:
+    def score(one: v1.Container) -> int:
         value = 1000 - 1000 * (whole_value(_amount(one, "requests", "memory")) + share) // memory_capacity
         if value < 1000 + GUARANTEED_OOM_SCORE:
             return 1000 + GUARANTEED_OOM_SCORE
@@ -176,10 +182,12 @@ def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capac
     return score(container)
 
 
-def _unclaimed_memory_per_container(spec: Mapping[str, Any]) -> int:
+def _unclaimed_memory_per_container(spec: v1.PodSpec) -> int:
     """Return each container's equal share of the pod-level memory request that no container claims, in bytes."""
     request = whole_value(_amount(spec, "requests", "memory"))
     if not request:
         return 0
-    containers = {field: spec.get(field) or [] for field in ("containers", "initContainers")}
-    return max(request - pod_total(containers, "requests")["memory"], 0) // sum(map(len, containers.values()))
+    main = spec.get("containers") or []
+    init = spec.get("initContainers") or []
+    claimed = pod_total({"containers": main, "initContainers": init}, "requests")["memory"]
+    return max(request - claimed, 0) // (len(main) + len(init))

@@ -12,22 +12,24 @@ Source: Kubernetes, pkg/api/v1/pod/util.go (ContainerShouldRestart), pkg/kubelet
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..runtime import Container, ContainerState
 from .observed import ObservedState, is_deleting
 from .resources import init_and_main_containers, is_sidecar
 
+if TYPE_CHECKING:
+    from . import v1
+
 OOM_KILLED = "OOMKilled"
 RESTART_ALL = "RestartAllContainers"
 
 
-def restart_policy(pod: Mapping[str, Any], container: Mapping[str, Any]) -> str:
+def restart_policy(pod: v1.Pod, container: v1.Container) -> str:
     return str(container.get("restartPolicy") or pod["spec"].get("restartPolicy", "Always"))
 
 
-def _rule_action(container: Mapping[str, Any], exit_code: int) -> str:
+def _rule_action(container: v1.Container, exit_code: int) -> str:
     """Return the action of the first rule that matches, or ""."""
     for rule in container.get("restartPolicyRules") or ():
         codes = rule.get("exitCodes") or {}
@@ -36,14 +38,14 @@ def _rule_action(container: Mapping[str, Any], exit_code: int) -> str:
     return ""
 
 
-def restarts_after(pod: Mapping[str, Any], container: Mapping[str, Any], exit_code: int, failed: bool = False) -> bool:
+def restarts_after(pod: v1.Pod, container: v1.Container, exit_code: int, failed: bool = False) -> bool:
     """Whether the container runs again after this exit. With `failed`, even the code 0 counts as a failure."""
     policy = restart_policy(pod, container)
     by_policy = policy == "Always" or (policy == "OnFailure" and (failed or exit_code != 0))
     return by_policy or bool(_rule_action(container, exit_code))
 
 
-def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], current: Container | None) -> bool:
+def should_restart(pod: v1.Pod, container: v1.Container, current: Container | None) -> bool:
     """Whether a stopped container should be started (again)."""
     if is_deleting(pod):
         return False
@@ -52,7 +54,7 @@ def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], current
     return current.state is ContainerState.EXITED and restarts_after(pod, container, current.exit_code)
 
 
-def runs_once(pod: Mapping[str, Any]) -> bool:
+def runs_once(pod: v1.Pod) -> bool:
     """Whether nothing in the spec allows a main container to run a second time."""
     return (
         pod["spec"].get("restartPolicy") == "Never"
@@ -63,7 +65,7 @@ def runs_once(pod: Mapping[str, Any]) -> bool:
     )
 
 
-def has_init_failed(pod: Mapping[str, Any], name: str, observed: ObservedState) -> bool:
+def has_init_failed(pod: v1.Pod, name: str, observed: ObservedState) -> bool:
     """Whether an exited init container has failed. An OOM kill is a failure even with exit code 0, unless the runtime
     reported it only after the next container had started."""
     current = observed.current(name)
@@ -74,7 +76,7 @@ def has_init_failed(pod: Mapping[str, Any], name: str, observed: ObservedState) 
     return not any(each is not None and each.sandbox_id == current.sandbox_id for each in later)
 
 
-def init_failed_permanently(pod: Mapping[str, Any], observed: ObservedState) -> bool:
+def init_failed_permanently(pod: v1.Pod, observed: ObservedState) -> bool:
     return any(
         _has_exited_for_good(pod, container, observed, failed=True)
         and has_init_failed(pod, container["name"], observed)
@@ -83,9 +85,7 @@ def init_failed_permanently(pod: Mapping[str, Any], observed: ObservedState) -> 
     )
 
 
-def _has_exited_for_good(
-    pod: Mapping[str, Any], container: Mapping[str, Any], observed: ObservedState, failed: bool = False
-) -> bool:
+def _has_exited_for_good(pod: v1.Pod, container: v1.Container, observed: ObservedState, failed: bool = False) -> bool:
     code = _own_exit_code(container["name"], observed)
     return code is not None and not restarts_after(pod, container, code, failed)
 
@@ -98,12 +98,12 @@ def _own_exit_code(name: str, observed: ObservedState) -> int | None:
     return current.exit_code
 
 
-def can_restart_all(pod: Mapping[str, Any]) -> bool:
+def can_restart_all(pod: v1.Pod) -> bool:
     rules = (rule for each in init_and_main_containers(pod) for rule in each.get("restartPolicyRules") or ())
     return any(rule["action"] == RESTART_ALL for rule in rules)
 
 
-def must_restart_all(pod: Mapping[str, Any], observed: ObservedState) -> bool:
+def must_restart_all(pod: v1.Pod, observed: ObservedState) -> bool:
     """Whether an exit asks for a restart of the pod that has not begun yet."""
     with_rules = (each for each in init_and_main_containers(pod) if each.get("restartPolicyRules"))
     exits = ((each, _own_exit_code(each["name"], observed)) for each in with_rules)

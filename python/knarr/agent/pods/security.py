@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, TypeVar
 
 from ..runtime import Image, Namespaces, Security, SELinuxLabel
 from .env import ConfigError
 from .observed import log_name
+from .resources import init_and_main_containers
+
+if TYPE_CHECKING:
+    from . import v1
 
 MASKED_PATHS = (
     "/proc/asound",
@@ -28,8 +32,10 @@ READONLY_PATHS = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysr
 UID_MAX = 2**31 - 1
 APPARMOR_ANNOTATION = "container.apparmor.security.beta.kubernetes.io/"
 
+_T = TypeVar("_T")
 
-def namespaces(pod: Mapping[str, Any]) -> Namespaces:
+
+def namespaces(pod: v1.Pod) -> Namespaces:
     spec = pod["spec"]
     return Namespaces(
         host_network=bool(spec.get("hostNetwork")),
@@ -39,7 +45,7 @@ def namespaces(pod: Mapping[str, Any]) -> Namespaces:
     )
 
 
-def sysctls(pod: Mapping[str, Any]) -> dict[str, str]:
+def sysctls(pod: v1.Pod) -> dict[str, str]:
     """Return the sysctls by their dotted names. If a name's first separator is a slash, slashes and dots are swapped,
     because its dots belong to a part such as `eth0.100`."""
     values = {}
@@ -49,7 +55,7 @@ def sysctls(pod: Mapping[str, Any]) -> dict[str, str]:
     return values
 
 
-def seccomp(profile: Mapping[str, Any] | None) -> str:
+def seccomp(profile: v1.SeccompProfile | None) -> str:
     """Convert a seccompProfile for the runtime. The default is Unconfined, as in Kubernetes."""
     kind = (profile or {}).get("type", "Unconfined")
     if kind == "Localhost":
@@ -57,7 +63,7 @@ def seccomp(profile: Mapping[str, Any] | None) -> str:
     return str(kind)
 
 
-def apparmor(pod: Mapping[str, Any], container: Mapping[str, Any]) -> str:
+def apparmor(pod: v1.Pod, container: v1.Container) -> str:
     """Return the AppArmor profile of the container, its annotation or the pod, in this order; "" for the default."""
     annotation = (pod["metadata"].get("annotations") or {}).get(APPARMOR_ANNOTATION + container["name"], "")
     if annotation.startswith("localhost/"):
@@ -67,18 +73,20 @@ def apparmor(pod: Mapping[str, Any], container: Mapping[str, Any]) -> str:
     return _apparmor_field(container) or annotated or _apparmor_field(pod["spec"])
 
 
-def _apparmor_field(spec: Mapping[str, Any]) -> str:
-    profile = (spec.get("securityContext") or {}).get("appArmorProfile") or {}
+def _apparmor_field(owner: v1.Container | v1.PodSpec) -> str:
+    context = owner.get("securityContext")
+    profile = (context.get("appArmorProfile") if context else None) or {}
     kind: str = profile.get("type", "")
     return f"Localhost:{profile.get('localhostProfile', '')}" if kind == "Localhost" else kind
 
 
-def _selinux_label(options: Mapping[str, str] | None) -> SELinuxLabel | None:
-    parts = [(options or {}).get(part, "") for part in ("user", "role", "type", "level")]
+def _selinux_label(options: v1.SELinuxOptions | None) -> SELinuxLabel | None:
+    options = options or {}
+    parts = options.get("user", ""), options.get("role", ""), options.get("type", ""), options.get("level", "")
     return SELinuxLabel(*parts) if any(parts) else None
 
 
-def _supplemental_groups(pod: Mapping[str, Any]) -> tuple[int, ...]:
+def _supplemental_groups(pod: v1.Pod) -> tuple[int, ...]:
     context = pod["spec"].get("securityContext") or {}
     groups = list(context.get("supplementalGroups") or ())
     if (group := context.get("fsGroup")) is not None:
@@ -90,9 +98,9 @@ def with_groups(security: Security, groups: Iterable[int]) -> Security:
     return replace(security, supplemental_groups=tuple(dict.fromkeys((*security.supplemental_groups, *groups))))
 
 
-def sandbox_security(pod: Mapping[str, Any]) -> Security:
+def sandbox_security(pod: v1.Pod) -> Security:
     context = pod["spec"].get("securityContext") or {}
-    every = (c for field in ("containers", "initContainers", "ephemeralContainers") for c in pod["spec"].get(field, ()))
+    every = (*init_and_main_containers(pod), *pod["spec"].get("ephemeralContainers", ()))
     user, group = context.get("runAsUser"), context.get("runAsGroup")
     return Security(
         user=user,
@@ -105,27 +113,30 @@ def sandbox_security(pod: Mapping[str, Any]) -> Security:
     )
 
 
-def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], image: Image | None) -> Security:
+def _own_or_shared(own: _T | None, shared: _T | None) -> _T | None:
+    return shared if own is None else own
+
+
+def container_security(pod: v1.Pod, container: v1.Container, image: Image | None) -> Security:
     """Merge the pod's and container's security contexts and the image's user. Raises ConfigError for runAsNonRoot."""
     shared = pod["spec"].get("securityContext") or {}
     own = container.get("securityContext") or {}
-
-    def effective_value(name: str) -> Any:
-        return own[name] if own.get(name) is not None else shared.get(name)
-
+    run_as_user = _own_or_shared(own.get("runAsUser"), shared.get("runAsUser"))
     privileged = bool(own.get("privileged"))
-    user = effective_value("runAsUser")
+    user = run_as_user
     username = ""
     if user is None and image is not None:
         username = image.username if image.uid is None else ""
         # An image without a user runs as root. The CRI does not accept a group without a user.
         user = None if username else image.uid or 0
-    check_non_root(pod, container, effective_value("runAsNonRoot"), effective_value("runAsUser"), image)
+    check_non_root(
+        pod, container, _own_or_shared(own.get("runAsNonRoot"), shared.get("runAsNonRoot")), run_as_user, image
+    )
     capabilities = own.get("capabilities") or {}
     unmasked = privileged or own.get("procMount") == "Unmasked"
     return Security(
         user=user,
-        group=effective_value("runAsGroup"),
+        group=_own_or_shared(own.get("runAsGroup"), shared.get("runAsGroup")),
         username=username,
         supplemental_groups=_supplemental_groups(pod),
         supplemental_groups_strict=shared.get("supplementalGroupsPolicy") == "Strict",
@@ -134,16 +145,18 @@ def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], ima
         no_new_privs=own.get("allowPrivilegeEscalation") is False,
         add_capabilities=tuple(capabilities.get("add") or ()),
         drop_capabilities=tuple(capabilities.get("drop") or ()),
-        seccomp="Unconfined" if privileged else seccomp(effective_value("seccompProfile")),
+        seccomp="Unconfined"
+        if privileged
+        else seccomp(_own_or_shared(own.get("seccompProfile"), shared.get("seccompProfile"))),
         apparmor=apparmor(pod, container),
-        selinux=_selinux_label(effective_value("seLinuxOptions")),
+        selinux=_selinux_label(_own_or_shared(own.get("seLinuxOptions"), shared.get("seLinuxOptions"))),
         masked_paths=() if unmasked else MASKED_PATHS,
         readonly_paths=() if unmasked else READONLY_PATHS,
     )
 
 
 def check_non_root(
-    pod: Mapping[str, Any], container: Mapping[str, Any], wanted: bool | None, user: int | None, image: Image | None
+    pod: v1.Pod, container: v1.Container, wanted: bool | None, user: int | None, image: Image | None
 ) -> None:
     """Enforce runAsNonRoot. Raises ConfigError with kubelet's message."""
     if not wanted:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from knarr.client.protocol import Client
 
@@ -29,6 +29,9 @@ from .podspec import NodeFacts
 from .referenced_objects import ObjectCache, TokenCache
 from .resize import DeferredResize
 from .status import Host
+
+if TYPE_CHECKING:
+    from . import v1
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,10 +64,10 @@ class WorkerContext:
     pod_stopped: Callable[[str], None] = lambda _: None
     """Releases the devices and ids of the pod with this uid, whose containers have stopped for good."""
     clock: Callable[[], float] = time.time
-    check_disk_share: Callable[[Mapping[str, Any]], str] = lambda _: ""
+    check_disk_share: Callable[[v1.Pod], str] = lambda _: ""
     """Returns why a new pod must wait for disk space, or ""."""
     check_network: Callable[[], str] = str  # returns why no new sandbox can be connected, or ""
     secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None
     """Waits until the NetworkPolicies of the pod with this uid are in force. Raises StartFailed."""
-    running_pods: Callable[[], Iterable[Mapping[str, Any]]]
+    running_pods: Callable[[], Iterable[v1.Pod]]
     """The node's pods with a running container."""

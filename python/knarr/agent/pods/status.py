@@ -7,9 +7,9 @@ pkg/kubelet/status/generate.go (conditions).
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Literal
 
 from ..runtime import Container, ContainerState
 from .isolation import RECURSIVE_MOUNTS
@@ -18,9 +18,12 @@ from .podspec import RESTART_COUNT, every_container
 from .resources import is_sidecar, qos_class
 from .restarts import OOM_KILLED, can_restart_all, has_init_failed, must_restart_all, restarts_after, should_restart
 
+if TYPE_CHECKING:
+    from . import v1
+
 CREATING, INITIALIZING = "ContainerCreating", "PodInitializing"
 STATUS_UNKNOWN = "ContainerStatusUnknown"
-RESTARTING_ALL = {
+RESTARTING_ALL: v1.ContainerStateWaiting = {
     "reason": "RestartingAllContainers",
     "message": "The container is removed because RestartAllContainers in place",
 }
@@ -29,6 +32,9 @@ FINAL_PHASES = ("Succeeded", "Failed")
 EPOCH = "1970-01-01T00:00:00Z"
 MESSAGES_BYTES_MAX = 12 << 10
 """The size limit of a pod's termination messages together. Each container gets an equal share."""
+
+StatusList = Literal["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"]
+STATUS_LISTS: tuple[StatusList, ...] = ("initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses")
 
 
 @dataclass(frozen=True)
@@ -44,9 +50,10 @@ def restart_count(container: Container) -> int:
     return int(text) if text.isdecimal() else container.attempt
 
 
-def next_restart_count(pod: Mapping[str, Any], name: str) -> int:
+def next_restart_count(pod: v1.Pod, name: str) -> int:
     """Continue the restart count from the pod's status, for a container that the runtime has no record of."""
-    entry = next((each for each in reported_statuses(pod.get("status") or {}) if each["name"] == name), {})
+    entries = reported_statuses(pod.get("status") or {})
+    entry: v1.ContainerStatus = next((each for each in entries if each["name"] == name), {})
     last = (entry.get("lastState") or {}).get("terminated") or {}
     # Do not count the restart of a lost container twice: the status that reported the loss includes it.
     uncounted = _is_running_or_terminated(entry) or (
@@ -55,16 +62,16 @@ def next_restart_count(pod: Mapping[str, Any], name: str) -> int:
     return int(entry.get("restartCount", 0)) + uncounted
 
 
-def _is_running_or_terminated(status: Mapping[str, Any]) -> bool:
+def _is_running_or_terminated(status: v1.ContainerStatus) -> bool:
     state = status.get("state") or {}
     return "running" in state or "terminated" in state
 
 
-def _container_state(pod: Mapping[str, Any], container: Container, prefix: str) -> dict[str, Any]:
+def _container_state(pod: v1.Pod, container: Container, prefix: str) -> v1.ContainerState:
     if container.state is ContainerState.RUNNING:
         return {"running": {"startedAt": timestamp(container.started_at)}}
     if container.state is ContainerState.EXITED:
-        ended: dict[str, Any] = {
+        ended: v1.ContainerStateTerminated = {
             "exitCode": container.exit_code,
             "reason": container.reason or ("Completed" if container.exit_code == 0 else "Error"),
             # A container that never ran has the epoch as its start, as in kubelet.
@@ -79,30 +86,35 @@ def _container_state(pod: Mapping[str, Any], container: Container, prefix: str) 
     return {"waiting": {}}
 
 
-def _superseded_state() -> dict[str, Any]:
-    return {"terminated": {"exitCode": 137, **RESTARTING_ALL, "startedAt": None, "finishedAt": None}}
+def _superseded_state() -> v1.ContainerState:
+    reason, message = RESTARTING_ALL["reason"], RESTARTING_ALL["message"]
+    return {
+        "terminated": {"exitCode": 137, "reason": reason, "message": message, "startedAt": None, "finishedAt": None}
+    }
 
 
-def _without_record(pod: Mapping[str, Any], old: Mapping[str, Any]) -> dict[str, Any]:
+def _without_record(pod: v1.Pod, old: v1.ContainerStatus) -> v1.ContainerStatus:
     """The fields that the last reported entry gives for a container that the runtime does not know."""
     state, count = old.get("state") or {}, old.get("restartCount", 0)
     if state.get("terminated"):
-        return {k: old[k] for k in ("state", "lastState", "restartCount", "imageID", "containerID") if k in old}
+        kept: v1.ContainerStatus = {"state": state, "lastState": old.get("lastState") or {}, "restartCount": count}
+        kept["imageID"] = old.get("imageID", "")
+        return {**kept, "containerID": old["containerID"]} if "containerID" in old else kept
     if state.get("running"):
         lost = "The container could not be located when the pod was deleted.  The container used to be Running"
-        last = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": lost}}
+        last: v1.ContainerState = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": lost}}
         return {"restartCount": count + (not is_deleting(pod)), "lastState": last}
     return {"restartCount": count, "lastState": old.get("lastState") or {}}
 
 
 def container_status(
-    pod: Mapping[str, Any],
-    container: Mapping[str, Any],
+    pod: v1.Pod,
+    container: v1.Container,
     observed: ObservedState,
-    old: Mapping[str, Any] | None,
+    old: v1.ContainerStatus | None,
     host: Host,
     init: bool,
-) -> dict[str, Any]:
+) -> v1.ContainerStatus:
     """One entry of containerStatuses. old: the last reported entry, for containers that the runtime no longer knows."""
     name, spec = container["name"], pod["spec"]
     found = observed.containers.get(name, ())
@@ -111,7 +123,7 @@ def container_status(
         # Show the previous state until the postStart hook has finished.
         found = found[1:]
     newest = found[0] if found else None
-    status: dict[str, Any] = {
+    status: v1.ContainerStatus = {
         "name": name,
         "image": container.get("image", ""),
         "imageID": "",
@@ -131,7 +143,7 @@ def container_status(
     elif newest.id in observed.superseded and newest.state is not ContainerState.RUNNING:
         status |= {"lastState": _superseded_state(), "restartCount": restart_count(newest) + 1}
         if observed.running_superseded():
-            status["state"] = {"waiting": dict(RESTARTING_ALL)}
+            status["state"] = {"waiting": RESTARTING_ALL.copy()}
         newest = None
     if newest is not None:
         status["image"] = newest.image or status["image"]
@@ -142,7 +154,7 @@ def container_status(
         before = ((old or {}).get("state") or {}).get("terminated") or {}
         if newest.state is ContainerState.EXITED and before.get("containerID") == status["containerID"]:
             # Keep the reported message, because its file may be gone by now.
-            status["state"] = {"terminated": dict(before)}
+            status["state"] = {"terminated": before.copy()}
             if newest.reason == OOM_KILLED:  # containerd may learn this after the exit
                 status["state"]["terminated"]["reason"] = newest.reason
         last = (old or {}).get("lastState") or {}
@@ -155,7 +167,7 @@ def container_status(
         elif old is not None and old.get("restartCount", 0) >= status["restartCount"]:
             status["lastState"] = last
         elif before:
-            status["lastState"] = {"terminated": dict(before)}
+            status["lastState"] = {"terminated": before.copy()}
         if newest.user is not None:
             uid, gid, groups = newest.user
             status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": list(groups)}}
@@ -172,8 +184,9 @@ def container_status(
     if not ended and (is_replaced or (restarts and failure is not None)):
         if "terminated" in status["state"]:
             status["lastState"] = status["state"]
-        waiting = {"reason": failure.reason, "message": failure.message} if failure else {"reason": CREATING}
-        status["state"] = {"waiting": waiting}
+        status["state"] = {
+            "waiting": {"reason": failure.reason, "message": failure.message} if failure else {"reason": CREATING}
+        }
     if not has_failed:
         _set_readiness(container, status, newest, observed, init)
     if mounts := container.get("volumeMounts"):
@@ -183,27 +196,28 @@ def container_status(
     if "containerID" in status:
         applied = observed.resources.get(newest.id) if newest is not None and "running" in status["state"] else None
         if applied is not None and not resources.get("limits"):  # Inherited limits are shown only beside its own.
-            applied = {part: amounts for part, amounts in applied.items() if part != "limits"}
+            applied = applied.copy()
+            applied.pop("limits", None)
         status["resources"] = resources if applied is None else applied
         if resources.get("requests"):
             status["allocatedResources"] = resources["requests"]
     return status
 
 
-def _is_restarting(pod: Mapping[str, Any], name: str, observed: ObservedState) -> bool:
+def _is_restarting(pod: v1.Pod, name: str, observed: ObservedState) -> bool:
     """Whether the container was killed for a restart that can still happen."""
     return name in observed.restarting and not (is_deleting(pod) or observed.rejection is not None or observed.cleaned)
 
 
-def _mount_status(mount: Mapping[str, Any], recursive: bool) -> dict[str, Any]:
-    status: dict[str, Any] = {"name": mount["name"], "mountPath": mount["mountPath"]}
+def _mount_status(mount: v1.VolumeMount, recursive: bool) -> v1.VolumeMountStatus:
+    status: v1.VolumeMountStatus = {"name": mount["name"], "mountPath": mount["mountPath"]}
     if mount.get("readOnly"):
         status |= {"readOnly": True, "recursiveReadOnly": "Enabled" if recursive else "Disabled"}
     return status
 
 
 def _set_readiness(
-    container: Mapping[str, Any], status: dict[str, Any], newest: Container | None, observed: ObservedState, init: bool
+    container: v1.Container, status: v1.ContainerStatus, newest: Container | None, observed: ObservedState, init: bool
 ) -> None:
     running = newest is not None and "running" in status["state"]
     if running and newest is not None:
@@ -219,16 +233,14 @@ def _set_readiness(
         status["ready"] = (status["state"].get("terminated") or {}).get("exitCode") == 0
 
 
-def _runs_again(pod: Mapping[str, Any], container: Mapping[str, Any], status: Mapping[str, Any], init: bool) -> bool:
+def _runs_again(pod: v1.Pod, container: v1.Container, status: v1.ContainerStatus, init: bool) -> bool:
     """Whether a stopped main container, or a failed init container, is restarted."""
     ended = status["state"].get("terminated") or status["lastState"]["terminated"]
     failed = init or "waiting" in status["state"]
     return ended.get("reason") == RESTARTING_ALL["reason"] or restarts_after(pod, container, ended["exitCode"], failed)
 
 
-def phase(
-    pod: Mapping[str, Any], init: Sequence[Mapping[str, Any]], main: Sequence[Mapping[str, Any]], terminal: bool
-) -> str:
+def phase(pod: v1.Pod, init: Sequence[v1.ContainerStatus], main: Sequence[v1.ContainerStatus], terminal: bool) -> str:
     """Compute the pod's phase. terminal: nothing is running, and nothing will be started."""
     spec = pod["spec"]
     pending_init = pending_sidecars = 0
@@ -276,8 +288,8 @@ def phase(
     return "Pending"
 
 
-def _condition(kind: str, ok: bool, reason: str = "", message: str = "") -> dict[str, Any]:
-    made: dict[str, Any] = {"type": kind, "status": "True" if ok else "False"}
+def _condition(kind: str, ok: bool, reason: str = "", message: str = "") -> v1.PodCondition:
+    made: v1.PodCondition = {"type": kind, "status": "True" if ok else "False"}
     if reason:
         made["reason"] = reason
     if message:
@@ -289,12 +301,12 @@ def _format_names(names: Sequence[str]) -> str:
     return "[" + " ".join(names) + "]"
 
 
-def _was_initialized(pod: Mapping[str, Any]) -> bool:
+def _was_initialized(pod: v1.Pod) -> bool:
     before = (pod.get("status") or {}).get("conditions") or ()
     return any(each["type"] == "Initialized" and each["status"] == "True" for each in before)
 
 
-def _sandbox_problem(pod: Mapping[str, Any], pod_phase: str, observed: ObservedState) -> str:
+def _sandbox_problem(pod: v1.Pod, pod_phase: str, observed: ObservedState) -> str:
     has_ended = pod_phase in FINAL_PHASES and not observed.any_running()
     # The condition of a pod that has ended stays the same when its sandbox is removed.
     if not observed.sandboxes and not (has_ended and (pod.get("status") or {}).get("podIP")):
@@ -304,7 +316,7 @@ def _sandbox_problem(pod: Mapping[str, Any], pod_phase: str, observed: ObservedS
     return "" if observed.sandboxes[0].ips or pod["spec"].get("hostNetwork") else "pod sandbox has no IP address"
 
 
-def _restarting_condition(pod: Mapping[str, Any], pod_phase: str, observed: ObservedState) -> dict[str, Any]:
+def _restarting_condition(pod: v1.Pod, pod_phase: str, observed: ObservedState) -> v1.PodCondition:
     if pod_phase in FINAL_PHASES:
         return _condition(RESTARTING_CONDITION, False, "PodCompleted" if pod_phase == "Succeeded" else "PodFailed")
     if observed.running_superseded() or (must_restart_all(pod, observed) and not is_deleting(pod)):
@@ -314,12 +326,12 @@ def _restarting_condition(pod: Mapping[str, Any], pod_phase: str, observed: Obse
 
 
 def conditions(
-    pod: Mapping[str, Any],
+    pod: v1.Pod,
     pod_phase: str,
-    init: Sequence[Mapping[str, Any]],
-    main: Sequence[Mapping[str, Any]],
+    init: Sequence[v1.ContainerStatus],
+    main: Sequence[v1.ContainerStatus],
     sandbox_problem: str,
-) -> list[dict[str, Any]]:
+) -> list[v1.PodCondition]:
     """Return the conditions that a kubelet sets, without times."""
     spec = pod["spec"]
     made = [
@@ -351,7 +363,7 @@ def conditions(
     else:
         reason, message = "", ""
     containers_ready = _condition("ContainersReady", not reason, reason, message)
-    ready = dict(containers_ready, type="Ready")
+    ready = containers_ready | {"type": "Ready"}
     if gates := spec.get("readinessGates"):
         existing = {c["type"]: c.get("status") for c in (pod.get("status") or {}).get("conditions") or ()}
         bad = []
@@ -380,13 +392,13 @@ OWNED_CONDITIONS = (
 )
 
 
-def is_node_owned(condition: Mapping[str, Any]) -> bool:
+def is_node_owned(condition: v1.PodCondition) -> bool:
     return condition["type"] in OWNED_CONDITIONS or condition.get("reason") == TERMINATED_BY_NODE
 
 
 def merge_conditions(
-    old: Sequence[Mapping[str, Any]], new: Sequence[dict[str, Any]], now: str, generation: int | None
-) -> list[dict[str, Any]]:
+    old: Sequence[v1.PodCondition], new: Sequence[v1.PodCondition], now: str, generation: int | None
+) -> list[v1.PodCondition]:
     """Merge the node's conditions with other writers'. A transition time changes only when the status does."""
     before = {c["type"]: c for c in old}
     merged = []
@@ -394,7 +406,7 @@ def merge_conditions(
         previous = before.get(condition["type"], {})
         same = previous.get("status") == condition["status"]
         if condition["type"] == "PodScheduled" and same:
-            entry = dict(previous)  # Keep the text that the scheduler or the binding set.
+            entry = previous.copy()  # Keep the text that the scheduler or the binding set.
         else:
             since = previous["lastTransitionTime"] if same else now
             probed = since if condition["type"] in RESIZE_CONDITIONS else None
@@ -403,16 +415,16 @@ def merge_conditions(
             entry["observedGeneration"] = condition.get("observedGeneration", generation)
         merged.append(entry)
     ours = {*RESIZE_CONDITIONS, *(c["type"] for c in new)}
-    return merged + [dict(c) for c in old if c["type"] not in ours]
+    return merged + [c.copy() for c in old if c["type"] not in ours]
 
 
 def _mark_waiting_as_terminated(
-    pod: Mapping[str, Any], init: Sequence[dict[str, Any]], main: Sequence[dict[str, Any]]
+    pod: v1.Pod, init: Sequence[v1.ContainerStatus], main: Sequence[v1.ContainerStatus]
 ) -> None:
     """In a pod that has ended, mark the containers that were due to run as terminated. Source:
     pkg/kubelet/status/status_manager.go, TerminatePod."""
 
-    def has_run(status: Mapping[str, Any]) -> bool:
+    def has_run(status: v1.ContainerStatus) -> bool:
         return _is_running_or_terminated(status) or "terminated" in status["lastState"]
 
     if init and is_sidecar(pod["spec"]["initContainers"][-1]):  # A sidecar's exit code does not show if it started.
@@ -427,12 +439,36 @@ def _mark_waiting_as_terminated(
             status["state"] = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": text}}
 
 
-def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now: float) -> dict[str, Any]:
+def _fields_of_others(old: v1.PodStatus) -> v1.PodStatus:
+    """The fields that the node does not write, and so must not remove."""
+    kept: v1.PodStatus = {}
+    if "nominatedNodeName" in old:
+        kept["nominatedNodeName"] = old["nominatedNodeName"]
+    if "resize" in old:
+        kept["resize"] = old["resize"]
+    if "resourceClaimStatuses" in old:
+        kept["resourceClaimStatuses"] = old["resourceClaimStatuses"]
+    return kept
+
+
+def _addresses(pod: v1.Pod, observed: ObservedState, host: Host) -> v1.PodStatus:
+    """The addresses of the node and the pod. A pod without a sandbox keeps its last ones."""
+    old = pod.get("status") or {}
+    of_node: v1.PodStatus = {"hostIP": host.ips[0], "hostIPs": [{"ip": ip} for ip in host.ips]}
+    sandbox_ips = observed.sandboxes[0].ips if observed.sandboxes else ()
+    if ips := host.ips if pod["spec"].get("hostNetwork") else sandbox_ips:
+        return {**of_node, "podIP": ips[0], "podIPs": [{"ip": ip} for ip in ips]}
+    if old.get("podIP"):
+        return {**of_node, "podIP": old["podIP"], "podIPs": old.get("podIPs") or [{"ip": old["podIP"]}]}
+    return of_node
+
+
+def pod_status(pod: v1.Pod, observed: ObservedState, host: Host, now: float) -> v1.PodStatus:
     """The complete status. pod["status"] is the last reported (or read) status, and is not changed."""
     spec, old = pod["spec"], pod.get("status") or {}
     stamp = timestamp(int(now) * 1_000_000_000) or ""
 
-    def entries(containers: Sequence[Mapping[str, Any]], field: str, init: bool) -> list[dict[str, Any]]:
+    def entries(containers: Sequence[v1.Container], field: StatusList, init: bool) -> list[v1.ContainerStatus]:
         known = {s["name"]: s for s in old.get(field) or ()}
         return [container_status(pod, c, observed, known.get(c["name"]), host, init) for c in containers]
 
@@ -443,7 +479,7 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
         entry["ready"] = False
         del entry["started"]
         if "waiting" in entry["state"] and entry["lastState"] and observed.newest(entry["name"]) is None:
-            entry.update(state=entry["lastState"], lastState={}, restartCount=0)  # It was lost while it ran.
+            entry.update({"state": entry["lastState"], "lastState": {}, "restartCount": 0})  # It was lost while it ran.
     # Ignore a rejection if the pod has already succeeded.
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (is_deleting(pod) or rejection is not None) and not observed.any_running()
@@ -464,33 +500,24 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     if pod_phase in FINAL_PHASES and old.get("phase") not in FINAL_PHASES and observed.any_running():
         # Keep the phase until the last container has exited, because a final phase frees the pod's resources.
         pod_phase, rejection = old.get("phase") or "Pending", None
-    status: dict[str, Any] = {
-        k: v for k, v in old.items() if k in ("nominatedNodeName", "resize", "resourceClaimStatuses")
-    }
+    status = _fields_of_others(old)
     status["phase"] = pod_phase
-    for key in ("reason", "message"):
-        value = getattr(rejection, key, None) or (old.get(key) if pod_phase in FINAL_PHASES else None)
-        if value:
-            status[key] = value
+    ended: v1.PodStatus = old if pod_phase in FINAL_PHASES else {}
+    if reason := (rejection.reason if rejection else "") or ended.get("reason"):
+        status["reason"] = reason
+    if message := (rejection.message if rejection else "") or ended.get("message"):
+        status["message"] = message
     generation = pod["metadata"].get("generation")
     if generation is not None:
         status["observedGeneration"] = generation
-    sandbox = observed.sandboxes[0] if observed.sandboxes else None
     fresh = conditions(pod, pod_phase, init, main, _sandbox_problem(pod, pod_phase, observed))
     if can_restart_all(pod):
         fresh.append(_restarting_condition(pod, pod_phase, observed))
     if pod_phase not in FINAL_PHASES:
-        fresh += map(dict, observed.resize)
+        fresh += observed.resize
     if observed.rejection is not None and observed.rejection.disruption:
         fresh.append(_condition("DisruptionTarget", True, TERMINATED_BY_NODE, observed.rejection.message))
     status["conditions"] = merge_conditions(old.get("conditions") or (), fresh, stamp, generation)
-    status["hostIP"] = host.ips[0]
-    status["hostIPs"] = [{"ip": ip} for ip in host.ips]
-    ips = host.ips if spec.get("hostNetwork") else sandbox.ips if sandbox is not None else ()
-    if ips:
-        status["podIP"], status["podIPs"] = ips[0], [{"ip": ip} for ip in ips]
-    elif old.get("podIP"):
-        status["podIP"], status["podIPs"] = old["podIP"], old.get("podIPs") or [{"ip": old["podIP"]}]
     status["startTime"] = old.get("startTime") or stamp
     if (
         pod_phase == "Failed"
@@ -501,7 +528,10 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
         # The pod was rejected, perhaps by an earlier agent. Omit container statuses, which would hide the reason.
         status["qosClass"] = qos_class(pod)
         status["conditions"] = [c for c in status["conditions"] if c["type"] not in OWNED_CONDITIONS]
-        return {k: v for k, v in status.items() if v and k not in ("podIP", "podIPs", "hostIP", "hostIPs")}
+        if not status["conditions"]:
+            del status["conditions"]
+        return status
+    status |= _addresses(pod, observed, host)
     if pod_phase in FINAL_PHASES and not observed.any_running():
         _mark_waiting_as_terminated(pod, init, main)
     if init:

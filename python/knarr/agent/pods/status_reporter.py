@@ -6,14 +6,18 @@ import asyncio
 import logging
 import time
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any, Final
 
 from knarr.client import ApiError, Conflict, NotFound
 from knarr.client.protocol import Client, Preconditions
 from knarr.client.resources import PODS
 from knarr.kits.tasks import Backoff, Latch
 
-from .status import OWNED_CONDITIONS, is_node_owned
+from .observed import as_pod
+from .status import OWNED_CONDITIONS, STATUS_LISTS, is_node_owned
+
+if TYPE_CHECKING:
+    from . import v1
 
 log = logging.getLogger(__name__)
 
@@ -22,12 +26,12 @@ INTERVAL_SECONDS = 0.1
 PROGRESS_DELAY_SECONDS = 0.5
 """A status that is not urgent is delayed this long, because a newer status probably follows."""
 _MERGE_KEYS = {"conditions": "type", "podIPs": "ip", "hostIPs": "ip"}
-_TOTALS = ("resources", "allocatedResources")
+_TOTALS: Final = ("resources", "allocatedResources")
 TOTALS_RETRY_SECONDS = 300.0
 """Masters drop the totals during an upgrade. They then go with the next patch, or alone after this long."""
 
 
-def status_patch(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, Any]:
+def status_patch(old: v1.PodStatus, new: v1.PodStatus) -> dict[str, Any]:
     """The strategic merge patch from one PodStatus to another, {} if they are equal.
 
     Lists with a merge key contain only the changed entries (removed ones with $patch: delete); other lists are
@@ -41,7 +45,7 @@ def status_patch(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, An
         if name in _MERGE_KEYS:
             if name == "conditions":
                 # Skip the conditions that other controllers own, such as readiness gates.
-                before, after = ([c for c in part or () if is_node_owned(c)] for part in (before, after))
+                before, after = ([c for c in each.get("conditions") or () if is_node_owned(c)] for each in (old, new))
             entries = _keyed_list_patch(_MERGE_KEYS[name], before or (), after or ())
             if entries:
                 patch[name] = entries
@@ -69,11 +73,10 @@ def _keyed_list_patch(key: str, before: Any, after: Any) -> list[dict[str, Any]]
     return [*entries, *({key: gone, "$patch": "delete"} for gone in had)]
 
 
-def owned_fields(status: Mapping[str, Any]) -> dict[str, Any]:
+def owned_fields(status: v1.PodStatus) -> dict[str, Any]:
     """The fields that others must not change, and that the server stores unchanged: phase, address, the status of the
     conditions, and the id and readiness of each container."""
     conditions = {c["type"]: c.get("status") for c in status.get("conditions") or () if c["type"] in OWNED_CONDITIONS}
-    lists = ("initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses")
     containers = [
         (
             c.get("name"),
@@ -82,16 +85,16 @@ def owned_fields(status: Mapping[str, Any]) -> dict[str, Any]:
             c.get("restartCount"),
             *sorted(c.get("state") or {}),
         )
-        for name in lists
+        for name in STATUS_LISTS
         for c in status.get(name) or ()
     ]
     return {"phase": status.get("phase"), "ip": status.get("podIP") or "", "is": conditions, "containers": containers}
 
 
-def is_urgent(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
+def is_urgent(old: v1.PodStatus, new: v1.PodStatus) -> bool:
     """Whether somebody may be waiting for the change: it affects the phase, or whether the pod is ready."""
 
-    def ready(status: Mapping[str, Any]) -> bool:
+    def ready(status: v1.PodStatus) -> bool:
         return any(c["type"] == "Ready" and c.get("status") == "True" for c in status.get("conditions") or ())
 
     return old.get("phase", "Pending") != new.get("phase") or ready(old) != ready(new)
@@ -103,12 +106,12 @@ class Reporter:
     A new status is compared with the last one sent. The server's copy is normalized, which would cause endless patches.
     """
 
-    def __init__(self, client: Client, pod: Mapping[str, Any]) -> None:
+    def __init__(self, client: Client, pod: v1.Pod) -> None:
         metadata = pod["metadata"]
         self._client = client
         self._namespace, self._name, self._uid = metadata["namespace"], metadata["name"], metadata["uid"]
-        self._sent: Mapping[str, Any] = pod.get("status") or {}
-        self._wanted: Mapping[str, Any] = self._sent
+        self._sent: v1.PodStatus = pod.get("status") or {}
+        self._wanted: v1.PodStatus = self._sent
         self._pending_patch: dict[str, Any] = {}
         self._latch = Latch()
         self._idle = asyncio.Event()
@@ -124,14 +127,14 @@ class Reporter:
     def is_idle(self) -> bool:
         return self._idle.is_set()
 
-    def on_update(self, pod: Mapping[str, Any]) -> None:
+    def on_update(self, pod: v1.Pod) -> None:
         """Compare a revision from the watch with the status that was sent."""
         if not self._idle.is_set():
             self._compare_after_write = True
         elif revision(pod) > self._revision:
             self._revert_foreign_changes(pod)
 
-    def _revert_foreign_changes(self, pod: Mapping[str, Any]) -> None:
+    def _revert_foreign_changes(self, pod: v1.Pod) -> None:
         stored = pod.get("status") or {}
         if stored.get("phase") in ("Succeeded", "Failed") or owned_fields(stored) == owned_fields(self._sent):
             # Never revert a final phase, even if another client has set it.
@@ -139,7 +142,7 @@ class Reporter:
         self._sent = stored
         self._update_patch()
 
-    def offer(self, status: Mapping[str, Any]) -> None:
+    def offer(self, status: v1.PodStatus) -> None:
         if status != self._wanted:  # most checks of a pod find no change
             self._wanted = status
             self._update_patch()
@@ -178,7 +181,7 @@ class Reporter:
                 await self._latch.wait(pause)  # a more urgent status may be offered meanwhile
             wanted, patch = self._wanted, self._pending_patch
             if patch or is_retry:
-                response: Mapping[str, Any] = {}
+                response: v1.Pod = {}
                 try:
                     response = await self._patch(patch)
                 except (NotFound, Conflict):  # A conflict means that another pod has this name now.
@@ -205,13 +208,13 @@ class Reporter:
             else:
                 self._latch.set()
 
-    async def _patch(self, patch: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _patch(self, patch: Mapping[str, Any]) -> v1.Pod:
         if self._totals_were_dropped:
             patch = {**{name: self._wanted[name] for name in _TOTALS if name in self._wanted}, **patch}
         body = {"metadata": {"uid": self._uid}, "status": patch}
         pod = await self._client.patch(PODS, self._name, body, self._namespace, type="strategic", subresource="status")
         self._totals_were_dropped = bool(self._wanted.get("resources")) and "resources" not in (pod.get("status") or {})
-        return pod
+        return as_pod(pod)
 
     async def delete(self) -> None:
         """Delete the Pod object if it still has this uid. Retries until the server responds."""

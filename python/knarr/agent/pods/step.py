@@ -22,7 +22,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.kits.text.gofmt import format_go_duration
 from knarr.kits.text.timestamps import seconds_or_zero
@@ -41,6 +41,9 @@ from .restarts import (
     should_restart,
 )
 from .status import next_restart_count, restart_count
+
+if TYPE_CHECKING:
+    from . import v1
 
 CRASH_BACKOFF_FIRST = 10.0
 CRASH_BACKOFF_RESET = 600.0
@@ -138,7 +141,7 @@ class _Plan:
     wake_at: float
 
 
-def grace_seconds(pod: Mapping[str, Any]) -> int:
+def grace_seconds(pod: v1.Pod) -> int:
     metadata = pod["metadata"]
     value = metadata.get("deletionGracePeriodSeconds") if is_deleting(pod) else None
     if value is None:
@@ -146,7 +149,7 @@ def grace_seconds(pod: Mapping[str, Any]) -> int:
     return 30 if value is None else int(value)
 
 
-def step(pod: Mapping[str, Any], observed: ObservedState, now: float) -> Decision:
+def step(pod: v1.Pod, observed: ObservedState, now: float) -> Decision:
     """Decide the pod's next actions. `now` is the Unix time."""
     if is_deleting(pod) or observed.gone or observed.rejection is not None:
         return _plan_termination(pod, observed)
@@ -169,9 +172,7 @@ def step(pod: Mapping[str, Any], observed: ObservedState, now: float) -> Decisio
     return _plan_running_pod(pod, observed, now, wake)
 
 
-def _plan_kills(
-    pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace: int
-) -> tuple[KillContainer, ...]:
+def _plan_kills(pod: v1.Pod, alive: Sequence[tuple[str, Container]], grace: int) -> tuple[KillContainer, ...]:
     """Plan kills with one shared grace period. A sidecar's kill waits for main containers and later sidecars."""
     if not alive:
         return ()
@@ -182,7 +183,7 @@ def _plan_kills(
     return tuple(KillContainer(c.id, n, grace, f"Stopping container {n}", held=n in held) for n, c in alive)
 
 
-def _plan_stop(pod: Mapping[str, Any], observed: ObservedState) -> tuple[Action, ...]:
+def _plan_stop(pod: v1.Pod, observed: ObservedState) -> tuple[Action, ...]:
     """Stop the containers first, and then the sandboxes. Returns nothing when all have stopped."""
     grace = 1 if observed.gone and not is_deleting(pod) else grace_seconds(pod)
     if observed.rejection is not None and observed.rejection.grace is not None:
@@ -193,7 +194,7 @@ def _plan_stop(pod: Mapping[str, Any], observed: ObservedState) -> tuple[Action,
     return kills or tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready or s.id in observed.dead)
 
 
-def _plan_termination(pod: Mapping[str, Any], observed: ObservedState) -> Decision:
+def _plan_termination(pod: v1.Pod, observed: ObservedState) -> Decision:
     if stops := _plan_stop(pod, observed):
         return Decision(stops)
     if not observed.cleaned:
@@ -203,7 +204,7 @@ def _plan_termination(pod: Mapping[str, Any], observed: ObservedState) -> Decisi
     return Decision()
 
 
-def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
+def _plan_running_pod(pod: v1.Pod, observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     newest = observed.sandboxes[0] if observed.sandboxes else None
     usable = newest is not None and newest.ready and (bool(newest.ips) or bool(spec.get("hostNetwork")))
@@ -230,9 +231,9 @@ def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: floa
     # They run only once, even if the runtime has lost them.
     reported = (pod.get("status") or {}).get("ephemeralContainerStatuses") or ()
     ran = {each["name"] for each in reported if {"running", "terminated"} & set(each.get("state") or ())}
-    for container in spec.get("ephemeralContainers") or ():
-        if observed.newest(container["name"]) is None and container["name"] not in ran and not observed.beyond_limit:
-            _plan_start(pod, container, observed, now, plan)
+    for ephemeral in spec.get("ephemeralContainers") or ():
+        if observed.newest(ephemeral["name"]) is None and ephemeral["name"] not in ran and not observed.beyond_limit:
+            _plan_start(pod, ephemeral, observed, now, plan)
     if not initialized:
         return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
     kept = 0
@@ -260,7 +261,7 @@ def _plan_running_pod(pod: Mapping[str, Any], observed: ObservedState, now: floa
     return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
 
 
-def _plan_new_sandbox(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
+def _plan_new_sandbox(pod: v1.Pod, observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     attempt = max((s.attempt for s in observed.sandboxes), default=-1) + 1
     if observed.containers and attempt:
@@ -280,7 +281,7 @@ def _is_in_sandbox(sandbox: Sandbox, container: Container) -> bool:
     return container.sandbox_id in ("", sandbox.id)
 
 
-def _plan_init_containers(pod: Mapping[str, Any], observed: ObservedState, now: float, plan: _Plan) -> bool:
+def _plan_init_containers(pod: v1.Pod, observed: ObservedState, now: float, plan: _Plan) -> bool:
     """Plan the init containers in order. Returns whether the main containers may start."""
     spec = pod["spec"]
     main_began = any(
@@ -320,7 +321,7 @@ def _plan_init_containers(pod: Mapping[str, Any], observed: ObservedState, now: 
 
 
 def _kill_if_needed(
-    pod: Mapping[str, Any], container: Mapping[str, Any], current: Container, observed: ObservedState
+    pod: v1.Pod, container: v1.Container, current: Container, observed: ObservedState
 ) -> KillContainer | None:
     name = container["name"]
     probe = observed.probes.get(current.id)
@@ -331,7 +332,8 @@ def _kill_if_needed(
         message, restarts = f"{title} {name} definition changed", True
     elif probe is not None and probe.failed:
         message, reason = f"{title} {name} failed {probe.failed} probe", probe.failed
-        own = (container.get(f"{probe.failed}Probe") or {}).get("terminationGracePeriodSeconds")
+        failed = container.get("startupProbe") if probe.failed == "startup" else container.get("livenessProbe")
+        own = (failed or {}).get("terminationGracePeriodSeconds")
         grace = grace if own is None else int(own)
     else:
         return None
@@ -340,9 +342,7 @@ def _kill_if_needed(
     return KillContainer(current.id, name, grace, message, reason)
 
 
-def _plan_start(
-    pod: Mapping[str, Any], container: Mapping[str, Any], observed: ObservedState, now: float, plan: _Plan
-) -> bool:
+def _plan_start(pod: v1.Pod, container: v1.Container, observed: ObservedState, now: float, plan: _Plan) -> bool:
     """Plan the container's start, or the time to try again. Returns whether it starts now."""
     name = container["name"]
     if not observed.volumes_ready:

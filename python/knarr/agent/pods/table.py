@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from knarr.client.protocol import Object
 
@@ -12,6 +13,9 @@ from .observed import Rejection
 from .podspec import NodeFacts, cgroup
 from .resize import DeferredResize, check_in_turn
 from .worker import PodWorker
+
+if TYPE_CHECKING:
+    from . import v1
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +34,7 @@ class PodTable:
     def __init__(self) -> None:
         self.workers: dict[str, PodWorker] = {}
         self.parked: dict[str, ParkedPod] = {}
-        self.retrying: dict[str, Object] = {}  # Their admission or update has raised an exception.
+        self.retrying: dict[str, v1.Pod] = {}  # Their admission or update has raised an exception.
 
     def __contains__(self, uid: str) -> bool:
         return uid in self.workers or uid in self.parked or uid in self.retrying
@@ -38,10 +42,10 @@ class PodTable:
     def all_workers(self) -> list[PodWorker]:
         return list(self.workers.values())
 
-    def active_pods(self) -> list[Object]:
+    def active_pods(self) -> list[v1.Pod]:
         return [worker.pod for worker in self.workers.values() if not worker.ended]
 
-    def running_pods(self) -> list[Object]:
+    def running_pods(self) -> list[v1.Pod]:
         return [worker.pod for worker in self.workers.values() if worker.is_running()]
 
     def demands_except(self, uid: str) -> list[PodRequirements]:

@@ -9,10 +9,9 @@ import asyncio
 import math
 import time
 from collections import Counter
-from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.conventions.pod_claims import claim_names
 from knarr.kits.shares import TENANT
@@ -25,15 +24,19 @@ from ..volumes import unused_volumes
 from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
 from . import interrupted, limits
 from . import step as steps
-from .actions import ContainerHistory, PodActions
+from .actions import PodActions
 from .admission import demands
 from .observed import ObservedState, ProbeState, Rejection, is_deleting, is_finished, log_name, reported_statuses
 from .podspec import every_container
-from .probing.probes import KINDS, ContainerProbes, ProbePause, Target
+from .probing.probes import PROBE_FIELDS, ContainerProbes, ProbePause, Target
 from .resize import DeferredResize, conditions
 from .restarts import restart_policy
 from .shared import WorkerContext
-from .status import OWNED_CONDITIONS, pod_status
+from .state import ContainerHistory
+from .status import OWNED_CONDITIONS, StatusList, pod_status
+
+if TYPE_CHECKING:
+    from . import v1
 
 USAGE_PERIOD_SECONDS = 10.0
 BATCH_ACTIONS, BATCH_SECONDS_PER_ACTION = 8, 0.004
@@ -41,22 +44,26 @@ BATCH_ACTIONS, BATCH_SECONDS_PER_ACTION = 8, 0.004
 SHARE_RETRY_SECONDS = 5.0
 EVICTION_GRACE_SECONDS = 1
 VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST = 0.5, 30.0
-CONTAINER_TYPES = {
+CONTAINER_TYPES: dict[StatusList, str] = {
     "initContainerStatuses": "init_container",
     "containerStatuses": "container",
     "ephemeralContainerStatuses": "ephemeral_container",
 }
 
 
-def _count_terminations(old: Mapping[str, Any], new: Mapping[str, Any]) -> None:
-    def ends(entries: Any) -> dict[str, Any]:
-        states = ((each["name"], each.get(key) or {}) for each in entries or () for key in ("lastState", "state"))
-        return {end.get("containerID", name): end for name, state in states if (end := state.get("terminated"))}
+def _count_terminations(old: v1.PodStatus, new: v1.PodStatus) -> None:
+    def ends(entries: list[v1.ContainerStatus] | None) -> dict[str, v1.ContainerStateTerminated]:
+        return {
+            end.get("containerID", each["name"]): end
+            for each in entries or ()
+            for state in (each.get("lastState"), each.get("state"))
+            if state and (end := state.get("terminated"))
+        }
 
     for field, kind in CONTAINER_TYPES.items():
-        if found := ends(new.get(field)):
-            for key in found.keys() - ends(old.get(field)).keys():
-                metrics.TERMINATIONS.increment(kind, str(found[key]["exitCode"]), found[key].get("reason", ""))
+        if ended := ends(new.get(field)):
+            for key in ended.keys() - ends(old.get(field)).keys():
+                metrics.TERMINATIONS.increment(kind, str(ended[key]["exitCode"]), ended[key].get("reason", ""))
 
 
 class PodWorker(PodActions):
@@ -65,7 +72,7 @@ class PodWorker(PodActions):
     def __init__(
         self,
         shared: WorkerContext,
-        pod: dict[str, Any],
+        pod: v1.Pod,
         sandboxes: tuple[Sandbox, ...] = (),
         containers: tuple[Container, ...] = (),
     ) -> None:
@@ -79,7 +86,7 @@ class PodWorker(PodActions):
         self.demands = demands(self.pod)  # without a pending resize
         self.probe_counts: Counter[tuple[str, str, str]] = Counter()
         self.probe_pause = ProbePause()
-        self._status: dict[str, Any] = dict(pod.get("status") or {})
+        self._status: v1.PodStatus = (pod.get("status") or {}).copy()
         self._shutdown_grace: int | None = None
         self._stopped = asyncio.Event()
         is_pending = self._status.get("phase", "Pending") == "Pending"
@@ -105,21 +112,22 @@ class PodWorker(PodActions):
 
     # Inputs
 
-    def update(self, pod: dict[str, Any]) -> None:
+    def update(self, pod: v1.Pod) -> None:
         """Accept a new revision of the pod."""
         self._reporter.on_update(pod)
         before, self.pod = self.pod, (pod := self._resizer.update_pod(pod))
         others = [c for c in (pod.get("status") or {}).get("conditions") or () if c["type"] not in OWNED_CONDITIONS]
         ours = [c for c in self._status.get("conditions") or () if c["type"] in OWNED_CONDITIONS]
         self._status["conditions"] = [*ours, *others]
-        changed = any(before["metadata"].get(k) != pod["metadata"].get(k) for k in ("labels", "annotations"))
+        old, new = before["metadata"], pod["metadata"]
+        changed = old.get("labels") != new.get("labels") or old.get("annotations") != new.get("annotations")
         if before["spec"] != pod["spec"] or changed:
             self._spec_changed()
             self._reset_backoffs(before)
             self._operation = self._operation or ("update", time.monotonic())
         self._latch.set()
 
-    def _reset_backoffs(self, before: Mapping[str, Any]) -> None:
+    def _reset_backoffs(self, before: v1.Pod) -> None:
         """Reset the back-off of each container whose image or resources have changed."""
         keys = {c["name"]: (c.get("image"), c.get("resources")) for c in every_container(before)}
         for container in every_container(self.pod):
@@ -312,7 +320,7 @@ class PodWorker(PodActions):
                 self._warn("BackOff", text, name)
         observed = self._observe()
         observed = replace(observed, failures={**observed.failures, **decision.waiting})
-        pod = {**self.pod, "status": self._status}
+        pod: v1.Pod = {**self.pod, "status": self._status}
         if self._is_blocked_by_limit():
             # Omit the container statuses, which might not fit into the object.
             phase = "Failed" if self._is_ending() else "Pending"
@@ -444,14 +452,14 @@ class PodWorker(PodActions):
         return [(cid, run.probes) for cid, run in self._runs.items() if run.probes is not None]
 
     def _sync_probes(self) -> None:
-        wanted: dict[str, tuple[Container, Mapping[str, Any]]] = {}
+        wanted: dict[str, tuple[Container, v1.Container]] = {}
         if not self._gone and self._shutdown_grace is None:
             specs = {c["name"]: c for c in every_container(self.pod)}
             for container in self.containers.values():
                 spec = specs.get(container.name)
                 if spec is None or container.state is not ContainerState.RUNNING or self._runs[container.id].post_start:
                     continue
-                if any(f"{kind}Probe" in spec for kind in KINDS):
+                if any(field in spec for field in PROBE_FIELDS.values()):
                     wanted[container.id] = (container, spec)
         for cid, probes in self._probes():
             if cid not in wanted:
@@ -464,9 +472,10 @@ class PodWorker(PodActions):
             for _, probes in self._probes():
                 probes.stop_liveness_probes()
 
-    def _start_probes(self, container: Container, spec: Mapping[str, Any]) -> ContainerProbes:
+    def _start_probes(self, container: Container, spec: v1.Container) -> ContainerProbes:
         entries = reported_statuses(self._status)
-        before = next((e for e in entries if e.get("containerID", "").endswith(f"://{container.id}")), {})
+        own = (each for each in entries if each.get("containerID", "").endswith(f"://{container.id}"))
+        before: v1.ContainerStatus = next(own, {})
         return ContainerProbes(
             self._shared.runtime,
             Target(container.id, self._address(), spec),

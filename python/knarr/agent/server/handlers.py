@@ -26,7 +26,7 @@ import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 from weakref import WeakValueDictionary
 
 from knarr.client import ApiError
@@ -42,13 +42,16 @@ from ..node.machine import Machine, read_cpu_ns
 from ..node.volume_report import has_unknown_claim
 from ..pods.container_start import log_path
 from ..pods.podspec import AGENT_LABEL, NodeFacts, cgroup, every_container
-from ..pods.status import RESTARTING_ALL, restart_count
+from ..pods.status import RESTARTING_ALL, STATUS_LISTS, restart_count
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from ..volumes import in_disk_thread
 from . import host_logs, metrics
 from .access import path_segments
 from .logs import LogOptions, Readers, read
 from .metrics import NodeUsage, PodUsage
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 log = logging.getLogger(__name__)
 
@@ -89,7 +92,7 @@ class Upgrade:
 class PodView(Protocol):
     """The part of a pod's worker that the handlers read."""
 
-    pod: dict[str, Any]
+    pod: v1.Pod
     sandboxes: dict[str, Sandbox]
     containers: dict[str, Container]
 
@@ -419,11 +422,10 @@ def _add_cgroup_counters(cgroups: Cgroups, pods: list[PodUsage], details: bool) 
     ]
 
 
-def _container_status(pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+def _container_status(pod: v1.Pod, name: str) -> Mapping[str, Any]:
     """The container's entry of the pod's status, or {}."""
     status = pod.get("status") or {}
-    lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
-    return next((entry for field in lists for entry in status.get(field) or () if entry["name"] == name), {})
+    return next((entry for field in STATUS_LISTS for entry in status.get(field) or () if entry["name"] == name), {})
 
 
 def _text_response(code: int, text: str) -> Response:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from knarr.kits.prometheus import Family, Labels, Sample, gauge
 from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
@@ -18,6 +18,9 @@ from ..host.disk_io import DiskIo
 from ..pods.observed import timestamp
 from ..pods.podspec import every_container
 from ..runtime import Container, ContainerStats
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 _VOLUME_METRICS = {
     "available_bytes": "availableBytes",
@@ -31,7 +34,7 @@ _VOLUME_METRICS = {
 
 @dataclass(frozen=True)
 class PodUsage:
-    pod: Mapping[str, Any]
+    pod: v1.Pod
     containers: Sequence[tuple[Container, ContainerStats]]
     sandbox: str = ""  # the sandbox's id
     cgroup: str = ""

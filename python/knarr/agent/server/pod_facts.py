@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from ipaddress import IPv6Address, ip_address
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
 from ..pods.env_digests import changed_sources
@@ -26,6 +26,9 @@ from ..pods.podspec import cgroup, every_container
 from ..pods.shared import WorkerContext
 from ..runtime import Container, ContainerState
 from .handlers import PodView
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 _SOCKETS_MAX: Final = 512  # for each table. A pod with more is not reported.
 _LISTENING_STATES: Final = {"TCP": "0A", "UDP": "07"}
@@ -64,7 +67,7 @@ class PodFacts:
             "sources": sources,
         }
 
-    def _find_object(self, pod: Mapping[str, Any], kind: str, name: str) -> Mapping[str, Any] | None:
+    def _find_object(self, pod: v1.ObjectMeta, kind: str, name: str) -> Mapping[str, Any] | None:
         return self._shared.objects.get(pod["uid"], kind, pod["namespace"], name)
 
     async def _has_old_image(self, container: Container, name: str) -> bool:

@@ -7,10 +7,10 @@ on the range, because volumes are idmapped mounts.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..config import AgentConfig
 from ..pods.podspec import HOST_IDS_LABEL
@@ -18,8 +18,11 @@ from ..runtime import HandlerFeatures, Runtime, RuntimeCallError, Sandbox, Sandb
 from .id_ranges import IDS_PER_POD, VALID_IDS, first_free, overlap, read_host_ranges
 from .traversal import Traversal
 
+if TYPE_CHECKING:
+    from ..pods import v1
 
-def has_user_namespace(pod: Mapping[str, Any]) -> bool:
+
+def has_user_namespace(pod: v1.Pod) -> bool:
     return pod["spec"].get("hostUsers") is False
 
 

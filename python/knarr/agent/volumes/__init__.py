@@ -11,7 +11,7 @@ import math
 from collections.abc import Collection, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from knarr.kits.tree import disk_usage, remove
 
@@ -32,6 +32,9 @@ from .files import PLUGINS, FilesVolume
 from .host_path import HostPath
 from .image import ImageVolume, Pull
 from .nfs import Nfs
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 __all__ = [
     "Context",
@@ -80,7 +83,7 @@ def create_volume(volume: Mapping[str, Any], context: Context) -> Volume:
     raise VolumeError(f"no volume plugin matched: {', '.join(k for k in volume if k != 'name')}")
 
 
-def unused_volumes(pod: Mapping[str, Any]) -> set[str]:
+def unused_volumes(pod: v1.Pod) -> set[str]:
     """The volumes that no container mounts, and whose sources therefore need not exist. Claims are always needed: the
     scheduler requires them too."""
     mounted = {mount["name"] for container in every_container(pod) for mount in container.get("volumeMounts") or ()}
@@ -228,7 +231,7 @@ class PodVolumes:
         groups = (volume.group() for volume in self._volumes.values() if isinstance(volume, Claim))
         return sorted(group for group in groups if group is not None)
 
-    async def mount_images(self, container: Mapping[str, Any], pull: Pull) -> None:
+    async def mount_images(self, container: v1.Container, pull: Pull) -> None:
         """Pull and mount a container's image volumes. Raises ImageError, ImageMountError."""
         for name in dict.fromkeys(mount["name"] for mount in container.get("volumeMounts") or ()):
             if isinstance(volume := self._volumes.get(name), ImageVolume):
@@ -238,7 +241,7 @@ class PodVolumes:
         return [each.image_id for each in self._volumes.values() if isinstance(each, ImageVolume) and each.image_id]
 
     def container_mounts(
-        self, container: Mapping[str, Any], sources: Sources, others: Sequence[Mount] = ()
+        self, container: v1.Container, sources: Sources, others: Sequence[Mount] = ()
     ) -> tuple[Mount, ...]:
         """Prepare the volume mounts of a container, and append `others` to them. Blocks. Raises ConfigError,
         ImageMountError."""
@@ -296,7 +299,7 @@ class PodVolumes:
                 except OSError as error:
                     raise ConfigError(f'cannot protect volume "{name}": {error}') from None
 
-    def container_devices(self, container: Mapping[str, Any]) -> tuple[Device, ...]:
+    def container_devices(self, container: v1.Container) -> tuple[Device, ...]:
         """The block volumes of a container. Raises ConfigError."""
         made = []
         for device in (container.get("volumeDevices") or ()) if self._context.files else ():
@@ -329,7 +332,7 @@ class PodVolumes:
         except OSError as error:
             raise ConfigError(f'cannot prepare mount propagation for volume "{name}": {error}') from None
 
-    def _create_mount_points(self, container: Mapping[str, Any], made: Sequence[Mount]) -> None:
+    def _create_mount_points(self, container: v1.Container, made: Sequence[Mount]) -> None:
         inside = nested.mount_points(made)
         for mount, outer in zip(container.get("volumeMounts") or (), made, strict=False):
             if isinstance(self._volumes[mount["name"]], FilesVolume):

@@ -6,7 +6,7 @@ import math
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from knarr._released import accepts_legacy_order
 
@@ -18,6 +18,9 @@ from .csi.manager import CsiManager
 from .errors import VolumeError
 from .pod_certificates import PodCertificates
 from .trust_bundles import TrustBundles
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 
 class File(NamedTuple):
@@ -84,7 +87,7 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
 class Context:
     """The inputs of a volume. `warn` and `inform` record an Event."""
 
-    pod: Mapping[str, Any]
+    pod: v1.Pod
     pod_dir: Path
     sources: Callable[[], Sources]
     token: TokenSource

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..pods.env import ConfigError, Sources, field_value, resource_value
 from .base import Budget, File, item_file_mode
 from .errors import VolumeError
 
+if TYPE_CHECKING:
+    from ..pods import v1
+
 
 def payload(
-    source: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget
+    source: Mapping[str, Any], pod: v1.Pod, sources: Sources, default_mode: int, budget: Budget
 ) -> dict[str, File]:
     """Return the files of the source's items. Raises VolumeError for an unsupported field."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from knarr.kits.system.paths import write_atomic
 
@@ -22,7 +22,10 @@ from .base import Context, Volume
 from .disk_queue import DiskQueue
 from .errors import ImageMountError, VolumeError
 
-Pull = Callable[[Mapping[str, Any], RecordEvent], Awaitable[tuple[str, object]]]
+if TYPE_CHECKING:
+    from ..pods import v1
+
+Pull = Callable[["v1.Container", RecordEvent], Awaitable[tuple[str, object]]]
 """Pulls an `image` by its `imagePullPolicy`. The result begins with the image's id. Raises ImageError."""
 
 
@@ -33,7 +36,7 @@ class ImageVolume(Volume):
         if context.images is None:
             raise VolumeError("no volume plugin matched: image")
         self._images, self._context = context.images, context
-        self._request = {"image": spec.get("reference", ""), "imagePullPolicy": spec.get("pullPolicy")}
+        self._request: v1.Container = {"image": spec.get("reference", ""), "imagePullPolicy": spec.get("pullPolicy")}
         self._id_file = context.pod_dir / DIRECTORY / name
         self._mounting = asyncio.Lock()
         self.path = context.directory("image", name)

@@ -9,7 +9,7 @@ import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from knarr.kits import tree
 
@@ -18,6 +18,9 @@ from ..runtime import Mount
 from . import subpath
 from .atomic import DIRECTORY_MODE, MOUNT_POINT_MODE
 
+if TYPE_CHECKING:
+    from ..pods import v1
+
 RUNTIME_FILES = ("/etc/hostname", "/etc/resolv.conf")
 """The runtime mounts these by itself."""
 
@@ -25,7 +28,7 @@ Parts = tuple[str, ...]
 """The components of a path."""
 
 
-def nested_mount_directories(pod: Mapping[str, Any]) -> dict[str, set[Parts]]:
+def nested_mount_directories(pod: v1.Pod) -> dict[str, set[Parts]]:
     """The directories that lead to nested mounts, by volume."""
     host_paths = {each["name"] for each in pod["spec"].get("volumes") or () if "hostPath" in each}
     found: dict[str, set[Parts]] = {}

@@ -9,7 +9,7 @@ import math
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..pods.env import Sources
 from ..pods.podspec import every_container
@@ -18,6 +18,9 @@ from .base import Budget, Context, File
 from .disk_queue import in_disk_thread
 from .errors import VolumeError
 from .pod_certificates import PodCertificates
+
+if TYPE_CHECKING:
+    from ..pods import v1
 
 TOKEN_SECONDS = 3600
 CREDENTIAL_BYTES_MAX = 1 << 20
@@ -79,7 +82,7 @@ async def _certificate_files(
 
 
 def _source_files(
-    part: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget
+    part: Mapping[str, Any], pod: v1.Pod, sources: Sources, default_mode: int, budget: Budget
 ) -> dict[str, File]:
     if one := part.get("configMap"):
         return config_map.payload(one, sources, default_mode, budget)
@@ -90,7 +93,7 @@ def _source_files(
     raise VolumeError(f"unsupported projection source: {', '.join(part) or 'none'}")
 
 
-def common_user(pod: Mapping[str, Any]) -> int | None:
+def common_user(pod: v1.Pod) -> int | None:
     """Return the user that all containers run as, or None. That user becomes the token's only reader."""
     shared = (pod["spec"].get("securityContext") or {}).get("runAsUser")
     users = set()

@@ -6,15 +6,17 @@ that it ends with the pod.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..host import mounts
 from ..pods.podspec import every_container
 
+if TYPE_CHECKING:
+    from ..pods import v1
 
-def propagated_volumes(pod: Mapping[str, Any]) -> set[str]:
+
+def propagated_volumes(pod: v1.Pod) -> set[str]:
     """Return the names of the volumes that need mount propagation."""
     return {
         mount["name"]

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.kits.api_level import API_LEVEL
 from knarr.kits.tasks import describe_error
@@ -13,13 +12,16 @@ from ...runtime import Runtime, RuntimeCallError
 from .http_probe import PLAIN_HTTP_ERROR, http_get
 from .probe_requests import exec_output, resolve_port, target_host
 
+if TYPE_CHECKING:
+    from .. import v1
+
 
 class HookError(Exception):
     """The hook failed. The message is the same as in kubelet's log for FailedPostStartHook or FailedPreStopHook."""
 
 
 async def run_hook(
-    runtime: Runtime, handler: Mapping[str, Any], container: Mapping[str, Any], container_id: str, ip: str
+    runtime: Runtime, handler: v1.LifecycleHandler, container: v1.Container, container_id: str, ip: str
 ) -> None:
     """Run a hook. Every failure becomes a HookError, so that a broken hook cannot block the container's stop."""
     try:
@@ -31,7 +33,7 @@ async def run_hook(
 
 
 async def _run(
-    runtime: Runtime, handler: Mapping[str, Any], container: Mapping[str, Any], container_id: str, ip: str
+    runtime: Runtime, handler: v1.LifecycleHandler, container: v1.Container, container_id: str, ip: str
 ) -> None:
     if action := handler.get("exec"):
         command = list(action.get("command") or ())
@@ -43,23 +45,23 @@ async def _run(
             ) from None
         if done.code:
             raise HookError(f"command {command} exited with {done.code}: {exec_output(done)}")
-    elif action := handler.get("httpGet"):
+    elif http := handler.get("httpGet"):
         # Hooks have no timeout of their own: the pod's grace period ends them.
         try:
-            host, port = target_host(action, ip), resolve_port(action["port"], container)
+            host, port = target_host(http, ip), resolve_port(http["port"], container)
         except ValueError as error:
             raise HookError(str(error)) from None
         where = (host, port, 3600.0, f"kube-lifecycle/{API_LEVEL}")
-        outcome = await http_get(action, *where)
+        outcome = await http_get(http, *where)
         if PLAIN_HTTP_ERROR in outcome.text:
             # Retry without TLS, and drop the Authorization header so that it is not sent in clear text.
-            headers = [each for each in action.get("httpHeaders") or () if each["name"].lower() != "authorization"]
-            outcome = await http_get({**action, "scheme": "HTTP", "httpHeaders": headers}, *where)
+            headers = [each for each in http.get("httpHeaders") or () if each["name"].lower() != "authorization"]
+            outcome = await http_get({**http, "scheme": "HTTP", "httpHeaders": headers}, *where)
         # Any HTTP status counts as success, because the hook was called.
         if not outcome.ok and not outcome.answered:
             raise HookError(outcome.text)
-    elif action := handler.get("sleep"):
-        await asyncio.sleep(float(action.get("seconds") or 0))
+    elif sleep := handler.get("sleep"):
+        await asyncio.sleep(float(sleep.get("seconds") or 0))
     elif "tcpSocket" in handler:
         # This field exists only for old manifests; kubelet refuses it at this point too.
         raise HookError(f"invalid handler: {dict(handler)}")

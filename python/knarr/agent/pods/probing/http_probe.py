@@ -8,16 +8,19 @@ from __future__ import annotations
 import re
 import ssl
 import string
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, unquote_to_bytes, urljoin, urlsplit
 
 from . import http1, http2
 from .connection import Connection, Response, ResponseError
 from .probe_requests import BODY_BYTES_MAX, ProbeResult, connect, describe_os_error, join_host_port
 from .timeouts import probe_timeout
+
+if TYPE_CHECKING:
+    from .. import v1
 
 REDIRECTS_MAX = 10
 REDIRECT_BODY_BYTES_MAX = 2 << 10
@@ -34,7 +37,7 @@ Headers = Sequence[tuple[str, str]]
 
 
 async def http_get(
-    action: Mapping[str, Any],
+    action: v1.HTTPGetAction,
     host: str,
     port: int,
     seconds: float,
@@ -126,7 +129,7 @@ def _judge(status: int, body: bytes) -> ProbeResult:
     return ProbeResult(False, f"HTTP probe failed with statuscode: {status}", answered=True)
 
 
-def _request_headers(action: Mapping[str, Any], agent: str) -> Headers:
+def _request_headers(action: v1.HTTPGetAction, agent: str) -> Headers:
     """Return the default headers and the action's, keeping repeats. An empty Accept or User-Agent is omitted.
     Raises ValueError."""
     given = [(_canonical(each["name"]), each.get("value") or "") for each in action.get("httpHeaders") or ()]

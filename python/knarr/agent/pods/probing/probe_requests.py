@@ -6,10 +6,10 @@ import asyncio
 import os
 import socket
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from knarr.kits.api_level import API_LEVEL
 
@@ -17,6 +17,9 @@ from ...pools import threads
 from ...runtime import ExecResult
 from .connection import RESPONSE_BYTES_MAX
 from .timeouts import probe_timeout
+
+if TYPE_CHECKING:
+    from .. import v1
 
 BODY_BYTES_MAX = 10 << 10
 USER_AGENT = f"kube-probe/{API_LEVEL}"
@@ -39,14 +42,14 @@ def exec_output(result: ExecResult) -> str:
     return (result.stdout[:BODY_BYTES_MAX] + result.stderr[:BODY_BYTES_MAX])[:BODY_BYTES_MAX].decode(errors="replace")
 
 
-def target_host(action: Mapping[str, Any], pod_ip: str) -> str:
+def target_host(action: v1.TCPSocketAction, pod_ip: str) -> str:
     """Return the action's host or the pod's IP. Raises ValueError instead of probing the node's localhost."""
     if host := action.get("host") or pod_ip:
         return str(host)
     raise ValueError("the pod has no IP address")
 
 
-def resolve_port(port: int | str, container: Mapping[str, Any]) -> int:
+def resolve_port(port: int | str, container: v1.Container) -> int:
     """Resolve a port number or the name of a container port. Raises ValueError."""
     if isinstance(port, int):
         return port

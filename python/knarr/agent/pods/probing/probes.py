@@ -12,11 +12,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Literal
 
 from knarr.kits.tasks import TaskSet
 
@@ -35,6 +35,9 @@ from .probe_requests import (
     tcp_connect,
 )
 
+if TYPE_CHECKING:
+    from .. import v1
+
 log = logging.getLogger(__name__)
 
 RETRIES_ON_ERROR = 3
@@ -43,7 +46,11 @@ FIRST_RETRY_SECONDS = 0.25
 SPEC_BYTES_PER_PROBE, EXEC_BYTES_PER_PROBE = 4 << 10, 64 << 10
 """For the rate limit, this many bytes of spec (or of exec command and output) count as one more probe."""
 COMMAND_BYTES_MAX = 256 << 10
-KINDS = ("startup", "readiness", "liveness")
+PROBE_FIELDS: dict[str, Literal["startupProbe", "readinessProbe", "livenessProbe"]] = {
+    "startup": "startupProbe",
+    "readiness": "readinessProbe",
+    "liveness": "livenessProbe",
+}
 
 
 @dataclass(frozen=True)
@@ -54,7 +61,7 @@ class Streak:
     count: int = 0
 
 
-def advance_streak(streak: Streak, success: bool, spec: Mapping[str, Any]) -> tuple[Streak, bool | None]:
+def advance_streak(streak: Streak, success: bool, spec: v1.Probe) -> tuple[Streak, bool | None]:
     """Add a result. Returns the new streak, and its result if it has reached the threshold, else None."""
     streak = Streak(success, streak.count + 1 if streak.last == success else 1)
     threshold = int(spec.get("successThreshold") or 1) if success else int(spec.get("failureThreshold") or 3)
@@ -67,7 +74,7 @@ class Target:
 
     container_id: str
     ip: str
-    container: Mapping[str, Any]
+    container: v1.Container
 
 
 class ProbePause:
@@ -121,8 +128,8 @@ class ContainerProbes:
             self._started.set()
         self._tasks = TaskSet("probes")
         self._running: dict[str, asyncio.Task[None]] = {}
-        for kind in KINDS:
-            spec = container.get(f"{kind}Probe")
+        for kind, field in PROBE_FIELDS.items():
+            spec = container.get(field)
             if spec and not (kind == "startup" and self.state.started):
                 name = f"{kind}-probe/{container['name']}/{target.container_id[:12]}"
                 self._running[kind] = self._tasks.supervise(name, partial(self._loop, kind, spec), critical=False)
@@ -136,7 +143,7 @@ class ContainerProbes:
     async def close(self) -> None:
         await self._tasks.close()
 
-    async def _loop(self, kind: str, spec: Mapping[str, Any]) -> None:
+    async def _loop(self, kind: str, spec: v1.Probe) -> None:
         streak = Streak()
         period = float(spec.get("periodSeconds") or 10)
         if kind != "startup":
@@ -174,7 +181,7 @@ class ContainerProbes:
             self._changed()
         return kind == "startup" or (kind == "liveness" and not success)
 
-    async def _run_within_share(self, spec: Mapping[str, Any]) -> ProbeResult:
+    async def _run_within_share(self, spec: v1.Probe) -> ProbeResult:
         """Run a probe once its namespace's limits allow it. The wait does not count against its timeout."""
         pools, is_exec = self._pools, "exec" in spec
         await pools.probe_rate.wait()
@@ -183,7 +190,7 @@ class ContainerProbes:
         async with (pools.exec_probes if is_exec else pools.network_probes).hold():
             return await run_probe(self._runtime, spec, self._target, pools.probe_rate.charge)
 
-    async def _probe_with_retries(self, kind: str, spec: Mapping[str, Any]) -> bool | None:
+    async def _probe_with_retries(self, kind: str, spec: v1.Probe) -> bool | None:
         """Return whether the probe succeeded, or None if it could not be run despite retries."""
         title = kind.capitalize()
         error = state = ""
@@ -215,7 +222,7 @@ class ContainerProbes:
 
 
 async def run_probe(
-    runtime: Runtime, spec: Mapping[str, Any], target: Target, charge: Callable[[int], None] = lambda _: None
+    runtime: Runtime, spec: v1.Probe, target: Target, charge: Callable[[int], None] = lambda _: None
 ) -> ProbeResult:
     """Run a probe once. `charge` is called with extra costs, in probes. Raises RuntimeCallError, or ValueError if the
     port, address or command is unusable."""
@@ -235,20 +242,20 @@ async def run_probe(
             raise
         charge((len(done.stdout) + len(done.stderr)) // EXEC_BYTES_PER_PROBE)
         return ProbeResult(done.code == 0, exec_output(done))
-    if action := spec.get("httpGet"):
-        host, port = target_host(action, target.ip), resolve_port(action["port"], container)
+    if http := spec.get("httpGet"):
+        host, port = target_host(http, target.ip), resolve_port(http["port"], container)
         reached = await runtime.probe_tcp(host, port, timeout)
         if reached is not None:
             return ProbeResult(reached, "")
-        return await http_get(action, host, port, timeout, USER_AGENT, charge)
-    if action := spec.get("tcpSocket"):
-        port = resolve_port(action["port"], container)
-        host = target_host(action, target.ip)
+        return await http_get(http, host, port, timeout, USER_AGENT, charge)
+    if tcp := spec.get("tcpSocket"):
+        port = resolve_port(tcp["port"], container)
+        host = target_host(tcp, target.ip)
         reached = await runtime.probe_tcp(host, port, timeout)
         return ProbeResult(reached, "") if reached is not None else await tcp_connect(host, port, timeout)
-    if action := spec.get("grpc"):
-        reached = await runtime.probe_tcp(target.ip, action["port"], timeout)
+    if grpc := spec.get("grpc"):
+        reached = await runtime.probe_tcp(target.ip, grpc["port"], timeout)
         if reached is not None:
             return ProbeResult(reached, "")
-        return await grpc_health(target_host({}, target.ip), action["port"], action.get("service") or "", timeout)
+        return await grpc_health(target_host({}, target.ip), grpc["port"], grpc.get("service") or "", timeout)
     raise ValueError(f"missing probe handler for {container['name']}")
