@@ -1,6 +1,7 @@
 """Goal: type checkers know the fields of objects and the results of methods, without a cost at run time.
 
 Method: mypy and pyright check one program for both clients. They must report exactly the lines marked as wrong.
+The same run of mypy checks the keys of the agent's Pod.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import subprocess
 import sys
 import typing
 from importlib.resources import files
+from pathlib import Path
 
 import pytest
 from knarr import Client, types
@@ -92,11 +94,27 @@ PROGRAM = f"""{IMPORTS}
 async def with_loop(client: Client) -> None:{CALLS}
 def without_loop() -> None:
     client = Client.sync(){re.sub("await |async ", "", CALLS)}"""
+AGENT_PROGRAM = """
+from knarr.agent.pods import v1
+
+def check(pod: v1.Pod) -> None:
+    if "os" in pod["spec"] and pod["spec"].get("hostNetwork"):
+        pod["status"] = {"phase": (pod.get("status") or {}).get("phase", "Pending")}
+    print(pod["spec"]["containers"][0]["imge"])  # wrong
+    print(pod["spec"].get("hostNetwrk"))  # wrong
+    print((pod["spec"].get("os") or {}).get("nme", ""))  # wrong
+    print("livenesProbe" in pod["spec"]["containers"][0])  # wrong
+    pod["status"]["phse"] = "Running"  # wrong
+    pod["status"] = {"conditions": [{"type": "Ready", "reson": ""}]}  # wrong
+"""
+PLUGIN = Path(__file__).parents[3] / "tools" / "mypy_keys.py"
 
 
 @pytest.mark.parametrize("checker", ["mypy", "pyright"])
 def test_a_type_checker_reports_exactly_the_mistakes(checker, tmp_path):
-    (tmp_path / "program.py").write_text(PROGRAM)
+    program = PROGRAM + AGENT_PROGRAM if checker == "mypy" else PROGRAM
+    (tmp_path / "program.py").write_text(program)
+    (tmp_path / "mypy.ini").write_text(f"[mypy]\nplugins = {PLUGIN}\n")
     command = [sys.executable, "-m", "mypy", "--strict"]
     if checker == "pyright":
         if not shutil.which("node"):
@@ -106,7 +124,7 @@ def test_a_type_checker_reports_exactly_the_mistakes(checker, tmp_path):
         command = ["node", files("pyright") / "dist" / "index.js", "--pythonpath", sys.executable]
     done = subprocess.run([*command, "program.py"], cwd=tmp_path, capture_output=True, text=True, check=False)
     reported = set(map(int, re.findall(r"program\.py:(\d+):(?:\d+ -)? error", done.stdout)))
-    lines = enumerate(PROGRAM.splitlines(), 1)
+    lines = enumerate(program.splitlines(), 1)
     misjudged = [(number, line) for number, line in lines if line.endswith("# wrong") != (number in reported)]
     assert not misjudged, f"{misjudged}\n{done.stdout}{done.stderr}"
 

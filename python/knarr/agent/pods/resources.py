@@ -54,7 +54,7 @@ def pod_total(spec: v1.PodSpec, which: Part) -> dict[str, int]:
         amounts = managed((owner.get("resources") or {}).get(which) or {})
         return {"restartPolicy": owner.get("restartPolicy"), "resources": {which: amounts}}
 
-    containers = {field: list(map(reduced, spec.get(field) or ())) for field in CONTAINER_LISTS}
+    containers: dict[str, Any] = {field: list(map(reduced, spec.get(field) or ())) for field in CONTAINER_LISTS}
     return pods.pod_total({**reduced(spec), **containers, "overhead": managed(spec.get("overhead") or {})}, which)
 
 

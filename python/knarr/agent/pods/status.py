@@ -52,8 +52,7 @@ def restart_count(container: Container) -> int:
 
 def next_restart_count(pod: v1.Pod, name: str) -> int:
     """Continue the restart count from the pod's status, for a container that the runtime has no record of."""
-    entries = reported_statuses(pod.get("status") or {})
-    entry: v1.ContainerStatus = next((each for each in entries if each["name"] == name), {})
+    entry = next((each for each in reported_statuses(pod.get("status") or {}) if each["name"] == name), None) or {}
     last = (entry.get("lastState") or {}).get("terminated") or {}
     # Do not count the restart of a lost container twice: the status that reported the loss includes it.
     uncounted = _is_running_or_terminated(entry) or (

@@ -475,7 +475,7 @@ class PodWorker(PodActions):
     def _start_probes(self, container: Container, spec: v1.Container) -> ContainerProbes:
         entries = reported_statuses(self._status)
         own = (each for each in entries if each.get("containerID", "").endswith(f"://{container.id}"))
-        before: v1.ContainerStatus = next(own, {})
+        before = next(own, None) or {}
         return ContainerProbes(
             self._shared.runtime,
             Target(container.id, self._address(), spec),

@@ -36,7 +36,10 @@ class ImageVolume(Volume):
         if context.images is None:
             raise VolumeError("no volume plugin matched: image")
         self._images, self._context = context.images, context
-        self._request: v1.Container = {"image": spec.get("reference", ""), "imagePullPolicy": spec.get("pullPolicy")}
+        self._request: v1.Container = {
+            "image": spec.get("reference", ""),
+            "imagePullPolicy": spec.get("pullPolicy", ""),
+        }
         self._id_file = context.pod_dir / DIRECTORY / name
         self._mounting = asyncio.Lock()
         self.path = context.directory("image", name)

@@ -134,7 +134,7 @@ async def test_a_privileged_ephemeral_container_can_join_an_unprivileged_pod(nod
 
 async def test_containers_get_the_group_of_their_persistent_volume(node, monkeypatch) -> None:
     volume = {"metadata": {"annotations": {"pv.beta.kubernetes.io/gid": "1234"}}, "spec": {}}
-    monkeypatch.setattr("knarr.agent.pods.actions.volume_of", AsyncMock(return_value=volume))
+    monkeypatch.setattr("knarr.agent.pods.state.volume_of", AsyncMock(return_value=volume))
     created = spy(node, "create_container")
     claim = {"name": "v", "persistentVolumeClaim": {"claimName": "d"}}
     node.run("p", {}, volumes=[claim], securityContext={"fsGroup": 7})
@@ -145,7 +145,7 @@ async def test_containers_get_the_group_of_their_persistent_volume(node, monkeyp
 async def test_a_pod_waits_for_a_volume_of_another_node_until_the_labels_match(node, monkeypatch) -> None:
     term = {"matchExpressions": [{"key": "disk", "operator": "In", "values": ["7"]}]}
     volume = {"metadata": {"name": "pv"}, "spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}}
-    monkeypatch.setattr("knarr.agent.pods.actions.volume_of", AsyncMock(return_value=volume))
+    monkeypatch.setattr("knarr.agent.pods.state.volume_of", AsyncMock(return_value=volume))
     created = spy(node, "create_container")
     node.run("p", {}, volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "d"}}])
     cause = 'NodeAffinity check failed for PersistentVolume "pv": no matching NodeSelectorTerms'
@@ -158,7 +158,7 @@ async def test_a_pod_waits_for_a_volume_of_another_node_until_the_labels_match(n
 
 
 async def test_a_claim_is_in_use_while_another_pod_runs_with_it(node, monkeypatch) -> None:
-    monkeypatch.setattr("knarr.agent.pods.actions.volume_of", AsyncMock(return_value={"spec": {}}))
+    monkeypatch.setattr("knarr.agent.pods.state.volume_of", AsyncMock(return_value={"spec": {}}))
     for name in ("database", "backup"):
         node.run(name, {}, volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": name}}])
         await node.until_ready(name)
