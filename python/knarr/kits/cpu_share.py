@@ -1,4 +1,8 @@
-"""A limit on each tenant's CPU time that applies only while tenants compete."""
+"""The one algorithm by which tenants share CPU time: a token bucket for each, which is charged after the work.
+
+A tenant in debt waits before its next work. `shares.FairRate` adds the waiting for event loops; this module does not
+import asyncio, which the server's process does without.
+"""
 
 from __future__ import annotations
 
@@ -7,51 +11,90 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import NamedTuple
 
 BURST_CPU_SECONDS = 1.0
 CONTENTION_SECONDS = 10.0
 DELAY_SECONDS_MAX = 5.0
-"""The longest delay. It is capped, so that one expensive request does not make the next one time out."""
+"""The longest delay of a request. It is capped, so that one expensive request does not make the next one time out."""
 
 
-class CpuShare:
-    """Limits a tenant to `cores` after a burst, while another tenant is active. It is thread-safe."""
+class _Debt(NamedTuple):
+    repaid_at: float
+    work_began_at: float  # of the work that was charged last
+
+
+class TenantRate:
+    """Gives each tenant `per_second` after a `burst`. It is thread-safe.
+
+    only_if_contended: a tenant waits only if another has made a request since CONTENTION_SECONDS before its own last
+    work began. The beginning counts, because long work keeps the others from making requests.
+    delay_max: debt that would take longer to repay is forgiven.
+    """
 
     def __init__(
         self,
-        cores: float,
+        per_second: float,
+        burst: float,
         clock: Callable[[], float] = time.monotonic,
-        cpu_clock: Callable[[], float] = time.thread_time,
+        *,
+        only_if_contended: bool = False,
+        delay_max: float = math.inf,
     ) -> None:
-        self._cores, self._clock, self._cpu_clock = cores, clock, cpu_clock
-        self._burst_seconds = BURST_CPU_SECONDS / cores
-        self._lock = threading.Lock()
-        self._repaid_at: dict[str, float] = {}
+        self._per_second = per_second
+        self._burst_seconds = burst / per_second
+        self._clock = clock
+        self._only_if_contended = only_if_contended
+        self._delay_max = delay_max
+        self._lock = threading.RLock()
+        self._debts: dict[str, _Debt] = {}
         self._last_tenant: str | None = None
-        self._last_request_at = self._other_request_at = -math.inf
+        self._last_request_at = -math.inf
+        self._other_request_at = -math.inf  # the last request of any tenant but the last one
 
     def record_request(self, tenant: str) -> None:
         with self._lock:
             if tenant != self._last_tenant:
-                self._last_tenant, self._other_request_at = tenant, self._last_request_at
+                self._last_tenant = tenant
+                self._other_request_at = self._last_request_at
             self._last_request_at = self._clock()
 
-    def delay(self, tenant: str) -> float:
-        """The seconds that the tenant must wait before it computes again."""
+    def is_contended(self, tenant: str, at: float) -> bool:
+        """Whether another tenant has made a request since CONTENTION_SECONDS before `at`."""
         with self._lock:
             rival_at = self._other_request_at if tenant == self._last_tenant else self._last_request_at
-            allowed_at = self._repaid_at.get(tenant, -math.inf) - self._burst_seconds
-            return max(min(allowed_at, rival_at + CONTENTION_SECONDS) - self._clock(), 0.0)
+        return at - rival_at < CONTENTION_SECONDS
+
+    def charge(self, cost: float, tenant: str, *, took_seconds: float = 0.0) -> None:
+        """took_seconds: how long ago the work began."""
+        with self._lock:
+            now = self._clock()
+            if tenant not in self._debts:
+                self._debts = {each: debt for each, debt in self._debts.items() if debt.repaid_at > now}
+            earlier = self._debts.get(tenant)
+            repaid_at = (now if earlier is None else max(earlier.repaid_at, now)) + cost / self._per_second
+            self._debts[tenant] = _Debt(min(repaid_at, now + self._burst_seconds + self._delay_max), now - took_seconds)
+
+    def delay(self, tenant: str) -> float:
+        """The seconds that the tenant must wait before its next work."""
+        debt = self._debts.get(tenant)
+        if debt is None or (self._only_if_contended and not self.is_contended(tenant, debt.work_began_at)):
+            return 0.0
+        return max(debt.repaid_at - self._burst_seconds - self._clock(), 0.0)
 
     @contextmanager
     def charging(self, tenant: str) -> Iterator[None]:
         """Charge the CPU time that this thread uses in the block."""
-        began = self._cpu_clock()
+        began_at = self._clock()
+        cpu_before = time.thread_time()
         try:
             yield
         finally:
-            with self._lock:
-                now = self._clock()
-                self._repaid_at = {each: at for each, at in self._repaid_at.items() if at > now}
-                repaid_at = self._repaid_at.get(tenant, now) + (self._cpu_clock() - began) / self._cores
-                self._repaid_at[tenant] = min(repaid_at, now + self._burst_seconds + DELAY_SECONDS_MAX)
+            self.charge(time.thread_time() - cpu_before, tenant, took_seconds=self._clock() - began_at)
+
+
+class CpuShare(TenantRate):
+    """The settings for requests that somebody waits for: `cores` for each tenant, while another one is active."""
+
+    def __init__(self, cores: float, clock: Callable[[], float] = time.monotonic) -> None:
+        super().__init__(cores, BURST_CPU_SECONDS, clock, only_if_contended=True, delay_max=DELAY_SECONDS_MAX)

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable, Hashable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Generic, ParamSpec, TypeVar
+
+from knarr.kits.cpu_share import TenantRate
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -124,38 +125,32 @@ class FairThreads(ThreadPoolExecutor):
                 started = self._queues.start()
 
 
-class FairRate:
-    """A token bucket for each tenant. Costs may be charged afterwards: a tenant in debt waits. For one event loop."""
+class FairRate(TenantRate):
+    """A `TenantRate` for one event loop, whose tasks can wait for it. The default tenant is the current task's."""
 
-    def __init__(self, per_second: float, burst: float, clock: Callable[[], float] = time.monotonic) -> None:
-        self._per_second, self._burst_seconds, self._clock = per_second, burst / per_second, clock
-        self._full_at: dict[str, float] = {}
-        self._waiters = FairSlots(size=1 << 30, share=1)
+    @cached_property
+    def _waiters(self) -> FairSlots:
+        return FairSlots(size=1 << 30, share=1)
 
-    def charge(self, cost: float, tenant: str | None = None) -> None:
-        tenant, now = _tenant_or_current(tenant), self._clock()
-        if tenant not in self._full_at:
-            self._full_at = {each: at for each, at in self._full_at.items() if at > now}
-        self._full_at[tenant] = max(self._full_at.get(tenant, now), now) + cost / self._per_second
+    def charge(self, cost: float, tenant: str | None = None, *, took_seconds: float = 0.0) -> None:
+        super().charge(cost, _tenant_or_current(tenant), took_seconds=took_seconds)
 
     def delay(self, tenant: str | None = None) -> float:
-        """Seconds until the tenant is out of debt."""
-        return max(self._full_at.get(_tenant_or_current(tenant), 0.0) - self._burst_seconds - self._clock(), 0.0)
+        return super().delay(_tenant_or_current(tenant))
 
-    async def wait(self) -> None:
+    async def wait(self, tenant: str | None = None) -> None:
         """Wait until the tenant is out of debt. Its tasks continue in order, at most one per event loop iteration."""
-        async with self._waiters.hold():
-            await asyncio.sleep(self.delay())
+        async with self._waiters.hold(tenant):
+            await asyncio.sleep(self.delay(tenant))
+            while delay := self.delay(tenant):  # noqa: ASYNC110 - work that had begun earlier can add to the debt
+                await asyncio.sleep(delay)
 
     @asynccontextmanager
     async def computing(self) -> AsyncIterator[None]:
         """Wait until the tenant is out of debt, then charge it the block's CPU time. The block must not await."""
         await self.wait()
-        began = time.thread_time()
-        try:
+        with self.charging(TENANT.get()):
             yield
-        finally:
-            self.charge(time.thread_time() - began)
 
 
 class FairBudget:

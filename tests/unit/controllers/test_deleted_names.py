@@ -19,7 +19,7 @@ MARK = "deletedname"
 BOUNDED = {
     "Correlator._buckets",
     "Correlator._similar",
-    "NamespaceThrottle._pauses",
+    "FairRate._debts",
     "Recorder._sent",
     "Runner._debounced_until",
     "Runner._expected",
