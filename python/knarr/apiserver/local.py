@@ -55,9 +55,8 @@ class Local:
 
     def read_text(self, plural: str, namespace: str, name: str, query: Mapping[str, str]) -> bytes:
         """The JSON of an object of the core group or, without a name, of a list."""
-        code, _, text = self.handle(
-            self.user, "get" if name else "list", "", "v1", plural, namespace, name, "", dict(query)
-        )
+        target = ("", "v1", plural, namespace, name, "")
+        code, _, text = self.handle(self.user, "get" if name else "list", *target, dict(query))
         if code >= 400:
             raise StatusError.from_status(json.loads(text))
         return text

@@ -51,14 +51,14 @@ def _parse_resource(group: str, version: str, entry: dict[str, Any], preferred: 
     plural = entry["resource"]
     names = {plural, kind.lower(), entry.get("singularResource") or "", *(entry.get("shortNames") or [])}
     return ServedResource(
-        Resource(group, version, plural, kind, entry.get("scope") == "Namespaced"),
-        tuple(entry.get("verbs") or ()),
-        frozenset(names - {""}),
-        frozenset(each["subresource"] for each in entry.get("subresources") or []),
-        preferred,
-        tuple(entry.get("shortNames") or ()),
-        tuple(entry.get("categories") or ()),
-        entry.get("singularResource") or "",
+        resource=Resource(group, version, plural, kind, entry.get("scope") == "Namespaced"),
+        verbs=tuple(entry.get("verbs") or ()),
+        names=frozenset(names - {""}),
+        subresources=frozenset(each["subresource"] for each in entry.get("subresources") or []),
+        preferred=preferred,
+        short_names=tuple(entry.get("shortNames") or ()),
+        categories=tuple(entry.get("categories") or ()),
+        singular=entry.get("singularResource") or "",
     )
 
 

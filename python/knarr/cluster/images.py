@@ -29,6 +29,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
+from knarr.conventions.conditions import is_ready
 from knarr.kits.deadline import Deadline
 from knarr.kits.text.image_references import is_reference
 
@@ -222,11 +223,6 @@ def has_image(node: Any, entry: Entry) -> bool:
 def has_real_runtime(node: Any) -> bool:
     version: str = node.get("status", {}).get("nodeInfo", {}).get("containerRuntimeVersion", "")
     return not version.startswith("hollow:")
-
-
-def is_ready(node: Any) -> bool:
-    conditions = node.get("status", {}).get("conditions") or []
-    return any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
 
 
 def require_image_store(config: Config) -> None:

@@ -67,7 +67,16 @@ class Client(Connection):
         check_flag("host_network", host_network)
         if isinstance(image, str):
             image = await self.image(image)
-        made = await create(self, name, image, command, env or {}, mounts or {}, host_network, change)
+        made = await create(
+            client=self,
+            name=name,
+            image=image,
+            command=command,
+            env=env or {},
+            mounts=mounts or {},
+            host_network=host_network,
+            change=change,
+        )
         try:
             yield made
         finally:

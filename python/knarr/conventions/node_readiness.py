@@ -4,6 +4,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from knarr.conventions.conditions import is_ready
+
 PODS_CANNOT_START = "PodsCannotStart"
 """The reason of a node whose only fault is that no new pod starts. Its pods, proxy and DNS server still work."""
 BEYOND_SHARE = "these namespaces have used up their share: "
@@ -26,12 +28,7 @@ def pod_traffic_problem(node: Mapping[str, Any]) -> tuple[str, str] | None:
     except (ValueError, KeyError, TypeError):
         return None
     message, _, hint = text.partition(_HINT_START)
-    return (message, hint.removesuffix(")")) if is_node_ready(node) else None
-
-
-def is_node_ready(node: Mapping[str, Any]) -> bool:
-    conditions = (node.get("status") or {}).get("conditions") or ()
-    return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
+    return (message, hint.removesuffix(")")) if is_ready(node) else None
 
 
 def serves_traffic(status: str | None, reason: str | None) -> bool:

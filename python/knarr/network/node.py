@@ -90,14 +90,14 @@ class NodeNetwork:
         services = nft.ServiceTable(tables, config.cluster_cidr)
         scanner = HostScanner(config.cluster_ports, config.cluster_servers, host_ports, config.own_network)
         self._proxy = Proxy(
-            client,
-            record,
-            node,
-            services,
-            self._dns if names_here else None,
-            frozenset({address} if names_here else ()),
-            own_node,
-            scanner,
+            client=client,
+            record=record,
+            node=node,
+            table=services,
+            names=self._dns if names_here else None,
+            answered_here=frozenset({address} if names_here else ()),
+            own_node=own_node,
+            scanner=scanner,
             enabled="service-proxy" not in config.disabled,
             on_synced=self._follow_dns_service,
         )
@@ -117,14 +117,14 @@ class NodeNetwork:
         self._reachability = Reachability(client, self._routes.probe_plan, partial(report, POD_TRAFFIC))
         self._service_routes = ServiceRoutes(client, record, own_node)
         self._enforcer = Enforcer(
-            client,
-            record,
-            node,
-            tables,
-            config.cluster_cidr,
-            self._local,
-            self._uses_bridge,
-            "network-policy" not in config.disabled,
+            client=client,
+            record=record,
+            node=node,
+            nft=tables,
+            cluster_cidr=config.cluster_cidr,
+            local=self._local,
+            own_network=self._uses_bridge,
+            enabled="network-policy" not in config.disabled,
         )
         self._connections = ConnectionShares(tables, config.bridge, self._local.pods, record, config.cluster_ports)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)

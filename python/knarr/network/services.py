@@ -297,7 +297,14 @@ def parse_slice(item: Object, node: str, warn: Warn = ignore_warning) -> Slice:
     labels = meta.get("labels") or {}
     headless, builtin_dns = HEADLESS_LABEL in labels, labels.get(MANAGED_BY_LABEL) == DNS_MANAGER
     return Slice(
-        meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints), headless, builtin_dns
+        namespace=meta["namespace"],
+        name=meta["name"],
+        service=service,
+        family=family,
+        ports=tuple(ports),
+        endpoints=tuple(endpoints),
+        headless=headless,
+        builtin_dns=builtin_dns,
     )
 
 

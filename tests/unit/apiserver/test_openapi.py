@@ -13,6 +13,7 @@ import pytest
 from knarr.api import all_kinds
 from knarr.apiserver.openapi import documents as openapi
 from knarr.apiserver.openapi import gnostic
+from knarr.kits.varint import encode_varint
 
 ALL = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"]
 CHANGES = ["get", "patch", "update"]
@@ -195,7 +196,7 @@ def test_gnostic_refuses_what_it_does_not_know() -> None:
     st.integers(min_value=0, max_value=2**63), st.integers(min_value=1, max_value=1000), st.binary(max_size=300)
 )
 def test_wire_form(number: int, field: int, payload: bytes) -> None:
-    assert fields(gnostic.encode_varint(field << 3) + gnostic.encode_varint(number)) == [(field, number)]
+    assert fields(encode_varint(field << 3) + encode_varint(number)) == [(field, number)]
     assert fields(gnostic.encode_delimited(field, payload)) == [(field, payload)]
 
 

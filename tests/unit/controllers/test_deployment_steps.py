@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
-from knarr.controllers.runtime.objects import condition, controller_reference
+from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.workloads import deployment
 from knarr.controllers.workloads._deployment.rollout import DESIRED, HISTORY, MAXIMUM, REVISION
+from knarr.conventions.conditions import condition
 
 from tests.unit.controllers.support import World
 

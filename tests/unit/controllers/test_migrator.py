@@ -14,10 +14,10 @@ from knarr.client import ApiError, HttpClient, Object, Resource, load_kubeconfig
 from knarr.client.resources import CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, STORAGE_VERSION_MIGRATIONS
 from knarr.controllers.runtime.declare import Controller, Identity, MetadataList, Question, Watch
 from knarr.controllers.runtime.main import RunConfig, serve
-from knarr.controllers.runtime.objects import condition, condition_status
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
 from knarr.controllers.storage.storage_version_migrator import CONTROLLER
+from knarr.conventions.conditions import condition, condition_status
 
 from tests.support.migrations import migration_of, storing, versioned_definition
 from tests.support.polling import until

@@ -12,8 +12,8 @@ from knarr.client.errors import ConnectionFailed
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers.nodes import _silence, node_lifecycle, pod_garbage_collector, taint_eviction
 from knarr.controllers.nodes._zones import EvictionRates, Zones
-from knarr.controllers.runtime.objects import condition
 from knarr.controllers.runtime.plan import Write
+from knarr.conventions.conditions import condition
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.support import START, Refused, World

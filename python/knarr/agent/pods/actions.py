@@ -226,11 +226,11 @@ class PodActions(PodState):
                 pod,
                 spec,
                 sandbox,
-                attempt,
-                restarts,
-                facts,
-                partial(self._record_event, container=name),
-                targets[0].id if targets else "",
+                attempt=attempt,
+                restarts=restarts,
+                facts=facts,
+                record_event=partial(self._record_event, container=name),
+                target=targets[0].id if targets else "",
             )
         except StartFailed as failed:
             # On a restart, wait to see whether the sandbox died together with the container.

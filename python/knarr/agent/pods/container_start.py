@@ -137,7 +137,17 @@ class ContainerStarter:
 
         target: the id of the container whose PID namespace the new container joins.
         """
-        start = partial(self._start, pod, container, sandbox, attempt, restarts, facts, record_event, target)
+        start = partial(
+            self._start,
+            pod,
+            container,
+            sandbox,
+            attempt=attempt,
+            restarts=restarts,
+            facts=facts,
+            record_event=record_event,
+            target=target,
+        )
         last = self._last_pulls.get(container["name"])
         if last is not None and last.is_recent(container, asyncio.get_running_loop().time()):
             with suppress(_PullNeeded):
@@ -197,7 +207,16 @@ class ContainerStarter:
 
         async def build_spec(mounts: tuple[Mount, ...], facts: NodeFacts) -> ContainerSpec:
             async with self._pools.loop_seconds.computing():
-                spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
+                spec = container_spec(
+                    pod=pod,
+                    container=container,
+                    attempt=attempt,
+                    restarts=restarts,
+                    image_id=reference,
+                    image=image,
+                    mounts=mounts,
+                    node=facts,
+                )
             spec = replace(spec, block_volumes=self._volumes.container_devices(container))
             security = with_groups(spec.security, self._volumes.groups())
             namespaces = replace(spec.namespaces, target=target, host_ids=sandbox_request.namespaces.host_ids)

@@ -110,7 +110,16 @@ class PodState:
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
         context = Context(
-            self.pod, folder, self._sources, token, volume, None, mounts, mounts, self._warn, self._shares_claim
+            pod=self.pod,
+            pod_dir=folder,
+            sources=self._sources,
+            token=token,
+            volume_of=volume,
+            volumes_dir=None,
+            mounts=mounts,
+            files=mounts,
+            warn=self._warn,
+            is_in_use=self._shares_claim,
         )
         return replace(
             context,

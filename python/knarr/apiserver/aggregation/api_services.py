@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.discovery import GroupVersion
+from knarr.conventions.conditions import is_condition_true
 from knarr.kits import clock
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
@@ -38,7 +39,7 @@ def is_remote(api_service: Object) -> bool:
 
 
 def is_available(api_service: Object) -> bool:
-    return custom_kinds.is_condition_true(api_service, "Available")
+    return is_condition_true(api_service, "Available")
 
 
 def with_availability(api_service: Object, availability: Availability) -> Object | None:

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from knarr.apiserver.discovery import version_rank
+from knarr.conventions.conditions import condition, is_condition_true
 from knarr.declare import AGE, NAME, Column, Kind, steps
 from knarr.declare.kind import Custom, Scale, Selectable, Subresource, status
 from knarr.declare.rules import meta_create, meta_update
@@ -162,13 +163,7 @@ def accepted_names(definition: Mapping[str, Any]) -> AcceptedNames:
 
 
 def find_condition(definition: Mapping[str, Any], kind: str) -> Object | None:
-    conditions = (definition.get("status") or {}).get("conditions") or ()
-    return next((dict(found) for found in conditions if found["type"] == kind), None)
-
-
-def is_condition_true(definition: Mapping[str, Any], kind: str) -> bool:
-    found = find_condition(definition, kind)
-    return found is not None and found["status"] == "True"
+    return condition((definition.get("status") or {}).get("conditions"), kind)
 
 
 def with_condition(

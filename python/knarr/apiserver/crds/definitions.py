@@ -20,6 +20,7 @@ from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, AcceptedNames
 from knarr.apiserver.local import ANY_REVISION, Local, fenced_client
 from knarr.apiserver.registry import Registry
+from knarr.conventions.conditions import is_condition_true
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
@@ -129,14 +130,22 @@ class DefinitionController:
         metadata = definition["metadata"]
         body = {**body, "metadata": {"resourceVersion": metadata["resourceVersion"], **body.get("metadata", {})}}
         return local.request(
-            "patch", GROUP, "v1", PLURAL, "", metadata["name"], subresource, _MANAGER, body, content_type=_MERGE
+            "patch",
+            GROUP,
+            "v1",
+            PLURAL,
+            name=metadata["name"],
+            subresource=subresource,
+            query=_MANAGER,
+            body=body,
+            content_type=_MERGE,
         )
 
     def _serve_definition(self, name: str, definition: Object, pending: bool = False) -> None:
         """Start or update serving the kinds of an established CRD. Unchanged kinds are not rebuilt."""
         metadata, accepted = definition["metadata"], definition["status"]["acceptedNames"]
         known = self._known.get(name)
-        established = custom_kinds.is_condition_true(definition, "Established")
+        established = is_condition_true(definition, "Established")
         fingerprint = (
             (metadata["uid"], str(metadata["generation"]), json.dumps(accepted, sort_keys=True)) if established else ()
         )

@@ -14,6 +14,8 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from knarr.kits.varint import encode_varint
+
 MEDIA_TYPE = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
 # The Content-Type of the response: `@` is not allowed in a media type, so kube-apiserver writes a dot.
 CONTENT_TYPE = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
@@ -28,18 +30,6 @@ _REPEATED = {
     "Operation": ("tags", "produces", "consumes", "parameters", "schemes"),
     "Schema": ("required", "enum", "allOf"),
 }
-
-
-def encode_varint(number: int) -> bytes:
-    """A negative number is written as its two's complement in 64 bits."""
-    if number < 0:
-        number += 2**64
-    out = bytearray()
-    while number > 0x7F:
-        out.append(number & 0x7F | 0x80)
-        number >>= 7
-    out.append(number)
-    return bytes(out)
 
 
 def encode_delimited(field: int, payload: bytes) -> bytes:

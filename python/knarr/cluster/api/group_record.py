@@ -154,5 +154,14 @@ def _parse_record(value: Any) -> GroupRecord | None:
             "removed": bool(removed),
             "superseded_by": later,
         } if (group := parse_group(named)) and min(member, applied) >= 0:
-            return GroupRecord(group, member, applied, address, masters, tuple(former), removed, parse_group(later))
+            return GroupRecord(
+                group=group,
+                member=member,
+                applied=applied,
+                address=address,
+                masters=masters,
+                former=tuple(former),
+                removed=removed,
+                superseded_by=parse_group(later),
+            )
     return None

@@ -25,6 +25,7 @@ from knarr.cluster.ingress.settings import (
     own_object,
     parse_copies,
 )
+from knarr.conventions.conditions import is_ready
 
 DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
 FAILED_SECRET: Final = re.compile(r"([-a-z0-9]+/[a-z0-9][-.a-z0-9]*): ")  # how a line of the failures begins
@@ -154,11 +155,6 @@ async def _count_ready_pods(client: Client, daemon_set: Object) -> int:
 
 def _label_selector(labels: dict[str, str]) -> str:
     return ",".join(f"{key}={value}" for key, value in labels.items())
-
-
-def is_ready(pod_or_node: Object) -> bool:
-    conditions = pod_or_node.get("status", {}).get("conditions") or ()
-    return any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
 
 
 async def _missing_gateway_kinds(client: Client, settings: IngressSettings) -> list[str]:

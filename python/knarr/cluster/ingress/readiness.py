@@ -15,6 +15,7 @@ from knarr.client.resources import CONFIG_MAPS, DAEMON_SETS, INGRESS_CLASSES, PO
 from knarr.cluster.ingress import health
 from knarr.cluster.ingress.objects import WITHOUT_ACME
 from knarr.cluster.ingress.settings import NAME, NAMESPACE
+from knarr.conventions.conditions import is_ready
 from knarr.diagnosis.objects import at
 from knarr.kits.tasks import Latch, TaskSet
 
@@ -112,7 +113,7 @@ class Traefik:
 
     def ready_pods(self) -> list[Object]:
         pods = self._sinks[PODS].objects.values()
-        return [pod for pod in pods if health.is_ready(pod) and "deletionTimestamp" not in pod["metadata"]]
+        return [pod for pod in pods if is_ready(pod) and "deletionTimestamp" not in pod["metadata"]]
 
     async def wait_until_known(self) -> None:
         for informer in self._informers:

@@ -19,6 +19,7 @@ from knarr.cluster.volumes.rest_server import RepositoryDamaged
 from knarr.cluster.volumes.results import record_result
 from knarr.cluster.volumes.storage import TargetFull
 from knarr.cluster.volumes.target import TURN_ON, Target, open_target
+from knarr.conventions.conditions import is_ready
 from knarr.conventions.volume_backups import DAMAGED, BackupResult
 from knarr.kits import restic
 from knarr.kits.text.timestamps import format_time
@@ -112,7 +113,7 @@ class _GroupBackup:
     async def _agent(self) -> Agent:
         claim, volume = next(iter(self._volumes.items()))
         node = await objects.node_of(self._context.client, volume)
-        if node is None or not objects.is_ready(node):
+        if node is None or not is_ready(node):
             raise objects.lost_node_error(volume, node, claim)
         return Agent(self._context.config, node)
 

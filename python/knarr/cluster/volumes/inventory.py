@@ -11,6 +11,7 @@ from knarr.client.errors import ApiError, Forbidden
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUMES
 from knarr.cluster.volumes import objects
+from knarr.conventions.conditions import is_ready
 from knarr.conventions.volume_backups import is_local_path
 
 NODE_MARKS: Final = ("knarr.dev/created-volumes", "knarr.dev/bin-entries")
@@ -68,7 +69,7 @@ async def read_inventory(client: Client, with_sizes: bool = True) -> Inventory:
                 inventory.unclaimed.append(item)
 
     wanted = [name for name, node in nodes.items() if _may_have_volumes(node, len(nodes))]
-    inventory.silent |= {name: "it is not ready" for name in wanted if not objects.is_ready(nodes[name])}
+    inventory.silent |= {name: "it is not ready" for name in wanted if not is_ready(nodes[name])}
     await asyncio.gather(*(ask(name) for name in wanted if name not in inventory.silent))
     inventory.bin.sort(key=lambda entry: (entry["time"], entry["name"]))
     inventory.unclaimed.sort(key=lambda item: (item["claim"], item["node"], item["name"]))

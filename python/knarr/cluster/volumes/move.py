@@ -17,6 +17,7 @@ from knarr.cluster.volumes import binding, copies, objects, pods
 from knarr.cluster.volumes.agents import Agent, NodeUnreachable
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import Item, read_node
+from knarr.conventions.conditions import is_ready
 
 
 class Move:
@@ -74,7 +75,7 @@ class Move:
             return False
         claim, volume = next(iter(away.items()))
         old_node = await objects.node_of(self._client, volume)
-        if old_node is None or not objects.is_ready(old_node):
+        if old_node is None or not is_ready(old_node):
             raise objects.lost_node_error(volume, old_node, claim)
         if len(set(map(objects.host_of, away.values()))) > 1:
             raise Refusal(f"{', '.join(away)} are on different nodes", "delete their pod, and move one after the other")

@@ -11,6 +11,7 @@ from knarr.client.errors import NotFound
 from knarr.client.protocol import Client, Object, Resource
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS
 from knarr.cluster.refusal import Refusal
+from knarr.conventions.conditions import is_ready
 from knarr.conventions.pod_claims import claim_names
 from knarr.conventions.volume_backups import is_local_path
 
@@ -56,11 +57,6 @@ def host_of(volume: Object) -> str:
 
 def host_name(node: Object) -> str:
     return str((node["metadata"].get("labels") or {}).get(HOSTNAME, name_of(node)))
-
-
-def is_ready(node: Object | None) -> bool:
-    conditions = ((node or {}).get("status") or {}).get("conditions") or ()
-    return any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
 
 
 def is_excluded(claim: Object) -> bool:

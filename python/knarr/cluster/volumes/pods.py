@@ -14,6 +14,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects
 from knarr.cluster.volumes.agents import Agent
 from knarr.cluster.volumes.context import Context
+from knarr.conventions.conditions import is_ready
 from knarr.kits.objects import find_controller
 from knarr.pods import Placement
 
@@ -78,7 +79,7 @@ async def replace_stranded(context: Context, claims: Iterable[str], node: str) -
     for pod in await objects.pods_of(context.client, claims):
         if (bound_to := pod["spec"].get("nodeName")) and bound_to != node:
             # A lost node never confirms that its pod has stopped, and a StatefulSet would wait for that.
-            is_lost = not objects.is_ready(await objects.find(context.client, NODES, bound_to))
+            is_lost = not is_ready(await objects.find(context.client, NODES, bound_to))
             await _delete(context, pod, force=is_lost)
 
 

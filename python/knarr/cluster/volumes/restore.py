@@ -24,6 +24,7 @@ from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import Inventory, read_inventory, read_node
 from knarr.cluster.volumes.results import record_result
 from knarr.cluster.volumes.sources import Source
+from knarr.conventions.conditions import is_ready
 from knarr.conventions.volume_backups import BackupResult
 from knarr.kits.restic import ResticError
 from knarr.kits.text.timestamps import format_time
@@ -116,11 +117,11 @@ class Restore:
     def _choose_node(self, source: Source, volume: Object | None, old_node: Object | None, inventory: Inventory) -> str:
         if chosen := self._context.options["node"]:
             return str(chosen)
-        if volume is not None and (old_node is None or not objects.is_ready(old_node)):
+        if volume is not None and (old_node is None or not is_ready(old_node)):
             raise objects.lost_node_error(volume, old_node, self._claim)
         if old_node is not None:
             return objects.name_of(old_node)
-        ready = [name for name, node in inventory.nodes.items() if objects.is_ready(node)]
+        ready = [name for name, node in inventory.nodes.items() if is_ready(node)]
         if source.node in ready or len(ready) == 1:
             return source.node if source.node in ready else ready[0]
         raise Refusal(f"node {source.node}, which had this volume, is not ready here", "choose one with --node NAME")
@@ -137,7 +138,7 @@ class Restore:
             to_delete = [pod for pod in of_claim if pod["spec"].get("nodeName") not in (None, objects.name_of(node))]
         if to_delete and not self._context.options["stop_pods"]:
             raise pods.in_use_error(self._claim, map(objects.name_of, to_delete))
-        if objects.is_ready(old_node):
+        if is_ready(old_node):
             pods.require_controllers(to_delete)
 
     # Steps
@@ -174,9 +175,7 @@ class Restore:
         old_node = await objects.node_of(self._client, volume) if volume else None
         wanted = volume or await binding.new_volume(self._client, claim, source.details["policy"])
         placed = binding.placed_on(wanted, await self._client.get(NODES, self._plan["node"]))
-        reachable = old_node is not None and (
-            objects.is_ready(old_node) or objects.name_of(old_node) == self._plan["node"]
-        )
+        reachable = old_node is not None and (is_ready(old_node) or objects.name_of(old_node) == self._plan["node"])
         await self._context.save(volume=placed, old_node=objects.name_of(old_node) if old_node and reachable else "")
 
     async def _stop_pods(self, agent: Agent, name: str) -> str:

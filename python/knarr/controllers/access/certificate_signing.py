@@ -19,9 +19,10 @@ from knarr.client.protocol import Object
 from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
 from knarr.controllers.access._certificates import CLIENT, KUBELET_CLIENT, KUBELET_SERVING, SIGNERS_RULE
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, condition_status, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
+from knarr.conventions.conditions import condition, condition_status
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)

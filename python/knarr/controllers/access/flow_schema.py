@@ -12,9 +12,10 @@ from typing import Annotated, Any
 from knarr.client.resources import FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS
 from knarr.controllers._plans import patch_status
 from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every, Itself
+from knarr.conventions.conditions import condition
 from knarr.kits.text.timestamps import format_time
 
 

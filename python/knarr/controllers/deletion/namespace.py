@@ -17,9 +17,10 @@ from knarr.client.protocol import Object
 from knarr.client.resources import API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES
 from knarr.controllers._plans import delete_object, patch_status, with_kind
 from knarr.controllers.runtime.declare import ApiService, Controller, Meta, ObjectRow, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, condition_status, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
+from knarr.conventions.conditions import condition, condition_status
 from knarr.kits.text.timestamps import format_time, parse_time
 
 _POLL_SECONDS: Final = 0.3  # The interval while the contents are being deleted.

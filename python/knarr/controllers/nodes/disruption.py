@@ -20,9 +20,10 @@ from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.nodes import _scales
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, set_condition, split
+from knarr.controllers.runtime.objects import set_condition, split
 from knarr.controllers.runtime.plan import Event, Plan
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
+from knarr.conventions.conditions import condition
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _CONDITION_TYPE: Final = "DisruptionAllowed"

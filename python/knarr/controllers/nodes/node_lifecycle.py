@@ -28,9 +28,10 @@ from knarr.controllers.nodes._silence import SWEEPS_PER_GRACE, Outages, Sweeps
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
 from knarr.controllers.runtime.cached import core_lens, from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, condition_status, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Delegation, Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
+from knarr.conventions.conditions import condition, condition_status
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SWEEP: Final = "/"  # No node has this key.

@@ -192,7 +192,16 @@ async def _run_controllers(
     try:
         for controller in controllers:
             bound, shared = bind_views(controller, views, settings), None if controller in operators else shares
-            runner = Runner(controller, bound, sources, credentials.client, hooks.metrics, may_act, shared, hooks)
+            runner = Runner(
+                controller=controller,
+                views=bound,
+                sources=sources,
+                client=credentials.client,
+                metrics=hooks.metrics,
+                may_act=may_act,
+                shares=shared,
+                hooks=hooks,
+            )
             hooks.queues[controller.name] = runner.queue
             for resource, subscription, wakes in subscribe(controller, views):
                 runner.connect(sources[resource], subscription, wakes)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
 from typing import Any, Final
 
 from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.plan import Write
+from knarr.conventions.conditions import condition
 
 _SAFE_ALPHABET: Final = "bcdfghjklmnpqrstvwxz2456789"  # no vowels or similar digits, to avoid accidental words
 
@@ -57,14 +57,6 @@ def stable_hash(value: Any, salt: str = "") -> str:
     """Hash a JSON value to a short name suffix. The order of keys does not matter."""
     text = json.dumps(value, sort_keys=True, separators=(",", ":")) + salt
     return safe_encode_hash(fnv32a(text.encode()))
-
-
-def condition(conditions: Iterable[Object] | None, kind: str) -> Object | None:
-    return next((found for found in conditions or () if found.get("type") == kind), None)
-
-
-def condition_status(conditions: Iterable[Object] | None, kind: str) -> str | None:
-    return (condition(conditions, kind) or {}).get("status")
 
 
 def with_condition(conditions: list[Object], new: Object) -> list[Object]:

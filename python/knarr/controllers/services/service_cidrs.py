@@ -13,9 +13,10 @@ from knarr.client.protocol import Object
 from knarr.client.resources import IP_ADDRESSES, SERVICE_CIDRS
 from knarr.controllers._plans import patch_status
 from knarr.controllers.runtime.declare import Controller, Identity, ObjectRow, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
+from knarr.conventions.conditions import condition
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 FINALIZER: Final = "networking.k8s.io/service-cidr-finalizer"

@@ -13,11 +13,12 @@ from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
 from knarr.controllers._plans import patch_status
 from knarr.controllers.runtime.cached import pods_with_claims
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition_status, set_condition, split
+from knarr.controllers.runtime.objects import set_condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsNamespace
 from knarr.controllers.storage._protection import FinalizerRow, add_finalizer, awaits_finalizer, remove_finalizer
 from knarr.controllers.storage._rows import controller_uid
+from knarr.conventions.conditions import condition_status
 from knarr.kits.text.timestamps import format_time
 
 FINALIZER: Final = "kubernetes.io/pvc-protection"

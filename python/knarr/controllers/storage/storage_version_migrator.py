@@ -20,9 +20,10 @@ from knarr.client.resources import CUSTOM_RESOURCE_DEFINITIONS, STORAGE_VERSION_
 from knarr.controllers._discovery import find_by_plural, get_or_none
 from knarr.controllers._plans import patch_status
 from knarr.controllers.runtime.declare import Controller, MetadataList, ObjectRow, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, condition_status, set_condition, split
+from knarr.controllers.runtime.objects import set_condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
+from knarr.conventions.conditions import condition, condition_status
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _PAGE: Final = 200  # names per list request

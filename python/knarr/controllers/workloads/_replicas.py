@@ -27,9 +27,10 @@ from knarr.controllers._pods import (
     seconds_until_available,
 )
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
-from knarr.controllers.runtime.objects import adopt, condition, controller_reference, release, split
+from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.conventions.conditions import condition
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile

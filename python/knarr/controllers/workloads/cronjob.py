@@ -92,7 +92,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     status = cronjob.status or {}
     jobs = in_same_namespace(cronjob, views[ChildJob].controlled_by(cronjob.uid))
     active = [{"name": "", "uid": ""} | entry for entry in status.get("active") or ()]
-    state = _ReconcileState(views, plan, cronjob, jobs, now.timestamp(), cronjob.spec or {}, status, active)
+    state = _ReconcileState(
+        views=views,
+        plan=plan,
+        cronjob=cronjob,
+        jobs=jobs,
+        now=now.timestamp(),
+        spec=cronjob.spec or {},
+        status=status,
+        active=active,
+    )
     _prune_active_jobs(state)
     _record_jobs(state)
     # Keep old Jobs until the status has recorded their times. The status write wakes this key again.

@@ -75,7 +75,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     elif found.rolling is not None:
         census.open_outdated(_BURST, rejections)
     pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found, census))
-    state = _ReconcileState(views, plan, found, newest, now, census, _group_by_node(pods), census.open & census.wanted)
+    state = _ReconcileState(
+        views=views,
+        plan=plan,
+        found=found,
+        newest=newest,
+        now=now,
+        census=census,
+        pods=_group_by_node(pods),
+        wanted=census.open & census.wanted,
+    )
     step = _sync_nodes(state)
     if found.rolling is not None and not step.delete and not step.create:
         step = plan_rolling_update(

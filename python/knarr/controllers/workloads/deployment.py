@@ -21,21 +21,14 @@ from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers._ownership import confirm_adoptable, controlled_rows, in_same_namespace, wake_possible_adopters
 from knarr.controllers._plans import delete_object, patch_object, patch_status, reference_to, with_kind
 from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
-from knarr.controllers.runtime.objects import (
-    adopt,
-    condition,
-    controller_reference,
-    release,
-    split,
-    stable_hash,
-    with_condition,
-)
+from knarr.controllers.runtime.objects import adopt, controller_reference, release, split, stable_hash, with_condition
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself
 from knarr.controllers.workloads._annotations import NUMBER_MAX, parse_number
 from knarr.controllers.workloads._deployment import rollout, status
 from knarr.controllers.workloads._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
 from knarr.controllers.workloads._deployment.template import HASH, template_key
+from knarr.conventions.conditions import condition
 
 _OLD_PODS_PERIOD: Final = 0.5  # seconds between checks for old pods that are terminating
 _NAME_MAX: Final = 253  # characters in the name of a set
@@ -86,7 +79,17 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     old = [row for row in sets if new is None or row.uid != new.uid]
     conditions = list(before.get("conditions") or [])
     collisions = int(before.get("collisionCount") or 0)
-    state = _ReconcileState(views, plan, deployment, sets, new, old, conditions, collisions, now)
+    state = _ReconcileState(
+        views=views,
+        plan=plan,
+        deployment=deployment,
+        sets=sets,
+        new=new,
+        old=old,
+        conditions=conditions,
+        collisions=collisions,
+        now=now,
+    )
     if deployment.deleted is not None:
         _write_status(state, rolling=False)
         return plan

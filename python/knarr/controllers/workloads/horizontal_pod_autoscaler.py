@@ -29,7 +29,7 @@ from knarr.codec import Quantity
 from knarr.controllers._discovery import find_resource
 from knarr.controllers._plans import patch_status, reference_to
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, condition_status, set_condition, split
+from knarr.controllers.runtime.objects import set_condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.controllers.workloads._autoscaler.custom import Workload, replicas_for_metric
@@ -48,6 +48,7 @@ from knarr.controllers.workloads._autoscaler.replicas import (
     calculate_replicas,
     usage_by_pod,
 )
+from knarr.conventions.conditions import condition, condition_status
 from knarr.kits.text.timestamps import format_time
 
 _SYNC_SECONDS: Final = 15.0  # seconds between two checks

@@ -15,7 +15,8 @@ from typing import NamedTuple
 
 from knarr.client import ApiError, Client, NotFound
 from knarr.client.resources import NODES
-from knarr.conventions.node_readiness import is_node_ready, with_hint
+from knarr.conventions.conditions import is_ready
+from knarr.conventions.node_readiness import with_hint
 from knarr.kits.tasks import report_healthy
 from knarr.kits.ticks import until_tick
 from knarr.network.pod_routes import probes
@@ -133,4 +134,4 @@ class Reachability:
             node = await self._client.get(NODES, name)
         except NotFound:
             return False
-        return is_node_ready(node)
+        return is_ready(node)

@@ -139,16 +139,18 @@ class Election:
         """What this host's Lease should say."""
         claims = self._claims.items()
         return Record(
-            nonce,
-            host,
-            frozenset(self._candidates.keys() - self._claims.keys()),
-            {address: claim.term for address, claim in claims},
-            frozenset(address for address, claim in claims if claim.held_since is None),
-            {address: claim.rival for address, claim in claims if claim.rival},
-            stopped,
-            self._beacon,
-            hardware,
-            frozenset(name for name, peer in self._peers.items() if self._renewed_at - peer.beat_at >= MISS_SECONDS),
+            nonce=nonce,
+            host=host,
+            standby=frozenset(self._candidates.keys() - self._claims.keys()),
+            claims={address: claim.term for address, claim in claims},
+            pending=frozenset(address for address, claim in claims if claim.held_since is None),
+            conflicts={address: claim.rival for address, claim in claims if claim.rival},
+            stopped=stopped,
+            beacon=self._beacon,
+            hardware=hardware,
+            missed=frozenset(
+                name for name, peer in self._peers.items() if self._renewed_at - peer.beat_at >= MISS_SECONDS
+            ),
         )
 
     def is_stored(self, record: Record) -> bool:

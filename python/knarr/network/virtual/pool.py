@@ -8,6 +8,8 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from knarr.conventions.conditions import condition
+
 ADDRESSES_MAX: Final = 512
 SUBNET_ANNOTATION: Final = "knarr.dev/pool-subnet"
 """On a Node: its subnet that contains the pool."""
@@ -53,7 +55,7 @@ def parse_pool(items: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def find_condition(conditions: Iterable[Mapping[str, Any]] | None, name: str = CONDITION) -> Mapping[str, Any]:
-    return next((each for each in conditions or () if each.get("type") == name), {})
+    return condition(conditions, name) or {}
 
 
 def former_addresses(conditions: Iterable[Mapping[str, Any]] | None) -> list[str]:
@@ -65,8 +67,8 @@ def parse_assignment(service: Mapping[str, Any]) -> tuple[str, tuple[str, ...]]:
     """A Service's address from the pool, or "", and the nodes that may hold it."""
     status = service.get("status") or {}
     ingress = (status.get("loadBalancer") or {}).get("ingress")
-    condition = find_condition(status.get("conditions"))
-    if not ingress or condition.get("status") != "True":
+    assigned = find_condition(status.get("conditions"))
+    if not ingress or assigned.get("status") != "True":
         return "", ()
-    names = condition.get("message", "").partition(CANDIDATES_PREFIX)[2]
+    names = assigned.get("message", "").partition(CANDIDATES_PREFIX)[2]
     return ingress[0].get("ip", ""), tuple(names.split(", ")) if names else ()

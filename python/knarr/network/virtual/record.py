@@ -47,16 +47,16 @@ def parse_record(lease: Mapping[str, Any]) -> Record | None:
     try:
         fields = json.loads(lease["metadata"]["annotations"][ANNOTATION])
         return Record(
-            str(fields["nonce"]),
-            str(IPv4Address(fields["host"])) if fields["host"] else "",
-            frozenset(fields["standby"]),
-            {address: int(term) for address, term in fields["claims"].items()},
-            frozenset(fields["pending"]),
-            dict(fields["conflicts"]),
-            bool(fields["stopped"]),
-            str(fields.get("beacon", "")),
-            bytes.fromhex(fields.get("hardware", ""))[:HARDWARE_BYTES].hex(),
-            frozenset(fields.get("missed", ())),
+            nonce=str(fields["nonce"]),
+            host=str(IPv4Address(fields["host"])) if fields["host"] else "",
+            standby=frozenset(fields["standby"]),
+            claims={address: int(term) for address, term in fields["claims"].items()},
+            pending=frozenset(fields["pending"]),
+            conflicts=dict(fields["conflicts"]),
+            stopped=bool(fields["stopped"]),
+            beacon=str(fields.get("beacon", "")),
+            hardware=bytes.fromhex(fields.get("hardware", ""))[:HARDWARE_BYTES].hex(),
+            missed=frozenset(fields.get("missed", ())),
         )
     except (KeyError, TypeError, ValueError, AttributeError, OverflowError, RecursionError):
         return None

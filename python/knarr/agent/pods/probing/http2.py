@@ -11,6 +11,8 @@ from collections.abc import Iterator, Sequence
 from functools import cache
 from io import BytesIO
 
+from knarr.kits.varint import encode_varint
+
 from .connection import Connection, Response, ResponseError
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -106,11 +108,7 @@ def _encode_text(text: str) -> bytes:
     data = text.encode()
     if len(data) < 0x7F:
         return bytes([len(data)]) + data
-    length, rest = [0x7F], len(data) - 0x7F
-    while rest >= 0x80:
-        length.append(rest & 0x7F | 0x80)
-        rest >>= 7
-    return bytes([*length, rest]) + data
+    return b"\x7f" + encode_varint(len(data) - 0x7F) + data
 
 
 def _decode_fields(block: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -91,14 +91,14 @@ def read_all(pods_dir: Path) -> list[Record]:
             fields = json.loads(path.read_bytes())
             found.append(
                 Record(
-                    path.relative_to(pods_dir).parts[0],
-                    path.parent.name,
-                    fields["driverName"],
-                    fields["volumeHandle"],
-                    Path(fields["targetPath"]),
-                    Path(fields["stagingPath"]) if fields["stagingPath"] else None,
-                    fields["attached"] == "true",
-                    fields["published"] == "true",
+                    pod_uid=path.relative_to(pods_dir).parts[0],
+                    name=path.parent.name,
+                    driver=fields["driverName"],
+                    handle=fields["volumeHandle"],
+                    target=Path(fields["targetPath"]),
+                    staging=Path(fields["stagingPath"]) if fields["stagingPath"] else None,
+                    attached=fields["attached"] == "true",
+                    published=fields["published"] == "true",
                 )
             )
         except (OSError, ValueError, KeyError) as error:

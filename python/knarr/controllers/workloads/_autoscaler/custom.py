@@ -17,7 +17,6 @@ from knarr.client.protocol import Object
 from knarr.codec import Quantity
 from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Question, Views
-from knarr.controllers.runtime.objects import condition_status
 from knarr.controllers.workloads._autoscaler.replicas import (
     MetricsError,
     MetricTarget,
@@ -25,6 +24,7 @@ from knarr.controllers.workloads._autoscaler.replicas import (
     Usage,
     calculate_replicas,
 )
+from knarr.conventions.conditions import is_ready
 from knarr.values import selector_text
 
 _CUSTOM: Final = "custom.metrics.k8s.io"
@@ -146,8 +146,7 @@ def _replicas_for_average(value: int, source: Object, workload: Workload) -> tup
 
 
 def _is_ready(pod: Object) -> bool:
-    ready = condition_status(pod["status"].get("conditions"), "Ready")
-    return bool(pod["status"].get("phase") == "Running" and ready == "True")
+    return pod["status"].get("phase") == "Running" and is_ready(pod)
 
 
 def _fetch_custom_values(

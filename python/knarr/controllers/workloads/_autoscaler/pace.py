@@ -83,7 +83,9 @@ def limit_recommendation(
         )
     low, high = spec.get("minReplicas", 1), spec["maxReplicas"]
     if behavior:
-        replicas, limit = _apply_behavior(history, up, down, current, stabilized, low, high, now)
+        replicas, limit = _apply_behavior(
+            history=history, up=up, down=down, current=current, wanted=stabilized, low=low, high=high, now=now
+        )
     else:
         replicas, limit = _apply_default_limits(current, stabilized, low, high)
     return LimitedRecommendation(replicas, able, replicas != stabilized, limit)

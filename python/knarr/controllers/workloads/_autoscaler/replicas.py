@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.codec import Quantity
-from knarr.controllers.runtime.objects import condition
+from knarr.conventions.conditions import condition
 from knarr.kits.text.timestamps import time_or_none
 from knarr.pods import pod_total
 from knarr.values import duration_seconds

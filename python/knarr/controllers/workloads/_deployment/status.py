@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.controllers.runtime.objects import condition, with_condition
+from knarr.controllers.runtime.objects import with_condition
 from knarr.controllers.workloads._deployment.rollout import (
     Deployment,
     ReplicaSet,
@@ -17,6 +17,7 @@ from knarr.controllers.workloads._deployment.rollout import (
     seconds_left,
     sorted_by_age,
 )
+from knarr.conventions.conditions import condition
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 _REASON_COMPLETE: Final = "NewReplicaSetAvailable"
