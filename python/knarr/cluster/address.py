@@ -34,14 +34,14 @@ def routed_address(hosts: Iterable[str] = DEFAULT_ROUTE_PROBES) -> str | None:
     route."""
     for host in hosts:
         with suppress(OSError, UnicodeError):
-            if not is_virtual(found := source_address(host)):
-                return found
+            if not is_virtual(source := source_address(host)):
+                return source
     return None
 
 
 def link_addresses() -> list[str]:
     """The first IPv4 address of each connected link that may lead to other hosts."""
-    found = []
+    addresses = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         for _, name in socket.if_nameindex():
             if LOCAL_LINKS.fullmatch(name):
@@ -51,8 +51,8 @@ def link_addresses() -> list[str]:
                 flags = _link_flags(probe, name)
                 own = ipaddress.IPv4Address(fcntl.ioctl(probe, SIOCGIFADDR, request)[20:24])
                 if flags & IFF_RUNNING and not own.is_link_local and not own.is_loopback:
-                    found.append(str(own))
-    return found
+                    addresses.append(str(own))
+    return addresses
 
 
 def default_node_ip() -> str:

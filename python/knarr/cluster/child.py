@@ -6,8 +6,12 @@ import gc
 import json
 import os
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal, os_error_refusal
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import ChildError
 
 
 def run_in_child(work: Callable[[], None], failed: str, about: str | os.PathLike[str] = "") -> None:
@@ -18,7 +22,7 @@ def run_in_child(work: Callable[[], None], failed: str, about: str | os.PathLike
     if child == 0:
         # Disable GC in the child: collecting the parent's objects could wait for threads that do not exist here.
         gc.disable()
-        error = {"message": failed}
+        error: ChildError = {"message": failed}
         try:
             work()
             error = {}

@@ -6,7 +6,7 @@ from __future__ import annotations
 import tempfile
 import time
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, cast
 
 from knarr.client.errors import ApiError
 from knarr.cluster.api.admin_client import call, require_master, translate_api_errors
@@ -18,12 +18,14 @@ from knarr.files import encryption_file
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory
 
+if TYPE_CHECKING:
+    from knarr.cluster.documents import EncryptionStatus
+
 PATH = "/knarr/v1/encryption"
 STEP_SECONDS_MAX = 600.0  # The longest time without progress. A purge takes as long as a snapshot.
 BLOCKED_SECONDS_MAX = 5.0  # Masters retry every second, and a new leader briefly sees the others as down.
 BACKGROUND_HINT = "the masters continue by themselves; `knarr secrets status` shows how far they are"
 ETCD_NOTE = "etcd is compacted, but its files keep old values for some time; see docs/operating/encryption.md"
-Status = dict[str, Any]
 
 
 def backup_keys(config: Config) -> bytes | None:
@@ -48,31 +50,32 @@ def restore_keys(config: Config, content: bytes) -> None:
         file.add(encryption_file.read_keys(Path(copy.name)))
 
 
-def status(config: Config) -> Status:
+def status(config: Config) -> EncryptionStatus:
     """The response of GET /knarr/v1/encryption. Raises Refusal."""
     require_master(config)
     with translate_api_errors("cannot read the state of the encryption"):
-        return call(config, "GET", PATH)
+        return cast("EncryptionStatus", call(config, "GET", PATH))
 
 
-def enable(config: Config, say: Say) -> Status:
+def enable(config: Config, say: Say) -> EncryptionStatus:
     """Encrypt all Secrets, and wait until no master has an unencrypted copy. Raises Refusal."""
     require_master(config)
     with translate_api_errors("cannot enable encryption", "see docs/operating/encryption.md"):
         call(config, "POST", f"{PATH}/enable", {})
-    found, grace = await_key_change(config, say), Deadline(BLOCKED_SECONDS_MAX)
-    while copies := [f"{path} on {each['name']}" for each in found["masters"] for path in each["plainCopies"]]:
+    state = await_key_change(config, say)
+    grace = Deadline(BLOCKED_SECONDS_MAX)
+    while copies := [f"{path} on {each['name']}" for each in state["masters"] for path in each["plainCopies"]]:
         if grace.expired():
             raise Refusal(
                 f"Secrets are encrypted, but these older copies may hold them in plain form: {', '.join(copies)}",
                 "make a new backup, then delete them or move them to a safe place",
             )
         time.sleep(0.2)  # The masters are checking their files again.
-        found = status(config)
-    return found
+        state = status(config)
+    return state
 
 
-def rotate(config: Config, say: Say) -> Status:
+def rotate(config: Config, say: Say) -> EncryptionStatus:
     """Change the key, or wait for a change that is not finished. Raises Refusal."""
     if not status(config)["enabled"]:
         raise Refusal("Secrets are not encrypted", "run `knarr secrets enable`")
@@ -82,27 +85,28 @@ def rotate(config: Config, say: Say) -> Status:
     return await_key_change(config, say)
 
 
-def await_key_change(config: Config, say: Say) -> Status:
-    found: Status = {}
+def await_key_change(config: Config, say: Say) -> EncryptionStatus:
+    state: EncryptionStatus = {}
     deadline, grace = Deadline(STEP_SECONDS_MAX), Deadline(BLOCKED_SECONDS_MAX)
 
     def pending() -> str:
         try:
-            found.update(call(config, "GET", PATH))
+            state.update(cast("EncryptionStatus", call(config, "GET", PATH)))
         except ApiError as error:
             if error.code != 503:
                 raise Refusal(error.message, BACKGROUND_HINT) from None
             return error.message
         except Refusal as refusal:
             raise Refusal(refusal.message, BACKGROUND_HINT) from None
-        if found["finished"]:
+        if state["finished"]:
             return ""
-        cause, refusal_due = remaining_work(found), blocking_problem(config, found)
+        cause = remaining_work(state)
+        refusal_due = blocking_problem(config, state)
         deadline.progress(cause)
         grace.progress((cause, refusal_due and refusal_due.message))
         # Masters that are neither down nor failing still make progress.
-        working = any(each["pending"] and not each["down"] and not each["problem"] for each in found["masters"])
-        failing = any(each["problem"] for each in found["masters"])
+        working = any(each["pending"] and not each["down"] and not each["problem"] for each in state["masters"])
+        failing = any(each["problem"] for each in state["masters"])
         if refusal_due is not None and (failing or not working) and grace.expired():
             raise refusal_due
         return cause
@@ -110,40 +114,40 @@ def await_key_change(config: Config, say: Say) -> Status:
     wait_until("the masters", pending, deadline, BACKGROUND_HINT, say)
     if config.store:
         say(ETCD_NOTE)
-    return found
+    return state
 
 
-def remaining_work(found: Status) -> str:
+def remaining_work(state: EncryptionStatus) -> str:
     """What an unfinished change waits for."""
-    if stale := found["secrets"]["olderKeys"] + found["secrets"]["plain"]:
+    if stale := state["secrets"]["olderKeys"] + state["secrets"]["plain"]:
         return f"{stale} Secrets are to be rewritten"
-    pending = [f"{each['name']} {each['pending']}" for each in found["masters"] if each["pending"]]
+    pending = [f"{each['name']} {each['pending']}" for each in state["masters"] if each["pending"]]
     return "; ".join(pending) or "the leader has not confirmed it"
 
 
-def blocking_problem(config: Config, found: Status) -> Refusal | None:
+def blocking_problem(config: Config, state: EncryptionStatus) -> Refusal | None:
     """The problem that an administrator must solve before the change can finish, if any."""
-    for each in found["masters"]:
+    for each in state["masters"]:
         if each["down"]:
             remove = f"knarr host remove {each['name']}"
             return Refusal(
-                f"the change to key {found['key']} is not finished: master {each['name']} is down",
+                f"the change to key {state['key']} is not finished: master {each['name']} is down",
                 f"start it, or remove it with `{remove}`; the change then finishes by itself",
             )
-    return status_problem(found)
+    return status_problem(state)
 
 
-def status_lines(found: Status) -> list[str]:
+def status_lines(state: EncryptionStatus) -> list[str]:
     """The line about encryption in `knarr status`; empty if the state is unknown."""
-    if not found:
+    if not state:
         return []
-    state = "encrypted" if found["finished"] else "the key is changing; see `knarr secrets status`"
-    return [f"secrets     {state if found['enabled'] else 'not encrypted; see `knarr secrets enable`'}"]
+    summary = "encrypted" if state["finished"] else "the key is changing; see `knarr secrets status`"
+    return [f"secrets     {summary if state['enabled'] else 'not encrypted; see `knarr secrets enable`'}"]
 
 
-def status_problem(found: Status) -> Refusal | None:
+def status_problem(state: EncryptionStatus) -> Refusal | None:
     """The first problem that a master reports, such as a lost key file, which would prevent its next start."""
-    for each in found.get("masters", ()):
+    for each in state.get("masters", ()):
         if each["problem"]:
             hint = f"run `knarr status` on {each['name']}; see docs/operating/encryption.md"
             return Refusal(f"master {each['name']}: {each['problem']}", hint)

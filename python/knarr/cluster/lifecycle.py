@@ -14,6 +14,7 @@ import signal
 import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from knarr.cluster.child import run_in_child
 from knarr.cluster.config import Config, load, saved_settings, write_private
@@ -38,6 +39,9 @@ from knarr.cluster.waiting import Say
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 from knarr.kits.system.relaunch import is_single_threaded, relaunch, replace_descriptors
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import StartReport
 
 DOWN_SECONDS_MAX = 90.0 + handover.SECONDS_MAX
 
@@ -328,8 +332,8 @@ def start_unit(config: Config, say: Say, unit: systemd.Unit) -> None:
 
 def find_units(directory: str) -> set[systemd.Unit]:
     """The units that would restart a supervisor of this data directory."""
-    found = [systemd.installed_unit(directory), *map(systemd.unit_of, find_by_command_line("up", directory))]
-    return {unit for unit in found if unit is not None}
+    units = [systemd.installed_unit(directory), *map(systemd.unit_of, find_by_command_line("up", directory))]
+    return {unit for unit in units if unit is not None}
 
 
 def disable_units(directory: str, say: Say) -> None:
@@ -346,7 +350,7 @@ def read_ready_report(reader: int, config: Config) -> bool:
         received = os.read(reader, 65536)
     except BlockingIOError:
         return False
-    message = json.loads(received) if received.endswith(b"\n") else {}
+    message: StartReport = json.loads(received) if received.endswith(b"\n") else {}
     if message.get("refused"):
         raise Refusal(message["refused"], message.get("hint", ""))
     if not message.get("ready"):

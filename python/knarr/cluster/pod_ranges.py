@@ -95,10 +95,10 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
 def _check_routes(config: Config, network: IPv4Network, warn: Callable[[str], None]) -> None:
     from knarr.cluster.checks.network import overlapping_routes  # `knarr status` starts faster without it
 
-    found = overlapping_routes({"the range": str(network)}) if config.real and config.cri is None else []
-    if errors := [each.message for each in found if each.status == "error"]:
+    overlaps = overlapping_routes({"the range": str(network)}) if config.real and config.cri is None else []
+    if errors := [each.message for each in overlaps if each.status == "error"]:
         raise Refusal(errors[0], OTHER_RANGE_HINT)
-    for each in found:
+    for each in overlaps:
         warn(f"warning: {each.message}")
 
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
@@ -41,6 +42,9 @@ from knarr.kits.crypto.pem import key_id_of_secret
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time, parse_time
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import LaggardEntry, RotationStatus
 
 SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"
 FOLLOWED_KEY = "followed"  # The Secret's key with SERIAL:TIME, the time when all hosts had reached `renewed`.
@@ -100,13 +104,13 @@ def read_published(config: Config) -> PublishedState:
     return PublishedState(secret, state)
 
 
-def _write_secret(config: Config, found: PublishedState, data: dict[str, str]) -> None:
+def _write_secret(config: Config, published: PublishedState, data: dict[str, str]) -> None:
     """Write the rotation's Secret. Raises Conflict or AlreadyExists if it has changed since it was read."""
-    if found.secret is None:
+    if published.secret is None:
         body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": SECRET}, "stringData": data}
         call(config, "POST", SECRETS, body)
     else:
-        call(config, "PUT", f"{SECRETS}/{SECRET}", found.secret | {"stringData": data})
+        call(config, "PUT", f"{SECRETS}/{SECRET}", published.secret | {"stringData": data})
 
 
 def _list_all(config: Config, path: str, **query: str) -> Iterator[Object]:
@@ -120,7 +124,9 @@ def _list_all(config: Config, path: str, **query: str) -> Iterator[Object]:
 
 def hosts_behind(nodes: Sequence[Object], masters: set[str], serial: int) -> list[Laggard]:
     """The hosts that have not reported a serial, masters first."""
-    found = [Laggard("master", name, "has no Node") for name in masters - {node["metadata"]["name"] for node in nodes}]
+    laggards = [
+        Laggard("master", name, "has no Node") for name in masters - {node["metadata"]["name"] for node in nodes}
+    ]
     for node in nodes:
         name, reported = node["metadata"]["name"], node["metadata"].get("annotations", {}).get(ANNOTATION, "")
         if reported.isdecimal() and int(reported) >= serial:  # after a restore, it may be ahead
@@ -131,8 +137,8 @@ def hosts_behind(nodes: Sequence[Object], masters: set[str], serial: int) -> lis
             reason = "is down"
         elif failing := failing_tasks(conditions):
             reason = f"has not followed ({failing})"
-        found.append(Laggard("master" if name in masters else "node", name, reason))
-    return sorted(found, key=lambda each: (each.kind, each.name))
+        laggards.append(Laggard("master" if name in masters else "node", name, reason))
+    return sorted(laggards, key=lambda each: (each.kind, each.name))
 
 
 def _objects_behind(config: Config, state: Rotation) -> Iterator[Laggard]:
@@ -239,11 +245,11 @@ class RotationDriver:
 
         def cause() -> str:
             try:
-                found = pending()
+                delay = pending()
             except (ApiError, Refusal) as error:
-                found = error.message
-            time.sleep(POLL_SECONDS if found else 0)
-            return found
+                delay = error.message
+            time.sleep(POLL_SECONDS if delay else 0)
+            return delay
 
         wait_until(what, cause, deadline, hint, self.say)
 
@@ -252,12 +258,12 @@ class RotationDriver:
         result = [state]
 
         def pending() -> str:
-            found = read_published(self.config)
-            if found.state is not None and found.state != before:
-                result[0] = found.state  # another command was faster, or our response was lost
+            published = read_published(self.config)
+            if published.state is not None and published.state != before:
+                result[0] = published.state  # another command was faster, or our response was lost
                 return ""
             try:
-                _write_secret(self.config, found, {FIELD: keyring.sign_state(self.config.paths.pki, state)})
+                _write_secret(self.config, published, {FIELD: keyring.sign_state(self.config.paths.pki, state)})
             except (AlreadyExists, Conflict):
                 return "somebody else is writing it"
             return ""
@@ -269,10 +275,10 @@ class RotationDriver:
         deadline = Deadline(self.seconds)
 
         def pending() -> str:
-            found = read_published(self.config)
-            if found.is_lost:
-                _write_secret(self.config, found, {FIELD: rotation_state.local_document(self.config.paths.pki)})
-            if found.state is not None and found.state.serial > state.serial:
+            published = read_published(self.config)
+            if published.is_lost:
+                _write_secret(self.config, published, {FIELD: rotation_state.local_document(self.config.paths.pki)})
+            if published.state is not None and published.state.serial > state.serial:
                 return ""  # Another command has already finished this stage.
             laggards = find_laggards(self.config, state, self.skipped)
             deadline.progress(len(laggards))
@@ -287,12 +293,12 @@ class RotationDriver:
         since = [int(time.time())]
 
         def pending() -> str:
-            found = read_published(self.config)
-            serial, _, known = rotation_state.secret_value(found.secret, FOLLOWED_KEY).partition(":")
+            published = read_published(self.config)
+            serial, _, known = rotation_state.secret_value(published.secret, FOLLOWED_KEY).partition(":")
             if serial == str(state.serial) and known.isdecimal():
                 since[0] = min(int(known), since[0])
             else:
-                _write_secret(self.config, found, {FOLLOWED_KEY: f"{state.serial}:{since[0]}"})
+                _write_secret(self.config, published, {FOLLOWED_KEY: f"{state.serial}:{since[0]}"})
             return ""
 
         self._wait(f"the Secret {NAMESPACE}/{SECRET}", pending, "see `knarr status`", Deadline(self.seconds))
@@ -301,8 +307,8 @@ class RotationDriver:
     def _delete_join_tokens(self, state: Rotation) -> None:
         """Delete join tokens that predate the rotation: whoever had the old keys could get new ones with them."""
         with translate_api_errors("cannot list the tokens"):
-            found = list(_list_all(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
-        for secret in found:
+            secrets = list(_list_all(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
+        for secret in secrets:
             created = parse_time(secret["metadata"]["creationTimestamp"]).timestamp()
             if created <= state.started and (token := tokens.parse_secret(secret)) is not None:
                 with translate_api_errors(f"cannot delete the token {token.id}"), suppress(NotFound):
@@ -310,12 +316,13 @@ class RotationDriver:
                 self.say(f"join token {token.id} deleted")
 
 
-def status(config: Config) -> Object:
+def status(config: Config) -> RotationStatus:
     """The rotation's state, as printed by `knarr keys status -o json`. Raises Refusal."""
     with translate_api_errors("cannot read the state of the keys"):
         state = read_published(config).state
         if state is None or not state.keys:
             return {"stage": None, "keys": [], "started": None, "behind": []}
-        laggards = [asdict(each) for each in find_laggards(config, state)]
+        laggards = find_laggards(config, state)
+    behind: list[LaggardEntry] = [{"kind": each.kind, "name": each.name, "reason": each.reason} for each in laggards]
     started = format_time(state.started)
-    return {"stage": state.stage, "keys": state.keys, "started": started, "behind": laggards}
+    return {"stage": state.stage, "keys": state.keys, "started": started, "behind": behind}

@@ -235,10 +235,10 @@ def detected_address(config: Config) -> str | None:
     its only one. None if that is loopback or of another family, or if it would leave a VPN."""
     hosts = [each.rpartition(":")[0].strip("[]") for each in masters.known_addresses(config)]
     others = [host for host in hosts if not config.master or host != config.node_ip]
-    found = address.routed_address([*others, *address.DEFAULT_ROUTE_PROBES])
-    if found is None and len(own := address.link_addresses()) == 1:
-        found = own[0]
-    if found is None or address.is_loopback(found) or (":" in found) != (":" in config.node_ip):
+    candidate = address.routed_address([*others, *address.DEFAULT_ROUTE_PROBES])
+    if candidate is None and len(own := address.link_addresses()) == 1:
+        candidate = own[0]
+    if candidate is None or address.is_loopback(candidate) or (":" in candidate) != (":" in config.node_ip):
         return None
     # While a VPN is down, the default route seems to lead to the masters.
-    return None if config.node_ip_on_vpn and not address.is_on_vpn(found) else found
+    return None if config.node_ip_on_vpn and not address.is_on_vpn(candidate) else candidate

@@ -127,13 +127,13 @@ def check(config: Config) -> None:
     if record is None:
         return
     moved_from = [record.address] if record.address not in ("", masters.own_address(config)) else []
-    found = peers.probe(config, [*peers.peer_addresses(config), *moved_from])
-    if later := peers.find_successor_peer(record, found):
+    responding = peers.probe(config, [*peers.peer_addresses(config), *moved_from])
+    if later := peers.find_successor_peer(record, responding):
         record = dataclasses.replace(record, superseded_by=later.group)
         with suppress(OSError):  # on a full disk, the next start asks again
             group_record.write(config, record)
         raise superseded_error(record)
-    for peer in found:
+    for peer in responding:
         if peer.address in moved_from and peer.group == record.group and peer.member == record.member:
             raise duplicate_master_error(config.node_name, peer.address.rpartition(":")[0])
 

@@ -35,14 +35,16 @@ def _kubeconfig_warning(config: Config, variable: str, home: str) -> str:
     if not variable and not os.path.isfile(name):
         return ""
     try:
-        found = load_kubeconfig(None if variable else Path(name))
+        selected = load_kubeconfig(None if variable else Path(name))
     except (ConfigError, OSError):
         return f"warning: {name} selects no usable cluster, so commands that read it do not reach this one"
     # Compare the CAs: a cluster has many addresses, and an earlier one may have had the same address.
-    ours, theirs = (config.paths.pki / "ca.crt").read_bytes().strip(), found.ca.strip()
+    ours, theirs = (config.paths.pki / "ca.crt").read_bytes().strip(), selected.ca.strip()
     is_ours = (
-        (theirs in ours or ours in theirs) if theirs else found.servers[0] in (config.server_url, config.external_url)
+        (theirs in ours or ours in theirs)
+        if theirs
+        else selected.servers[0] in (config.server_url, config.external_url)
     )
     if is_ours:
         return ""
-    return f"warning: {name} names another cluster, {found.servers[0]}; `knarr get`, `apply` and kubectl go there"
+    return f"warning: {name} names another cluster, {selected.servers[0]}; `knarr get`, `apply` and kubectl go there"

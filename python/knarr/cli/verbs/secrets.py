@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
 from knarr.cli import options
 from knarr.cluster import encryption, lifecycle
 from knarr.cluster.config import load
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import EncryptionStatus
 
 
 @click.group()
@@ -45,7 +48,7 @@ def rotate(data_dir: str | None) -> None:
     click.echo(format_status(encryption.rotate(load(data_dir), lifecycle.say_on_stderr)))
 
 
-def format_status(found: dict[str, Any]) -> str:
+def format_status(found: EncryptionStatus) -> str:
     counts = found["secrets"]
     if not found["enabled"]:
         return f"encryption  off; run `knarr secrets enable`\nsecrets     {counts['plain']} plain"

@@ -71,14 +71,14 @@ def bin_entries_in(data_dir: Path, volumes_dir: str | None = None) -> tuple[list
 
 def with_current_details(config: Config, volumes: Iterable[Volume]) -> list[Volume]:
     """Ask the API about each volume, until it fails to respond. A node may read only its pods' volumes."""
-    found = list(volumes)
+    updated = list(volumes)
     with suppress(ApiError, Refusal):
-        for index, volume in enumerate(found):
+        for index, volume in enumerate(updated):
             with suppress(Forbidden, NotFound):
                 spec = _get(config, f"persistentvolumes/{quote(os.fsencode(volume.path.name), safe='')}")["spec"]
                 if Path((spec.get("local") or {}).get("path", "")).name == volume.path.name:
-                    found[index] = replace(volume, details=Record.of(spec), is_current=True)
-    return found
+                    updated[index] = replace(volume, details=Record.of(spec), is_current=True)
+    return updated
 
 
 def _get(config: Config, path: str) -> dict[str, Any]:
@@ -147,7 +147,8 @@ def _describe_disk_usage(path: Path) -> str:
 
 
 def _report_backups(config: Config, say: Say) -> None:
-    directories, chosen = {config.paths.backups}, config.snapshot_dir or ""
+    directories = {config.paths.backups}
+    chosen = config.snapshot_dir or ""
     if chosen.startswith("/"):
         directories.add(Path(chosen))
     inside = [each for each in directories if each.resolve().is_relative_to(config.paths.data_dir.resolve())]
@@ -160,7 +161,8 @@ def _report_backups(config: Config, say: Say) -> None:
 def _report_hosts(config: Config, may_query_api: bool, leaving: bool, say: Say) -> None:
     own = config.server_url.removeprefix("https://") if config.master else ""
     other_masters = [each for each in masters.known_addresses(config) if each != own]
-    hosts, nodes = [f"{each} (master, as last known)" for each in other_masters], None
+    hosts = [f"{each} (master, as last known)" for each in other_masters]
+    nodes = None
     if config.master and may_query_api:
         with suppress(ApiError, Refusal):
             nodes = [each["metadata"] for each in _get(config, "nodes")["items"]]

@@ -104,8 +104,8 @@ def _move_to_vpn(known: Config, url: str, given: Mapping[str, Any]) -> dict[str,
     """The new address of a node that had an ordinary one detected, and now joins through a VPN."""
     if known.master or not known.node_ip_detected or known.node_ip_on_vpn or given.get("node_ip") not in (None, "auto"):
         return {}
-    found = routed_address([urlsplit(url).hostname or ""])
-    return {"node_ip": found, "node_ip_detected": True} if found and is_on_vpn(found) else {}
+    source = routed_address([urlsplit(url).hostname or ""])
+    return {"node_ip": source, "node_ip_detected": True} if source and is_on_vpn(source) else {}
 
 
 def parse_server_url(text: str) -> str:

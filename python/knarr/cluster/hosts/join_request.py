@@ -14,7 +14,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlsplit
 
 from knarr import _core
@@ -35,6 +35,9 @@ from knarr.cluster.settings.setting import describe_value, flag_of
 from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.deadline import Deadline
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import JoinReply, JoinRequest
 
 CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; certificates are valid from 5 minutes ago
 RESPONSE_SECONDS_MAX = 60.0
@@ -113,7 +116,7 @@ def join_as_node(
 
     keys = {name: make_key() for name in ("agent", "kubelet", "proxy")}
     requests = {name: create_signing_request(key) for name, key in keys.items()}
-    request = {"name": config.node_name, "address": config.node_ip, "requests": requests}
+    request: JoinRequest = {"name": config.node_name, "address": config.node_ip, "requests": requests}
     response = request_join(url, authority, token, request, say)
     contents = {"pki/ca.crt": response.get("authorities", authority).encode()}
     for name, key in keys.items():
@@ -128,7 +131,7 @@ def join_as_master(
 ) -> JoinResponse:
     """Join as a master: the response contains the cluster's private keys, and this host's identity among the masters.
     replaces: whether it takes the place of the member with its name. Raises Refusal."""
-    request: dict[str, Any] = {
+    request: JoinRequest = {
         "name": config.node_name,
         "address": config.node_ip,
         "member": config.member_address,
@@ -165,7 +168,7 @@ def fetch_pinned_ca(url: str, ca_hash: str) -> str:
     unverified = Connection((url,), insecure=True)
     try:
         authority = send(unverified, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
-        found = key_hash(authority)
+        actual_hash = key_hash(authority)
         # Trust only the pinned CA: the other CAs in this response are unverified.
         pinned = find_ca(authority.decode(), ca_hash)
         now = asyncio.run(server_time(unverified, RESPONSE_SECONDS_MAX))
@@ -174,7 +177,7 @@ def fetch_pinned_ca(url: str, ca_hash: str) -> str:
     except (ApiError, ValueError):
         raise Refusal(f"{url} is not a knarr server: it does not publish a CA", NEW_COMMAND_HINT) from None
     if not pinned:
-        raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {found}", NEW_COMMAND_HINT)
+        raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {actual_hash}", NEW_COMMAND_HINT)
     check_clock(now)
     return pinned
 
@@ -203,16 +206,15 @@ def check_clock(server_now: datetime | None) -> None:
         raise Refusal(f"this host's clock is {how} the master's", "set the clock, preferably with NTP on all hosts")
 
 
-def post_join_request(url: str, authority: str, token: str, body: dict[str, Any], say: Say | None) -> dict[str, Any]:
+def post_join_request(url: str, authority: str, token: str, body: JoinRequest, say: Say | None) -> JoinReply:
     """Send a join request, and retry while the cluster is busy. Raises Refusal, ApiError."""
     connection = Connection((url,), ca=authority.encode(), token=token)
-    response: dict[str, Any] = {}
+    response: JoinReply = {}
 
     def pending() -> str:
         try:
-            response.update(
-                send(connection, lambda http: http.call("POST", "/knarr/v1/join", None, body), RESPONSE_SECONDS_MAX)
-            )
+            reply = send(connection, lambda http: http.call("POST", "/knarr/v1/join", None, body), RESPONSE_SECONDS_MAX)
+            response.update(cast("JoinReply", reply))
         except ConnectionFailed as cause:
             if "the server's certificate" in cause.message:
                 reason = cause.message.split(": ")[1]
@@ -232,7 +234,7 @@ def post_join_request(url: str, authority: str, token: str, body: dict[str, Any]
     return response
 
 
-def fetch_cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str, Any]:
+def fetch_cluster_settings(url: str, authority: str, token: str, say: Say) -> JoinReply:
     """The shared settings and, for a master, the security settings, so that the host can be checked against them before
     it joins. Empty if the master is too old for this request, or rejects the token: the request to join reports that.
     Raises Refusal."""
@@ -242,12 +244,10 @@ def fetch_cluster_settings(url: str, authority: str, token: str, say: Say) -> di
         return {}
 
 
-def request_join(
-    url: str, authority: str, token: str, request: dict[str, Any], say: Say | None = None
-) -> dict[str, Any]:
+def request_join(url: str, authority: str, token: str, request: JoinRequest, say: Say | None = None) -> JoinReply:
     """Send the join request, and return the cluster's response. Raises Refusal."""
     try:
-        known = {"knownSettings": [*SHARED_DEFAULTS, "changed_at"]}
+        known: JoinRequest = {"knownSettings": [*SHARED_DEFAULTS, "changed_at"]}
         return post_join_request(url, authority, token, request | known, say)
     except Unauthorized:
         raise Refusal("the token is unknown or has expired", NEW_COMMAND_HINT) from None

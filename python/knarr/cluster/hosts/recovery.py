@@ -24,10 +24,11 @@ def recover(config: Config, say: Say) -> None:
     if config.store:
         raise Refusal("the data of this cluster is in etcd", "recover etcd with its own tools, then run `knarr up`")
     check_key_file(config)  # the running server may have the last copy of the key
-    record, peer_list = group_record.read(config), peers.peer_addresses(config)
-    found = peers.probe(config, peer_list)
-    require_lost_quorum(config, record, peer_list, found)
-    master_status.refuse_unverified(config, peer_list, found)
+    record = group_record.read(config)
+    peer_list = peers.peer_addresses(config)
+    responding = peers.probe(config, peer_list)
+    require_lost_quorum(config, record, peer_list, responding)
+    master_status.refuse_unverified(config, peer_list, responding)
     if not peer_list and any(each.ready for each in peers.probe(config, [masters.own_address(config)])):
         say(f"{config.node_name} is the only master, and it works: there is nothing to recover")
         return
@@ -42,7 +43,9 @@ def recover(config: Config, say: Say) -> None:
         if config.cluster_id != restored_id:  # The masters of another cluster must not be stopped.
             former = restore_undo.former_masters(kept)
     new_id = config.store_cluster if config.store else recover_store(config)
-    group = group_record.new_successor_group(new_id, record.latest if record else None, *(each.group for each in found))
+    group = group_record.new_successor_group(
+        new_id, record.latest if record else None, *(each.group for each in responding)
+    )
     config.paths.invitation.unlink(missing_ok=True)
     record_new_group(config, group, former)
     say(f"{config.node_name} is now the only master, of {group}")
@@ -55,9 +58,11 @@ def recover(config: Config, say: Say) -> None:
     lifecycle.up_detached(config, say)
 
 
-def require_lost_quorum(config: Config, record: GroupRecord | None, peer_list: list[str], found: list[Peer]) -> None:
+def require_lost_quorum(
+    config: Config, record: GroupRecord | None, peer_list: list[str], responding: list[Peer]
+) -> None:
     """Raises Refusal if the cluster works or can work, or if another master has more of its data."""
-    current = [each for each in found if record is None or record.group.admits(each.group)]
+    current = [each for each in responding if record is None or record.group.admits(each.group)]
     problem = store_guard.local_file_problem(config)
     if working := next((each for each in current if each.ready), None):
         is_outdated = problem is not None or (

@@ -80,18 +80,21 @@ def restore_snapshot(
     if before is not None:
         config = startup.with_current_address(config, say)
     check_key_directory(config)
-    paths, existed = config.paths, config.paths.data_dir.exists()
+    paths = config.paths
+    existed = paths.data_dir.exists()
     make_data_dir(paths)
     was_empty = not any(paths.data_dir.iterdir())
     make_directory(paths.pki, 0o700)  # Create it first, because it marks the data directory as knarr's.
-    lock, scratch = try_lock(config), paths.run / "restored"
+    lock = try_lock(config)
+    scratch = paths.run / "restored"
     try:
         if lock is None or role_process(config, "server") is not None:
             raise Refusal(f"the master in {directory} is running", "first stop all masters with `knarr down`")
         own_peers = peers.peer_addresses(before) if before else []
-        found = require_stopped_masters(config, in_place, contents, own_peers, say)
-        is_copy = as_copy or any(each.ready for each in found)
-        record, known = group_record.read(before or config), contents.about.get("masters", [])
+        responding = require_stopped_masters(config, in_place, contents, own_peers, say)
+        is_copy = as_copy or any(each.ready for each in responding)
+        record = group_record.read(before or config)
+        known = contents.about.get("masters", [])
         new_id = unpack_store(config, file, identities, contents, scratch)
         unlisted_volumes = inspect_objects(config, scratch / "store", is_copy, say)
         if is_copy:  # Its group succeeds none, so no host of the original follows it or stops for it.
@@ -99,7 +102,7 @@ def restore_snapshot(
             group, former = Group(new_id), []
         else:
             earlier = (group_record.parse_group(contents.about.get("group")), record.latest if record else None)
-            group = group_record.new_successor_group(new_id, *earlier, *(each.group for each in found))
+            group = group_record.new_successor_group(new_id, *earlier, *(each.group for each in responding))
             former = [*own_peers, *known]
         if aside := store_replacement.move_store_and_keys_aside(before or config):
             say(f"the store and keys that were here are kept in {aside}")
@@ -151,15 +154,15 @@ def require_stopped_masters(
     if api_address := contents.about["settings"].get("api_address"):  # The masters may have moved since.
         others += sorted({f"{api_address}:{each.rpartition(':')[2]}" for each in saved})
     own_peers = peers.probe(config, peer_addresses)
-    found = [*own_peers, *peers.probe(config, others, contents.files["pki/ca.crt"])]
+    responding = [*own_peers, *peers.probe(config, others, contents.files["pki/ca.crt"])]
     is_known = in_place or own in saved
-    if working := ", ".join(each.address for each in found if each.ready):
+    if working := ", ".join(each.address for each in responding if each.ready):
         if is_known or any(each.ready for each in own_peers):
             hint = "to go back to the snapshot, first stop all masters with `knarr down`. Otherwise see `knarr status`"
             raise Refusal(f"the cluster still works, on the masters at {working}", hint)
         say(f"warning: the saved cluster still works at {working}; its hosts must not join this one")
-    master_status.refuse_unverified(config, {*peer_addresses, *(saved if is_known else ())} - {own}, found)
-    return found
+    master_status.refuse_unverified(config, {*peer_addresses, *(saved if is_known else ())} - {own}, responding)
+    return responding
 
 
 def inspect_objects(config: Config, store: Path, is_copy: bool, say: Say) -> dict[str, Record]:

@@ -76,7 +76,7 @@ def list_tokens(config: Config) -> list[Token]:
     path = f"{SECRETS}?fieldSelector=type%3D{SECRET_TYPE.replace('/', '%2F')}"
     with translate_api_errors("cannot list the tokens", MASTER_HINT):
         items = call(config, "GET", path)["items"]
-    return [found for item in items if (found := parse_secret(item)) is not None]
+    return [token for item in items if (token := parse_secret(item)) is not None]
 
 
 def parse_secret(secret: dict[str, Any]) -> Token | None:

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, InvalidTag
@@ -51,6 +52,9 @@ from knarr.kits.crypto.certificates import (
 )
 from knarr.kits.crypto.pem import pem_blocks
 
+if TYPE_CHECKING:
+    from knarr.cluster.documents import SignedRotation
+
 CHAIN_MAX = 4  # How many rotations a client of the first CA survives. rustls follows at most six intermediates.
 SEAL_LABEL = b"knarr rotation seal 1"
 SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # Keeps the signature from being valid for a certificate.
@@ -64,7 +68,8 @@ class MissedKeyError(Exception):
 
 def first_stage(pki: Path, keys: Sequence[str], before: Rotation | None) -> Rotation:
     """Begin a rotation of `keys`, and return the state of its first stage. Raises Refusal."""
-    old_key, secrets = read_key(pki / "ca.key"), {}
+    old_key = read_key(pki / "ca.key")
+    secrets = {}
     bundle = (pki / "ca.crt").read_text()
     if before is not None:  # this master may not have followed its last stage yet
         bundle = without_retired_cas(bundle, before)
@@ -96,7 +101,8 @@ def _with_new_authority(
     state: Rotation, old: x509.Certificate, old_key: ec.EllipticCurvePrivateKey, key: ec.EllipticCurvePrivateKey
 ) -> Rotation:
     now = datetime.datetime.now(datetime.UTC)
-    name, start = f"kubernetes@{state.serial}", now - CLOCK_SKEW  # verifiers tell the CAs of a chain by their names
+    name = f"kubernetes@{state.serial}"  # Verifiers tell the CAs of a chain apart by their names.
+    start = now - CLOCK_SKEW
     new = authorities.self_signed_authority(name, key, start, now + datetime.timedelta(days=authorities.AUTHORITY_DAYS))
     link = authorities.signed_authority(name, key, start, old.not_valid_after_utc, old.subject, old_key)
     links = [each for each in state.chain if parse_certificate(each).not_valid_after_utc > now]
@@ -146,28 +152,45 @@ def sign_state(pki: Path, state: Rotation) -> str:
     """Sign a state with the CA's key, and return the document. Raises Refusal."""
     text = json.dumps(asdict(state))
     signature = read_key(pki / "ca.key").sign(SIGNATURE_PREFIX + text.encode(), ECDSA)
-    return json.dumps({"state": text, "signature": base64.b64encode(signature).decode()})
+    signed: SignedRotation = {"state": text, "signature": base64.b64encode(signature).decode()}
+    return json.dumps(signed)
 
 
 def verify_state(pki: Path, document: str) -> Rotation:
     """Parse a rotation document, and verify that a trusted CA or its successor signed it. Raises ValueError."""
-    state, fields = parse(document), json.loads(document)
-    with suppress(KeyError, TypeError, AttributeError):
-        trusted = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
-        for link in map(parse_certificate, reversed(state.chain)):
-            trusted += [link] if any(is_issued_by(link, each) for each in trusted) else []
-        signature, message = base64.b64decode(fields["signature"]), SIGNATURE_PREFIX + fields["state"].encode()
-        for key in (each.public_key() for each in trusted):
-            with suppress(InvalidSignature):
-                if isinstance(key, ec.EllipticCurvePublicKey):
-                    key.verify(signature, message, ECDSA)
-                    return state
-    raise ValueError("the cluster's CA has not signed it")
+    state = parse(document)
+    signed: SignedRotation = json.loads(document)
+    if not isinstance(signed.get("signature"), str) or not _is_list_of_texts(state.chain):
+        raise ValueError("it is not the state of a rotation")
+    trusted = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
+    for link in map(parse_certificate, reversed(state.chain)):
+        if any(is_issued_by(link, each) for each in trusted):
+            trusted.append(link)
+    if not any(_has_signed(each, signed) for each in trusted):
+        raise ValueError("the cluster's CA has not signed it")
+    return state
+
+
+def _is_list_of_texts(value: object) -> bool:
+    return isinstance(value, list) and all(isinstance(each, str) for each in value)
+
+
+def _has_signed(authority: x509.Certificate, signed: SignedRotation) -> bool:
+    """Raises ValueError if the signature is not base64."""
+    key = authority.public_key()
+    if not isinstance(key, ec.EllipticCurvePublicKey):
+        return False
+    try:
+        key.verify(base64.b64decode(signed["signature"]), SIGNATURE_PREFIX + signed["state"].encode(), ECDSA)
+    except InvalidSignature:
+        return False
+    return True
 
 
 def save_state_if_newer(pki: Path, document: str, is_master: bool) -> None:
     """Save a document if it is newer than this host's. Raises ValueError if it is invalid, MissedKeyError, OSError."""
-    state, before = verify_state(pki, document), read_local(pki)
+    state = verify_state(pki, document)
+    before = read_local(pki)
     if before is not None and before.serial >= state.serial:
         return
     if is_master and (lacking := _unlisted_key_files(pki, state)):
@@ -242,7 +265,8 @@ def _decrypt_new_keys(authority_key: ec.EllipticCurvePrivateKey, state: Rotation
 
 def attach_chain(path: Path, state: Rotation | None) -> None:
     """Append the cross-signed CAs to a certificate file, so that clients of earlier CAs trust it."""
-    leaf, chain = pem_blocks(path.read_text())[0], state.chain if state else []
+    leaf = pem_blocks(path.read_text())[0]
+    chain = state.chain if state else []
     issuer = parse_certificate(leaf).issuer
     start = next((at for at, link in enumerate(chain) if parse_certificate(link).subject == issuer), len(chain))
     write_if_changed(path, "".join((leaf, *chain[start:])))

@@ -16,6 +16,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from knarr.cluster.api import masters
 from knarr.cluster.child import run_in_child
@@ -25,6 +26,9 @@ from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import CertificateStamp
 
 RENEWAL_CHECK_SECONDS = 24 * 3600
 LOCK_SECONDS_MAX = 300.0
@@ -153,7 +157,7 @@ def user_name(uid: int) -> str:
 def certificates_current(config: Config) -> bool:
     """Whether the certificates were checked for these settings within the last day, and no file has changed since."""
     try:
-        stamp = json.loads((config.paths.pki / STAMP).read_bytes())
+        stamp: CertificateStamp = json.loads((config.paths.pki / STAMP).read_bytes())
         age = time.time() - stamp["at"]
         same = stamp["version"] == STAMP_VERSION and stamp["for"] == repr(config)
         return bool(same and 0 <= age < RENEWAL_CHECK_SECONDS and stamp["files"] == credential_digests(config))
@@ -184,5 +188,10 @@ def ensure_certificates(config: Config) -> None:
     from knarr.cluster.pki import host_certificates
 
     host_certificates.ensure(config)
-    stamp = {"version": STAMP_VERSION, "for": repr(config), "at": time.time(), "files": credential_digests(config)}
+    stamp: CertificateStamp = {
+        "version": STAMP_VERSION,
+        "for": repr(config),
+        "at": time.time(),
+        "files": credential_digests(config),
+    }
     write_private(config.paths.pki / STAMP, json.dumps(stamp).encode())

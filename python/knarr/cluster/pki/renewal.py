@@ -9,6 +9,7 @@ from __future__ import annotations
 import datetime
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING, cast
 
 from knarr.cluster.api.admin_client import call, translate_api_errors
 from knarr.cluster.config import Config, write_private
@@ -18,6 +19,9 @@ from knarr.cluster.pki.credentials import NODE_FILES as NODE_FILES
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 from knarr.kits.crypto.certificates import LEAF_DAYS, create_signing_request, host_of, is_issued_by
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import RenewalReply, RenewalRequest
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +38,8 @@ class Certificate:
 def list_certificates(config: Config) -> list[Certificate]:
     """All certificates, those that expire first at the top. Raises Refusal for a damaged one."""
     paths = sorted(config.paths.pki.glob("*.crt"))
-    found = [Certificate(path.stem, read_certificate(path).not_valid_after_utc) for path in paths]
-    return sorted(found, key=lambda each: each.expires)
+    certificates = [Certificate(path.stem, read_certificate(path).not_valid_after_utc) for path in paths]
+    return sorted(certificates, key=lambda each: each.expires)
 
 
 def renew(config: Config, due: bool) -> list[str]:
@@ -71,7 +75,8 @@ def request_renewal(config: Config) -> None:
     requests = {name: create_signing_request(read_key(folder / f"{name}.key")) for name in NODE_FILES}
     if read_certificate(folder / "agent.crt").not_valid_after_utc < datetime.datetime.now(datetime.UTC):
         raise Refusal("this node's certificate has expired", f"set the clock if it is wrong; otherwise {JOIN_AGAIN}")
+    request: RenewalRequest = {"address": config.node_ip, "requests": requests}
     with translate_api_errors("the cluster refuses"):
-        found = call(config, "POST", "/knarr/v1/certificates", {"address": config.node_ip, "requests": requests})
+        reply = cast("RenewalReply", call(config, "POST", "/knarr/v1/certificates", request))
     for name in NODE_FILES:
-        write_private(folder / f"{name}.crt", found["certificates"][name].encode())
+        write_private(folder / f"{name}.crt", reply["certificates"][name].encode())

@@ -17,9 +17,12 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from knarr.kits.crypto.pem import key_id
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import SignedRotation
 
 NAMESPACE, SECRET, FIELD = "kube-system", "knarr-keys", "rotation"
 FILE: Final = "rotation.state"
@@ -54,7 +57,8 @@ class Rotation:
 def parse(document: str) -> Rotation:
     """Parse a rotation document without verifying its signature. Raises ValueError."""
     try:
-        fields = json.loads(json.loads(document)["state"])
+        signed: SignedRotation = json.loads(document)
+        fields = json.loads(signed["state"])
         return Rotation(**{name: fields[name] for name in Rotation.__slots__})
     except (KeyError, TypeError, json.JSONDecodeError):
         raise ValueError("it is not the state of a rotation") from None

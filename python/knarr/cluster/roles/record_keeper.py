@@ -33,9 +33,9 @@ class RecordKeeper:
         sink, selector = ObjectSink(self._on_change), f"metadata.name={name}"
         self._informer = Informer(client, resource, sink, namespace=NAMESPACE, field_selector=selector)
 
-    def _on_change(self, event: str, found: Object, _before: Object | None) -> None:
+    def _on_change(self, event: str, item: Object, _before: Object | None) -> None:
         if event == "DELETED":
-            self._lost = self._lost | (found.get("data") or {})
+            self._lost = self._lost | (item.get("data") or {})
             self._changed.set()
 
     async def run(self) -> None:
@@ -54,10 +54,10 @@ class RecordKeeper:
         try:
             await self._client.create(self._resource, body, NAMESPACE)
         except AlreadyExists:  # Its new writer may know only a part of it.
-            found = await self._client.get(self._resource, self._name, NAMESPACE)
-            data = lost | (found.get("data") or {})
-            if data == found.get("data"):
+            current = await self._client.get(self._resource, self._name, NAMESPACE)
+            data = lost | (current.get("data") or {})
+            if data == current.get("data"):
                 return
-            await self._client.update(self._resource, self._name, found | {"data": data}, NAMESPACE)
+            await self._client.update(self._resource, self._name, current | {"data": data}, NAMESPACE)
         name = f"{self._resource.plural}/{NAMESPACE}/{self._name}"
         log.warning("created a deleted object again", extra={"object": name})

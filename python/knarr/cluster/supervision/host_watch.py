@@ -60,8 +60,8 @@ class AddressWatch:
             return startup.detected_address(config)
         # A host that fell back on a second link returns to the first, where the other hosts know it.
         if any(address.is_local(each) for each in self.earlier - {config.node_ip}):
-            found = startup.detected_address(config)
-            return found if found != config.node_ip and found in self.earlier else None
+            detected = startup.detected_address(config)
+            return detected if detected != config.node_ip and detected in self.earlier else None
         return None
 
 

@@ -13,10 +13,13 @@ from __future__ import annotations
 import json
 import os
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import StartReport
 
 FD_VARIABLE = "KNARR_NOTIFY_FD"
 HELD_VARIABLE = "KNARR_HELD"
@@ -44,7 +47,7 @@ def report_refusal(refusal: Refusal) -> None:
     send({"refused": refusal.message, "hint": refusal.hint})
 
 
-def send(message: dict[str, Any]) -> None:
+def send(message: StartReport) -> None:
     descriptor = os.environ.pop(FD_VARIABLE, None)
     if descriptor is None:
         return

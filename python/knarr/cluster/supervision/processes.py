@@ -8,13 +8,16 @@ import os
 import sys
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import notify
 from knarr.kits.system.paths import socket_dir
 from knarr.kits.system.process import Process, find_by_arguments, is_in_container
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import SupervisorState
 
 ROLES = ("server", "controllers", "agent")
 STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}
@@ -26,7 +29,7 @@ def knarr_command() -> list[str]:
     return [sys.executable, script] if os.path.exists(script) else [sys.executable, "-m", "knarr"]
 
 
-def read_state(config: Config) -> dict[str, Any]:
+def read_state(config: Config) -> SupervisorState:
     """Read the supervisor's state file; empty if the last supervisor stopped cleanly."""
     try:
         state = json.loads(config.paths.state.read_bytes())
@@ -68,7 +71,7 @@ def role_process(config: Config, role: str) -> Process | None:
 def find_by_command_line(role: str, directory: str) -> list[Process]:
     """The processes `knarr ROLE ... --data-dir DIRECTORY`, except this one, whether they are in the state file or
     not. A knarr in a system container on this host has its own directory of that name, and is left out."""
-    found = []
+    processes = []
     for entry in filter(str.isdigit, os.listdir("/proc")):
         try:
             words = Path(f"/proc/{entry}/cmdline").read_bytes().split(b"\0")
@@ -82,8 +85,8 @@ def find_by_command_line(role: str, directory: str) -> list[Process]:
             and (b"--data-dir", os.fsencode(directory)) in pairwise(words)
         )
         if process is not None and ours and process.pid != os.getpid() and not is_in_container(entry):
-            found.append(process)
-    return found
+            processes.append(process)
+    return processes
 
 
 def stop_unrecorded_roles(config: Config) -> None:

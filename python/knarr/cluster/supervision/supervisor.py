@@ -30,6 +30,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, cast
 
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
@@ -51,6 +52,9 @@ from knarr.kits.system.log_files import rotate_if_large
 from knarr.kits.system.process import Process
 from knarr.kits.system.relaunch import ForkedChild, fork_command, is_single_threaded
 from knarr.kits.ticks import until_tick
+
+if TYPE_CHECKING:
+    from knarr.cluster.documents import RoleEntry, StartReport, SupervisorState
 
 STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
 SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
@@ -82,6 +86,10 @@ class Role:
     version: str = ""
     received: bytes = field(default=b"", repr=False)
 
+    def entry(self, process: Process) -> RoleEntry:
+        identity = cast("RoleEntry", process.to_json())
+        return {**identity, "ready": self.ready, "restarts": self.restarts, "version": self.version}
+
 
 class Supervisor:
     """Runs the roles of one data directory. on_ready is called once, when all of them serve.
@@ -103,7 +111,8 @@ class Supervisor:
         self.renewal_at = time.monotonic() + RENEWAL_SECONDS  # The next check's time, or the running check's deadline.
         self.renewal_failures = 0
         self.renews_when_ready = not config.master  # a master checks its certificates before it starts
-        self.clock_watch, self.address_watch = host_watch.ClockWatch(), host_watch.AddressWatch()
+        self.clock_watch = host_watch.ClockWatch()
+        self.address_watch = host_watch.AddressWatch()
 
     def run(self, fork: bool = False) -> None:
         """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
@@ -151,7 +160,7 @@ class Supervisor:
         same = state.get("config") == repr(self.config)
         was_stopping = state.get("stopping", False)  # Its server may have begun a hand-over, which cannot be undone.
         for name, role in reversed(self.roles.items()):
-            entry = state.get("roles", {}).get(name)
+            entry = state.get("roles", {}).get(name, {})
             process = Process.from_json(entry)
             if process is None:
                 continue
@@ -403,7 +412,7 @@ class Supervisor:
         os.close(role.notify)
         role.notify = None
         try:
-            message = json.loads(role.received or b"{}")
+            message: StartReport = json.loads(role.received or b"{}")
         except ValueError:
             message = {}
         if message.get("refused"):
@@ -507,18 +516,14 @@ class Supervisor:
 
     def save_state(self) -> None:
         me = Process.of(os.getpid())
-        state = {
+        state: SupervisorState = {
             "supervisor": me.to_json() if me else None,
             "version": str(BUILD),
             "announced": self.announced,
             "stopping": self.stopping,
             "config": repr(self.config),
             "server": self.config.server_url,
-            "roles": {
-                name: role.process.to_json() | {"ready": role.ready, "restarts": role.restarts, "version": role.version}
-                for name, role in self.roles.items()
-                if role.process is not None
-            },
+            "roles": {name: role.entry(role.process) for name, role in self.roles.items() if role.process is not None},
         }
         try:
             write_private(self.config.paths.state, json.dumps(state).encode())
