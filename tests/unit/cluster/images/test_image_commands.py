@@ -1,0 +1,221 @@
+"""Goal: `knarr image` builds with whichever builder there is, lists what it loaded, and removes only what it should.
+Method: a fake API, a fake image store and fake builders."""
+
+from __future__ import annotations
+
+import io
+import os
+import shutil
+import subprocess
+from contextlib import nullcontext
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from knarr.agent import AgentError
+from knarr.agent.images.sync import LIST, Entry, entries
+from knarr.cluster import builder_copies, image_builders, images
+from knarr.cluster.image_builders import Recipe
+
+from tests.unit.cluster.host_fakes import Overlay, api_error, merged, new_master, new_node, page, refused, write_files
+
+NAME = "docker.io/library/web:1"
+WEB = Entry(NAME, "sha256:1", 7)
+
+
+def node(name, ready="True", has_image=False, runtime="containerd://2"):
+    status = {"conditions": [{"type": "DiskPressure", "status": "True"}, {"type": "Ready", "status": ready}]}
+    status["nodeInfo"] = {"containerRuntimeVersion": runtime}
+    status["images"] = [{"names": [NAME, WEB.reference]}] * has_image
+    return {"metadata": {"name": name}, "status": status}
+
+
+class Client:
+    def __init__(self):
+        self.nodes = [node("a", has_image=True), node("off", "False"), node("hollow", runtime="hollow://1")]
+        self.image_list = None
+        self.patch_error = None
+
+    async def list(self, resource, *_, **__):
+        return page(*(self.nodes if resource.plural == "nodes" else ()))
+
+    async def get(self, *_):
+        if self.image_list is None:
+            raise api_error(404)
+        return self.image_list
+
+    async def create(self, _resource, body, _namespace):
+        self.image_list = merged({"metadata": {"resourceVersion": "1"}}, body)
+
+    async def patch(self, _resource, name, patch, _namespace):
+        if self.patch_error:
+            raise self.patch_error
+        self.image_list = merged(await self.get(), patch)
+        assert name == LIST
+        return self.image_list
+
+
+@pytest.fixture
+def host(tmp_path, monkeypatch):
+    """A master whose image store records the archives that it gets."""
+
+    async def load(archive, progress):
+        made.archives.append(archive.read_bytes())
+        for count in (0, 4, 4, 7):
+            progress(count)
+        return {NAME: WEB.digest}
+
+    config = new_master(tmp_path / "data", runtime="cri")
+    config.paths.admin_kubeconfig.touch()
+    made = SimpleNamespace(config=config, client=Client(), archives=[], store=AsyncMock(load=load))
+    made.store.image_id.return_value = "sha256:2"
+    monkeypatch.setattr(images, "os", Overlay(os, geteuid=lambda: 0))
+    monkeypatch.setattr(images, "load_kubeconfig", Mock())
+    monkeypatch.setattr(images, "HttpClient", lambda _connection: nullcontext(made.client))
+    monkeypatch.setattr(images, "store_of", lambda _config: made.store)
+    monkeypatch.setattr(images, "node_config", Mock())
+    monkeypatch.setattr(images, "sys", SimpleNamespace(stdin=SimpleNamespace(buffer=io.BytesIO(b"archive"))))
+    return made
+
+
+def test_a_loaded_image_is_listed_until_it_is_removed(host, said):
+    assert images.list_images(host.config) == [] and images.prune(host.config, dry_run=False) == []
+    images.load(host.config, "-", (), said)
+    assert host.archives == [b"archive"] and host.store.close.called
+    assert said == [
+        "50 % of 0.0 MB loaded",
+        "100 % of 0.0 MB loaded",
+        f"{NAME} is on all nodes",
+        "off will fetch it once Ready",
+    ]
+    assert images.list_images(host.config) == [images.Image(WEB, 1, 2)]
+    with refused("image db:1 was not loaded"):
+        images.remove(host.config, ["web:1", "db:1"], said)
+    assert images.prune(host.config, dry_run=True) == entries(host.client.image_list) == [WEB]
+    images.remove(host.config, ["web:1"], said)
+    assert images.list_images(host.config) == []
+
+
+def test_an_image_for_some_nodes_does_not_wait_for_others(host, said):
+    host.client.nodes.append(node("other"))
+    images.load(host.config, "-", ["a"], said)
+    assert said[-1] == f"{NAME} is on its nodes" and images.list_images(host.config)[0][1:] == (1, 1)
+
+
+def test_a_prune_removes_nothing_from_a_list_that_has_changed(host, said):
+    images.load(host.config, "-", (), said)
+    for code, message in ((409, "has just changed"), (403, "the cluster refuses it")):
+        host.client.patch_error = api_error(code)
+        with refused(message):
+            images.prune(host.config, dry_run=False)
+    host.client.patch_error = None
+    assert images.prune(host.config, dry_run=False) == [WEB] and not entries(host.client.image_list)
+
+
+def test_a_host_that_cannot_load_says_why(host, tmp_path, said):
+    for config, source, message in (
+        (host.config, str(tmp_path / "missing"), "missing: No such file"),
+        (new_master(tmp_path / "hollow"), "-", "runs no real containers"),
+        (new_node(tmp_path / "node", runtime="cri"), "-", "only masters may do this"),
+    ):
+        with refused(message):
+            images.load(config, source, (), said)
+    images.os.geteuid = lambda: 1000
+    with refused("needs root"):
+        images.load(host.config, "-", (), said)
+
+
+@pytest.fixture
+def builders(host, tmp_path, monkeypatch):
+    """`installed` has the programs on the PATH, and `engine` if Docker runs."""
+    made = SimpleNamespace(installed=set(), commands=[], status=0, docker=AsyncMock())
+
+    def run(command, **_options):
+        verb = next(word for word in command if word in ("build", "push", "images", "rmi"))
+        made.commands.append(f"{command[0]} {verb}")
+        if verb == "push":
+            with open(command[-1].split(":")[1], "wb") as archive:
+                archive.write(b"buildah")
+        return subprocess.CompletedProcess(command, made.status, f"id1 {NAME}\nid0 <none>:<none>\n")
+
+    async def wait_for_engine(*_, **__):
+        if "engine" not in made.installed:
+            raise AgentError("Docker does not respond", "")
+
+    async def export(_name):
+        yield b"doc"
+        yield b"ker!"
+
+    made.docker.export = export
+    monkeypatch.delenv("DOCKER_HOST", raising=False)
+    for module in (image_builders, builder_copies):
+        monkeypatch.setattr(module, "subprocess", Overlay(subprocess, run=run))
+    monkeypatch.setattr(image_builders, "shutil", Overlay(shutil, which=lambda name: name in made.installed or None))
+    monkeypatch.setattr(image_builders, "wait_for_engine", wait_for_engine)
+    monkeypatch.setattr(image_builders, "Engine", Mock())
+    monkeypatch.setattr(image_builders, "DockerStore", lambda _engine: made.docker)
+    write_files(tmp_path, {"Containerfile": b""})
+    return made
+
+
+@pytest.mark.parametrize(
+    ("installed", "commands", "archive"),
+    [
+        ({"engine", "docker", "buildah"}, ["docker build", "docker images"], b"docker!"),
+        ({"docker", "buildah"}, ["buildah build", "buildah images", "buildah push"], b"buildah"),
+        ({"engine", "buildah"}, ["buildah build", "buildah images", "buildah push"], b"buildah"),
+    ],
+)
+def test_a_build_is_loaded_and_old_copies_are_removed(host, builders, tmp_path, said, installed, commands, archive):
+    builders.installed = installed
+    host.config.paths.built_images.write_text('[[["buildah"], "gone:1", "id0"]]')
+    image_builders.build(host.config, Recipe(str(tmp_path), arguments=["A=1", "PATH", "UNSET_X"]), "web:1", (), said)
+    assert builders.commands == [*commands, "buildah images", "buildah rmi"] and host.archives == [archive]
+    assert said.text.count("--build-arg") == 1 and "UNSET_X has no value" in said[0]
+    recorded = host.config.paths.built_images.read_text()
+    assert "id1" in recorded and "id0" not in recorded
+    assert builders.docker.close.called == builders.docker.image_id.called == (archive == b"docker!")
+
+
+@pytest.mark.parametrize(
+    ("installed", "name", "message"),
+    [
+        (set(), "web:1", "neither is installed"),
+        ({"docker"}, "web:1", "Docker does not respond at"),
+        ({"buildah"}, "Web:1", "is not a name for an image"),
+        ({"buildah"}, f"web@sha256:{'0' * 64}", "is not a name for an image"),
+        ({"buildah"}, "web:1", "buildah failed"),
+    ],
+)
+def test_a_build_that_cannot_work_loads_nothing(host, builders, tmp_path, said, installed, name, message):
+    builders.installed, builders.status = installed, 1
+    with refused(message):
+        image_builders.build(host.config, Recipe(str(tmp_path)), name, (), said)
+    assert not host.archives
+
+
+def test_only_a_local_docker_that_runs_is_used(host, builders, said, monkeypatch):
+    with refused("Docker does not respond"):
+        image_builders.load_from_docker(host.config, "web:1", (), said)
+    monkeypatch.setenv("DOCKER_HOST", "tcp://192.0.2.1:2375")
+    with refused("only a Docker on this machine"):
+        image_builders.load_from_docker(host.config, "web:1", (), said)
+
+
+def test_a_recipe_names_files_that_exist(tmp_path):
+    folder, file = str(tmp_path), str(tmp_path / "Dockerfile")
+    for recipe, message in (
+        (Recipe(file), "not a folder"),
+        (Recipe(folder, file), "not a file"),
+        (Recipe(folder), "no Dockerfile"),
+    ):
+        with refused(message):
+            recipe.command_line()
+    assert Recipe(folder, "-", ["A=1"], "last").command_line() == [
+        "--file=-",
+        "--build-arg=A=1",
+        "--target=last",
+        folder,
+    ]
+    (tmp_path / "Dockerfile").touch()
+    assert Recipe(folder).command_line() == [f"--file={file}", folder]
