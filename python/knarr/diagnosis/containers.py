@@ -14,7 +14,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import SECRETS
 from knarr.codec import json_dumps
-from knarr.diagnosis import mounts, references
+from knarr.diagnosis import crash_slips, mounts, references
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry
 from knarr.diagnosis.mount_causes import hidden_file_hint, relative_path_cause
 from knarr.diagnosis.objects import at, name_of, namespace_of, reason_and_message
@@ -152,6 +152,8 @@ async def _image_cause(container: Container, reason: str, message: str) -> Cause
     pod, reader = container.pod, container.inquiry.reader
     if reason == "InvalidImageName":
         text, hint = f"{image} is not a valid name of an image", "correct it; a repository's name is in lower case"
+        if "$" in image:
+            hint = "write the name in full; unlike Compose, nothing fills in variables from your shell or from .env"
         return await container.cause("error", reason, text, message, hint=hint, identity=image)
     if reason == "ErrImageNeverPull":
         text = f"image {image} is not on the node, and imagePullPolicy is Never"
@@ -189,11 +191,7 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
     if reason in ("StartError", "ContainerCannotRun"):
         if mount_cause := await _mount_cause(container, severity, ended.get("message") or ""):
             return mount_cause
-        hint = "check the container's command, workingDir, volumeMounts and limits"
-        if re.search(r"exec: .*(not found|no such file|permission denied)", ended.get("message") or ""):
-            hint = "correct the command: it must be an executable file in the image"
-        if re.search(r'exec: "[^" ]+ ', ended.get("message") or ""):
-            hint = "make each word of the command an item of its list; it is not split at spaces"
+        hint = crash_slips.start_hint(container.spec, ended.get("message") or "")
         evidence = f"the runtime of pod {name_of(container.pod)} reports: {ended.get('message') or reason}"
         return await container.cause(severity, "CannotStart", f"{container} cannot start", evidence, hint=hint)
     if reason == "OOMKilled":
@@ -217,8 +215,15 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
         cause = await container.cause(severity, "ContainerExited", text, history, message, hint=hint)
     await container.add_log(cause, previous=previous)
     if cause.is_new and cause.reason == "ContainerExited":
+        await _explain_slip(container, cause)
         _explain_hidden_argument(container, cause)
     return cause
+
+
+async def _explain_slip(container: Container, cause: Cause) -> None:
+    if slip := await crash_slips.explain_exit(container.inquiry, container.pod, container.spec, cause.logs):
+        cause.evidence.append(slip.evidence)
+        cause.hint = slip.hint
 
 
 def _explain_hidden_argument(container: Container, cause: Cause) -> None:
@@ -261,6 +266,7 @@ async def _stopped_by_node_cause(container: Container, ended: Object, severity: 
             text = f"{container} was stopped after its {probe} probe failed"
             hint = "correct the probe or the application; if it starts slowly, "
             hint += "add a startupProbe" if probe == "liveness" else "raise failureThreshold"
+            hint = crash_slips.probe_hint(container.spec.get(f"{probe}Probe") or {}) or hint
             evidence = _probe_evidence(container, probe, events)
             return await container.cause(severity, "ProbeFailed", text, *evidence, history, hint=hint)
     started, finished = seconds_or_zero(ended.get("startedAt")), seconds_or_zero(ended.get("finishedAt"))
@@ -302,7 +308,10 @@ async def _running_causes(container: Container, running: Object, last: Object | 
         hint = f"see what it waits for: {container.logs_command(previous=False)}"
         severity = inquiry.severity(since, START_SECONDS)
         cause = await container.cause(severity, "Initializing", f"{container} has not finished", runs, hint=hint)
-        return [*causes, await container.add_log(cause, previous=False)]
+        await container.add_log(cause, previous=False)
+        if cause.is_new:
+            await _explain_slip(container, cause)
+        return [*causes, cause]
     probe = "startup" if "startupProbe" in container.spec and not status.get("started") else "readiness"
     if (settings := container.spec.get(f"{probe}Probe")) is None:
         return causes
@@ -317,8 +326,11 @@ async def _running_causes(container: Container, running: Object, last: Object | 
         text, hint = f"{container} fails its {probe} probe", "correct the probe or the application"
         cause = await container.cause("error", "ProbeFailed", text, hint=hint)
         await container.add_log(cause, previous=False)
+        if cause.is_new:
+            await _explain_slip(container, cause)
     if cause.is_new:
         cause.evidence[:0] = [*_probe_evidence(container, probe, await container.events()), runs]
+        cause.hint = crash_slips.probe_hint(settings) or cause.hint
         await _explain_closed_port(container, probe, cause)
     return [*causes, cause]
 

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import islice
 from typing import Any, Final, TypeVar
 
 from knarr.client.protocol import Object
@@ -14,6 +15,7 @@ from knarr.codec import json_dumps
 from knarr.conventions.pod_claims import claim_names
 from knarr.diagnosis import mounts
 from knarr.diagnosis.budget import Budget
+from knarr.diagnosis.environment import Address, Unfilled, read_environment
 from knarr.diagnosis.labels import LabelIndex, Labelled
 from knarr.diagnosis.objects import at, condition, controller_of
 from knarr.kits.text.timestamps import seconds_or_zero
@@ -28,6 +30,7 @@ _SOURCE_KINDS: Final = {
     for prefix, kind in (("secret", "Secret"), ("configMap", "ConfigMap"))
     for suffix in ("", "Ref", "KeyRef")
 }
+_ENVIRONMENT_MAX: Final = 20  # notable variables of a pod
 _MIRROR: Final = "kubernetes.io/config.mirror"
 
 
@@ -52,6 +55,7 @@ class Pod:
     started: float  # when its oldest running container started, or 0
     is_hollow: bool  # whether it lacks real containers
     read_once: tuple[tuple[str, str, bool], ...]  # as from `_objects_read_once`
+    environment: tuple[Address | Unfilled, ...]
     claims: tuple[str, ...]
     requests: tuple[tuple[str, int], ...]  # as from `pod_total`
     size: int  # about how many steps a check takes for it
@@ -89,6 +93,7 @@ class PodIndex:
         containers = [*spec["containers"], *sidecars]
         declared_ports = self._intern(tuple(ports))
         read_once = self._intern(tuple(dict.fromkeys(_objects_read_once(spec, containers))))
+        environment = self._intern(tuple(islice(read_environment(containers), _ENVIRONMENT_MAX)))
         claims = tuple(claim_names(item))
         pod = Pod(
             namespace=self._intern(metadata["namespace"]),
@@ -108,6 +113,7 @@ class PodIndex:
             started=seconds_or_zero(min(starts, default=None)),
             is_hollow=all(each.get("containerID", "hollow:").startswith("hollow:") for each in statuses),
             read_once=read_once,
+            environment=environment,
             claims=claims,
             requests=self._intern(tuple(pod_total(spec, "requests").items())),
             size=sum(map(len, (containers, labels, declared_ports, read_once, claims))),

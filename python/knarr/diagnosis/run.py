@@ -16,6 +16,7 @@ from knarr.diagnosis.autoscalers import check_autoscaler
 from knarr.diagnosis.backups import add_backups_of, check_all_backups
 from knarr.diagnosis.custom import check_by_conditions, is_custom
 from knarr.diagnosis.deletion import check_deleted, check_namespace
+from knarr.diagnosis.environment_causes import environment_causes
 from knarr.diagnosis.extensions import check_api_service, check_webhooks
 from knarr.diagnosis.gateways import check_gateway_or_route, is_gateway_or_route
 from knarr.diagnosis.ingresses import check_ingress
@@ -128,7 +129,8 @@ async def diagnose_all(http: HttpClient, namespace: str = "", *, connect: bool =
 
 async def _running_pod_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
     pods = [PodIndex(inquiry.now).add(item)]
-    return await stale_causes(inquiry, pods) + await unreachable_pod_causes(inquiry, pods)
+    causes = await stale_causes(inquiry, pods) + await environment_causes(inquiry, pods)
+    return causes + await unreachable_pod_causes(inquiry, pods)
 
 
 def _check_names(*names: str) -> None:
@@ -157,7 +159,8 @@ async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) 
     if resource == resources.PODS:
         index = await inquiry.reader.all_pods(namespace)
         pods = [pod for pod in (index.pods if index else ()) if pod.owner not in inquiry.covered or pod.deleted]
-        return await inquiry.causes_of_pods(pods) + await stale_causes(inquiry, pods)
+        problems = await inquiry.causes_of_pods(pods)
+        return problems + await stale_causes(inquiry, pods) + await environment_causes(inquiry, pods)
     causes: list[Cause] = []
     for item in await inquiry.reader.objects(resource, namespace) or ():
         is_covered = resource in (resources.REPLICA_SETS, resources.JOBS) and controller_uid(item) in inquiry.covered

@@ -5,6 +5,7 @@ from __future__ import annotations
 from knarr.client.protocol import Object
 from knarr.client.resources import REPLICA_SETS
 from knarr.codec import json_loads
+from knarr.diagnosis.environment_causes import environment_causes
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error, only_warnings
 from knarr.diagnosis.objects import (
     at,
@@ -128,6 +129,7 @@ async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) ->
     """Collect the causes of a workload's pods. Failed pods only get a warning, because they are replaced."""
     causes = await inquiry.causes_of_pods(pod for pod in pods or () if not pod.ended or pod.deleted)
     causes += await stale_causes(inquiry, pods or ())
+    causes += await environment_causes(inquiry, pods or ())
     if not inquiry.reader.covers(namespace_of(item)):  # Otherwise all Services are checked anyway.
         causes += await unreachable_pod_causes(inquiry, pods or [])
     if failed := [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]:

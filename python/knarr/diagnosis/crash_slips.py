@@ -1,0 +1,123 @@
+"""Recognizes habits from Docker Compose as the cause of a container's failure.
+
+The same container could be right with another image. So these only explain a failure, and never make one up.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from typing import Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import SERVICES
+from knarr.diagnosis.environment import LOOPBACK_HOSTS, addresses, command_words, shell_variable
+from knarr.diagnosis.environment_causes import LOCALHOST_HINT, NO_SERVICE_HINT
+from knarr.diagnosis.inquiry import Inquiry
+from knarr.diagnosis.objects import at, namespace_of
+from knarr.diagnosis.reader import MISSING
+
+_LINE_LENGTH_MAX: Final = 1024
+_WORDS_MAX: Final = 50
+_SHELLS: Final = ("sh", "bash", "ash", "dash", "zsh")
+_OPERATORS: Final = ("&&", "||", "|", ">", ">>", "2>&1")
+_ARGS_HINT: Final = "`command` replaces the image's entry point; what Compose calls `command` belongs in `args`"
+_SPLIT_HINT: Final = "make each word of the command an item of its list; it is not split at spaces"
+_SHELL_HINT: Final = "no shell runs it: write `command: [sh, -c, COMMAND]`"
+_REFUSED: Final = re.compile(r"refused|can(no|')t connect|could not connect|failed to connect", re.IGNORECASE)
+_LOOPBACK: Final = re.compile(r"\blocalhost\b|\b127\.0\.0\.1\b")
+_REJECTS_ROOT: Final = re.compile(r'"root" execution|run \w+ as root|running as root is not', re.IGNORECASE)
+_SERVICE_LINK: Final = re.compile(r"tcp://\d+\.\d+\.\d+\.\d+:\d+")
+_HOST: Final = r"([a-z][-a-z0-9]{0,62})"
+#: How common clients name a host without a domain that they cannot look up.
+_UNKNOWN_HOST: Final = re.compile(
+    r"(?:translate host name|resolve host(?::|(?= '))|bad address|unknown (?:mysql )?server host|ENOTFOUND|EAI_AGAIN"
+    r"|UnknownHostException:|failed to resolve(?= ')|getaddrinfo for|host not found in upstream|dial tcp: lookup"
+    rf"""|Error -[23] connecting to) ["']?{_HOST}(?![-\w]|\.\w)""",
+    re.IGNORECASE,
+)
+_LOOKUP_FAILED: Final = re.compile(
+    r"name or service not known|failure in name resolution|name does not resolve", re.IGNORECASE
+)
+
+
+class Explanation(NamedTuple):
+    evidence: str
+    hint: str
+
+
+def start_hint(container: Object, report: str) -> str:
+    """What to do about the runtime's report that the container cannot start."""
+    program = next(iter(container.get("command") or ()), "")
+    if re.search(r'exec: "[^" ]+ |executable file `[^` ]+ ', report):
+        return _SPLIT_HINT
+    if re.search(r"exec: .*(not found|no such file|permission denied)|executable file `", report):
+        if program.startswith("-"):
+            return _ARGS_HINT
+        return "correct the command: it must be an executable file in the image" + f"; {_ARGS_HINT}" * bool(program)
+    if "not a directory" in report and container.get("volumeMounts"):
+        return "a volume is a directory, and cannot be mounted over a file: mount one of its files with subPath"
+    return "check the container's command, workingDir, volumeMounts and limits"
+
+
+def probe_hint(settings: Object) -> str:
+    """What to do about a failing probe that is written like a health check of Compose, or ""."""
+    words = at(settings, "exec", "command") or [""]
+    if words[0] == "CMD":
+        return "remove CMD from the probe's command; only Compose has it"
+    if words[0] == "CMD-SHELL":
+        return "write `sh, -c` in the probe's command instead of CMD-SHELL; only Compose has it"
+    if at(settings, "httpGet", "host") in LOOPBACK_HOSTS or at(settings, "tcpSocket", "host") in LOOPBACK_HOSTS:
+        return "remove the probe's `host`: the node runs the probe, so localhost is not the pod"
+    return _SPLIT_HINT if " " in words[0] else ""
+
+
+async def explain_exit(inquiry: Inquiry, pod: Object, container: Object, logs: Sequence[str]) -> Explanation | None:
+    lines = [line[:_LINE_LENGTH_MAX] for line in logs]
+    if host := await _host_without_service(inquiry, pod, container, lines):
+        return Explanation(f"it cannot look up {host}, and its namespace has no Service of that name", NO_SERVICE_HINT)
+    return next(chain(_environment_slips(pod, container, lines), _command_slips(container, lines)), None)
+
+
+async def _host_without_service(inquiry: Inquiry, pod: Object, container: Object, lines: list[str]) -> str:
+    hosts = [match[1] for match in map(_UNKNOWN_HOST.search, lines) if match]
+    if not hosts and any(map(_LOOKUP_FAILED.search, lines)):
+        hosts = [each.host for each in addresses(container) if each.is_database]
+    for host in hosts[:3]:
+        service = await inquiry.reader.get(SERVICES, host.lower(), namespace_of(pod), optional=True)
+        if service is MISSING and host not in LOOPBACK_HOSTS:
+            return host
+    return ""
+
+
+def _environment_slips(pod: Object, container: Object, lines: list[str]) -> Iterator[Explanation]:
+    refusals = [line for line in lines if _REFUSED.search(line)]
+    if refusals and len(pod["spec"]["containers"]) == 1 and not pod["spec"].get("hostNetwork"):
+        local = [each for each in addresses(container) if each.is_database and each.host in LOOPBACK_HOSTS]
+        if local:
+            yield Explanation(f"its variable {local[0].variable} names {local[0].host}", LOCALHOST_HINT)
+        elif any(map(_LOOPBACK.search, refusals)):
+            yield Explanation("its log shows a failed connection to localhost", LOCALHOST_HINT)
+    is_linked = pod["spec"].get("enableServiceLinks", True) and not refusals
+    if is_linked and any(_SERVICE_LINK.search(line) and re.search("(?i)port|int|invalid", line) for line in lines):
+        evidence = "for each Service, a pod gets a variable such as DB_PORT=tcp://ADDRESS:PORT, and its log shows one"
+        yield Explanation(evidence, "set that variable yourself, or add `enableServiceLinks: false` to the pod")
+
+
+def _command_slips(container: Object, lines: list[str]) -> Iterator[Explanation]:
+    words = [word[:_LINE_LENGTH_MAX] for word in command_words(container)[:_WORDS_MAX]]
+    if container.get("command") and any(map(_REJECTS_ROOT.search, lines)):
+        yield Explanation("it has a `command`, so the image's entry point does not switch the user", _ARGS_HINT)
+    if any(posixpath.basename(word) in _SHELLS for word in words):
+        return
+    for word in words:
+        is_logged = any(word in line for line in lines)
+        if word in _OPERATORS and (is_logged or container.get("command")):
+            yield Explanation(f"its program gets {word} as an argument", _SHELL_HINT)
+        elif (name := shell_variable(word)) and any(f"${name}" in line or f"${{{name}" in line for line in lines):
+            hint = "write $(NAME) for a variable of the container, or use a shell: `command: [sh, -c, COMMAND]`"
+            yield Explanation(f"${{{name}}} in its arguments is not filled in", hint)
+        elif " " in word and is_logged and container.get("args") == [word] and not container.get("command"):
+            yield Explanation("its args are one item with spaces, which its log shows", _SPLIT_HINT)

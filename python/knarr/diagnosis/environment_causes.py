@@ -1,0 +1,104 @@
+"""Warns of variables that cannot work, also in pods that are ready: many programs connect only when they must."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.resources import DEPLOYMENTS, SERVICES, STATEFUL_SETS
+from knarr.diagnosis.environment import LOOPBACK_HOSTS, Address, Unfilled
+from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
+from knarr.diagnosis.objects import ref_of, ref_to, title
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.ports import describe_listeners
+from knarr.diagnosis.reader import MISSING
+from knarr.diagnosis.wording import command, format_names
+
+LOCALHOST_HINT: Final = "localhost is the pod itself: use the name of the other server's Service as the host"
+NO_SERVICE_HINT: Final = (
+    "create a Service of that name for the server; unlike in Compose, only Services have names in DNS"
+)
+_PORTS_MAX: Final = 100  # of a Service
+
+
+class _Warning(NamedTuple):
+    reason: str
+    clause: str  # what is wrong with the variable
+    evidence: str
+    hint: str
+
+
+async def environment_causes(inquiry: Inquiry, pods: Iterable[Pod]) -> list[Cause]:
+    causes: dict[Cause, None] = {}
+    for pod in pods:
+        if pod.environment and not pod.deleted and not pod.ended:
+            causes.update(dict.fromkeys(await inquiry.isolated(ref_of(pod.stub()), _causes_of_pod(inquiry, pod))))
+    return list(causes)
+
+
+async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
+    causes = []
+    for entry in pod.environment:
+        if isinstance(entry, Unfilled):
+            warning = _unfilled_variable(entry)
+        elif entry.host in LOOPBACK_HOSTS:
+            warning = await _own_address(inquiry, pod, entry)
+        else:
+            warning = await _other_address(inquiry, pod, entry)
+        if warning:
+            reason, clause, evidence, hint = warning
+            text = f"the variable {entry.variable} of container {entry.container} {clause}"
+            cause = inquiry.cause("warning", reason, text, await inquiry.workload_of(pod.stub()), evidence, hint=hint)
+            cause.affected.append(ref_of(pod.stub()))
+            causes.append(cause)
+    return causes
+
+
+def _unfilled_variable(entry: Unfilled) -> _Warning | None:
+    if entry.is_defined_later:
+        clause = f"has $({entry.name}), which is not filled in"
+        return _Warning(
+            "UnfilledVariable", clause, f"{entry.name} is defined after it", "define the other variable first"
+        )
+    evidence = "unlike Compose, nothing takes values from your shell or from .env"
+    hint = "write the value, take it from a Secret with valueFrom, or write $(NAME) for an earlier variable of `env`"
+    return _Warning("UnfilledVariable", f"has ${{{entry.name}}}, which is not filled in", evidence, hint)
+
+
+async def _own_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:
+    """Only the pod's sockets tell whether the server is one of its own containers."""
+    if not entry.is_database or not pod.ready or inquiry.now - pod.started < REACTION_SECONDS:
+        return None
+    facts = await inquiry.nodes.facts(pod)
+    if facts.listeners is None or facts.redirects or entry.possible_ports & {each.port for each in facts.listeners}:
+        return None
+    clause = f"names {entry.host}, but no such server runs in its pod"
+    return _Warning("LocalhostAddress", clause, describe_listeners(pod, facts.listeners), LOCALHOST_HINT)
+
+
+async def _other_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:
+    service = await inquiry.reader.get(SERVICES, entry.host, pod.namespace, optional=True)
+    if service is not MISSING:
+        return _missing_port(service, entry) if service else None
+    for resource in (DEPLOYMENTS, STATEFUL_SETS):  # Without one, the name may be that of a host outside the cluster.
+        workload = await inquiry.reader.get(resource, entry.host, pod.namespace, optional=True)
+        if workload and ref_to(resource, entry.host, pod.namespace) != await inquiry.workload_of(pod.stub()):
+            evidence = f"{title(workload)} exists, but only a Service gives its pods a name"
+            return _Warning(
+                "NoServiceForHost", f"names the host {entry.host}, which has no Service", evidence, NO_SERVICE_HINT
+            )
+    return None
+
+
+def _missing_port(service: Object, entry: Address) -> _Warning | None:
+    spec = service["spec"]
+    ports = spec.get("ports") or ()
+    if not entry.port or spec.get("type") == "ExternalName" or spec.get("clusterIP") == "None":
+        return None
+    if len(ports) > _PORTS_MAX or any(each["port"] == entry.port for each in ports):
+        return None
+    evidence = f"its ports are {format_names(str(each['port']) for each in ports)}"
+    edit = command("knarr edit service/{} -n {}", entry.host, service["metadata"]["namespace"])
+    hint = f"use the Service's port, not the container's, or add that port: {edit}"
+    return _Warning("PortNotInService", f"needs port {entry.port}, which {title(service)} lacks", evidence, hint)
