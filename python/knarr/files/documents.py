@@ -12,10 +12,13 @@ from collections.abc import Generator, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from knarr.files.field_paths import format_path
+from knarr.files.odd_spaces import find_odd_space
+
 SUFFIXES: Final = (".json", ".yaml", ".yml")
 BAD_CHARACTER: Final = "found character that cannot start any token"
-_SEPARATOR: Final = re.compile(rb"^---[ \t]*(?:#.*)?\r?(?:\n|\Z)", re.MULTILINE)
-_DIRECTIVES: Final = re.compile(rb"(?:\s|[%#].*\n)*")
+SEPARATOR: Final = re.compile(rb"^---[ \t]*(?:#.*)?\r?(?:\n|\Z)", re.MULTILINE)
+_DIRECTIVES: Final = re.compile(rb"(?:\s|[%#][^\r\n]*[\r\n])*")
 _TYPE_NAMES: Final = {str: "a string", bool: "true or false without quotes", list: "a list", dict: "a mapping"}
 
 FieldPath = tuple[str | int, ...]
@@ -30,16 +33,22 @@ def to_utf8(data: bytes | str) -> bytes:
     return data.removeprefix(codecs.BOM_UTF8)
 
 
-def documents(data: bytes | str, *, lines_per_document: bool = False) -> Iterator[Any]:
-    """The documents that are not empty, one by one, so that those before a mistake can be used. lines_per_document:
-    count the line in an error from the last `---`, as kubectl does. Raises YamlError."""
+def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces: bool = False) -> Iterator[Any]:
+    """The documents that are not empty, one by one, so that those before a mistake can be used. Raises YamlError.
+
+    Two options follow kubectl further. lines_per_document: count the line in an error from the last `---`.
+    odd_spaces: do not reject indentation with no-break spaces."""
     data = to_utf8(data).decode(errors="replace").encode()  # kubectl replaces bytes that are not UTF-8
+    if not odd_spaces and (odd := find_odd_space(data)):
+        from knarr.codec import YamlError
+
+        raise YamlError(f"yaml: line {odd.line}: {odd.problem}")
     if data.lstrip().startswith(b"{"):
         data = yield from _json_stream(data)
     if not data.endswith(b"\n"):
         data += b"\n"  # kubectl ends every line, which matters to a block scalar
     line = 0
-    for index, part in enumerate(_SEPARATOR.split(data)):
+    for index, part in enumerate(SEPARATOR.split(data)):
         is_first = index == line == 1  # after a `---` in the first line, which kubectl counts
         part = part.removeprefix(codecs.BOM_UTF8)  # from `cat a.yaml separator b.yaml`
         if not _DIRECTIVES.fullmatch(part):
@@ -105,7 +114,7 @@ def check_types(file: Path, data: bytes, document: Any, schema: Any, what: str) 
     """Raises ValueError with the file, line and field of the first value of the wrong type. schema: a type, a mapping
     of schemas, or a list with the schema of its items. what: the name of the whole document."""
     for path, expected, value in _type_mismatches(document, schema, ()):
-        field = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)[1:] or what
+        field = format_path(path) or what
         # A number may be a password, so only the type is named.
         actual = {bool: "a boolean", int: "a number", float: "a number"}.get(type(value)) or _TYPE_NAMES[type(value)]
         raise ValueError(f"{file}, line {line_of(data, path)}: {field} must be {_TYPE_NAMES[expected]}, not {actual}")
@@ -140,7 +149,7 @@ def is_compose_file(document: Any) -> bool:
 
 def flatten_lists(document: Any) -> Iterator[Any]:
     """The items of a list, or the document itself. Items of a typed list, such as a PodList, need no kind."""
-    if not _is_list(document):
+    if not is_list(document):
         yield document
         return
     kind = document["kind"].removesuffix("List")
@@ -150,7 +159,7 @@ def flatten_lists(document: Any) -> Iterator[Any]:
         yield from flatten_lists(item)
 
 
-def _is_list(document: Any) -> bool:
+def is_list(document: Any) -> bool:
     if not isinstance(document, Mapping) or not isinstance(document.get("items", ""), list | None):
         return False
     return isinstance(document.get("kind"), str) and document["kind"].endswith("List")

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from knarr.codec import YamlNode
+from knarr.files.field_paths import format_path
 from knarr.files.own_files import FileError, ValueBuilder, syntax_trees
 
 FieldSteps = tuple[str | int, ...]
@@ -63,7 +64,7 @@ class KubeFile:
 
     def error(self, steps: FieldSteps, problem: str) -> KubeFileError:
         """An error at a field. `steps` is its path, such as ("rules", 0, "level")."""
-        field = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in steps).removeprefix(".")
+        field = format_path(steps)
         return KubeFileError(f"{self.path}, line {self.root.line_of(steps)}: {field}{': ' if field else ''}{problem}")
 
     def located(self, message: str) -> KubeFileError:

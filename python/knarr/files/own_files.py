@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from knarr.codec import YamlError, YamlNode, yaml_nodes
 from knarr.files.documents import name_bad_character, to_utf8
+from knarr.files.odd_spaces import find_odd_space
 
 YAML_TAG: Final = "tag:yaml.org,2002:"
 _NULLS: Final = ("", "~", "null", "Null", "NULL")
@@ -40,15 +41,13 @@ class LocatedFields(dict[str, Any]):
 def syntax_trees(data: bytes) -> list[YamlNode]:
     """Parse YAML into one syntax tree for each non-empty document. Raises FileError."""
     data = to_utf8(data)
+    if odd := find_odd_space(data):
+        raise FileError(odd.line, odd.problem)
     try:
         return yaml_nodes(data.decode())
     except UnicodeDecodeError as error:
         raise FileError(data.count(b"\n", 0, error.start) + 1, "this is not UTF-8 text") from None
     except ValueError as error:
-        # Text pasted from a web page may have a no-break space, for which the parser blames a later place.
-        before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())
-        if space:
-            raise FileError(before.count(b"\n") + 1, "a no-break space follows the colon: type a plain one") from None
         raise to_file_error(ValueError(f"{error}{name_bad_character(data, str(error))}")) from None
 
 

@@ -102,6 +102,7 @@ class Session:
         self._warnings = 0
         self.change_cause = ""  # with --record: the command line
         self.hints: list[str] = []  # printed after the command's error
+        self.manifests: dict[str, bytes] = {}  # the content of the files that were read, for hints
 
     @property
     def is_kubectl(self) -> bool:

@@ -10,13 +10,13 @@ from typing import Any, Final
 from knarr.client.errors import ApiError
 from knarr.codec import YamlError, YamlNode
 from knarr.files.documents import documents, flatten_lists, to_utf8
+from knarr.files.field_paths import steps_to
 from knarr.files.own_files import FileError, syntax_trees, to_file_error
 from knarr.kits.objects import Object
 
 # The output of `get -o yaml` has these fields. The server would take them as preconditions, or reject them.
 _SERVER_FIELDS: Final = ("uid", "resourceVersion", "managedFields", "creationTimestamp", "generation")
 _FIELD_IN_MESSAGE: Final = re.compile(r'unknown field "([^"]+)"|\s\.(\S+): |struct field \w*\.(\S+)')
-_STEP: Final = re.compile(r"\[([^\]]*)\]|([^.\[]+)")
 _QUANTITY_MAPS: Final = ("limits", "requests", "hard", "capacity", "default", "defaultRequest", "min", "max")
 _UNNAMED_FIELDS: Final = (
     ("quantit", _QUANTITY_MAPS, r"[-+]?[\d.]+([numkMGTPE]|[KMGTPE]i|[eE][-+]?\d+)?"),
@@ -51,7 +51,7 @@ class Manifest:
 
     def error(self, problem: str, field: str = "") -> FileError:
         """An error at the line of a field, such as `spec.ports[0].port`."""
-        line = self.node.line_of(list(_steps_to(field, self.body))) if self.node and field else self.line
+        line = self.node.line_of(list(steps_to(field, self.body))) if self.node and field else self.line
         return FileError(line, f"{self.kind} {self.name}: {' '.join(problem.split())}")
 
     def rejection(self, error: ApiError) -> FileError:
@@ -75,32 +75,6 @@ def _malformed_fields(value: Any, parents: tuple[str, ...], form: str, field: st
             if isinstance(item, str) and field.rpartition(".")[2] in parents and not re.fullmatch(form, item):
                 yield f"{field}.{key}"
             yield from _malformed_fields(item, parents, form, f"{field}.{key}")
-
-
-def _steps_to(field: str, value: Any) -> Iterator[str | int]:
-    """The keys and indexes that lead to a field, as far as it exists. Items are `[0]` or `[name="web"]`."""
-    key = ""
-    for bracketed, name in _STEP.findall(field):
-        step: Any
-        if isinstance(value, dict):
-            step = key = f"{key}.{bracketed or name}" if key else bracketed or name
-            if key not in value:  # the key may contain dots
-                continue
-        elif isinstance(value, list):
-            step = next((index for index, item in enumerate(value) if _is_item(bracketed, index, item)), None)
-            if step is None:
-                return
-        else:
-            return
-        yield step
-        value, key = value[step], ""
-
-
-def _is_item(selector: str, index: int, item: Any) -> bool:
-    if "=" not in selector or not isinstance(item, dict):
-        return selector == str(index)
-    pairs = (each.partition("=") for each in selector.split(","))
-    return all(str(item[key]) == value.strip('"') for key, _, value in pairs if key in item)
 
 
 def read_manifests(data: bytes) -> list[Manifest]:

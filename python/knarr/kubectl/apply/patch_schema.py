@@ -37,6 +37,15 @@ class Schema:
     types: Sequence[Mapping[str, Any]]  # all types of Kubernetes
     shape: str  # `#12` (a type in the table), `[]string`, `{}#12`
 
+    @property
+    def name(self) -> str:
+        """The name of a type in the table, such as `Container`."""
+        return str(self.types[int(self.shape[1:])]["n"].rpartition(".")[2])
+
+    def fields(self) -> dict[str, Schema]:
+        """The fields of a type in the table."""
+        return {each["n"]: Schema(self.types, each["s"]) for each in self.types[int(self.shape[1:])]["f"]}
+
     def field(self, name: str) -> tuple[Schema, MergeRule]:
         """The type of a field, or of the items if it is a list. Raises UnknownField."""
         if self.shape.startswith("{}"):
@@ -50,8 +59,7 @@ class Schema:
                 strategy = next((word for word in words if word != "retainKeys"), "")
                 rule = MergeRule(strategy, each.get("pk", ""), "retainKeys" in words)
                 return Schema(self.types, each["s"].removeprefix("[]")), rule
-        struct = known["n"].rpartition(".")[2]
-        raise UnknownField(f'unable to find api field in struct {struct} for the json field "{name}"')
+        raise UnknownField(f'unable to find api field in struct {self.name} for the json field "{name}"')
 
 
 @cache

@@ -90,7 +90,7 @@ def _read_patch(session: Session, flags: Flags) -> Any:
     if text.lstrip().startswith(b"{"):
         return text
     with as_command_error(YamlError, f'unable to parse "{flags.patch}": '):
-        return next(documents_in(text), None)
+        return next(documents_in(text, odd_spaces=session.is_kubectl), None)
 
 
 COMMAND = Command(

@@ -10,7 +10,7 @@ from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer, without_metadata
 from knarr.kubectl.resource import raw
-from knarr.kubectl.resource.builder import FILES, Item, read_manifests
+from knarr.kubectl.resource.builder import FILES, Item, hinting, read_manifests
 from knarr.kubectl.resource.delete import DELETE_FLAGS, DeleteOptions, delete_objects, wait_for_deletions
 from knarr.kubectl.resource.mutation import (
     RECORD,
@@ -43,7 +43,8 @@ def _replace(session: Session, line: Line) -> None:
     for item in read_manifests(session, flags, errors):
         wanted = with_saved_config(item.object, flags)
         try:
-            show(wanted if dry == "client" else _put(session, item.place, wanted, params))
+            with hinting(session, item.source, item.object):
+                show(wanted if dry == "client" else _put(session, item.place, wanted, params))
         except (ApiError, CommandError) as error:
             errors.append(with_source(error, "replacing", item.source))
     raise_all(errors)
@@ -87,7 +88,8 @@ def _recreate(session: Session, items: list[Item]) -> None:
         wanted = with_saved_config(item.object, flags)
         path = item.place.served.resource.path(item.place.namespace)
         try:
-            show(session.ask("POST", path, params, without_metadata(wanted, "resourceVersion")))
+            with hinting(session, item.source, item.object):
+                show(session.ask("POST", path, params, without_metadata(wanted, "resourceVersion")))
         except ApiError as error:
             errors.append(error)
     raise_all(errors)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
@@ -11,7 +12,7 @@ from typing import Final
 from knarr.codec import json_dumps
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
-from knarr.kubectl.session import Object
+from knarr.kubectl.session import Object, Session
 from knarr.values import variable
 
 Entry = tuple[str, bytes]
@@ -52,8 +53,9 @@ def read_files(given: Iterable[str]) -> Iterator[Entry]:
                 yield file.name, file.read_bytes()
 
 
-def read_env_files(given: Iterable[str], kind: str) -> Iterator[Entry]:
-    """Read files with `KEY=value` lines. `kind` appears only in an error message."""
+def read_env_files(given: Iterable[str], kind: str, session: Session | None = None) -> Iterator[Entry]:
+    """Read files with `KEY=value` lines. `kind` appears only in an error message. The session is warned of values
+    that Compose and shells read otherwise."""
     for name in given:
         path = Path(name)
         _check_exists(path, name)
@@ -61,8 +63,24 @@ def read_env_files(given: Iterable[str], kind: str) -> Iterator[Entry]:
             raise CommandError(f"env {kind} file cannot be a directory")
         for number, line in enumerate(path.read_bytes().split(b"\n")):
             entry = _parse_env_line(line.removesuffix(b"\r"), name, number)
-            if entry:
-                yield entry
+            if not entry:
+                continue
+            if session and not session.is_kubectl and b"=" in line and (surprise := _surprise(entry[1])):
+                session.warn(f"Warning: {name}, line {number + 1}: the value of {entry[0]} {surprise}")
+            yield entry
+
+
+def _surprise(value: bytes) -> str:
+    """What a user of Compose does not expect of this value, or ""."""
+    if value.lstrip().startswith((b'"', b"'")):
+        return "keeps its quotes, unlike in Compose; remove them if they are not part of it"
+    if re.search(rb"\s#", value):
+        return "includes the comment after it, unlike in Compose; move a comment to a line of its own"
+    if value != value.strip():
+        return "keeps the spaces around it, unlike in Compose; remove them if they are not part of it"
+    if re.search(rb"\$\{\w+[-:?}]", value):
+        return "keeps ${...} as it is, unlike in Compose; write the variable's value instead"
+    return ""
 
 
 def _parse_file_source(source: str) -> tuple[str, str]:

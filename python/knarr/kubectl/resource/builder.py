@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -142,9 +144,12 @@ def read_manifests(
     otherwise. Objects without a namespace get the current namespace, unless `local` is set."""
     for source, document in read_raw_objects(session, flags, errors):
         try:
-            yield _resolve_item(session, document, source, local=local)
+            with hinting(session, source, document):
+                item = _resolve_item(session, document, source, local=local)
         except CommandError as error:
             _collect_or_raise(error, errors)
+        else:
+            yield item
 
 
 def read_raw_objects(
@@ -160,28 +165,55 @@ def read_raw_objects(
     else:
         recursive = "recursive" in flags and flags.recursive
         files = [file for name in flags.filename for file in _read_files(session, name, recursive)]
+    session.manifests.update(files)
     for source, data in files:
+        document = None
         try:
-            for document in read_documents(data, lines_per_document=True):
-                if is_compose_file(document):
-                    hint = (
-                        "write a Deployment and a Service for each of its services; docs/start/compose.md has each key"
-                    )
-                    raise CommandError(f"{source} is a Docker Compose file, not a Kubernetes manifest\nhint: {hint}")
+            for document in read_documents(data, lines_per_document=True, odd_spaces=True):
+                if is_compose_file(document) and not session.is_kubectl:
+                    raise _compose_error(source)
                 if "validate" in flags and flags.validate not in ("false", "ignore"):
                     _check_type_meta(document, source)
                 for item in flatten_lists(document):
                     try:
-                        _check_types(item, source)
+                        with hinting(session, source, item):
+                            _check_types(item, source)
                     except CommandError as error:
                         _collect_or_raise(error, errors)
                         continue
                     if not selector or matches_selector(selector, item):
                         yield source, item
         except YamlError as error:
+            _add_hints(session, source, None, error)
             _collect_or_raise(CommandError(f"error parsing {source}: {_kubectl_message(error, session)}"), errors)
         except CommandError as error:
+            if not is_compose_file(document):
+                _add_hints(session, source, document, error)
             _collect_or_raise(error, errors)
+
+
+@contextmanager
+def hinting(session: Session, source: str, document: Any) -> Iterator[None]:
+    """If the work on an object of a file fails, say after the error where the mistake is."""
+    try:
+        yield
+    except (ApiError, CommandError) as error:
+        _add_hints(session, source, document, error)
+        raise
+
+
+def _add_hints(session: Session, source: str, document: Any, error: Exception) -> None:
+    if not session.is_kubectl:
+        from knarr.kubectl.hints import add_hints
+
+        add_hints(session, source, document, error)
+
+
+def _compose_error(source: str) -> CommandError:
+    file = shlex.quote(source) if Path(source).is_file() else "FILE"
+    command = "knarr compose up" if source == "compose.yaml" else f"knarr compose -f {file} up"
+    hint = f"run it with `{command}`; `knarr compose convert` prints its manifests"
+    return CommandError(f"{source} is a Docker Compose file, not a Kubernetes manifest\nhint: {hint}")
 
 
 def matches_selector(selector: str, item: Object) -> bool:
@@ -197,7 +229,7 @@ def _kubectl_message(error: YamlError, session: Session) -> str:
     text = str(error)
     for bracket, end in ("[]", "{}"):
         text = text.replace(f"unclosed bracket '{bracket}'", f"did not find expected ',' or '{end}'")
-    if session.program.startswith("kubectl"):  # Under that name, the message has no addition.
+    if session.is_kubectl:  # Under that name, the message has no addition.
         text = re.sub(f"{BAD_CHARACTER}.*", BAD_CHARACTER, text)
     return f"error converting YAML to JSON: {text}"
 

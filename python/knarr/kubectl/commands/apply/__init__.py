@@ -19,7 +19,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer, without_metadata
-from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, read_manifests, require_only_files
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, hinting, read_manifests, require_only_files
 from knarr.kubectl.resource.delete import DELETE_FLAGS, DeleteOptions, delete_object, wait_for_deletions
 from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
@@ -66,7 +66,7 @@ def _run(session: Session, line: Line) -> None:
     params = mutation_params(flags) | {"fieldManager": field_manager_name(flags)}
     results: list[Object] = []
     for item in items:
-        with collect_errors(errors):
+        with collect_errors(errors), hinting(session, item.source, item.object):
             if not item.place.name and item.object["metadata"].get("generateName"):
                 raise CommandError(
                     f"from {item.object['metadata']['generateName']}: cannot use generate name with apply"

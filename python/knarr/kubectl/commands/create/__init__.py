@@ -9,7 +9,7 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.printers.output import dry_run_mode, result_printer
 from knarr.kubectl.resource import raw
-from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, read_manifests, require_only_files
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, hinting, read_manifests, require_only_files
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
 from knarr.kubectl.resource.mutation import RECORD, mutation_params, with_saved_config, with_source
 from knarr.kubectl.session import Object, Place, Session
@@ -36,7 +36,8 @@ def _create(session: Session, line: Line) -> None:
             if flags.edit:
                 edit(session, [each], create, creates=True)
             else:
-                create(each, each.object)
+                with hinting(session, each.source, each.object):
+                    create(each, each.object)
         except ApiError as error:
             errors.append(with_source(error, "creating", each.source))
     raise_all(errors)

@@ -27,7 +27,7 @@ def _create_config_map(session: Session, line: Line) -> None:
     data: dict[str, str] = {}
     binary: dict[str, str] = {}
     entries = [*sources.read_files(flags.from_file), *sources.parse_literals(flags.from_literal)]
-    for key, value in (*entries, *sources.read_env_files(flags.from_env_file, "config")):
+    for key, value in (*entries, *sources.read_env_files(flags.from_env_file, "config", session)):
         if problems := config_key(key):
             raise CommandError(f'"{key}" is not a valid key name for a ConfigMap: {",".join(problems)}')
         for field, known in (("Data", data), ("BinaryData", binary)):

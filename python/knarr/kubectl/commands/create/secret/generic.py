@@ -14,7 +14,8 @@ def _create_generic_secret(session: Session, line: Line) -> None:
     name, flags = name_argument(line), line.flags
     sources.validate_source_flags(flags)
     entries = [*sources.parse_literals(flags.from_literal), *sources.read_files(flags.from_file)]
-    create_secret(session, name, flags.type, [*entries, *sources.read_env_files(flags.from_env_file, "secret")])
+    entries += sources.read_env_files(flags.from_env_file, "secret", session)
+    create_secret(session, name, flags.type, entries)
 
 
 COMMAND = Command(

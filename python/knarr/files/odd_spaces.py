@@ -1,0 +1,67 @@
+"""Finds no-break spaces and their like where YAML needs plain ones. Text that is copied from a web page often has them.
+
+YAML takes them for letters. So the parser blames another place, or reads a key that begins with them.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from typing import Final, NamedTuple
+
+_ODD: Final = "\u00a0\u2000-\u200b\u202f\u205f\u3000"
+_ANYWHERE: Final = re.compile(f"[{_ODD}]")
+_AT_LINE_START: Final = re.compile(rf"""[ -]*(?P<key>["']?[\w./-]+["']?:)?(?P<space>[{_ODD}])""")
+#: How a plain value begins if it was meant to be an item of a list, or a key with its value.
+_MISREAD_VALUE: Final = re.compile(rf"[{_ODD}][ {_ODD}]*-[ {_ODD}]|-[{_ODD}]|[a-z][\w./-]*:[{_ODD}]")
+
+
+class OddSpace(NamedTuple):
+    line: int
+    problem: str
+
+
+def find_odd_space(data: bytes) -> OddSpace | None:
+    """The first such space that breaks the structure of UTF-8 text. Those in comments and strings are harmless."""
+    if data.isascii() or not _ANYWHERE.search(text := data.decode(errors="replace")):
+        return None
+    lines = text.split("\n")
+    suspects = {number: match for number, line in enumerate(lines, 1) if (match := _AT_LINE_START.match(line))}
+    if not suspects or (number := min(_broken_lines(text, set(suspects)), default=None)) is None:
+        return None
+    space = suspects[number]["space"]
+    name = unicodedata.name(space).lower()
+    name = f"{'an' if name[0] in 'ei' else 'a'} {name}"
+    if suspects[number]["key"]:
+        return OddSpace(number, f"{name} follows the colon: type a plain one")
+    return OddSpace(number, f"the indentation has {name} (U+{ord(space):04X}): replace them all with plain spaces")
+
+
+def _broken_lines(text: str, suspects: set[int]) -> set[int]:
+    """Those of the suspect lines that the parser misreads."""
+    from knarr.codec import yaml_nodes
+
+    try:
+        pending = [(root, False) for root in yaml_nodes(text)]
+    except ValueError as error:
+        return suspects if _syntax_error(_ANYWHERE.sub(" ", text)) != str(error) else set()
+    broken = set()
+    for _ in text:  # Aliases can make a tree much larger than its text.
+        if not pending:
+            break
+        node, is_key = pending.pop()
+        if node.plain and (_ANYWHERE.match(node.text) if is_key else _MISREAD_VALUE.match(node.text)):
+            broken.add(node.line)
+        pending += [(item, False) for item in node.items]
+        pending += [each for key, value in node.entries for each in ((key, True), (value, False))]
+    return broken & suspects
+
+
+def _syntax_error(text: str) -> str:
+    from knarr.codec import yaml_nodes
+
+    try:
+        yaml_nodes(text)
+    except ValueError as error:
+        return str(error)
+    return ""

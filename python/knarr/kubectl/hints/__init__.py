@@ -1,0 +1,96 @@
+"""Says where in its file an object's error was made, and how to correct it. Only imported when something has failed.
+
+The server's errors are in Go's words, and some name no field. So field_types.py compares the object with its kind's
+fields, causes.py explains what the server's validation names, and locations.py finds the lines. A hint never shows a
+value that could be a password.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+from knarr.client.errors import ApiError, Conflict, ConnectionFailed, Forbidden, Unauthorized
+from knarr.codec import YamlError
+from knarr.files.documents import documents, to_utf8
+from knarr.files.field_paths import format_path
+from knarr.files.odd_spaces import find_odd_space
+from knarr.kubectl.hints import causes, field_names, field_types, identity
+from knarr.kubectl.hints.locations import Location, locate
+from knarr.kubectl.hints.slip import Slip
+from knarr.kubectl.session import Session
+
+_HINTS_MAX: Final = 20
+_INDENTATION: Final = "check that this line and the next ones are indented like their neighbours"
+#: Words of the parser's error, and what usually helps.
+_SYNTAX_CURES: Final = {
+    "mapping values are not allowed": "check the indentation, and put a value with `: ` in quotes",
+    "could not find expected ':'": "a key needs a colon and a space after it",
+    "did not find expected key": _INDENTATION,
+    "did not find expected '-'": _INDENTATION,
+    "block sequence entries are not allowed": "begin the list on a new line, or put the value in quotes",
+    "unexpected end of stream": "close the quotes",
+    "unknown escape": "put a value with a backslash in single quotes",
+    "invalid map key": "fill in the template's {{ }} first, or put the value in quotes",
+}
+
+
+def add_hints(session: Session, source: str, document: Any, error: Exception) -> None:
+    """Add hints for the error of one document, or for a YamlError of the whole file, to the session."""
+    if len(session.hints) >= _HINTS_MAX:
+        return
+    data = to_utf8(session.manifests.get(source, b""))
+    name = "standard input" if source == "STDIN" else source
+    hints: list[str] = []
+    if odd := find_odd_space(data):
+        hints.append(f"{name}, line {odd.line}: {odd.problem}")
+    elif isinstance(error, YamlError):
+        hints += _syntax_hints(name, data)
+    elif slips := list(_slips(session, document, error)):
+        is_built = "kustomize" in session.flags and session.flags.kustomize  # Its lines are in no file.
+        location = None if is_built else locate(data, document)
+        hints += _format_slips(name, document, location, slips)
+    session.hints[:] = list(dict.fromkeys([*session.hints, *hints]))[:_HINTS_MAX]
+
+
+def _syntax_hints(name: str, data: bytes) -> Iterator[str]:
+    """kubectl's error counts lines from the last `---`, so the file is read again."""
+    try:
+        list(documents(data))
+    except YamlError as error:
+        parts = re.fullmatch(r"(?:yaml: )?(?:line (\d+): )?(.*)", str(error), re.DOTALL)
+        assert parts is not None
+        cure = next((f"; {cure}" for words, cure in _SYNTAX_CURES.items() if words in parts[2]), "")
+        yield f"{name}{f', line {parts[1]}' if parts[1] else ''}: {parts[2]}{cure}"
+
+
+def _slips(session: Session, document: Any, error: Exception) -> Iterator[Slip]:
+    if isinstance(error, ConnectionFailed | Unauthorized | Forbidden | Conflict):
+        return
+    if not isinstance(document, dict):
+        yield Slip((), "expected an object with apiVersion, kind and metadata; separate objects with a line `---`")
+        return
+    if named := list(causes.slips_of(session, document, error) if isinstance(error, ApiError) else ()):
+        yield from named
+        return
+    yield from identity.slips_of(session, document, error)
+    is_strict = "validate" in session.flags and session.flags.validate in ("strict", "true")
+    yield from field_types.slips_of(document, with_unknown_fields=is_strict)
+    if isinstance(error, ApiError) and not field_types.is_built_in(document):
+        yield from field_names.custom_slips(session, document, error.message)
+
+
+def _format_slips(name: str, document: Any, location: Location | None, slips: list[Slip]) -> Iterator[str]:
+    if location is None:
+        where = f"{name}, {identity.title(document)}".removesuffix(", ")
+        yield from (_format_slip(where, each) for each in slips)
+        return
+    if line := location.repeated_key_line():
+        yield f"{name}, line {line}: a second object begins here; separate objects with a line `---`"
+    for slip in sorted(slips, key=lambda each: location.line_of(each.path)):
+        yield _format_slip(f"{name}, line {location.line_of(slip.path)}", slip)
+
+
+def _format_slip(where: str, slip: Slip) -> str:
+    return ": ".join(filter(None, (where, slip.field or format_path(slip.path), slip.cure)))

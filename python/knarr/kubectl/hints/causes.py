@@ -1,0 +1,119 @@
+"""Cures for the causes that the server's validation names, each with its field."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from difflib import get_close_matches
+from typing import Any, Final
+
+from knarr.client.errors import ApiError
+from knarr.files.field_paths import steps_to
+from knarr.kubectl.hints.field_names import same_name
+from knarr.kubectl.hints.slip import Slip
+from knarr.kubectl.session import Object, Session
+
+#: A command in a hint repeats these, so that it reaches the same cluster.
+_CLUSTER_FLAGS: Final = ("kubeconfig", "context", "cluster", "server")
+_IMMUTABLE: Final = "immutable|may not change|may not be changed|cannot change|updates to statefulset spec"
+#: Patterns for `Kind field` and for the message, and the cure. The first match counts. {delete} is a command.
+_CURES: Final = (
+    (
+        "^Job ",
+        _IMMUTABLE,
+        "a Job cannot be changed, so this one has not run; give it a new name for each release, or first run: {delete}",
+    ),
+    (
+        "^PersistentVolumeClaim ",
+        f"{_IMMUTABLE}|less than",
+        "a claim can only grow; keep its earlier values, or use a new name. Deleting the claim deletes its data",
+    ),
+    (
+        "^(PersistentVolume|Namespace|CustomResourceDefinition) ",
+        _IMMUTABLE,
+        "cannot be changed; keep its earlier value",
+    ),
+    ("^Pod ", _IMMUTABLE, "little of a Pod can be changed; use a Deployment, or first run: {delete}"),
+    (
+        "^StatefulSet ",
+        _IMMUTABLE,
+        "selector, serviceName, podManagementPolicy and volumeClaimTemplates cannot be changed; keep them, or first"
+        " run: {delete} --cascade=orphan",
+    ),
+    (
+        "^(Deployment|DaemonSet|ReplicaSet) ",
+        _IMMUTABLE,
+        "cannot be changed; keep its earlier value, or stop its pods and start anew: {delete}",
+    ),
+    ("", _IMMUTABLE, "cannot be changed; keep its earlier value, or use a new name"),
+    (r"^(Cron)?Job .*\.restartPolicy$", "", "a Job's pod needs `restartPolicy: Never` or OnFailure"),
+    (r"template\.spec\.restartPolicy$", "", "remove it: these pods always restart. For work that ends, use a Job"),
+    (r"\.labels$", "`selector` does not match", "give the template all the labels of spec.selector.matchLabels"),
+    (r" spec\.selector$", "^Required|empty selector", "add `selector: {matchLabels: LABELS}` with the pods' labels"),
+    (r"volumeMounts\[\d+\]\.name$", "^Not found", "no valid volume has this name; define it in the pod's `volumes`"),
+    (r"Probe$", "must specify a handler", "add httpGet, tcpSocket, grpc or exec"),
+    (r"[pP]ort$", r'"\d+".*at least one letter', "remove the quotes around the number"),
+    (r"\.nodePort$", "valid range", "remove it to get a free one; for a low port, use type LoadBalancer"),
+    (r"^Service spec\.ports$", "^Required", "add the ports, such as `- {port: 80, targetPort: 8000}`"),
+    (r"^Service spec\.ports\[\d+\]\.name$", "^Required", "give each port a name if there are several"),
+    (r"\.accessModes$", "^Required", "add `accessModes: [ReadWriteOnce]`"),
+    (r"\.resources\[storage\]$", "^Required", "add `resources: {requests: {storage: 1Gi}}`"),
+    (r"\.pathType$", "^Required", "add `pathType: Prefix`"),
+    (r"\.resources\.requests", "less than or equal to", "lower the request, or raise the limit"),
+    (r"env\[\d+\]\.name$", "^Invalid", "write the variable as `{name: NAME, value: VALUE}`"),
+    (r"\.schedule$", "^Invalid", 'write five fields in quotes, such as "0 3 * * *"'),
+    (r"\.(labels|matchLabels|selector)$", "regex used", "use letters and digits, with `-`, `_` or `.` between them"),
+    ("", r"\bin body must be of type string", "must be a string; put it in quotes"),
+    ("", "^Duplicate", "this value is used twice; make each one unique"),
+)
+#: The value that a message begins with. It may be long, or secret.
+_SHOWN_VALUE: Final = re.compile(r'[A-Z][a-z ]+(: ("(\\.|[^"\\])*"|[\[{].*[\]}]|[^\s:]+(?=:)))?(: |$)', re.DOTALL)
+
+
+def slips_of(session: Session, document: Object, error: ApiError) -> Iterator[Slip]:
+    for cause in error.causes():
+        field = cause.get("field") or ""
+        if field in ("", "patch", "<nil>"):
+            continue
+        message = cause.get("message") or ""
+        path = tuple(steps_to(field, document))
+        value: Any = document
+        for step in path:
+            value = value[step]
+        if isinstance(value, dict) and (key := _entry_named_in(message, value)):
+            path = (*path, key)
+        yield Slip(path, _cure(session, document, field, message, value), field)
+
+
+def _entry_named_in(message: str, mapping: Object) -> str:
+    """For a bad label, the server names only the mapping and the bad text."""
+    entries = ((key, text) for key, value in mapping.items() for text in (key, value))
+    return next((key for key, text in entries if message.startswith(f'Invalid value: "{text}"')), "")
+
+
+def _cure(session: Session, document: Object, field: str, message: str, value: Any) -> str:
+    subject = f"{document['kind']} {field}"
+    for where, words, cure in _CURES:
+        if re.search(where, subject) and re.search(words, message):
+            return cure.replace("{delete}", _delete_command(session, document))
+    shown = _SHOWN_VALUE.match(message)
+    detail = message[shown.end() :] if shown else message
+    if message.startswith("Required value"):
+        return f"is missing; {detail or 'add it'}"
+    if message.startswith("Unsupported value") and (choices := re.findall(r'"([^"]+)"', detail)):
+        near = same_name(str(value), choices) or next(iter(get_close_matches(str(value), choices, 1)), "")
+        return f"write {near}" if near else f"write one of {', '.join(choices)}"
+    if re.search("RFC 1123|DNS-1035", detail) and isinstance(value, str):
+        valid = re.sub(r"[^a-z0-9]+", "-", value.lower()).strip("-")
+        example = f", such as {valid}" if valid not in ("", value) and "$" not in value else ", and begin with a letter"
+        return f"use lower-case letters, digits and `-`{example}"
+    return detail.partition(" (e.g. ")[0] or "correct this value"
+
+
+def _delete_command(session: Session, document: Object) -> str:
+    metadata = document["metadata"]
+    namespace = ["-n", metadata["namespace"]] if metadata.get("namespace") else []
+    cluster = [f"--{name}={text}" for name, text in session.flags.typed if name in _CLUSTER_FLAGS]
+    words = ["knarr", "delete", document["kind"].lower(), metadata.get("name") or "NAME"]
+    return shlex.join([*words, *namespace, *cluster])

@@ -1,0 +1,70 @@
+"""Mistakes in what identifies an object: its apiVersion, kind, name and namespace."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from difflib import get_close_matches
+from typing import Any
+
+from knarr.client.errors import NotFound
+from knarr.kubectl.hints.field_names import same_name
+from knarr.kubectl.hints.slip import Slip
+from knarr.kubectl.session import Object, Session
+
+
+def title(document: Any) -> str:
+    """Such as `Deployment web`, as far as the document has these."""
+    if not isinstance(document, dict):
+        return ""
+    metadata = document.get("metadata")
+    parts = document.get("kind"), metadata.get("name") if isinstance(metadata, dict) else None
+    return " ".join(each for each in parts if isinstance(each, str))
+
+
+def slips_of(session: Session, document: Object, error: Exception) -> Iterator[Slip]:
+    if missing := [name for name in ("apiVersion", "kind") if not document.get(name)]:
+        yield from (_missing_field(document, name) for name in missing)
+        return
+    if not isinstance(document["apiVersion"], str) or not isinstance(document["kind"], str):
+        yield Slip(("kind",), "apiVersion and kind must be strings, such as apps/v1 and Deployment")
+        return
+    metadata = document.get("metadata") or {}
+    if not isinstance(metadata, dict):
+        return
+    if "served" in vars(session):  # Otherwise the error came before any request.
+        yield from _unserved_kind(session, document["apiVersion"], document["kind"])
+    if not metadata.get("name") and not metadata.get("generateName"):
+        yield Slip(("metadata",), "is missing; indent it below metadata", "metadata.name")
+    elif not metadata.get("name") and "generate name" in str(error):
+        yield Slip(("metadata", "generateName"), "use `knarr create -f`, or give it a name")
+    namespace = metadata.get("namespace")
+    if isinstance(error, NotFound) and error.details.get("kind") == "namespaces":
+        cure = f"create it first: knarr create namespace {shlex.quote(str(namespace))}"
+        yield Slip(("metadata", "namespace"), f"the namespace {namespace} does not exist; {cure}")
+    elif "does not match the namespace" in str(error):
+        yield Slip(("metadata", "namespace"), "remove this field, or leave out -n")
+
+
+def _missing_field(document: Object, name: str) -> Slip:
+    if typed := next((key for key in document if key != name and same_name(key, [name])), None):
+        return Slip((typed,), f"unknown field; did you mean {name}?")
+    return Slip((name,), "is missing; each object needs apiVersion and kind, such as apps/v1 and Deployment")
+
+
+def _unserved_kind(session: Session, api_version: str, kind: str) -> Iterator[Slip]:
+    if any((each.resource.api_version, each.resource.kind) == (api_version, kind) for each in session.served):
+        return
+    versions = {each.resource.kind: each.resource.api_version for each in reversed(session.served) if each.preferred}
+    own_group = [name for name, version in versions.items() if version == api_version]
+    # A kind of an unknown group with a domain is a custom one, however similar its name is to another.
+    group = api_version.rpartition("/")[0]
+    is_foreign = "." in group and not group.endswith("k8s.io") and not any(group in each for each in versions.values())
+    if kind in versions and not is_foreign:
+        yield Slip(("apiVersion",), f"write {versions[kind]} for a {kind}")
+    elif near := same_name(kind, own_group) or next(iter(get_close_matches(kind, own_group, 1, 0.8)), ""):
+        yield Slip(("kind",), f"did you mean {near}?")
+    elif not is_foreign and (near := same_name(kind, versions)):
+        yield Slip(("kind",), f"did you mean {near}, with apiVersion {versions[near]}?")
+    else:
+        yield Slip(("kind",), f"the cluster has no {kind} of {api_version}; apply its CustomResourceDefinition first")
