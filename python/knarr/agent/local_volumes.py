@@ -37,8 +37,6 @@ DEFAULT_DIRECTORY = "volumes"
 RECORDS_DIRECTORY = "volume-records"
 DISK_ID = ".knarr-disk"
 FS_IOC_GETVERSION = 0x80087601
-_KEPT_FIELDS = ("inode", "origin", "series", "installed_by", "exceeded", "is_reused")
-"""The fields of a record that a PersistentVolume does not have."""
 
 
 class VolumeUnavailable(OSError):
@@ -76,8 +74,20 @@ class Record:
         except ValueError:
             return 0
 
+    def with_history_of(self, earlier: Record) -> Record:
+        """Take over the fields that a PersistentVolume does not have."""
+        return replace(
+            self,
+            is_reused=earlier.is_reused,
+            exceeded=earlier.exceeded,
+            inode=earlier.inode,
+            origin=earlier.origin,
+            series=earlier.series,
+            installed_by=earlier.installed_by,
+        )
+
     @classmethod
-    def parse(cls, saved: Mapping[str, Any]) -> Record:
+    def parse(cls, saved: Mapping[Any, object]) -> Record:
         return cls(**{each.name: str(saved.get(each.name, "")) for each in fields(cls)})
 
     @classmethod
@@ -188,7 +198,7 @@ class LocalVolumes:
             earlier = self.record(name)
             is_recorded = earlier is not None
             if earlier is not None:
-                details = replace(details, **{field: getattr(earlier, field) for field in _KEPT_FIELDS})
+                details = details.with_history_of(earlier)
                 if earlier.claim_uid not in ("", details.claim_uid):
                     details = replace(details, is_reused="true")
             path = self._find_unique_directory(name)
@@ -316,7 +326,8 @@ class LocalVolumes:
 
     def _move_to_bin(self, path: Path, entry_id: str, reason: Reason) -> None:
         self._prepare_bin(path.parent)
-        self.bin.add(path, entry_id, reason, asdict(self.record(path.name) or Record()) | {"volume": path.name})
+        saved: dict[Any, str] = asdict(self.record(path.name) or Record())
+        self.bin.add(path, entry_id, reason, {**saved, "volume": path.name})
 
     def _newest_entry(self, name: str) -> BinEntry | None:
         """The last state of this volume that the bin has."""

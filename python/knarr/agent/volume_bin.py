@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
 from knarr.kits import tree
 from knarr.kits.system.paths import sync_directory, write_atomic
@@ -32,6 +32,7 @@ _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 _NAME: Final = re.compile(r"([^_]*)_([^_]*)_(\d{8}T\d{6}Z)_([a-z]+)_([0-9a-f]{8})")
 _RECORD_NAME: Final = re.compile(r"\.?([0-9a-f]{8})\.json(\..+)?")  # or the temporary file of its write
 
+BinKey = Literal["claim", "volume"]
 Reason = Literal["deleted", "replaced", "moved", "discarded", "copy", "purging"]
 """Why an entry exists. Only the first four hold a whole volume: a `copy` is still being made, or was abandoned."""
 
@@ -43,7 +44,7 @@ class BinEntry:
     claim: str  # NAMESPACE/NAME, or "" if it is unknown
     time: float
     reason: str
-    record: Mapping[str, Any]  # empty if the disk was full
+    record: Mapping[BinKey, str]  # It also has the other fields of a `Record`. It is empty if the disk was full.
 
     @property
     def namespace(self) -> str:
@@ -75,7 +76,7 @@ class Bin:
     def find(self, entry_id: str) -> BinEntry | None:
         return next((entry for entry in self.entries() if entry.id == entry_id), None)
 
-    def add(self, directory: Path, entry_id: str, reason: Reason, record: Mapping[str, Any]) -> None:
+    def add(self, directory: Path, entry_id: str, reason: Reason, record: Mapping[BinKey, str]) -> None:
         """Rename a volume's directory into the bin beside it. Raises OSError."""
         target = self._prepare(directory.parent, entry_id, reason, record)
         directory.rename(target)
@@ -123,7 +124,7 @@ class Bin:
     def _directories(self) -> set[Path]:
         return {(parent / BIN_DIRECTORY).resolve() for parent in self._parents()}
 
-    def _prepare(self, parent: Path, entry_id: str, reason: Reason, record: Mapping[str, Any]) -> Path:
+    def _prepare(self, parent: Path, entry_id: str, reason: Reason, record: Mapping[BinKey, str]) -> Path:
         directory = ensure_bin(parent)
         try:
             write_atomic(_record_file(directory, entry_id), json.dumps(record).encode(), 0o600)

@@ -7,6 +7,7 @@ import os
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -175,7 +176,7 @@ class DiskAccounting:
         found = [(local.expected(name), local.record(name) or Record(), False) for name in local.names()]
         for entry in local.bin.entries():
             if entry.is_whole:
-                found.append((entry.path, Record.parse({**entry.record, "claim": entry.claim}), True))
+                found.append((entry.path, replace(Record.parse(entry.record), claim=entry.claim), True))
         return found
 
     def _volume_usage(self, path: Path, device: int, inodes: bool) -> int:

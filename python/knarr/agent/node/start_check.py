@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING, TypedDict
 
 from knarr.kits.system.paths import find_program, write_atomic
 from knarr.kits.tasks import Backoff, TaskFailure, TaskHealth
@@ -31,6 +32,13 @@ from ..runtime import CgroupDriver, Runtime, RuntimeCallError
 from ..runtime.disk import read_state
 from ..runtime.trial import TrialPod, is_inconclusive, is_slowness
 from .status import START_TASK
+
+if TYPE_CHECKING:
+
+    class _Saved(TypedDict):
+        stamps: dict[str, str] | None
+        failure: str
+
 
 log = logging.getLogger(__name__)
 
@@ -58,12 +66,13 @@ class StartCheck:
         self._config, self._runtime, self._containerd, self._health = config, runtime, containerd, health
         self._cgroup_driver, self._clock = cgroup_driver, clock
         self._record = config.data_dir / START_CHECK_RECORD
-        saved = read_state(self._record) or {}
-        self._stamps: dict[str, str] | None = saved.get("stamps")
+        saved: _Saved = {"stamps": None, "failure": ""}
+        saved |= read_state(self._record) or saved
+        self._stamps = saved["stamps"]
         self._due, self._retry = -math.inf, Backoff(RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST)
         self.has_failed_start = False
         self._failure, self._is_broken = "", False
-        self._report(saved.get("failure", ""))
+        self._report(saved["failure"])
 
     async def check(self) -> None:
         """Start the trial pod if there is a reason to, and report the result."""
@@ -90,8 +99,8 @@ class StartCheck:
         self._stamps = stamps
         if before != (stamps, self._failure):
             with suppress(OSError):  # A read-only disk is one of the faults.
-                record = json.dumps({"stamps": stamps, "failure": self._failure})
-                write_atomic(self._record, record.encode(), durable=False)
+                saved: _Saved = {"stamps": stamps, "failure": self._failure}
+                write_atomic(self._record, json.dumps(saved).encode(), durable=False)
 
     def _report(self, failure: str) -> None:
         self._failure = failure

@@ -2,56 +2,68 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..local_volumes import Lineage, LocalVolumes, Record
 from ..volume_bin import BinEntry
 from ..volumes import in_disk_thread
 from .volume_sizes import VolumeSizes
 
+if TYPE_CHECKING:
+    from ..volume_jobs.messages import Directory, Disks, Entry
+
 
 class VolumeInventory:
     def __init__(self, volumes: LocalVolumes, sizes: VolumeSizes, retention_seconds: float) -> None:
         self._volumes, self._sizes, self._retention = volumes, sizes, retention_seconds
 
-    async def read(self, with_sizes: bool) -> dict[str, Any]:
+    async def read(self, with_sizes: bool) -> Disks:
         """The volumes and the entries of the bin. `used` is in bytes, and None if it is unknown. For a directory
         with many files it is the last periodic measurement. Raises OSError."""
-        found = await in_disk_thread(self._list)
+        disks = await in_disk_thread(self._list)
         if with_sizes:
-            items = [*found["volumes"], *found["bin"]]
+            items = [*disks["volumes"], *disks["bin"]]
             sizes = await in_disk_thread(lambda: self._sizes.measure_quickly(Path(item["path"]) for item in items))
             for item, size in zip(items, sizes, strict=True):
                 item["used"] = None if size is None else size.bytes
-        return found
+        return disks
 
-    def _list(self) -> dict[str, Any]:
+    def _list(self) -> Disks:
         local = self._volumes
         names = sorted({*local.names(), *(path.name for path in local.default.glob("pvc-*"))})
         entries = [entry for entry in local.bin.entries() if entry.reason != "purging"]
         return {"volumes": list(map(self._describe_volume, names)), "bin": list(map(self._describe_entry, entries))}
 
-    def _describe_volume(self, name: str) -> dict[str, Any]:
+    def _describe_volume(self, name: str) -> Directory:
         path = next(iter(self._volumes.copies(name)), self._volumes.expected(name))
-        return _describe(path, self._volumes.record(name) or Record()) | {"name": name}
+        return _describe(name, path, self._volumes.record(name) or Record())
 
-    def _describe_entry(self, entry: BinEntry) -> dict[str, Any]:
-        times = {"time": entry.time, "expires": entry.time + self._retention}
-        own = {"name": entry.id, "claim": entry.claim, "reason": entry.reason}
-        return _describe(entry.path, Record.parse(entry.record)) | own | times
+    def _describe_entry(self, entry: BinEntry) -> Entry:
+        return {
+            **_describe(entry.id, entry.path, Record.parse(entry.record)),
+            "claim": entry.claim,
+            "reason": entry.reason,
+            "time": entry.time,
+            "expires": entry.time + self._retention,
+        }
 
 
-def _describe(path: Path, record: Record) -> dict[str, Any]:
+def _describe(name: str, path: Path, record: Record) -> Directory:
     try:
         lineage = Lineage.of(path, record)
     except OSError:
         lineage = None
     return {
+        "name": name,
         "path": str(path.resolve()),
         "is_present": lineage is not None,
         "used": None,
-        **{key: getattr(record, key) for key in ("claim", "size", "policy", "storage_class", "access_modes")},
-        **asdict(lineage or Lineage("", "")),
+        "claim": record.claim,
+        "size": record.size,
+        "policy": record.policy,
+        "storage_class": record.storage_class,
+        "access_modes": record.access_modes,
+        "origin": lineage.origin if lineage else "",
+        "series": lineage.series if lineage else "",
     }

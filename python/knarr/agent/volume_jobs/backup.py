@@ -20,7 +20,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.conventions.volume_backups import Consistency
 from knarr.kits import restic
@@ -35,6 +35,9 @@ from ..volumes import in_disk_thread
 from . import changes, pod_options
 from .job import Job, JobError
 from .node import Node
+
+if TYPE_CHECKING:
+    from . import messages
 
 log = logging.getLogger(__name__)
 
@@ -66,15 +69,14 @@ class _NotFrozen(Exception):
 
 
 class VolumeBackup:
-    """The request has `volumes` (each with `name`, `claim` and `tags`), `token` and `password`."""
-
-    def __init__(self, node: Node, job: Job) -> None:
-        self._node, self._job = node, job
+    def __init__(self, node: Node, job: Job[messages.BackupRequest]) -> None:
+        self._node = node
+        self._job = job
         self._sources: list[_Source] = []
         self._version = restic.VERSION_MIN
         self._frozen_seconds = 0.0
 
-    async def run(self) -> dict[str, Any]:
+    async def run(self) -> messages.BackupOutcome:
         """Returns the consistency, and the id of each volume's snapshot. Raises JobError, ResticError, OSError."""
         self._version = await restic.require_version(f"node {self._node.name}")
         self._sources = [await self._open(each) for each in self._job.request["volumes"]]
@@ -93,7 +95,7 @@ class VolumeBackup:
         except _NotFrozen as cause:
             return self._result("live", (await self._read_live("live"))[0], problem=str(cause))
 
-    async def _open(self, volume: dict[str, Any]) -> _Source:
+    async def _open(self, volume: messages.BackupVolume) -> _Source:
         name = volume["name"]
         directory = await self._node.directory_of(name)
         record = await in_disk_thread(partial(self._node.volumes.record, name)) or Record()
@@ -105,7 +107,7 @@ class VolumeBackup:
         users = {user.uid: user for each in self._sources for user in self._node.users(each.name, each.claim)}
         return list(users.values())
 
-    def _result(self, consistency: Consistency, snapshots: dict[str, str], problem: str = "") -> dict[str, Any]:
+    def _result(self, consistency: Consistency, snapshots: dict[str, str], problem: str = "") -> messages.BackupOutcome:
         return {
             "consistency": consistency,
             "snapshots": snapshots,
@@ -125,7 +127,7 @@ class VolumeBackup:
         marks = (partial(changes.mark_changed_files, each.directory, each.before, each.since) for each in self._sources)
         return any(await asyncio.gather(*map(in_disk_thread, marks)))
 
-    async def _read_without_writers(self, limit: float) -> dict[str, Any]:
+    async def _read_without_writers(self, limit: float) -> messages.BackupOutcome:
         """One pass in which no pod can write. Raises _NotFrozen."""
         try:
             async with self._node.renewing((each.name for each in self._sources), "backed up"):
@@ -144,7 +146,8 @@ class VolumeBackup:
         """Start restic for all volumes, and freeze the pods only when each is about to read."""
         if not limit:
             raise _NotFrozen("")  # The pod has asked for that.
-        all_ready, may_read = asyncio.Barrier(len(self._sources) + 1), asyncio.Event()
+        all_ready = asyncio.Barrier(len(self._sources) + 1)
+        may_read = asyncio.Event()
 
         async def wait_for_freeze() -> None:
             await all_ready.wait()
@@ -168,7 +171,8 @@ class VolumeBackup:
     async def _while_frozen(
         self, limit: float, may_read: asyncio.Event, passes: Sequence[asyncio.Task[str]]
     ) -> list[str]:
-        users, began = self._users(), time.monotonic()
+        users = self._users()
+        began = time.monotonic()
         assert self._node.cgroups is not None  # Only real pods use a volume.
         paths = [cgroup(user.pod, self._node.facts()) for user in users]
         try:
@@ -192,7 +196,8 @@ class VolumeBackup:
         self, source: _Source, consistency: Consistency, before_reading: Callable[[], Awaitable[None]] | None = None
     ) -> str:
         """Run restic once, and return the id of its snapshot."""
-        snapshot, waiting = "", None
+        snapshot = ""
+        waiting = None
 
         async def gate(piece: bytes) -> None:
             nonlocal waiting

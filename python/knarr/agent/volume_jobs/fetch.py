@@ -8,7 +8,7 @@ import stat
 import subprocess
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.kits import restic, tree
 from knarr.kits.text.byte_sizes import format_bytes
@@ -18,14 +18,17 @@ from . import changes
 from .job import Job, JobError
 from .node import Node
 
+if TYPE_CHECKING:
+    from . import messages
+
 SPARSE_SINCE: Final = (0, 15)
 SPARSE_FILE_BYTES_MIN: Final = 1 << 20
 PROGRESS_SECONDS: Final = 2.0
 
 
-async def fetch(node: Node, job: Job) -> dict[str, Any]:
-    """The request has `entry`, `scratch`, `claim`, `snapshot`, `used`, `length`, `token` and `password`."""
-    request, volumes = job.request, node.volumes
+async def fetch(node: Node, job: Job[messages.FetchRequest]) -> messages.NoResult:
+    request = job.request
+    volumes = node.volumes
     version = await restic.require_version(f"node {node.name}")
     is_sparse = version >= SPARSE_SINCE
     scratch_id = request["scratch"]
@@ -49,7 +52,7 @@ async def fetch(node: Node, job: Job) -> dict[str, Any]:
     return {}
 
 
-async def _run_restic(node: Node, job: Job, target: Path, sparse: bool) -> None:
+async def _run_restic(node: Node, job: Job[messages.FetchRequest], target: Path, sparse: bool) -> None:
     request = job.request
 
     async def report_progress() -> None:

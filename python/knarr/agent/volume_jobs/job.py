@@ -11,15 +11,19 @@ from __future__ import annotations
 import asyncio
 import secrets
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from knarr.kits.tasks import TaskSet
+
+if TYPE_CHECKING:
+    from .messages import Message
 
 RELAY_BYTES: Final = 256 << 10
 _ACCEPTED: Final = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: knarr-channel\r\n\r\n"
 
+Request = TypeVar("Request", covariant=True)
 Gate = Callable[[bytes], Awaitable[None]]
 """Gets each piece that a local program sends, and may delay it."""
 
@@ -30,12 +34,12 @@ class JobError(Exception):
         self.hint = hint
 
 
-class Job:
+class Job(Generic[Request]):
     """channel_urls: where the node's server forwards the master's channels to, by their secret."""
 
-    def __init__(self, request: Mapping[str, Any], channel_urls: dict[str, str]) -> None:
+    def __init__(self, request: Request, channel_urls: dict[str, str]) -> None:
         self.request = request
-        self.messages: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue()
+        self.messages: asyncio.Queue[Message] = asyncio.Queue()
         self.received_bytes = 0
         self._channel_urls = channel_urls
 

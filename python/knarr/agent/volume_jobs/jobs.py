@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 HEARTBEAT_SECONDS: Final = 5.0
 MESSAGE_CHARACTERS_MAX: Final = 500
-JOBS: Final[Mapping[str, Callable[[Node, Job], Awaitable[dict[str, Any]]]]] = {
+JOBS: Final[Mapping[str, Callable[[Node, Job[Any]], Awaitable[object]]]] = {
     "backup": lambda node, job: VolumeBackup(node, job).run(),
     "fetch": fetch.fetch,
     "prepare": transfer.prepare,
@@ -60,7 +60,7 @@ class VolumeJobs:
             raise ValueError("the request names no volume")
         return self._stream(name, Job(request, self._channel_urls))
 
-    async def _stream(self, name: str, job: Job) -> AsyncIterator[bytes]:
+    async def _stream(self, name: str, job: Job[Any]) -> AsyncIterator[bytes]:
         running = asyncio.create_task(self._run(name, job))
         try:
             while True:
@@ -78,7 +78,7 @@ class VolumeJobs:
             running.cancel()
             await asyncio.wait([running])
 
-    async def _run(self, name: str, job: Job) -> None:
+    async def _run(self, name: str, job: Job[Any]) -> None:
         names = _names_in(job.request) if name in _LONG_JOBS else []
         try:
             await self._take_over(names)

@@ -3,38 +3,43 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..local_volumes import Record
 from ..volumes import in_disk_thread
 from .job import Job, JobError
 from .node import Node
 
+if TYPE_CHECKING:
+    from . import messages
 
-async def hold(node: Node, job: Job) -> dict[str, Any]:
+
+async def hold(node: Node, job: Job[messages.HoldRequest]) -> messages.HoldResult:
     """Keep containers from starting with `volume`. Returns the hold's token, and the pods that still use it."""
     request = job.request
     return {"token": node.volumes.holds.renew(request["volume"], request["purpose"]), **await users(node, job)}
 
 
-async def users(node: Node, job: Job) -> dict[str, Any]:
+async def users(node: Node, job: Job[messages.UsersRequest]) -> messages.UsersResult:
     """The names of the pods that use `volume`, by their uids."""
-    found = node.users(job.request["volume"], job.request["claim"])
-    return {"users": {user.uid: user.pod["metadata"]["name"] for user in found}}
+    pods = node.users(job.request["volume"], job.request["claim"])
+    return {"users": {user.uid: user.pod["metadata"]["name"] for user in pods}}
 
 
-async def release(node: Node, job: Job) -> dict[str, Any]:
+async def release(node: Node, job: Job[messages.ReleaseRequest]) -> messages.NoResult:
     """End the hold of `volume`. With `forget`, a volume that has left this node loses its record."""
-    request, volumes = job.request, node.volumes
+    request = job.request
+    volumes = node.volumes
     if request.get("forget") and not await in_disk_thread(partial(volumes.copies, request["volume"])):
         await in_disk_thread(partial(volumes.forget, request["volume"]))
     node.release(request["volume"], request["claim"])
     return {}
 
 
-async def retire(node: Node, job: Job) -> dict[str, Any]:
+async def retire(node: Node, job: Job[messages.RetireRequest]) -> messages.RetireResult:
     """Put `volume` into the bin as `entry`, if the hold `token` has lasted. Returns whether it is there now."""
-    request, volumes = job.request, node.volumes
+    request = job.request
+    volumes = node.volumes
     if await in_disk_thread(partial(volumes.bin.find, request["entry"])) is not None:
         return {"retired": True}
     current = volumes.holds.get(request["volume"])
@@ -45,13 +50,15 @@ async def retire(node: Node, job: Job) -> dict[str, Any]:
     return {"retired": True}
 
 
-async def install(node: Node, job: Job) -> dict[str, Any]:
+async def install(node: Node, job: Job[messages.InstallRequest]) -> messages.InstallResult:
     """Make `source` the directory of `volume`, with this `record`. Returns False while a pod uses the volume."""
-    request, volumes = job.request, node.volumes
-    name, record = request["volume"], Record.parse(request["record"])
+    request = job.request
+    volumes = node.volumes
+    name = request["volume"]
+    record = Record.parse(request["record"])
     before = await in_disk_thread(partial(volumes.record, name)) or Record()
-    has_source = request["source"] != name and await in_disk_thread(partial(volumes.locate, request["source"]))
-    if before.installed_by == record.installed_by and not has_source:
+    source = None if request["source"] == name else await in_disk_thread(partial(volumes.locate, request["source"]))
+    if before.installed_by == record.installed_by and source is None:
         node.release(name, record.claim)
         return {"installed": True}
     if request["source"] != name and node.users(request["source"], ""):
@@ -67,9 +74,10 @@ async def install(node: Node, job: Job) -> dict[str, Any]:
     return {"installed": True}
 
 
-async def purge(node: Node, job: Job) -> dict[str, Any]:
+async def purge(node: Node, job: Job[messages.PurgeRequest]) -> messages.PurgeResult:
     """Delete `entries` of the bin. With `own`, they are the caller's copies, which its holds do not protect."""
-    volumes, purged = node.volumes, []
+    volumes = node.volumes
+    purged = []
     for entry_id in job.request["entries"]:
         if job.request.get("own"):
             volumes.holds.release(entry_id)

@@ -13,7 +13,7 @@ import tempfile
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.kits.system.paths import find_program
 from knarr.kits.system.programs import run_program
@@ -23,6 +23,9 @@ from ..volumes import in_disk_thread
 from . import changes
 from .job import Job, JobError
 from .node import Node
+
+if TYPE_CHECKING:
+    from . import messages
 
 OPTIONS: Final = (
     *("--archive", "--hard-links", "--acls", "--xattrs", "--sparse", "--numeric-ids", "--one-file-system"),
@@ -46,7 +49,7 @@ secrets file = {secrets}
 _AS_ROOT: Final = "use chroot = yes\nuid = 0\ngid = 0\n"
 
 
-async def prepare(node: Node, job: Job) -> dict[str, Any]:
+async def prepare(node: Node, job: Job[messages.PrepareRequest]) -> messages.Measurement:
     """Measure the `source` of a transfer. Files that are written after the returned `since` need a second look."""
     _require_rsync(node)
     directory = await node.directory_of(job.request["source"])
@@ -54,7 +57,7 @@ async def prepare(node: Node, job: Job) -> dict[str, Any]:
     return {"since": since, "used": (await in_disk_thread(partial(changes.survey, directory))).used}
 
 
-async def find_backdated(node: Node, job: Job) -> dict[str, Any]:
+async def find_backdated(node: Node, job: Job[messages.BackdatedRequest]) -> messages.BackdatedTimes:
     """The `times` by which a copy's files may pass for current ones although `source` has changed after `since`. If
     there are too many to list, all from the `earliest` on count."""
     request = job.request
@@ -64,7 +67,7 @@ async def find_backdated(node: Node, job: Job) -> dict[str, Any]:
     return {"times": sorted(times)} if len(times) <= LISTED_TIMES_MAX else {"earliest": min(times)}
 
 
-async def send(node: Node, job: Job) -> dict[str, Any]:
+async def send(node: Node, job: Job[messages.SendRequest]) -> messages.SendResult:
     """Serve `source` to whoever has `token`. The volumes or entries in `held` stay held meanwhile."""
     request = job.request
     directory = await node.directory_of(request["source"])
@@ -77,7 +80,7 @@ async def send(node: Node, job: Job) -> dict[str, Any]:
     return {"code": ended.code}  # The receiver gets the errors, and judges them.
 
 
-async def receive(node: Node, job: Job) -> dict[str, Any]:
+async def receive(node: Node, job: Job[messages.ReceiveRequest]) -> messages.NoResult:
     """Update the copy `entry` of `claim`. Unless it is `final`, the source may be changing."""
     _require_rsync(node)
     request = job.request
@@ -92,7 +95,8 @@ async def receive(node: Node, job: Job) -> dict[str, Any]:
         if request["used"]:
             present = await in_disk_thread(partial(changes.survey, copy))
             await in_disk_thread(partial(node.require_room, copy, request["used"] - present.used))
-        times, earliest = set(request.get("times", ())), request.get("earliest", math.inf)
+        times = set(request.get("times", ()))
+        earliest = request.get("earliest", math.inf)
         if times or earliest < math.inf:
             await in_disk_thread(partial(changes.outdate_files, copy, lambda time: time in times or time >= earliest))
         async with job.local_port("sender") as port:

@@ -64,7 +64,7 @@ def save(data_dir: str | None, file: str | None, **given: Any) -> None:
     else:
         about = backup_locations.save(config, file, s3_settings(file, data_dir, given))
         what = f"{file}: {about['bytes']} bytes of data"
-        if about.get(snapshots.NO_LEADER):
+        if about.get("noLeader"):
             lifecycle.say_on_stderr("warning: this master has no leader, so the snapshot may lack recent writes")
     click.echo(f"{what}, with the cluster's private keys{', encrypted' if config.snapshot_recipients else ''}")
 

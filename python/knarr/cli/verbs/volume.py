@@ -17,6 +17,7 @@ from knarr.cluster.refusal import Refusal
 if TYPE_CHECKING:
     from knarr.client.kubeconfig import Connection
     from knarr.client.protocol import Client
+    from knarr.cluster.volumes.documents import BackupRow, Options
 
 _LABEL = r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
 _CLAIM = re.compile(rf"{_LABEL}/[a-z0-9]([-a-z0-9.]{{0,251}}[a-z0-9])?")
@@ -107,7 +108,7 @@ def list_(claim: str | None, namespace: str, backups: bool, output: str | None, 
     cluster = _Cluster(data_dir, namespace)
     chosen = cluster.claim(claim) if claim else ""
 
-    def show_backups(found: list[listing.Document]) -> None:
+    def show_backups(found: list[BackupRow]) -> None:
         if output:
             options.print_json(found)
         else:
@@ -173,7 +174,7 @@ def restore(
     restored = cluster.claim(new_name, original.partition("/")[0]) if new_name else original
     if new_name and restored == original:
         raise click.UsageError("--as needs another name than the claim's own")
-    chosen = {"of": original, "from": source or "", "node": node or "", "stop_pods": stop_pods}
+    chosen: Options = {"of": original, "from": source or "", "node": node or "", "stop_pods": stop_pods}
     cluster.run(lambda client: commands.run(client, Request("restore", [restored], chosen)))
 
 

@@ -12,13 +12,14 @@ from typing import Any
 from knarr.cluster.backup import snapshots
 from knarr.cluster.backup.backup_s3 import Bucket
 from knarr.cluster.backup.backup_state import Backup
+from knarr.cluster.backup.snapshot_file import About
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url, is_url, parse
 
 
-def save(config: Config, location: str, s3: Mapping[str, Any]) -> dict[str, Any]:
+def save(config: Config, location: str, s3: Mapping[str, Any]) -> About:
     """Save a snapshot to a path or an s3:// URL, and return its description. Raises Refusal, OSError."""
     if not is_url(location):
         return snapshots.save(config, Path(location))
@@ -58,12 +59,12 @@ def list_backups(location: str, s3: Mapping[str, Any]) -> list[Backup]:
     """The files in a directory or below a prefix, oldest first, except partial ones. Raises Refusal, OSError."""
     if is_url(location):
         prefix = parse(location)
-        found = Bucket(prefix.bucket, s3).objects(prefix)
+        backups = Bucket(prefix.bucket, s3).objects(prefix)
     else:
         with os.scandir(location) as entries:
             files = [each for each in entries if each.is_file() and not each.name.startswith(".")]
-        found = [Backup(each.path, each.stat().st_size, each.stat().st_mtime) for each in files]
-    return sorted(found, key=lambda each: (each.taken, each.path))
+        backups = [Backup(each.path, each.stat().st_size, each.stat().st_mtime) for each in files]
+    return sorted(backups, key=lambda each: (each.taken, each.path))
 
 
 def _object_url(location: str) -> Url:

@@ -12,7 +12,7 @@ import shlex
 import shutil
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict
 
 from knarr.cluster.api import masters
 from knarr.cluster.config import Config, write_private
@@ -20,6 +20,18 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_settings
 from knarr.cluster.settings.parsing import parse_schedule
+
+if TYPE_CHECKING:
+
+    class _SavedState(TypedDict):
+        """A `BackupState` as JSON."""
+
+        backups: list[tuple[str, int, float]]
+        pending: tuple[str, int, float] | None
+        error: str
+        hint: str
+        failed: float
+
 
 INITIAL_DELAY_SECONDS: Final = 600
 """The minimum delay from a start to the first backup, because a starting cluster is busy."""
@@ -57,7 +69,7 @@ def _file(config: Config, fallback: bool) -> Path:
 def read(config: Config, fallback: bool = False) -> BackupState:
     """Load the backup state. A lost or damaged file gives an empty state, so earlier backups are never deleted."""
     try:
-        saved = json.loads(_file(config, fallback).read_bytes())
+        saved: _SavedState = json.loads(_file(config, fallback).read_bytes())
         backups = tuple(Backup(str(path), int(size), float(taken)) for path, size, taken in saved["backups"])
         pending = Backup(*saved["pending"]) if saved["pending"] else None
         return BackupState(backups, pending, saved["error"], saved["hint"], float(saved["failed"]))

@@ -20,12 +20,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from knarr.cluster import identity
 from knarr.cluster.backup import backup_state, snapshots
 from knarr.cluster.backup.backup_s3 import Bucket, ObjectExists
 from knarr.cluster.backup.backup_state import DISK_MARKER, Backup, BackupState, is_intact
+from knarr.cluster.backup.snapshot_file import About
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings, backup_settings
@@ -131,8 +131,8 @@ def _upload(config: Config, prefix: Url) -> Backup:
     return backup
 
 
-def _require_leader(about: dict[str, Any]) -> None:
-    if about.get(snapshots.NO_LEADER):
+def _require_leader(about: About) -> None:
+    if about.get("noLeader"):
         hint = "start or reconnect the other masters (`knarr snapshot save FILE` saves what this one has)"
         raise Refusal("this master has no leader, so its data may be out of date", hint)
 

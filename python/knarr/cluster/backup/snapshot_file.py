@@ -15,7 +15,7 @@ import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Any, Final, cast
+from typing import IO, Any, Final, NotRequired, TypedDict, cast
 
 from knarr.cluster import identity
 from knarr.cluster.refusal import Refusal
@@ -30,9 +30,23 @@ SECURITY_SETTINGS: Final = "security.json"
 MEMBER_BYTES_MAX: Final = 16 << 20  # The limit for each member except the store.
 
 
+class About(TypedDict):
+    """The description of a snapshot. Files of earlier releases may lack `group` and `masters`."""
+
+    cluster: str  # the id of the group of masters
+    group: NotRequired[dict[str, Any] | None]
+    taken: str
+    by: str
+    masters: NotRequired[list[str]]
+    settings: dict[str, Any]
+    noLeader: NotRequired[bool]  # The snapshot may lack recent writes.
+    checksums: NotRequired[bool]  # only in the file
+    bytes: NotRequired[int]  # the size of the store's data; only after reading
+
+
 @dataclass(frozen=True, slots=True)
 class SnapshotContents:
-    about: dict[str, Any]  # Has cluster, taken, by, settings, masters, and the store's size as bytes.
+    about: About
     files: dict[str, bytes]  # The other members of the archive.
 
     @property
@@ -41,9 +55,7 @@ class SnapshotContents:
         return self.about["settings"].get("cluster_id") or identity.id_of_authority(self.files["pki/ca.crt"])
 
 
-def write(
-    out: IO[bytes], about: Mapping[str, Any], files: Mapping[str, bytes], store: Path, recipients: Sequence[bytes]
-) -> None:
+def write(out: IO[bytes], about: About, files: Mapping[str, bytes], store: Path, recipients: Sequence[bytes]) -> None:
     """Write the archive, encrypted if there are recipients. Raises OSError."""
     members = {ABOUT: json.dumps({**about, "checksums": True}, indent=1).encode(), **files}
     digests = {name: hashlib.sha256(content).hexdigest() for name, content in members.items()}
@@ -96,7 +108,7 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
     if sums is not None and sums != _format_checksums({name: each for name, each in digests.items() if name != SUMS}):
         raise damaged_snapshot_error(file, "its checksums do not match")
     try:
-        about = dict(json.loads(files.pop(ABOUT)))
+        about = cast(About, dict(json.loads(files.pop(ABOUT))))
     except (ValueError, TypeError):
         raise damaged_snapshot_error(file, f"{ABOUT} is invalid") from None
     if about.pop("checksums", False) and sums is None:

@@ -14,13 +14,19 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 from knarr.cluster import encryption, identity
 from knarr.cluster.api import masters
 from knarr.cluster.api.admin_client import call, get_members, require_master, translate_api_errors
 from knarr.cluster.backup import snapshot_file
-from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, SnapshotContents, create_store
+from knarr.cluster.backup.snapshot_file import (
+    ENCRYPTION_KEYS,
+    KEYS,
+    SECURITY_SETTINGS,
+    About,
+    SnapshotContents,
+    create_store,
+)
 from knarr.cluster.config import Config
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import Refusal, os_error_refusal
@@ -32,11 +38,14 @@ from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory, sync_directory
 from knarr.kits.text.timestamps import format_time
 
-NO_LEADER = "noLeader"  # This key of the description marks a snapshot that may lack recent writes.
 SAVE_SECONDS_MAX = 600.0  # Give up when the file has not grown for this long.
 
 
-def save(config: Config, file: Path) -> dict[str, Any]:
+class Description(About):
+    clusterId: str
+
+
+def save(config: Config, file: Path) -> About:
     """Save everything acknowledged so far, while the cluster keeps running. Returns the same as `status`. Raises
     Refusal, OSError."""
     with lock_scratch(config):
@@ -71,7 +80,7 @@ def temp_path_of(file: Path) -> Path:
 
 
 @contextmanager
-def write_verified_temp(config: Config, file: Path) -> Iterator[dict[str, Any]]:
+def write_verified_temp(config: Config, file: Path) -> Iterator[About]:
     """Write and verify a snapshot at the temporary path of `file`, and yield its description. The caller holds
     `lock_scratch`, and may then call `publish_temp_file`. Raises Refusal, OSError."""
     draft = temp_path_of(file)
@@ -105,24 +114,26 @@ def publish_temp_file(file: Path) -> None:
     sync_directory(file.parent)
 
 
-def save_store(config: Config) -> tuple[dict[str, Any], Path]:
+def save_store(config: Config) -> tuple[About, Path]:
     """Let the server write its store. Returns the description and the file. Raises Refusal, OSError."""
-    found = get_members(config)
+    members = get_members(config)
     # Estimate the space from the live data, because the file's size is known only after the server has written it.
-    backup_settings.require_free_bytes(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
-    about = {
-        "cluster": found["cluster"],
-        "group": found.get("group"),
+    backup_settings.require_free_bytes(
+        config.paths.data_dir, members["live_bytes"] + backup_settings.STORE_RESERVE_BYTES
+    )
+    about: About = {
+        "cluster": members["cluster"],
+        "group": members.get("group"),
         "taken": format_time(datetime.datetime.now(datetime.UTC)),
         "by": config.node_name,
         "masters": masters.known_addresses(config),
         "settings": synced.current_shared(config) | {"cluster_id": identity.cluster_id(config)},
     }
     with translate_api_errors("cannot save a snapshot"):
-        if found["standing"]["serves"] or found["standing"].get("leader") is not None:
+        if members["standing"]["serves"] or members["standing"].get("leader") is not None:
             call(config, "GET", "/api/v1/namespaces/default")  # a read waits until this master has caught up
         else:
-            about[NO_LEADER] = True
+            about["noLeader"] = True
         data = Path(call(config, "POST", "/knarr/v1/snapshots", {})["file"])
     await_store_file(config, data)
     return about, data
@@ -161,18 +172,18 @@ def await_store_file(config: Config, data: Path) -> None:
     wait_until("the snapshot", pending, deadline, hint)
 
 
-def status(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
+def status(file: Path, identities: Sequence[bytes] = ()) -> Description:
     """The description in a snapshot: clusterId, taken, by, masters, settings, bytes. Raises Refusal, OSError."""
     return _describe(snapshot_file.read(file, identities))
 
 
-def verify(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
+def verify(file: Path, identities: Sequence[bytes] = ()) -> Description:
     """Restore a snapshot into a temporary directory, and return its description. Raises Refusal, OSError."""
     with tempfile.TemporaryDirectory(prefix="knarr-verify-") as scratch:
         return _describe(trial_restore(file, identities, Path(scratch)))
 
 
-def _describe(contents: SnapshotContents) -> dict[str, Any]:
+def _describe(contents: SnapshotContents) -> Description:
     return {"clusterId": contents.cluster_id, **contents.about}
 
 

@@ -6,7 +6,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from knarr.apiserver.usage import agent_address
 from knarr.client.protocol import Object
@@ -14,6 +14,9 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes.objects import name_of
 from knarr.kits.crypto.tls import client_context
+
+if TYPE_CHECKING:
+    from knarr.agent.volume_jobs import messages
 
 SILENCE_SECONDS_MAX: Final = 120.0  # A job sends a line every five seconds. After this, it is started again.
 BUFFER_BYTES: Final = 1 << 20
@@ -28,11 +31,14 @@ class Channel(NamedTuple):
     writer: asyncio.StreamWriter
 
 
+ProgressHandler = Callable[[str], None]
 ChannelHandler = Callable[[str, Channel], Awaitable[None]]
 """Serves a channel that a job has asked for under some key. If it raises, the job is ended."""
 
 
 class Agent:
+    """Each public method runs the job of agent/volume_jobs with its name, and raises Refusal and NodeUnreachable."""
+
     def __init__(self, config: Config, node: Object) -> None:
         self.name = name_of(node)
         self._address = agent_address(node)
@@ -40,14 +46,56 @@ class Agent:
         self._tls = client_context(ca_file=str(pki / "ca.crt"))
         self._tls.load_cert_chain(pki / "admin.crt", pki / "admin.key")
 
-    async def run(
+    async def back_up(
+        self, request: messages.BackupRequest, on_progress: ProgressHandler, on_channel: ChannelHandler
+    ) -> messages.BackupOutcome:
+        return cast("messages.BackupOutcome", await self._run("backup", request, on_progress, on_channel))
+
+    async def fetch(
+        self, request: messages.FetchRequest, on_progress: ProgressHandler, on_channel: ChannelHandler
+    ) -> None:
+        await self._run("fetch", request, on_progress, on_channel)
+
+    async def send(self, request: messages.SendRequest, on_channel: ChannelHandler) -> None:
+        await self._run("send", request, None, on_channel, drain=True)
+
+    async def receive(
+        self, request: messages.ReceiveRequest, on_progress: ProgressHandler, on_channel: ChannelHandler
+    ) -> None:
+        await self._run("receive", request, on_progress, on_channel)
+
+    async def prepare(self, request: messages.PrepareRequest) -> messages.Measurement:
+        return cast("messages.Measurement", await self._run("prepare", request))
+
+    async def find_backdated(self, request: messages.BackdatedRequest) -> messages.BackdatedTimes:
+        return cast("messages.BackdatedTimes", await self._run("backdated", request))
+
+    async def users(self, request: messages.UsersRequest) -> messages.UsersResult:
+        return cast("messages.UsersResult", await self._run("users", request))
+
+    async def hold(self, request: messages.HoldRequest) -> messages.HoldResult:
+        return cast("messages.HoldResult", await self._run("hold", request))
+
+    async def release(self, request: messages.ReleaseRequest) -> None:
+        await self._run("release", request)
+
+    async def retire(self, request: messages.RetireRequest) -> messages.RetireResult:
+        return cast("messages.RetireResult", await self._run("retire", request))
+
+    async def install(self, request: messages.InstallRequest) -> messages.InstallResult:
+        return cast("messages.InstallResult", await self._run("install", request))
+
+    async def purge(self, request: messages.PurgeRequest) -> None:
+        await self._run("purge", request)
+
+    async def _run(
         self,
         job: str,
-        request: dict[str, Any],
-        on_progress: Callable[[str], None] | None = None,
+        request: object,
+        on_progress: ProgressHandler | None = None,
         on_channel: ChannelHandler | None = None,
         drain: bool = False,
-    ) -> dict[str, Any]:
+    ) -> object:
         """Run a job, and return its result. With `drain`, its channels are served to their end, because the job may
         end before its last bytes have arrived. Raises Refusal, NodeUnreachable."""
         body = json.dumps(request).encode()
@@ -67,12 +115,12 @@ class Agent:
             raise failures.exceptions[0] from None
         if "error" in message:
             raise Refusal(message["error"], message["hint"])
-        return dict(message["result"])
+        return message["result"]
 
-    async def _read_message(self, reader: asyncio.StreamReader) -> dict[str, Any]:
+    async def _read_message(self, reader: asyncio.StreamReader) -> messages.Message:
         try:
             async with asyncio.timeout(SILENCE_SECONDS_MAX):
-                return dict(json.loads(await reader.readuntil(b"\n")))
+                return cast("messages.Message", json.loads(await reader.readuntil(b"\n")))
         except (OSError, asyncio.IncompleteReadError) as error:
             raise self._unreachable(error) from None
 

@@ -6,7 +6,7 @@ import asyncio
 import secrets
 import time
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.client.protocol import Object
 from knarr.cluster import identity
@@ -23,6 +23,10 @@ from knarr.conventions.conditions import is_ready
 from knarr.conventions.volume_backups import DAMAGED, BackupResult
 from knarr.kits import restic
 from knarr.kits.text.timestamps import format_time
+
+if TYPE_CHECKING:
+    from knarr.agent.volume_jobs.messages import BackupOutcome, BackupRequest, BackupVolume
+    from knarr.cluster.volumes.documents import Tag
 
 DESCRIPTIONS = {
     "unchanged": "nothing changed while it was read",
@@ -41,13 +45,13 @@ async def back_up(context: Context) -> None:
     claims = context.task.request.claims
     if not context.config.volume_backup_dir:
         raise Refusal("backups of volumes are off", TURN_ON)
-    done: list[str] = context.plan.setdefault("done", [])
-    failures: dict[str, list[str]] = context.plan.setdefault("failures", {})
+    plan = context.plan
+    failures = plan.failures = plan.failures or {}
     for group in objects.group_by_pods(claims, set(), await objects.pods_near(context.client, claims)):
-        if remaining := [claim for claim in group if claim not in done]:
+        if remaining := [claim for claim in group if claim not in plan.done]:
             for claim, refusal in (await _GroupBackup(context, remaining).run()).items():
                 failures[claim] = [f"{claim}: {refusal.message}", refusal.hint or "see `knarr status`"]
-            done += remaining
+            plan.done = [*plan.done, *remaining]
             await context.save()
     if failures:
         raise Refusal(*("\n".join(lines) for lines in zip(*failures.values(), strict=True)))
@@ -55,7 +59,8 @@ async def back_up(context: Context) -> None:
 
 class _GroupBackup:
     def __init__(self, context: Context, claims: list[str]) -> None:
-        self._context, self._claims = context, claims
+        self._context = context
+        self._claims = claims
         self._volumes: dict[str, Object] = {}
         self._repositories: dict[str, Repository] = {}
         self._new_repositories: set[str] = set()
@@ -129,9 +134,10 @@ class _GroupBackup:
             self._new_repositories.add(claim)
         return repository
 
-    async def _run_job(self, agent: Agent, target: Target) -> tuple[dict[str, Any], dict[str, str]]:
+    async def _run_job(self, agent: Agent, target: Target) -> tuple[BackupOutcome, dict[str, str]]:
         """Returns the job's result, and the id of each claim's stored snapshot."""
-        token, shown = secrets.token_hex(16), ", ".join(self._repositories)
+        token = secrets.token_hex(16)
+        shown = ", ".join(self._repositories)
         names = {objects.name_of(self._volumes[claim]): claim for claim in self._repositories}
         servers = {name: self._repositories[claim].server("append", token) for name, claim in names.items()}
 
@@ -141,10 +147,12 @@ class _GroupBackup:
             except RepositoryDamaged as damage:
                 raise self._repositories[names[name]].damage_error(damage.message) from None
 
-        volumes = [{"name": name, "claim": claim, "tags": self._tags(claim)} for name, claim in names.items()]
-        request = {"volumes": volumes, "token": token, "password": target.password}
+        volumes: list[BackupVolume] = [
+            {"name": name, "claim": claim, "tags": self._tags(claim)} for name, claim in names.items()
+        ]
+        request: BackupRequest = {"volumes": volumes, "token": token, "password": target.password}
         try:
-            outcome = await agent.run("backup", request, lambda text: self._context.show(f"{shown}: {text}"), serve)
+            outcome = await agent.back_up(request, lambda text: self._context.show(f"{shown}: {text}"), serve)
             stored = {name: await asyncio.to_thread(servers[name].commit, outcome["snapshots"][name]) for name in names}
         except Refusal as refusal:
             if not refusal.hint:  # restic has failed on the node. The master may be able to say why.
@@ -159,7 +167,7 @@ class _GroupBackup:
     def _tags(self, claim: str) -> list[str]:
         """What a new cluster needs to create the claim again. A comma would split a tag."""
         spec = self._volumes[claim]["spec"]
-        tags = {
+        tags: dict[Tag, str] = {
             "cluster": identity.cluster_id(self._context.config),
             "size": spec["capacity"]["storage"],
             "storage_class": spec.get("storageClassName", ""),
@@ -168,9 +176,10 @@ class _GroupBackup:
         }
         return [f"{name}={value}" for name, value in tags.items()]
 
-    async def _finish(self, claim: str, snapshot: str, result: BackupResult, outcome: dict[str, Any]) -> None:
+    async def _finish(self, claim: str, snapshot: str, result: BackupResult, outcome: BackupOutcome) -> None:
         """Older backups are deleted only after the repository has passed its check."""
-        context, repository = self._context, self._repositories[claim]
+        context = self._context
+        repository = self._repositories[claim]
         if claim not in self._new_repositories:
             context.show(f"{claim}: checking its repository")
             try:

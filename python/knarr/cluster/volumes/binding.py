@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any, Final
 
 from knarr.agent.local_volumes import Record
@@ -39,17 +39,17 @@ async def ensure_claim(client: Client, claim: str, source: Source, volume_name: 
     the provisioner from giving it an empty volume. Raises Refusal, ApiError."""
     namespace, name = objects.split_claim(claim)
     while True:
-        found = await objects.find_claim(client, claim)
+        existing = await objects.find_claim(client, claim)
         with suppress(AlreadyExists, Conflict):
-            if found is None:
+            if existing is None:
                 if await objects.find(client, NAMESPACES, namespace) is None:
                     await client.create(NAMESPACES, _object("Namespace", {"name": namespace}))
                 body = _object("PersistentVolumeClaim", {"name": name}, _claim_spec(source, volume_name))
                 return await client.create(PERSISTENT_VOLUME_CLAIMS, body, namespace)
-            await require_restorable(client, found)
-            if found["spec"].get("volumeName"):
-                return found
-            unchanged = {"resourceVersion": found["metadata"]["resourceVersion"]}
+            await require_restorable(client, existing)
+            if existing["spec"].get("volumeName"):
+                return existing
+            unchanged = {"resourceVersion": existing["metadata"]["resourceVersion"]}
             patch = {"metadata": unchanged, "spec": {"volumeName": volume_name}}
             return await client.patch(PERSISTENT_VOLUME_CLAIMS, name, patch, namespace)
 
@@ -101,9 +101,9 @@ def placed_on(volume: Object, node: Object) -> Object:
     return _object("PersistentVolume", new_metadata, spec)
 
 
-def record_of(volume: Object, claim: str, **fields: str) -> dict[str, str]:
+def record_of(volume: Object, claim: str, task: str, origin: str, series: str = "") -> dict[str, str]:
     """The `Record` of agent/local_volumes.py for a volume."""
-    return asdict(Record.of(volume["spec"])) | {"claim": claim} | fields
+    return asdict(replace(Record.of(volume["spec"]), claim=claim, installed_by=task, origin=origin, series=series))
 
 
 async def publish(client: Client, wanted: Object) -> None:
@@ -111,14 +111,14 @@ async def publish(client: Client, wanted: Object) -> None:
     first, in a way that keeps its directory. The claim is Lost for that moment. Raises ApiError."""
     name = objects.name_of(wanted)
     while True:
-        found = await objects.find(client, PERSISTENT_VOLUMES, name)
+        existing = await objects.find(client, PERSISTENT_VOLUMES, name)
         with suppress(AlreadyExists, Conflict, NotFound):
-            if found is None:
+            if existing is None:
                 await client.create(PERSISTENT_VOLUMES, wanted)
-            elif objects.host_of(found) == objects.host_of(wanted):
+            elif objects.host_of(existing) == objects.host_of(wanted):
                 return
             else:
-                await delete_keeping_directory(client, found)
+                await delete_keeping_directory(client, existing)
 
 
 async def delete_keeping_directory(client: Client, volume: Object) -> None:
@@ -133,10 +133,10 @@ async def delete_keeping_directory(client: Client, volume: Object) -> None:
 
 async def remove_unclaimed_volume(client: Client, name: str, node: Object) -> None:
     """Delete the PersistentVolume of a directory that no claim had, after the directory was taken away."""
-    found = await objects.find(client, PERSISTENT_VOLUMES, name)
-    if found is not None and not objects.claim_of(found) and objects.host_of(found) == objects.host_name(node):
+    existing = await objects.find(client, PERSISTENT_VOLUMES, name)
+    if existing is not None and not objects.claim_of(existing) and objects.host_of(existing) == objects.host_name(node):
         with suppress(NotFound, Conflict):
-            await delete_keeping_directory(client, found)
+            await delete_keeping_directory(client, existing)
 
 
 async def _find_class(client: Client, name: str | None) -> Object | None:

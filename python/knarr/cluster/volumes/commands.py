@@ -3,36 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from knarr.client.protocol import Client
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import follow, listing, objects, tasks
-from knarr.cluster.volumes.inventory import Inventory, Item, read_inventory
+from knarr.cluster.volumes.inventory import Inventory, read_inventory
 from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.tasks import Request
 from knarr.kits.text.byte_sizes import format_bytes
+
+if TYPE_CHECKING:
+    from knarr.cluster.volumes.documents import BackupRow, BinItem, Listing, Options
 
 
 async def run(client: Client, request: Request) -> None:
     follow.raise_if_failed(await follow.run_to_end(client, request))
 
 
-async def list_volumes(client: Client, claim: str, namespace: str) -> listing.Document:
+async def list_volumes(client: Client, claim: str, namespace: str) -> Listing:
     def is_wanted(name: str) -> bool:
         return name == claim if claim else not namespace or name.startswith(f"{namespace}/")
 
     return listing.describe(await read_inventory(client), await tasks.list_tasks(client), is_wanted)
 
 
-async def list_backups(
-    client: Client, claim: str, namespace: str, show: Callable[[list[listing.Document]], None]
-) -> None:
+async def list_backups(client: Client, claim: str, namespace: str, show: Callable[[list[BackupRow]], None]) -> None:
     """Show what can be read, even if a repository cannot."""
-    options = {"claim": claim, "prefix": f"{namespace}/" if namespace else ""}
+    options: Options = {"claim": claim, "prefix": f"{namespace}/" if namespace else ""}
     task = await follow.run_to_end(client, Request("list-backups", [], options))
     if task.state.result or not task.state.error:
-        show([listing.describe_backup(Source(**each)) for each in task.state.result])
+        show([listing.describe_backup(Source(**each)) for each in task.state.result or ()])
     follow.raise_if_failed(task)
 
 
@@ -93,15 +95,15 @@ async def discard(client: Client, name: str) -> None:
     """Put a directory that no claim has into the bin. `name` may end with @NODE."""
     inventory = await read_inventory(client, with_sizes=False)
     directory, _, node = name.partition("@")
-    found = [each for each in inventory.unclaimed if each["name"] == directory and node in ("", each["node"])]
-    if len(found) > 1:
-        raise Refusal(f"{directory} is on several nodes", f"choose one, such as {directory}@{found[0]['node']}")
-    if not found and directory in inventory.claimed:
+    matches = [each for each in inventory.unclaimed if each["name"] == directory and node in ("", each["node"])]
+    if len(matches) > 1:
+        raise Refusal(f"{directory} is on several nodes", f"choose one, such as {directory}@{matches[0]['node']}")
+    if not matches and directory in inventory.claimed:
         raise Refusal(f"a claim has {directory}", "deleting the claim puts its volume into the bin")
-    if not found:
+    if not matches:
         raise _not_found(f"no node has a directory {name}", inventory)
-    claims = [found[0]["claim"]] if found[0]["claim"] else []  # A move of that claim may be about to use it.
-    await run(client, Request("discard", claims, {"directory": directory, "node": found[0]["node"]}))
+    claims = [matches[0]["claim"]] if matches[0]["claim"] else []  # A move of that claim may be about to use it.
+    await run(client, Request("discard", claims, {"directory": directory, "node": matches[0]["node"]}))
 
 
 async def cancel(client: Client, claim: str) -> None:
@@ -115,7 +117,7 @@ async def cancel(client: Client, claim: str) -> None:
         print(ended.state.error or f"the {task.request} had got too far to be cancelled, and is done")
 
 
-def _place(item: Item) -> str:
+def _place(item: BinItem) -> str:
     return f"{format_bytes(item['used'] or 0)} on node {item['node']}"
 
 

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
 from knarr.client.errors import ApiError, Conflict, Invalid, NotFound
 from knarr.client.events import Event, Recorder
@@ -17,7 +17,7 @@ from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster.config import Config
 from knarr.cluster.volumes import objects, tasks
 from knarr.cluster.volumes.agents import Agent, NodeUnreachable
-from knarr.cluster.volumes.tasks import Task
+from knarr.cluster.volumes.tasks import Plan, Task
 from knarr.kits.system.paths import short_id
 
 EVENT_SECONDS_MAX: Final = 5.0
@@ -29,8 +29,12 @@ class TaskLost(Exception):
 
 class Context:
     def __init__(self, config: Config, client: HttpClient, task: Task, runner: str) -> None:
-        self.config, self.client, self.task = config, client, task
-        self.state, self.options = task.state, task.request.options
+        self.config = config
+        self.client = client
+        self.task = task
+        self.state = task.state
+        self.options = task.request.options
+        self.plan = Plan(task.state)
         self.is_last_attempt = False  # The task fails if a node does not respond now.
         self.is_switching = False  # A node may be renaming directories, so a cancellation could not know what to undo.
         self._runner = runner
@@ -38,12 +42,8 @@ class Context:
         self._recorder = Recorder(client, "knarr-volumes", config.node_name)
 
     @property
-    def plan(self) -> dict[str, Any]:
-        return self.state.plan
-
-    @property
     def is_cancellable(self) -> bool:
-        return not (self.is_switching or self.plan.get("must_finish"))
+        return not (self.is_switching or self.plan.must_finish)
 
     @contextmanager
     def switching(self) -> Iterator[None]:
@@ -66,9 +66,8 @@ class Context:
         """An id for an entry of the bin, which is the same for every runner of this task."""
         return short_id(self.task.id, *purpose)[:8]
 
-    async def save(self, **plan: Any) -> Object:
-        """Add to the plan, and write the state. Returns the task's ConfigMap. Raises TaskLost, ApiError."""
-        self.plan.update(plan)
+    async def save(self) -> Object:
+        """Write the state with its plan. Returns the task's ConfigMap. Raises TaskLost, ApiError."""
         async with self._saving:
             patch = [
                 {"op": "test", "path": "/data/runner", "value": self._runner},

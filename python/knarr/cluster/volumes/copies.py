@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects
@@ -21,21 +21,33 @@ from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.target import open_target
 from knarr.conventions.volume_backups import BackupResult
 
+if TYPE_CHECKING:
+    from knarr.agent.volume_jobs import messages
+
 RENEWAL_SECONDS: Final = 15.0
 SENDER_SECONDS_MAX: Final = 5.0  # How long a failed copy waits to hear whether the sender is the cause.
 
 
 async def fetch_backup(context: Context, receiver: Agent, source: Source, claim: str, entry: str) -> str:
     """Returns the id of the target. Raises Refusal, NodeUnreachable."""
-    target, token = await asyncio.to_thread(open_target, context.config, False), secrets.token_hex(16)
+    target = await asyncio.to_thread(open_target, context.config, False)
     if target is None:
         raise Refusal(f"{context.config.volume_backup_dir} has no backups", "check volume-backup-dir")
     repository = Repository(context.config, target, source.claim)
+    token = secrets.token_hex(16)
     server = repository.server("read", token)
-    request = {"entry": entry, "scratch": context.entry_id("scratch"), "claim": claim, "used": source.used}
-    request |= {"snapshot": source.id, "token": token, "password": target.password, "length": source.length}
+    request: messages.FetchRequest = {
+        "entry": entry,
+        "scratch": context.entry_id("scratch"),
+        "claim": claim,
+        "used": source.used,
+        "snapshot": source.id,
+        "token": token,
+        "password": target.password,
+        "length": source.length,
+    }
     try:
-        await receiver.run("fetch", request, context.show, lambda _, channel: server.serve(channel))
+        await receiver.fetch(request, context.show, lambda _, channel: server.serve(channel))
     except Refusal as refusal:
         if refusal.hint:
             raise
@@ -45,8 +57,8 @@ async def fetch_backup(context: Context, receiver: Agent, source: Source, claim:
             context.show("checking the repository")
             try:
                 await repository.check(all_data=True)
-            except RepositoryDamaged as found:
-                damage = found
+            except RepositoryDamaged as error:
+                damage = error
             else:
                 raise Refusal(refusal.message, "nothing was changed; check that node's disk, or use --node") from None
         await _record_damage(context, source.claim, damage)
@@ -76,32 +88,40 @@ class Transfer:
         """Make or update the copy, after checking that it fits. Returns its start, by the sender's clock. Raises
         Refusal, NodeUnreachable."""
         self.context.show(f"{self.claim}: measuring")
-        measured = await self.sender.run("prepare", {"source": self.source})
-        await self._run_rsync(measured | {"final": not is_changing}, held=())
-        return int(measured["since"])
+        measured = await self.sender.prepare({"source": self.source})
+        await self._run_rsync({**measured, "final": not is_changing}, {}, held=())
+        return measured["since"]
 
     async def catch_up(self, since: int, held: Sequence[str]) -> None:
         """Copy what has changed since `copy`, now that no pod uses the source."""
         self.context.show(f"{self.claim}: copying the last changes")
-        backdated = await self.sender.run("backdated", {"source": self.source, "since": since, "held": list(held)})
-        await self._run_rsync({"used": 0, "final": True, **backdated}, held)
+        backdated = await self.sender.find_backdated({"source": self.source, "since": since, "held": list(held)})
+        await self._run_rsync({"used": 0, "final": True}, backdated, held)
 
-    async def _run_rsync(self, arguments: dict[str, object], held: Sequence[str]) -> None:
+    async def _run_rsync(
+        self, arguments: messages.CopyPass, backdated: messages.BackdatedTimes, held: Sequence[str]
+    ) -> None:
         token = secrets.token_hex(16)
-        senders: list[asyncio.Task[object]] = []
+        senders: list[asyncio.Task[None]] = []
 
         async def connect_sender(_key: str, receiving: Channel) -> None:
-            request = {"source": self.source, "token": token, "held": list(held)}
+            request: messages.SendRequest = {"source": self.source, "token": token, "held": list(held)}
             join = partial(_join, receiving)
-            senders.append(asyncio.ensure_future(self.sender.run("send", request, None, join, drain=True)))
+            senders.append(asyncio.ensure_future(self.sender.send(request, join)))
             await asyncio.shield(senders[-1])
 
         def show(progress: str) -> None:
             self.context.show(f"{self.claim}: {progress}")
 
-        request = {"entry": self.entry, "claim": self.claim, "token": token, **arguments}
+        request: messages.ReceiveRequest = {
+            "entry": self.entry,
+            "claim": self.claim,
+            "token": token,
+            **arguments,
+            **backdated,
+        }
         try:
-            await self.receiver.run("receive", request, show, connect_sender)
+            await self.receiver.receive(request, show, connect_sender)
         except Refusal:
             if senders:  # rsync reports only a lost connection if the other node is the cause.
                 for ended in (await asyncio.wait(senders, timeout=SENDER_SECONDS_MAX))[0]:
@@ -125,7 +145,7 @@ async def keeping(agent: Agent, entries: Sequence[str]) -> AsyncIterator[None]:
         while True:
             for entry in entries:
                 with suppress(NodeUnreachable, Refusal):  # The task's own next step reports that.
-                    await agent.run("hold", {"volume": entry, "claim": "", "purpose": "restored"})
+                    await agent.hold({"volume": entry, "claim": "", "purpose": "restored"})
             await asyncio.sleep(RENEWAL_SECONDS)
 
     renewal = asyncio.create_task(renew())
@@ -137,4 +157,4 @@ async def keeping(agent: Agent, entries: Sequence[str]) -> AsyncIterator[None]:
         for entry in entries:
             with suppress(NodeUnreachable, Refusal, TimeoutError):  # A hold lapses by itself.
                 async with asyncio.timeout(SENDER_SECONDS_MAX):
-                    await agent.run("release", {"volume": entry, "claim": ""})
+                    await agent.release({"volume": entry, "claim": ""})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError, Forbidden
 from knarr.client.protocol import Client, Object
@@ -14,13 +14,14 @@ from knarr.cluster.volumes import objects
 from knarr.conventions.conditions import is_ready
 from knarr.conventions.volume_backups import is_local_path
 
+if TYPE_CHECKING:
+    from knarr.agent.volume_jobs.messages import Disks
+    from knarr.cluster.volumes.documents import BinItem, Item
+
 NODE_MARKS: Final = ("knarr.dev/created-volumes", "knarr.dev/bin-entries")
 NODES_ALWAYS_ASKED_MAX: Final = 20  # In a larger cluster, only nodes with one of those annotations are asked.
 PARALLEL_NODES: Final = 32
 NODE_SECONDS_MAX: Final = 60.0
-
-Item = dict[str, Any]
-"""A directory as agent/node/volume_inventory.py describes it, with its `node`."""
 
 
 @dataclass(slots=True)
@@ -29,15 +30,16 @@ class Inventory:
     volumes: list[Object]  # the PersistentVolumes of the class local-path
     claimed: dict[str, Item] = field(default_factory=dict)  # by the volume's name
     unclaimed: list[Item] = field(default_factory=list)
-    bin: list[Item] = field(default_factory=list)
+    bin: list[BinItem] = field(default_factory=list)
     silent: dict[str, str] = field(default_factory=dict)  # why a node could not be asked
 
 
-async def read_node(client: Client, node: str, with_sizes: bool) -> dict[str, list[Item]]:
-    """The `volumes` and the `bin` of one node. Raises ApiError."""
-    path, params = NODES.path("", node, "proxy/volumes"), {"sizes": str(with_sizes).lower()}
-    found = json.loads(await client.request("GET", path, params=params, timeout_seconds=NODE_SECONDS_MAX))
-    return {key: [item | {"node": node} for item in found[key]] for key in ("volumes", "bin")}
+async def read_node(client: Client, node: str, with_sizes: bool) -> Disks:
+    """The volumes and the bin of one node. Raises ApiError."""
+    path = NODES.path("", node, "proxy/volumes")
+    params = {"sizes": str(with_sizes).lower()}
+    disks: Disks = json.loads(await client.request("GET", path, params=params, timeout_seconds=NODE_SECONDS_MAX))
+    return disks
 
 
 async def read_inventory(client: Client, with_sizes: bool = True) -> Inventory:
@@ -54,15 +56,16 @@ async def read_inventory(client: Client, with_sizes: bool = True) -> Inventory:
     async def ask(name: str) -> None:
         try:
             async with turns:
-                found = await read_node(client, name, with_sizes)
+                disks = await read_node(client, name, with_sizes)
         except Forbidden:
             raise
         except ApiError as error:
             inventory.silent[name] = "its agent is too old" if error.code == 404 else error.message
             return
-        inventory.bin += found["bin"]
+        inventory.bin += [{**entry, "node": name} for entry in disks["bin"]]
         host = objects.host_name(nodes[name])
-        for item in found["volumes"]:
+        for directory in disks["volumes"]:
+            item: Item = {**directory, "node": name}
             if any(objects.host_of(each) in (host, "") for each in by_directory.get(item["name"], ())):
                 inventory.claimed[item["name"]] = item
             elif item["is_present"]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.client.protocol import Object
 from knarr.cluster.volumes import objects
-from knarr.cluster.volumes.inventory import Inventory, Item
+from knarr.cluster.volumes.inventory import Inventory
 from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.tasks import Task
 from knarr.conventions.volume_backups import BackupResult, verdict
@@ -16,26 +16,37 @@ from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
 
-Document = dict[str, Any]
+if TYPE_CHECKING:
+    from knarr.cluster.volumes.documents import (
+        BackupRow,
+        BinItem,
+        DirectoryRow,
+        EntryRow,
+        Item,
+        Listing,
+        NewestBackup,
+        TaskRow,
+        VolumeRow,
+    )
 
 
-def describe(inventory: Inventory, tasks: Sequence[Task], is_wanted: Callable[[str], bool]) -> Document:
+def describe(inventory: Inventory, tasks: Sequence[Task], is_wanted: Callable[[str], bool]) -> Listing:
     """The output of `-o json`. is_wanted: selects by claim."""
     names = {objects.host_name(node): name for name, node in inventory.nodes.items()}
     bound = sorted((each for each in inventory.volumes if objects.claim_of(each)), key=objects.claim_of)
-    document = {
-        "volumes": [_volume(each, names, inventory.claimed.get(objects.name_of(each))) for each in bound],
-        "bin": list(map(_entry, inventory.bin)),
-        "unclaimed": list(map(_directory, inventory.unclaimed)),
-        "tasks": list(_tasks_of_interest(tasks)),
+    volumes = [_volume(each, names, inventory.claimed.get(objects.name_of(each))) for each in bound]
+    return {
+        "volumes": [row for row in volumes if is_wanted(row["claim"])],
+        "bin": [_entry(item) for item in inventory.bin if is_wanted(item["claim"])],
+        "unclaimed": [_directory(item) for item in inventory.unclaimed if is_wanted(item["claim"])],
+        "tasks": [row for row in _tasks_of_interest(tasks) if is_wanted(row["claim"])],
+        "unreachable": inventory.silent,
     }
-    selected = {key: [item for item in items if is_wanted(item["claim"])] for key, items in document.items()}
-    return selected | {"unreachable": inventory.silent}
 
 
-def _volume(volume: Object, node_names: dict[str, str], item: Item | None) -> Document:
-    result, host = BackupResult.of(volume), objects.host_of(volume)
-    backup = {key: getattr(result, key) for key in ("time", "id", "consistency", "error", "hint")}
+def _volume(volume: Object, node_names: dict[str, str], item: Item | None) -> VolumeRow:
+    result = BackupResult.of(volume)
+    host = objects.host_of(volume)
     return {
         "claim": objects.claim_of(volume),
         "volume": objects.name_of(volume),
@@ -45,20 +56,41 @@ def _volume(volume: Object, node_names: dict[str, str], item: Item | None) -> Do
         "missing": item is not None and not item["is_present"],
         "used": item["used"] if item else None,
         "requested": volume["spec"]["capacity"]["storage"],
-        "backup": {"state": verdict(volume, time.time()), **backup},
+        "backup": {
+            "state": verdict(volume, time.time()),
+            "time": result.time,
+            "id": result.id,
+            "consistency": result.consistency,
+            "error": result.error,
+            "hint": result.hint,
+        },
     }
 
 
-def _directory(item: Item) -> Document:
-    return {"directory": item["name"], **{key: item[key] for key in ("claim", "node", "path", "used")}}
+def _directory(item: Item) -> DirectoryRow:
+    return {
+        "directory": item["name"],
+        "claim": item["claim"],
+        "node": item["node"],
+        "path": item["path"],
+        "used": item["used"],
+    }
 
 
-def _entry(item: Item) -> Document:
-    times = {key: format_time(item[key]) for key in ("time", "expires")}
-    return {"id": item["name"], **{key: item[key] for key in ("claim", "node", "path", "used", "reason")}, **times}
+def _entry(item: BinItem) -> EntryRow:
+    return {
+        "id": item["name"],
+        "claim": item["claim"],
+        "node": item["node"],
+        "path": item["path"],
+        "used": item["used"],
+        "reason": item["reason"],
+        "time": format_time(item["time"]),
+        "expires": format_time(item["expires"]),
+    }
 
 
-def _tasks_of_interest(tasks: Sequence[Task]) -> Iterator[Document]:
+def _tasks_of_interest(tasks: Sequence[Task]) -> Iterator[TaskRow]:
     """Those under way, and a claim's last one if it failed after it had begun, when nobody may have been watching."""
     last = {claim: task for task in tasks for claim in task.request.claims}
     for task in tasks:
@@ -68,7 +100,7 @@ def _tasks_of_interest(tasks: Sequence[Task]) -> Iterator[Document]:
                 yield _task(task, claim)
 
 
-def _task(task: Task, claim: str) -> Document:
+def _task(task: Task, claim: str) -> TaskRow:
     state = task.state
     return {
         "claim": claim,
@@ -78,16 +110,30 @@ def _task(task: Task, claim: str) -> Document:
     }
 
 
-def describe_backup(source: Source) -> Document:
-    own = {"claim": source.claim, "id": source.short_id, "time": format_time(source.time), "used": source.used}
-    return own | {"consistency": source.note, "node": source.node, "cluster": source.cluster, "data": source.origin}
+def describe_backup(source: Source) -> BackupRow:
+    return {
+        "claim": source.claim,
+        "id": source.short_id,
+        "time": format_time(source.time),
+        "used": source.used,
+        "consistency": source.note,
+        "node": source.node,
+        "cluster": source.cluster,
+        "data": source.origin,
+    }
 
 
-def format_volumes(document: Document, selection: str) -> str:
+def format_volumes(document: Listing, selection: str) -> str:
     now = time.time()
     nothing = f"There are no local volumes for {selection}." if selection else "There are no local volumes."
     volumes = [
-        (each["claim"], _node(each), _used(each), each["requested"], _backup(each["backup"], now))
+        (
+            each["claim"],
+            _node(each),
+            "MISSING" if each["missing"] else _used(each),
+            each["requested"],
+            _backup(each["backup"], now),
+        )
         for each in document["volumes"]
     ]
     entries = [
@@ -113,28 +159,31 @@ def format_volumes(document: Document, selection: str) -> str:
     return "\n\n".join(filter(None, parts))
 
 
-def format_backups(backups: Sequence[Document]) -> str:
-    keys = ("claim", "id", "time", "used", "consistency", "node", "cluster", "data")
-    rows = [[_used(each) if key == "used" else each[key] for key in keys] for each in backups]
-    return _table("", [key.upper() for key in keys], rows) or "There are no backups."
+def format_backups(backups: Sequence[BackupRow]) -> str:
+    rows = [
+        (row["claim"], row["id"], row["time"], _used(row), row["consistency"], row["node"], row["cluster"], row["data"])
+        for row in backups
+    ]
+    columns = ("CLAIM", "ID", "TIME", "USED", "CONSISTENCY", "NODE", "CLUSTER", "DATA")
+    return _table("", columns, rows) or "There are no backups."
 
 
-def _node(volume: Document) -> str:
+def _node(volume: VolumeRow) -> str:
     return f"{volume['node']} (HAS LEFT)" if volume["nodeHasLeft"] else volume["node"]
 
 
-def _used(item: Document) -> str:
-    return "MISSING" if item.get("missing") else "-" if item["used"] is None else format_bytes(item["used"])
+def _used(item: VolumeRow | EntryRow | DirectoryRow | BackupRow) -> str:
+    return "-" if item["used"] is None else format_bytes(item["used"])
 
 
-def _backup(backup: Document, now: float) -> str:
+def _backup(backup: NewestBackup, now: float) -> str:
     age = duration(max(now - seconds_or_zero(backup["time"]), 0))
     newest = f"{age} ago ({backup['consistency']})" if backup["time"] else "none"
     notes = {"excluded": ", excluded", "overdue": ", OVERDUE", "failing": f", FAILING: {backup['error']}"}
     return newest + notes.get(backup["state"], "")
 
 
-def _history(entry: Document, now: float) -> str:
+def _history(entry: EntryRow, now: float) -> str:
     age, left = now - seconds_or_zero(entry["time"]), seconds_or_zero(entry["expires"]) - now
     what = "an unfinished copy, begun" if entry["reason"] == "copy" else entry["reason"]
     return f"{what} {duration(max(age, 0))} ago; " + (f"kept for {duration(left)}" if left > 0 else "about to go")

@@ -9,13 +9,16 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import AlreadyExists
 from knarr.client.protocol import Client
 from knarr.client.resources import CONFIG_MAPS, ENDPOINTS
 from knarr.cluster.config import Config
 from knarr.cluster.volumes import objects, tasks
+
+if TYPE_CHECKING:
+    from knarr.cluster.volumes.documents import MasterEntry
 
 CONFIG_MAP: Final = "knarr-volume-backups"
 _UNKNOWN_TERM: Final = str(1 << 62)  # The server responds at once if its term differs from the one that is asked about.
@@ -24,14 +27,15 @@ _UNKNOWN_TERM: Final = str(1 << 62)  # The server responds at once if its term d
 async def register(client: Client, config: Config) -> tuple[dict[str, str], bool]:
     """Bring this master's entry up to date. Returns the addresses of all listed masters by name, and whether this one
     has just removed the last entry. Raises ApiError."""
-    found = await objects.find(client, CONFIG_MAPS, CONFIG_MAP, tasks.NAMESPACE)
-    listed = (found or {}).get("data") or {}
+    config_map = await objects.find(client, CONFIG_MAPS, CONFIG_MAP, tasks.NAMESPACE)
+    listed = (config_map or {}).get("data") or {}
     # A restore leaves entries of the former masters, and this host may have the address of one.
     wanted = {name: text for name, text in listed.items() if _address(text) != config.node_ip}
     wanted.pop(config.node_name, None)
     if config.volume_backup_dir:
-        wanted[config.node_name] = json.dumps({"address": config.node_ip, "location": config.volume_backup_dir})
-    if found is None and wanted:
+        entry: MasterEntry = {"address": config.node_ip, "location": config.volume_backup_dir}
+        wanted[config.node_name] = json.dumps(entry)
+    if config_map is None and wanted:
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CONFIG_MAP}, "data": wanted}
         with suppress(AlreadyExists):  # The next round adds this master.
             await client.create(CONFIG_MAPS, body, tasks.NAMESPACE)
@@ -55,8 +59,9 @@ async def is_acting(client: Client, config: Config, listed: Mapping[str, str]) -
     return bool(json.loads(leadership)["term"])
 
 
-def _address(entry: str) -> str:
+def _address(text: str) -> str:
     try:
-        return str(json.loads(entry)["address"])
+        entry: MasterEntry = json.loads(text)
+        return str(entry["address"])
     except (ValueError, KeyError, TypeError):
         return ""

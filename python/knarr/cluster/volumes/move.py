@@ -10,60 +10,66 @@ Option: `node`.
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from knarr.client.resources import NODES
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import binding, copies, objects, pods
 from knarr.cluster.volumes.agents import Agent, NodeUnreachable
 from knarr.cluster.volumes.context import Context
-from knarr.cluster.volumes.inventory import Item, read_node
+from knarr.cluster.volumes.inventory import read_node
 from knarr.conventions.conditions import is_ready
+
+if TYPE_CHECKING:
+    from knarr.agent.volume_jobs.messages import InstallRequest, RetireRequest
+    from knarr.cluster.volumes.documents import SavedLineage
 
 
 class Move:
     def __init__(self, context: Context) -> None:
-        self._context, self._client, self._plan = context, context.client, context.plan
-        self._claims, self._node = context.task.request.claims, str(context.options["node"])
-
-    @property
-    def _claim_by_volume(self) -> dict[str, str]:
-        return dict(self._plan["claims"])
+        self._context = context
+        self._client = context.client
+        self._plan = context.plan
+        self._claims = context.task.request.claims
+        self._node = context.options["node"]
 
     async def run(self) -> None:
-        context, plan = self._context, self._plan
-        if "old_node" not in plan and not await self._make_plan():
+        context = self._context
+        plan = self._plan
+        if not plan.old_node and not await self._make_plan():
             return
-        while not plan.get("must_finish"):
-            old, new = await context.agent(plan["old_node"]), await context.agent(self._node)
-            if "tokens" not in plan and not plan.get("is_taking_back"):
+        while not plan.must_finish:
+            old, new = await context.agent(plan.old_node), await context.agent(self._node)
+            if plan.tokens is None and not plan.is_taking_back:
                 try:
                     await self._copy(old, new)
                 except Refusal:
                     await self._require_claims()
                     raise
             with context.switching():
-                if not plan.get("is_taking_back") and await self._install_and_retire(old, new):
-                    await context.save(must_finish=True)
+                if not plan.is_taking_back and await self._install_and_retire(old, new):
+                    plan.must_finish = True
+                    await context.save()
                 else:
                     await self._take_back()
-        for volume in plan["volumes"].values():
+        for volume in plan.volumes.values():
             await binding.publish(self._client, volume)
         await pods.replace_stranded(context, self._claims, self._node)
-        for name, claim in self._claim_by_volume.items():
+        for name, claim in self._plan.claims.items():
             with suppress(NodeUnreachable):  # The hold lapses, and the record only makes a pod wait.
-                old = await context.agent(plan["old_node"])
-                await old.run("release", {"volume": name, "claim": claim, "forget": True})
-            where = f"the old directory is in the bin of node {plan['old_node']} as {context.entry_id('moved', name)}"
+                old = await context.agent(plan.old_node)
+                await old.release({"volume": name, "claim": claim, "forget": True})
+            where = f"the old directory is in the bin of node {plan.old_node} as {context.entry_id('moved', name)}"
             context.say(f"{claim} is now on node {self._node}; {where}")
-            await context.record_event(claim, "Normal", "VolumeMoved", f"Moved from {plan['old_node']} to {self._node}")
+            await context.record_event(claim, "Normal", "VolumeMoved", f"Moved from {plan.old_node} to {self._node}")
 
     async def undo(self) -> None:
         """Leave the volumes on their old node, and let their pods start there."""
-        if "old_node" not in self._plan:
+        if not self._plan.old_node:
             return
         await self._take_back()
-        entries = [self._context.entry_id("copy", name) for name in self._claim_by_volume]
-        await (await self._context.agent(self._node)).run("purge", {"entries": entries, "own": True})
+        entries = [self._context.entry_id("copy", name) for name in self._plan.claims]
+        await (await self._context.agent(self._node)).purge({"entries": entries, "own": True})
 
     async def _make_plan(self) -> bool:
         """Returns False if there is nothing to move."""
@@ -83,19 +89,21 @@ class Move:
         pods.require_controllers(users)
         pods.require_fit(users, node)
         self._context.say(f"moving {', '.join(away)} from node {objects.name_of(old_node)} to node {self._node}")
-        claims = {objects.name_of(each): claim for claim, each in away.items()}
-        await self._context.save(old_node=objects.name_of(old_node), claims=claims)
+        self._plan.old_node = objects.name_of(old_node)
+        self._plan.claims = {objects.name_of(each): claim for claim, each in away.items()}
+        await self._context.save()
         return True
 
     async def _require_claims(self) -> None:
-        for claim in self._claim_by_volume.values():
+        for claim in self._plan.claims.values():
             if await objects.find_claim(self._client, claim) is None:
                 raise Refusal(
                     f"claim {claim} was deleted during the move", f"`knarr volume restore {claim}` brings it back"
                 )
 
     async def _copy(self, old: Agent, new: Agent) -> None:
-        context, claims = self._context, self._claim_by_volume
+        context = self._context
+        claims = self._plan.claims
         transfers = [
             copies.Transfer(context, old, new, name, claim, context.entry_id("copy", name))
             for name, claim in claims.items()
@@ -105,58 +113,76 @@ class Move:
             tokens = await pods.stop_users(context, old, claims, "moved")
             for transfer, since in zip(transfers, starts, strict=True):
                 await transfer.catch_up(since, held=list(claims))
-            node, on_disk = await self._client.get(NODES, new.name), await self._on_disk(old.name, "volumes")
+            node = await self._client.get(NODES, new.name)
+            lineages = await self._lineages_on(old.name)
             volumes = {name: await objects.require_volume(self._client, claim) for name, claim in claims.items()}
             if any(objects.name_of(volume) != name for name, volume in volumes.items()):
                 raise Refusal("the claim was deleted and created again during the move", "run the command again")
-            await context.save(
-                tokens=tokens,
-                volumes={name: binding.placed_on(volume, node) for name, volume in volumes.items()},
-                lineages={name: {key: on_disk[name][key] for key in ("origin", "series")} for name in claims},
-            )
+            self._plan.volumes = {name: binding.placed_on(volume, node) for name, volume in volumes.items()}
+            self._plan.lineages = {name: lineages[name] for name in claims}
+            self._plan.tokens = tokens
+            await context.save()
 
     async def _install_and_retire(self, old: Agent, new: Agent) -> bool:
         """Returns whether the old node has given up all volumes, unchanged since the last copy."""
         context = self._context
-        for name in self._claim_by_volume:
+        tokens = self._plan.tokens
+        assert tokens is not None
+        for name in self._plan.claims:
             if not await self._install(new, name, context.entry_id("copy", name)):
                 raise Refusal(f"a pod on node {new.name} uses a directory {name} there", "delete that pod")
-        for name, claim in self._claim_by_volume.items():
-            request = {"volume": name, "claim": claim, "token": self._plan["tokens"][name], "reason": "moved"}
-            if not (await old.run("retire", request | {"entry": context.entry_id("moved", name)}))["retired"]:
+        for name, claim in self._plan.claims.items():
+            entry = context.entry_id("moved", name)
+            request: RetireRequest = {
+                "volume": name,
+                "claim": claim,
+                "token": tokens[name],
+                "reason": "moved",
+                "entry": entry,
+            }
+            if not (await old.retire(request))["retired"]:
                 return False
         return True
 
     async def _install(self, agent: Agent, name: str, entry: str) -> bool:
-        context, volume = self._context, self._plan["volumes"][name]
-        fields = self._plan["lineages"][name] | {"installed_by": context.task.id}
-        record = binding.record_of(volume, self._claim_by_volume[name], **fields)
-        request = {"source": entry, "volume": name, "record": record, "replaced": context.entry_id("replaced", name)}
-        return bool((await agent.run("install", request))["installed"])
+        context = self._context
+        plan = self._plan
+        record = binding.record_of(plan.volumes[name], plan.claims[name], context.task.id, **plan.lineages[name])
+        request: InstallRequest = {
+            "source": entry,
+            "volume": name,
+            "record": record,
+            "replaced": context.entry_id("replaced", name),
+        }
+        return (await agent.install(request))["installed"]
 
     async def _take_back(self) -> None:
         """Give the old node its directories back, and make those on the new node mere copies again."""
-        context, plan = self._context, self._plan
-        await context.save(is_taking_back=True)
-        old = await context.agent(plan["old_node"])
-        in_bin = await self._on_disk(old.name, "bin")
-        for name, claim in self._claim_by_volume.items():
+        context = self._context
+        plan = self._plan
+        plan.is_taking_back = True
+        await context.save()
+        old = await context.agent(plan.old_node)
+        in_bin = {entry["name"] for entry in (await read_node(self._client, old.name, with_sizes=False))["bin"]}
+        for name, claim in self._plan.claims.items():
             if (entry := context.entry_id("moved", name)) in in_bin:
                 await self._install(old, name, entry)
-            await old.run("release", {"volume": name, "claim": claim})
-        if "tokens" in plan:
+            await old.release({"volume": name, "claim": claim})
+        if plan.tokens is not None:
             await self._uninstall(await context.agent(self._node))
-            del plan["tokens"]
-        await context.save(is_taking_back=False)
+            del plan.tokens
+        plan.is_taking_back = False
+        await context.save()
 
     async def _uninstall(self, new: Agent) -> None:
-        on_disk = await self._on_disk(new.name, "volumes")
-        for name, claim in self._claim_by_volume.items():
-            if on_disk.get(name, {}).get("series") == self._plan["lineages"][name]["series"]:
+        lineages = await self._lineages_on(new.name)
+        for name, claim in self._plan.claims.items():
+            if name in lineages and lineages[name]["series"] == self._plan.lineages[name]["series"]:
                 token, _ = await pods.hold(new, name, claim, "moved")
-                request = {"volume": name, "claim": claim, "token": token, "reason": "copy"}
-                await new.run("retire", request | {"entry": self._context.entry_id("copy", name)})
-                await new.run("release", {"volume": name, "claim": claim, "forget": True})
+                entry = self._context.entry_id("copy", name)
+                await new.retire({"volume": name, "claim": claim, "token": token, "reason": "copy", "entry": entry})
+                await new.release({"volume": name, "claim": claim, "forget": True})
 
-    async def _on_disk(self, node: str, part: str) -> dict[str, Item]:
-        return {item["name"]: item for item in (await read_node(self._client, node, with_sizes=False))[part]}
+    async def _lineages_on(self, node: str) -> dict[str, SavedLineage]:
+        volumes = (await read_node(self._client, node, with_sizes=False))["volumes"]
+        return {each["name"]: {"origin": each["origin"], "series": each["series"]} for each in volumes}

@@ -52,7 +52,7 @@ def in_use_error(claim: str, pods: Iterable[str]) -> Refusal:
 
 async def hold(agent: Agent, volume: str, claim: str, purpose: str) -> tuple[str, dict[str, str]]:
     """Keep containers from starting with a volume. Returns the hold's token, and the names of its users by uid."""
-    held = await agent.run("hold", {"volume": volume, "claim": claim, "purpose": purpose})
+    held = await agent.hold({"volume": volume, "claim": claim, "purpose": purpose})
     return held["token"], held["users"]
 
 
@@ -66,8 +66,8 @@ async def stop_users(context: Context, agent: Agent, claims: Mapping[str, str], 
             return {volume: token for volume, (token, _) in holds.items()}
         context.show(f"waiting for pod {', '.join(sorted(users.values()))} to stop")
         namespace, _ = objects.split_claim(next(iter(claims.values())))
-        found = [await objects.find(context.client, PODS, name, namespace) for name in users.values()]
-        pods = [pod for pod in found if pod is not None and pod["metadata"]["uid"] in users]
+        named = [await objects.find(context.client, PODS, name, namespace) for name in users.values()]
+        pods = [pod for pod in named if pod is not None and pod["metadata"]["uid"] in users]
         require_controllers(pods)
         for pod in pods:
             await _delete(context, pod)

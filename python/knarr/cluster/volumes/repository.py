@@ -8,7 +8,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
@@ -19,6 +19,9 @@ from knarr.conventions.volume_backups import DAMAGED
 from knarr.kits.restic import Restic, ResticError
 from knarr.kits.system.paths import short_id
 from knarr.kits.text.timestamps import seconds_or_zero
+
+if TYPE_CHECKING:
+    from knarr.cluster.volumes.documents import Tag
 
 CHECKED_DATA: Final = "2%"  # Each check also reads this much of the data, chosen at random.
 
@@ -32,14 +35,14 @@ class Snapshot:
     id: str
     time: float
     node: str
-    tags: Mapping[str, str]  # agent/volume_jobs/backup.py and backup.py write them
+    tags: Mapping[Tag, str]
 
     @classmethod
     def parse(cls, listed: Mapping[str, Any]) -> Snapshot:
         tags = {name: value for name, _, value in (tag.partition("=") for tag in listed.get("tags") or ())}
         return cls(listed["id"], seconds_or_zero(listed["time"]), listed.get("hostname", ""), tags)
 
-    def number(self, tag: str) -> int:
+    def number(self, tag: Tag) -> int:
         return int(text) if (text := self.tags.get(tag, "")).isdecimal() else 0
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import uuid
 from contextlib import suppress
-from dataclasses import asdict
+from typing import TYPE_CHECKING
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
@@ -29,41 +29,51 @@ from knarr.conventions.volume_backups import BackupResult
 from knarr.kits.restic import ResticError
 from knarr.kits.text.timestamps import format_time
 
+if TYPE_CHECKING:
+    from knarr.agent.volume_jobs.messages import InstallRequest, ReleaseRequest, RetireRequest, UsersRequest
+
 
 class Restore:
     def __init__(self, context: Context) -> None:
-        self._context, self._client, self._plan = context, context.client, context.plan
+        self._context = context
+        self._client = context.client
+        self._plan = context.plan
         (self._claim,) = context.task.request.claims
-        self._source_claim: str = context.options["of"]
-        self._copy_id, self._replaced_id = context.entry_id("copy"), context.entry_id("replaced")
+        self._source_claim = context.options["of"]
+        self._copy_id = context.entry_id("copy")
+        self._replaced_id = context.entry_id("replaced")
+
+    @property
+    def _volume(self) -> Object:
+        assert self._plan.volume is not None
+        return self._plan.volume
 
     async def run(self) -> None:
-        context, plan = self._context, self._plan
-        if "source" not in plan:
-            await self._make_plan()
-        source = Source(**plan["source"])
-        if not plan.get("is_installed"):
-            await self._bring_data(source, await context.agent(plan["node"]))
-        if not plan["must_finish"]:
+        context = self._context
+        plan = self._plan
+        source = await self._make_plan() if plan.source is None else Source(**plan.source)
+        if not plan.is_installed:
+            await self._bring_data(source, await context.agent(plan.node))
+        if not plan.must_finish:
             await self._retire_old_directory()
-        await self._publish(source, plan["node"])
-        context.say(f"{self._claim} is restored on node {plan['node']}")
+        await self._publish(source, plan.node)
+        context.say(f"{self._claim} is restored on node {plan.node}")
         await context.record_event(self._claim, "Normal", "VolumeRestored", f"Restored from {source}")
 
     async def undo(self) -> None:
         """Let the pods start again, and delete the copy. Data that is already in place stays."""
         plan = self._plan
-        if "volume" in plan and plan["old_node"]:
+        if plan.volume is not None and plan.old_node:
             with suppress(NodeUnreachable):
-                request = {"volume": objects.name_of(plan["volume"]), "claim": self._claim}
-                await (await self._context.agent(plan["old_node"])).run("release", request)
-        if "node" in plan:
+                request: ReleaseRequest = {"volume": objects.name_of(plan.volume), "claim": self._claim}
+                await (await self._context.agent(plan.old_node)).release(request)
+        if plan.node:
             entries = [self._copy_id, self._context.entry_id("scratch")]
-            await (await self._context.agent(plan["node"])).run("purge", {"entries": entries, "own": True})
+            await (await self._context.agent(plan.node)).purge({"entries": entries, "own": True})
 
     # Planning
 
-    async def _make_plan(self) -> None:
+    async def _make_plan(self) -> Source:
         context = self._context
         claim = await objects.find_claim(self._client, self._claim)
         if claim is not None:
@@ -81,7 +91,11 @@ class Restore:
         context.say(f"restoring {self._claim} from {source}")
         if source.note == "live":
             context.say("warning: files changed while this backup was made, so a database may not open")
-        await context.save(source=asdict(source), node=objects.name_of(node), new_name=f"pvc-{uuid.uuid4()}")
+        self._plan.source = source.saved()
+        self._plan.node = objects.name_of(node)
+        self._plan.new_name = f"pvc-{uuid.uuid4()}"
+        await context.save()
+        return source
 
     async def _require_namespace(self) -> None:
         name, _ = objects.split_claim(self._claim)
@@ -90,25 +104,29 @@ class Restore:
             raise Refusal(f"namespace {name} is being deleted", "wait until it is gone; the restore creates it again")
 
     async def _choose_source(self, inventory: Inventory) -> Source:
-        context, claim, wanted = self._context, self._source_claim, self._context.options["from"]
-        found = sources.on_nodes(inventory)
-        is_on_node = wanted == "bin" or any(each.id == wanted.partition("@")[0] for each in found)
+        context = self._context
+        claim = self._source_claim
+        wanted = context.options["from"]
+        available = sources.on_nodes(inventory)
+        is_on_node = wanted == "bin" or any(each.id == wanted.partition("@")[0] for each in available)
         if wanted == "backup" or (context.config.volume_backup_dir and not is_on_node):
             try:
-                found += await sources.backups_of(context.config, claim)
+                available += await sources.backups_of(context.config, claim)
             except (Refusal, ResticError) as error:
-                if wanted or not any(each.claim == claim and each.note == "deleted" for each in found):
+                if wanted or not any(each.claim == claim and each.note == "deleted" for each in available):
                     raise
                 context.say(f"warning: the backups cannot be read: {error}")
         silent = "; ".join(f"node {name} was not asked, because {why}" for name, why in inventory.silent.items())
-        if (source := sources.choose(claim, wanted, found, identity.cluster_id(context.config))) is not None:
+        if (source := sources.choose(claim, wanted, available, identity.cluster_id(context.config))) is not None:
             if silent and not wanted:
                 context.say(f"warning: a bin may have newer data: {silent}")
             return source
         what = {"": "in the bin and no backup", "bin": "in the bin", "backup": "in the backups"}.get(wanted)
         message = f"{claim} has no data {what}" if what else f"{claim} has no backup, bin entry or directory {wanted}"
         hint = "`knarr volume list` shows the bin, and `knarr volume list --backups` the backups"
-        if wanted in ("", "bin") and (others := [each for each in found if (each.claim, each.kind) == (claim, "bin")]):
+        if wanted in ("", "bin") and (
+            others := [each for each in available if (each.claim, each.kind) == (claim, "bin")]
+        ):
             message, hint = f"{claim} has only {'; '.join(map(str, others))}", "take that with --from ID"
         elif not context.config.volume_backup_dir:
             hint = "`knarr volume list` shows the bin. To use backups, set volume-backup-dir on a master"
@@ -116,7 +134,7 @@ class Restore:
 
     def _choose_node(self, source: Source, volume: Object | None, old_node: Object | None, inventory: Inventory) -> str:
         if chosen := self._context.options["node"]:
-            return str(chosen)
+            return chosen
         if volume is not None and (old_node is None or not is_ready(old_node)):
             raise objects.lost_node_error(volume, old_node, self._claim)
         if old_node is not None:
@@ -130,8 +148,8 @@ class Restore:
         """Refuse now what would otherwise be refused after a long copy."""
         of_claim = await objects.pods_of(self._client, [self._claim])
         if old_node is not None and volume is not None and objects.name_of(old_node) == objects.name_of(node):
-            request = {"volume": objects.name_of(volume), "claim": self._claim}
-            uids = (await Agent(self._context.config, node).run("users", request))["users"]
+            request: UsersRequest = {"volume": objects.name_of(volume), "claim": self._claim}
+            uids = (await Agent(self._context.config, node).users(request))["users"]
             to_delete = [pod for pod in of_claim if pod["metadata"]["uid"] in uids]
         else:
             pods.require_fit(of_claim, node)
@@ -144,23 +162,25 @@ class Restore:
     # Steps
 
     async def _bring_data(self, source: Source, agent: Agent) -> None:
-        context, plan = self._context, self._plan
+        context = self._context
+        plan = self._plan
         # On its own node, an entry of the bin is simply renamed. Under another name it is copied, and so stays.
         is_renamed = source.kind != "backup" and source.node == agent.name
         is_renamed = is_renamed and (source.kind == "directory" or self._claim == self._source_claim)
         data = source.id if is_renamed else self._copy_id
         async with copies.keeping(agent, [] if is_renamed and source.kind == "directory" else [data]):
-            if not is_renamed and not plan.get("is_copied"):
+            if not is_renamed and not plan.is_copied:
                 await self._copy(source, agent)
-                await context.save(is_copied=True)
-            if "volume" not in plan:
+                plan.is_copied = True
+                await context.save()
+            if plan.volume is None:
                 await self._bind(source)
             await self._install(source, agent, data)
 
     async def _copy(self, source: Source, agent: Agent) -> None:
         context = self._context
         if source.kind == "backup":
-            self._plan["target"] = await copies.fetch_backup(context, agent, source, self._claim, self._copy_id)
+            self._plan.target = await copies.fetch_backup(context, agent, source, self._claim, self._copy_id)
         else:
             transfer = copies.Transfer(
                 context, await context.agent(source.node), agent, source.id, self._claim, self._copy_id
@@ -170,13 +190,14 @@ class Restore:
 
     async def _bind(self, source: Source) -> None:
         """Decide which volume gets the data. The claim may have come or gone during the copy."""
-        claim = await binding.ensure_claim(self._client, self._claim, source, self._plan["new_name"])
+        claim = await binding.ensure_claim(self._client, self._claim, source, self._plan.new_name)
         volume = await objects.find_volume(self._client, claim)
         old_node = await objects.node_of(self._client, volume) if volume else None
         wanted = volume or await binding.new_volume(self._client, claim, source.details["policy"])
-        placed = binding.placed_on(wanted, await self._client.get(NODES, self._plan["node"]))
-        reachable = old_node is not None and (is_ready(old_node) or objects.name_of(old_node) == self._plan["node"])
-        await self._context.save(volume=placed, old_node=objects.name_of(old_node) if old_node and reachable else "")
+        self._plan.volume = binding.placed_on(wanted, await self._client.get(NODES, self._plan.node))
+        reachable = old_node is not None and (is_ready(old_node) or objects.name_of(old_node) == self._plan.node)
+        self._plan.old_node = objects.name_of(old_node) if old_node and reachable else ""
+        await self._context.save()
 
     async def _stop_pods(self, agent: Agent, name: str) -> str:
         """Returns the token of the hold."""
@@ -188,42 +209,54 @@ class Restore:
         return token
 
     async def _install(self, source: Source, agent: Agent, data: str) -> None:
-        context, volume = self._context, self._plan["volume"]
+        context = self._context
+        volume = self._volume
         name = objects.name_of(volume)
-        record = binding.record_of(volume, self._claim, origin=source.origin, installed_by=context.task.id)
-        request = {"source": data, "volume": name, "record": record, "replaced": self._replaced_id}
-        if (old_node := self._plan["old_node"]) not in ("", agent.name):
+        record = binding.record_of(volume, self._claim, context.task.id, source.origin)
+        request: InstallRequest = {"source": data, "volume": name, "record": record, "replaced": self._replaced_id}
+        if (old_node := self._plan.old_node) not in ("", agent.name):
             await self._stop_pods(await context.agent(old_node), name)
         while True:
             with context.switching():
-                if (await agent.run("install", request))["installed"]:
-                    await context.save(is_installed=True, must_finish=old_node in ("", agent.name))
+                if (await agent.install(request))["installed"]:
+                    self._plan.is_installed = True
+                    self._plan.must_finish = old_node in ("", agent.name)
+                    await context.save()
                     return
             await self._stop_pods(agent, name)
 
     async def _retire_old_directory(self) -> None:
-        context, name = self._context, objects.name_of(self._plan["volume"])
-        old = await context.agent(self._plan["old_node"])
-        request = {"volume": name, "claim": self._claim, "entry": self._replaced_id, "reason": "replaced"}
-        while not self._plan["must_finish"]:
+        context = self._context
+        name = objects.name_of(self._volume)
+        old = await context.agent(self._plan.old_node)
+        while not self._plan.must_finish:
             token = await self._stop_pods(old, name)
+            request: RetireRequest = {
+                "volume": name,
+                "claim": self._claim,
+                "entry": self._replaced_id,
+                "reason": "replaced",
+                "token": token,
+            }
             with context.switching():
-                await context.save(must_finish=(await old.run("retire", request | {"token": token}))["retired"])
+                self._plan.must_finish = (await old.retire(request))["retired"]
+                await context.save()
 
     async def _publish(self, source: Source, node: str) -> None:
         """The last steps need only the API, so that no lost node can keep the task from its end."""
-        name = objects.name_of(self._plan["volume"])
-        await binding.publish(self._client, self._plan["volume"])
+        name = objects.name_of(self._volume)
+        await binding.publish(self._client, self._volume)
         await pods.replace_stranded(self._context, [self._claim], node)
         await record_result(self._client, name, self._newest_backup(source))
         with suppress(NodeUnreachable, ApiError):  # A hold lapses, and `knarr volume list` shows what is left.
             await self._tidy_up(source, name, node)
 
     async def _tidy_up(self, source: Source, name: str, node: str) -> None:
-        context, holder = self._context, self._plan["old_node"] or node
+        context = self._context
+        holder = self._plan.old_node or node
         if holder != node:
             old = await context.agent(holder)
-            await old.run("release", {"volume": name, "claim": self._claim, "forget": True})
+            await old.release({"volume": name, "claim": self._claim, "forget": True})
         if source.kind == "directory" and source.node != node:
             await self._discard_source(source)
         elif source.kind == "directory" and source.id != name:
@@ -237,7 +270,7 @@ class Restore:
         """The claim's earlier backups may be of other data than it has now."""
         if source.kind != "backup" or source.claim != self._claim:
             return BackupResult()
-        return BackupResult(format_time(source.time), source.short_id, source.note, self._plan["target"])
+        return BackupResult(format_time(source.time), source.short_id, source.note, self._plan.target)
 
     async def _discard_source(self, source: Source) -> None:
         """A directory that was copied from another node would stay there as an outdated twin."""

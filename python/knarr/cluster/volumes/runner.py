@@ -74,7 +74,7 @@ async def run_task(config: Config, client: HttpClient, task_id: str) -> None:
     state = context.state
     state.phase = "running"
     try:
-        _require_current_group(config, task)
+        _require_current_group(context)
         await context.save()
         await _run_or_undo(context, operation_of(context))
         state.phase = "done"
@@ -86,25 +86,28 @@ async def run_task(config: Config, client: HttpClient, task_id: str) -> None:
     await context.save()
 
 
-def _require_current_group(config: Config, task: Task) -> None:
+def _require_current_group(context: Context) -> None:
     """A task in a restored snapshot may have ended long ago, and its data may be newer than the task knows."""
-    record = group_record.read(config)
+    record = group_record.read(context.config)
     group = record.group.id if record else ""
-    if task.state.plan.setdefault("group", group) != group:
+    if context.plan.group is None:
+        context.plan.group = group
+    if context.plan.group != group:
         hint = "see `knarr volume list`, and run the command again if it is still wanted"
-        raise Refusal(f"the {task.request} is from before the cluster was restored or recovered", hint)
+        raise Refusal(f"the {context.task.request} is from before the cluster was restored or recovered", hint)
 
 
 async def _run_or_undo(context: Context, operation: Operation) -> None:
     """Raises Refusal after the operation was undone, as far as the nodes respond."""
     try:
-        if failure := context.plan.get("failure"):  # An earlier runner died while it was undoing this.
+        if failure := context.plan.failure:  # An earlier runner died while it was undoing this.
             raise Refusal(*failure)
         await _run_until_cancelled(context, operation)
     except Refusal as refusal:
-        if operation.undo is not None and not context.plan.get("must_finish"):
+        if operation.undo is not None and not context.plan.must_finish:
             context.show("undoing it")
-            await context.save(failure=[refusal.message, refusal.hint])
+            context.plan.failure = [refusal.message, refusal.hint]
+            await context.save()
             try:
                 await _repeat_during_outage(context, operation.undo, UNDO_SECONDS_MAX)
             except Refusal as problem:
@@ -134,10 +137,12 @@ async def _run_until_cancelled(context: Context, operation: Operation) -> None:
 
 async def _repeat_during_outage(context: Context, step: Callable[[], Awaitable[None]], seconds_max: float) -> None:
     """Run `step` again while a node or the API does not respond, and show that. Raises Refusal, TaskLost."""
-    backoff, failing_since = Backoff(*RETRY_SECONDS), None
+    backoff = Backoff(*RETRY_SECONDS)
+    failing_since = None
     context.is_last_attempt = False
     while True:
-        began, progress = time.monotonic(), context.state.progress
+        began = time.monotonic()
+        progress = context.state.progress
         try:
             await step()
             return
@@ -146,7 +151,7 @@ async def _repeat_during_outage(context: Context, step: Callable[[], Awaitable[N
         except (NodeUnreachable, ApiError) as error:
             why = str(error) if isinstance(error, NodeUnreachable) else f"the API says: {error.message}"
             is_temporary = isinstance(error, NodeUnreachable | Conflict) or error.code not in (400, 403, 404, 422)
-            if not context.plan.get("must_finish") and (context.is_last_attempt or not is_temporary):
+            if not context.plan.must_finish and (context.is_last_attempt or not is_temporary):
                 raise Refusal(why, "see `knarr status`, and run the command again") from None
         has_progressed = time.monotonic() - began > STEADY_SECONDS and context.state.progress != progress
         if failing_since is None or has_progressed:

@@ -64,7 +64,7 @@ def start_time(volume: Object, after: After, now: float) -> float:
 def select_startable(due: Sequence[str], hosts: Mapping[str, str], known: Sequence[Task], now: float) -> list[str]:
     """The claims of `due` whose backup may start now. hosts: the node of each claim."""
     busy = [task for task in known if not task.has_ended or 0 <= now - task.state.ended < SETTLE_SECONDS]
-    running = [task for task in busy if task.request.options.get("scheduled") and not task.has_ended]
+    running = [task for task in busy if task.request.is_scheduled and not task.has_ended]
     in_turn = [task for task in running if abs(now - task.created) < TURN_SECONDS]
     if len(in_turn) >= PARALLEL_BACKUPS or len(running) >= BACKUPS_MAX:
         return []

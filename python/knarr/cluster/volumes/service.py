@@ -24,7 +24,7 @@ from knarr.cluster.supervision import notify
 from knarr.cluster.volumes import masters, objects, tasks
 from knarr.cluster.volumes.schedule import BACKUPS_MAX
 from knarr.cluster.volumes.scheduler import Scheduler, end_schedule
-from knarr.cluster.volumes.tasks import Task
+from knarr.cluster.volumes.tasks import Plan, Task
 from knarr.kits.system.programs import run_program
 from knarr.kits.tasks import Latch, TaskSet
 
@@ -120,7 +120,7 @@ class VolumeService:
 
     async def _delete_ended(self, known: Sequence[Task]) -> None:
         for task in known:
-            phase = "done" if task.request.options.get("scheduled") else task.state.phase
+            phase = "done" if task.request.is_scheduled else task.state.phase
             if task.has_ended and not 0 <= time.time() - task.state.ended < KEEP_SECONDS[phase]:
                 with suppress(NotFound):
                     await self._client.delete(CONFIG_MAPS, task.name, tasks.NAMESPACE)
@@ -136,7 +136,7 @@ class VolumeService:
                 return
             why = ended.errors[-1] if ended.errors else f"exit code {ended.code}"
             log.warning("a task on volumes was interrupted", extra={"task": str(task.request), "error": why})
-            if ended.code > 0 and attempt >= RUNNER_FAILURES_MAX and not current.state.plan.get("must_finish"):
+            if ended.code > 0 and attempt >= RUNNER_FAILURES_MAX and not Plan(current.state).must_finish:
                 await self._give_up(current, why)
                 return
             await asyncio.sleep(min(attempt * RESTART_SECONDS, IDLE_SECONDS))

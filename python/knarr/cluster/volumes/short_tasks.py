@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import asdict
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.resources import NODES
 from knarr.cluster.refusal import Refusal
@@ -12,6 +11,9 @@ from knarr.cluster.volumes import binding, objects, pods, sources
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import read_inventory, read_node
 from knarr.cluster.volumes.target import open_target
+
+if TYPE_CHECKING:
+    from knarr.agent.volume_jobs.messages import RetireRequest
 
 LISTED_BACKUPS_MAX: Final = 2000  # The result must fit into a ConfigMap.
 
@@ -21,18 +23,18 @@ async def list_backups(context: Context) -> None:
     config, options = context.config, context.options
     target = await asyncio.to_thread(open_target, config, False)
     claims = await asyncio.to_thread(target.claims) if target else []
-    found: list[sources.Source] = []
+    backups: list[sources.Source] = []
     problems: list[Refusal] = []
     for claim in claims:
         if claim == options["claim"] or (not options["claim"] and claim.startswith(options["prefix"])):
             context.show(f"reading the repository of {claim}")
             try:
-                found += await sources.backups_of(config, claim)
+                backups += await sources.backups_of(config, claim)
             except Refusal as refusal:
                 problems.append(refusal)
-    if len(found) > LISTED_BACKUPS_MAX:
-        raise Refusal(f"there are {len(found)} backups, too many to list at once", "name a claim or a namespace")
-    context.state.result = [asdict(source) for source in found]
+    if len(backups) > LISTED_BACKUPS_MAX:
+        raise Refusal(f"there are {len(backups)} backups, too many to list at once", "name a claim or a namespace")
+    context.state.result = [source.saved() for source in backups]
     if problems:
         raise Refusal("\n".join(each.message for each in problems), "\n".join(each.hint for each in problems))
 
@@ -43,7 +45,7 @@ async def purge(context: Context) -> None:
     for node, entries in context.options["entries"].items():
         context.show(f"deleting on node {node}")
         agent = await context.agent(node)
-        await agent.run("purge", {"entries": entries})
+        await agent.purge({"entries": entries})
         left = {entry["name"] for entry in (await read_node(context.client, node, with_sizes=False))["bin"]}
         kept += [entry for entry in entries if entry in left]
         for entry in entries:
@@ -60,16 +62,18 @@ async def discard(context: Context) -> None:
 
 async def discard_directory(context: Context, name: str, node_name: str) -> None:
     node = await context.client.get(NODES, node_name)
-    agent, entry = await context.agent(objects.name_of(node)), context.entry_id("discarded")
-    if not context.plan.get("is_checked"):
+    agent = await context.agent(objects.name_of(node))
+    entry = context.entry_id("discarded")
+    if not context.plan.is_checked:
         inventory = await read_inventory(context.client, with_sizes=False)
         if not any((item["name"], item["node"]) == (name, agent.name) for item in inventory.unclaimed):
             raise Refusal(f"{name} on node {agent.name} is gone, or a claim has it now", "see `knarr volume list`")
-        await context.save(is_checked=True)
+        context.plan.is_checked = True
+        await context.save()
     token, _ = await pods.hold(agent, name, "", "discarded")
-    request = {"volume": name, "claim": "", "token": token, "entry": entry, "reason": "discarded"}
-    is_retired = (await agent.run("retire", request))["retired"]
-    await agent.run("release", {"volume": name, "claim": "", "forget": True})
+    request: RetireRequest = {"volume": name, "claim": "", "token": token, "entry": entry, "reason": "discarded"}
+    is_retired = (await agent.retire(request))["retired"]
+    await agent.release({"volume": name, "claim": "", "forget": True})
     if not is_retired:
         raise Refusal(f"a pod on node {agent.name} still runs with {name}", "wait until it has stopped")
     await binding.remove_unclaimed_volume(context.client, name, node)

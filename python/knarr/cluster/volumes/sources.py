@@ -5,19 +5,22 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import Final, Literal
+from dataclasses import asdict, dataclass, field, replace
+from typing import TYPE_CHECKING, Final, Literal, cast
 
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes.inventory import Inventory, Item
+from knarr.cluster.volumes.inventory import Inventory
 from knarr.cluster.volumes.repository import Repository, Snapshot
 from knarr.cluster.volumes.target import open_target
 from knarr.kits import restic
 from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.timestamps import format_time
 
-CLAIM_DETAILS: Final = ("size", "storage_class", "access_modes", "policy")
+if TYPE_CHECKING:
+    from knarr.cluster.volumes.documents import BinItem, ClaimDetail, Item, SavedSource
+
+CLAIM_DETAILS: Final[tuple[ClaimDetail, ...]] = ("size", "storage_class", "access_modes", "policy")
 ID_CHARACTERS_MIN: Final = 8
 CLOCK_SKEW_SECONDS_MAX: Final = 300
 
@@ -35,22 +38,26 @@ class Source:
     cluster: str = ""
     series: str = ""
     length: int = 0  # of a backup, with the holes of sparse files
-    details: dict[str, str] = field(default_factory=dict)  # the `CLAIM_DETAILS`, which may be ""
+    details: dict[ClaimDetail, str] = field(default_factory=dict)  # the `CLAIM_DETAILS`, which may be ""
 
     @classmethod
-    def of_item(cls, item: Item) -> Source:
+    def of_directory(cls, item: Item | BinItem) -> Source:
         return cls(
-            kind="bin" if "reason" in item else "directory",
+            kind="directory",
             id=item["name"],
             claim=item["claim"],
             node=item["node"],
-            time=item.get("time", 0.0),
+            time=0.0,
             used=item["used"] or 0,
             origin=item["origin"],
             series=item["series"],
-            note=item.get("reason", ""),
+            note="",
             details={key: item[key] for key in CLAIM_DETAILS},
         )
+
+    @classmethod
+    def of_entry(cls, entry: BinItem) -> Source:
+        return replace(cls.of_directory(entry), kind="bin", time=entry["time"], note=entry["reason"])
 
     @classmethod
     def of_snapshot(cls, claim: str, snapshot: Snapshot) -> Source:
@@ -70,6 +77,9 @@ class Source:
             details={key: tags.get(key, "").replace("+", ",") for key in CLAIM_DETAILS},
         )
 
+    def saved(self) -> SavedSource:
+        return cast("SavedSource", asdict(self))
+
     @property
     def short_id(self) -> str:
         return self.id[:ID_CHARACTERS_MIN] if self.kind == "backup" else self.id
@@ -86,7 +96,7 @@ class Source:
 def on_nodes(inventory: Inventory) -> list[Source]:
     """The whole volumes in the bins, and the directories that no claim has."""
     entries = [entry for entry in inventory.bin if entry["reason"] != "copy"]
-    return list(map(Source.of_item, (*entries, *inventory.unclaimed)))
+    return [*map(Source.of_entry, entries), *map(Source.of_directory, inventory.unclaimed)]
 
 
 async def backups_of(config: Config, claim: str) -> list[Source]:
@@ -134,10 +144,10 @@ def _history_of(source: Source, cluster: str) -> tuple[str, str]:
 
 def _named(claim: str, wanted: str, sources: Sequence[Source]) -> Source | None:
     name, _, node = wanted.partition("@")
-    found = [each for each in sources if name in (each.id, each.short_id) and node in ("", each.node)]
-    if len(found) > 1:
-        raise Refusal(f"{name} is on several nodes", f"choose one, such as --from {name}@{found[0].node}")
-    if found and found[0].claim not in ("", claim):
-        hint = f"to give it another name: `knarr volume restore {found[0].claim} --from {wanted} --as {claim}`"
-        raise Refusal(f"{name} is the data of claim {found[0].claim}, not of {claim}", hint)
-    return next(iter(found), None)
+    matches = [each for each in sources if name in (each.id, each.short_id) and node in ("", each.node)]
+    if len(matches) > 1:
+        raise Refusal(f"{name} is on several nodes", f"choose one, such as --from {name}@{matches[0].node}")
+    if matches and matches[0].claim not in ("", claim):
+        hint = f"to give it another name: `knarr volume restore {matches[0].claim} --from {wanted} --as {claim}`"
+        raise Refusal(f"{name} is the data of claim {matches[0].claim}, not of {claim}", hint)
+    return next(iter(matches), None)

@@ -10,12 +10,16 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
-from typing import Any, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal, cast
 
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import CONFIG_MAPS
 from knarr.kits.text.timestamps import seconds_or_zero
+
+if TYPE_CHECKING:
+    from knarr.cluster.volumes.documents import Options, SavedLineage, SavedSource
 
 NAMESPACE: Final = "kube-system"
 LABEL: Final = "knarr.dev/volume-task"
@@ -28,11 +32,48 @@ Operation = Literal["backup", "restore", "move", "list-backups", "purge", "disca
 class Request:
     operation: Operation
     claims: list[str] = field(default_factory=list)  # NAMESPACE/NAME. Tasks with a common claim run one after another.
-    options: dict[str, Any] = field(default_factory=dict)
+    options: Options = field(default_factory=lambda: cast("Options", {}))
+
+    @property
+    def is_scheduled(self) -> bool:
+        return bool(self.options.get("scheduled"))
 
     def __str__(self) -> str:
         more = f" and {len(self.claims) - 3} more" if len(self.claims) > 3 else ""
         return f"{self.operation} of {', '.join(self.claims[:3])}{more}" if self.claims else self.operation
+
+
+class Plan:
+    """What the next runner must know. Its attributes are the keys of `State.plan`, so that stores only those that were
+    set, and keeps those of other releases."""
+
+    group: str | None = None  # the id of the group of masters that began the task
+    failure: Sequence[str] = ()  # the message and the hint, while the task is being undone
+    must_finish: bool = False  # It can no longer be undone.
+    # backup
+    done: Sequence[str] = ()
+    failures: dict[str, list[str]] | None = None  # the message and the hint, by claim
+    # restore and move
+    old_node: str = ""  # A restore leaves it empty if that node is lost.
+    # restore
+    source: SavedSource | None = None
+    node: str = ""
+    new_name: str = ""  # for the volume, if the claim has none
+    target: str = ""  # the id of the target that had the backup
+    volume: Object | None = None  # the PersistentVolume to publish
+    is_copied: bool = False
+    is_installed: bool = False
+    # move; all by the name of the volume
+    claims: dict[str, str]
+    tokens: dict[str, str] | None = None  # of the holds, once the last changes are copied
+    volumes: dict[str, Object]
+    lineages: dict[str, SavedLineage]
+    is_taking_back: bool = False
+    # discard
+    is_checked: bool = False
+
+    def __init__(self, state: State) -> None:
+        self.__dict__ = state.plan
 
 
 @dataclass(slots=True)
@@ -40,8 +81,8 @@ class State:
     phase: Literal["waiting", "running", "done", "failed"] = "waiting"
     progress: str = ""
     messages: list[str] = field(default_factory=list)  # for the user, in order
-    plan: dict[str, Any] = field(default_factory=dict)  # what the next runner must know
-    result: Any = None
+    plan: dict[str, object] = field(default_factory=dict)  # see `Plan`
+    result: list[SavedSource] | None = None  # of list-backups
     error: str = ""
     hint: str = ""
     ended: float = 0.0

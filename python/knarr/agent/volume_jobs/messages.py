@@ -1,0 +1,187 @@
+"""What a master and an agent send each other about local volumes, as JSON.
+
+The two may run different releases, so no key may be renamed, and a new one must be optional. Only the type checker
+imports this module.
+"""
+
+from __future__ import annotations
+
+from typing import NotRequired, TypedDict
+
+from knarr.conventions.volume_backups import Consistency
+
+from ..volume_bin import Reason
+
+# GET /volumes
+
+
+class Directory(TypedDict):
+    """A volume on a node. Unknown texts are ""."""
+
+    name: str
+    path: str
+    is_present: bool
+    used: int | None  # in bytes
+    claim: str
+    size: str
+    policy: str
+    storage_class: str
+    access_modes: str
+    origin: str
+    series: str
+
+
+class Entry(Directory):
+    """An entry of the bin. Its `name` is its id."""
+
+    reason: str
+    time: float
+    expires: float
+
+
+class Disks(TypedDict):
+    volumes: list[Directory]
+    bin: list[Entry]
+
+
+# POST /volumeJobs/NAME
+
+
+class Message(TypedDict, total=False):
+    """A line of a job's response. An empty one only shows that the job still runs."""
+
+    progress: str
+    connect: str  # the secret of a channel
+    key: str  # what that channel is to lead to
+    result: object
+    error: str
+    hint: str
+
+
+class NoResult(TypedDict):
+    pass
+
+
+class BackupVolume(TypedDict):
+    name: str
+    claim: str
+    tags: list[str]
+
+
+class BackupRequest(TypedDict):
+    volumes: list[BackupVolume]
+    token: str
+    password: str
+
+
+class BackupOutcome(TypedDict):
+    consistency: Consistency
+    snapshots: dict[str, str]  # by volume
+    frozen_seconds: float
+    problem: str  # why it is only `live`, unless the pod has asked for that
+
+
+class FetchRequest(TypedDict):
+    entry: str
+    scratch: str
+    claim: str
+    used: int
+    snapshot: str
+    token: str
+    password: str
+    length: int
+
+
+class PrepareRequest(TypedDict):
+    source: str
+
+
+class Measurement(TypedDict):
+    since: int  # nanoseconds, by the sender's clock
+    used: int
+
+
+class BackdatedRequest(TypedDict):
+    source: str
+    since: int
+    held: list[str]
+
+
+class BackdatedTimes(TypedDict, total=False):
+    times: list[int]
+    earliest: int  # in place of too many `times`
+
+
+class SendRequest(TypedDict):
+    source: str
+    token: str
+    held: list[str]
+
+
+class SendResult(TypedDict):
+    code: int
+
+
+class CopyPass(TypedDict):
+    """One run of rsync."""
+
+    used: int  # 0 skips the check for room
+    final: bool
+    since: NotRequired[int]  # needed unless it is `final`
+
+
+class ReceiveRequest(CopyPass, BackdatedTimes):
+    entry: str
+    claim: str
+    token: str
+
+
+class UsersRequest(TypedDict):
+    volume: str
+    claim: str
+
+
+class UsersResult(TypedDict):
+    users: dict[str, str]  # the names of pods, by their uids
+
+
+class HoldRequest(UsersRequest):
+    purpose: str
+
+
+class HoldResult(UsersResult):
+    token: str
+
+
+class ReleaseRequest(UsersRequest):
+    forget: NotRequired[bool]
+
+
+class RetireRequest(UsersRequest):
+    token: str
+    entry: str
+    reason: Reason
+
+
+class RetireResult(TypedDict):
+    retired: bool
+
+
+class InstallRequest(TypedDict):
+    source: str
+    volume: str
+    record: dict[str, str]  # a `Record` of local_volumes.py
+    replaced: str
+
+
+class InstallResult(TypedDict):
+    installed: bool
+
+
+class PurgeRequest(TypedDict):
+    entries: list[str]
+    own: NotRequired[bool]
+
+
+class PurgeResult(TypedDict):
+    purged: list[str]

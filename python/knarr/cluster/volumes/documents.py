@@ -1,0 +1,134 @@
+"""The JSON that tasks store and that `knarr volume list -o json` prints. Only the type checker imports this module."""
+
+from __future__ import annotations
+
+from typing import Literal, TypedDict
+
+from knarr.agent.volume_jobs import messages
+from knarr.conventions.volume_backups import Verdict
+
+Options = TypedDict(
+    "Options",
+    {
+        "scheduled": bool,  # backup
+        "of": str,  # restore: the claim whose data it is
+        "from": str,  # restore
+        "stop_pods": bool,  # restore
+        "node": str,  # restore, move, discard
+        "directory": str,  # discard
+        "claim": str,  # list-backups
+        "prefix": str,  # list-backups
+        "entries": dict[str, list[str]],  # purge: by node
+    },
+    total=False,
+)
+ClaimDetail = Literal["size", "storage_class", "access_modes", "policy"]
+Tag = Literal[ClaimDetail, "cluster", "origin", "series", "consistency", "used", "files", "length"]
+"""The names of a snapshot's tags. backup.py and agent/volume_jobs/backup.py write them."""
+
+
+class SavedSource(TypedDict):
+    """A `Source` of sources.py."""
+
+    kind: Literal["bin", "backup", "directory"]
+    id: str
+    claim: str
+    node: str
+    time: float
+    used: int
+    origin: str
+    note: str
+    cluster: str
+    series: str
+    length: int
+    details: dict[ClaimDetail, str]
+
+
+class SavedLineage(TypedDict):
+    origin: str
+    series: str
+
+
+class MasterEntry(TypedDict):
+    address: str
+    location: str
+
+
+# What the agents report, with the name of the node
+
+
+class Item(messages.Directory):
+    node: str
+
+
+class BinItem(messages.Entry):
+    node: str
+
+
+# The output of `knarr volume list`
+
+
+class NewestBackup(TypedDict):
+    state: Verdict
+    time: str
+    id: str
+    consistency: str
+    error: str
+    hint: str
+
+
+class VolumeRow(TypedDict):
+    claim: str
+    volume: str
+    node: str
+    nodeHasLeft: bool
+    path: str | None
+    missing: bool
+    used: int | None
+    requested: str
+    backup: NewestBackup
+
+
+class EntryRow(TypedDict):
+    id: str
+    claim: str
+    node: str
+    path: str
+    used: int | None
+    reason: str
+    time: str
+    expires: str
+
+
+class DirectoryRow(TypedDict):
+    directory: str
+    claim: str
+    node: str
+    path: str
+    used: int | None
+
+
+class TaskRow(TypedDict):
+    claim: str
+    operation: str
+    phase: str
+    text: str
+
+
+class Listing(TypedDict):
+    volumes: list[VolumeRow]
+    bin: list[EntryRow]
+    unclaimed: list[DirectoryRow]
+    tasks: list[TaskRow]
+    unreachable: dict[str, str]  # why a node could not be asked
+
+
+class BackupRow(TypedDict):
+    claim: str
+    id: str
+    time: str
+    used: int
+    consistency: str
+    node: str
+    cluster: str
+    data: str
