@@ -76,7 +76,9 @@ EVERYTHING = {*ISSUERS, "token"}
 
 
 @pytest.mark.parametrize(
-    ("keys", "kept"), [(KEYS, set()), (("ca",), {"token"}), (("service-account",), set(ISSUERS))], ids=str
+    ("keys", "kept"),
+    [(KEYS, set()), (("ca",), {"token"}), (("service-account",), set(ISSUERS))],
+    ids=["both", "ca", "service-account"],
 )
 def test_masters_trust_each_other_throughout_and_the_old_keys_not_at_the_end(
     first: Config, tmp_path: Path, keys: tuple[str, ...], kept: set[str]
