@@ -18,6 +18,7 @@ from knarr.controllers.runtime.lease import LostLease
 from knarr.controllers.runtime.plan import PermanentError
 from knarr.kits.log_format import log_to_stderr
 from knarr.operators.arguments import DNS_NAME, check_integer, check_name, check_type
+from knarr.operators.conditions import with_condition
 from knarr.operators.declarations import (
     Controller,
     Every,
@@ -26,6 +27,7 @@ from knarr.operators.declarations import (
     ItsNamespace,
     NamedByField,
     NamedByLabel,
+    ReferencedBy,
     SelectedBy,
     Watch,
     Writes,
@@ -49,6 +51,7 @@ __all__ = [
     "NamedByLabel",
     "PermanentError",
     "Plan",
+    "ReferencedBy",
     "Resource",
     "Row",
     "SelectedBy",
@@ -63,6 +66,7 @@ __all__ = [
     "roles",
     "run",
     "set_status",
+    "with_condition",
 ]
 
 

@@ -134,7 +134,7 @@ def _check_references(controller: declare.Controller) -> None:
     }
     for trigger in (trigger for watch in controller.watches for trigger in watch.wakes):
         match trigger:
-            case wakes.Every(row=row) | wakes.SelectedBy(row=row) if row not in rows:
+            case wakes.Every(row=row) | wakes.SelectedBy(row=row) | wakes.ReferencedBy(row=row) if row not in rows:
                 raise UsageError(f"{type(trigger).__name__} names {row.__name__}, which has no Watch")
             case wakes.ItsController(kind=kind) if kind not in kinds and kind.lower() in aliases:
                 raise UsageError(f"ItsController: {kind!r} is not a kind; did you mean {aliases[kind.lower()]!r}?")
@@ -166,6 +166,7 @@ if TYPE_CHECKING:
     Itself = wakes.Itself
     NamedByField = wakes.NamedByField
     NamedByLabel = wakes.NamedByLabel
+    ReferencedBy = wakes.ReferencedBy
     SelectedBy = wakes.SelectedBy
 else:
     Controller = with_check(declare.Controller, _check_controller)
@@ -177,4 +178,5 @@ else:
     Itself = with_check(wakes.Itself, _check_trigger)
     NamedByField = with_check(wakes.NamedByField, _check_trigger)
     NamedByLabel = with_check(wakes.NamedByLabel, _check_trigger)
+    ReferencedBy = with_check(wakes.ReferencedBy, _check_trigger)
     SelectedBy = with_check(wakes.SelectedBy, _check_trigger)

@@ -9,6 +9,7 @@ from typing import Annotated, Any, TypeVar
 from knarr._arguments import check_mapping, wrong_shape
 from knarr.client.protocol import Resource
 from knarr.controllers.runtime import declare
+from knarr.controllers.runtime.cached import core_lens
 from knarr.controllers.runtime.declare import ObjectRow, Views
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.operators.arguments import UsageError, check_items, check_type
@@ -83,10 +84,11 @@ def controller(
         check_function("the decorated function", function, "row", "views")
 
         def reconcile(views: Views, key: str, now: datetime) -> Plan | Awaitable[Plan]:
-            found, deletion = views[row].get(*split(key)), views[Deletion].get(*split(key))
-            if found is None or deletion is None or deletion.since:
+            owner = views[row].get(*split(key))
+            deletion = views[Deletion].get(*split(key))
+            if owner is None or deletion is None or deletion.since:
                 return Plan()
-            return check_result(function(found, views), lambda plan: _refuse_takeover(plan, found, owned, views))
+            return check_result(function(owner, views), lambda plan: _refuse_takeover(plan, owner, owned, views))
 
         chosen = name or function.__name__.strip("_").replace("_", "-").lower()
         return Controller(chosen, chosen, tuple(all_watches), tuple(all_writes), reconcile, workers)
@@ -96,7 +98,7 @@ def controller(
 
 def _refuse_takeover(plan: Plan, owner: Row, owned: Mapping[Resource, type[Row]], views: Views) -> None:
     """Otherwise whoever may create an owner could overwrite another's object, and delete it with the owner."""
-    controlled = {each.uid for row in owned.values() for each in views[row].controlled_by(owner.uid)}
+    controlled = {each.uid for row in owned.values() for each in core_lens(views, row).controlled_by(owner.uid)}
     for write in plan.writes:
         if write.is_apply and write.resource in owned and (write.body.get("metadata") or {}).get("ownerReferences"):
             existing = views[owned[write.resource]].get(write.namespace, write.name)

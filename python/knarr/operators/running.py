@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Awaitable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -12,7 +13,7 @@ from typing import Any, Final
 
 from knarr.client.discovery import ServedResource, discover
 from knarr.client.errors import ApiError
-from knarr.client.http import HttpClient
+from knarr.client.http import HttpClient, Outcomes
 from knarr.client.kubeconfig import Connection, did_you_mean
 from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.declare import Controller, Views, is_knarrs_own
@@ -25,6 +26,7 @@ from knarr.kits.log_format import library_logger
 from knarr.operators.arguments import DNS_NAME
 from knarr.operators.election import ElectionWithSubstitute
 from knarr.operators.plans import check_result
+from knarr.operators.rewrites import Rewrites
 from knarr.operators.schemas import is_built_in, path_problems, resembles
 from knarr.operators.views import CheckedViews
 
@@ -46,6 +48,7 @@ class Operator(Hooks):
         self.has_effects = False  # Whether a reconcile has turned out to be `async`.
         self.served: dict[Resource, ServedResource] = {}
         self.required = {watch.resource for each in controllers for watch in each.watches if not watch.deferred}
+        self.rewrites = {each.name: Rewrites() for each in controllers}
         self._client = HttpClient(connection, user_agent="knarr-controllers")
         self._listable_at: dict[Resource, int] = {}  # The failures of a watch when its kind could last be listed.
         self._warn_once = lru_cache(_WARNINGS_KEPT)(lambda message, text: _log.warning(message, extra={"cause": text}))
@@ -59,6 +62,12 @@ class Operator(Hooks):
         if self.namespace or lease == account or not DNS_NAME.fullmatch(account):
             return super().create_election(client, lease, identity)
         return ElectionWithSubstitute(client, lease, identity, account)
+
+    def on_woken(self, controller: str, resource: Resource, keys: list[str]) -> None:
+        self.rewrites[controller].on_woken(resource, keys)
+
+    def on_executed(self, controller: str, key: str, writes: list[Write], outcomes: Outcomes) -> None:
+        self.rewrites[controller].on_executed(key, writes, outcomes, time.monotonic())
 
     def on_written(self, client: HttpClient) -> None:
         for warning in client.transport.warnings():
@@ -126,9 +135,18 @@ class Operator(Hooks):
                     if write.name and write.resource in watches:
                         checked.check_order(watches[write.resource], write.namespace, write.name)
 
+            def paced(plan: Plan) -> Plan:
+                pause = self.rewrites[controller.name].pause(key, plan.writes, checked.reads, time.monotonic())
+                return Plan(requeue_after=pause) if pause else plan
+
+            async def awaited(pending: Awaitable[Plan]) -> Plan:
+                return paced(await pending)
+
             result = check_result(controller.reconcile(checked, key, now), check_writes)
-            self.has_effects |= not isinstance(result, Plan)
-            return result
+            if isinstance(result, Plan):
+                return paced(result)
+            self.has_effects = True
+            return awaited(result)
 
         return replace(controller, reconcile=reconcile)
 

@@ -12,7 +12,7 @@ from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONFIG_MAPS
 from knarr.controllers.runtime.declare import Controller, Watch, watched_paths
-from knarr.controllers.runtime.wakes import Every, NamedByField, SelectedBy
+from knarr.controllers.runtime.wakes import Every, NamedByField, ReferencedBy, SelectedBy
 from knarr.conventions.type_tables import load_type_table
 from knarr.operators.arguments import DNS_NAME, SELECTOR_KEYS, UsageError, check_name, check_type
 
@@ -159,16 +159,17 @@ def path_problems(controller: Controller, watch: Watch, schema: Object | None = 
     triggers = [wakes for each in controller.watches for wakes in each.wakes if getattr(wakes, "row", 0) is watch.row]
     strings = {*watch.indexes, *(wakes.path for wakes in watch.wakes if isinstance(wakes, NamedByField))}
     strings |= {wakes.with_field[0] for wakes in triggers if isinstance(wakes, Every) and wakes.with_field}
+    strings |= {wakes.path for wakes in triggers if isinstance(wakes, ReferencedBy)}
     is_plain = {wakes.path: bool(wakes.plain) for wakes in triggers if isinstance(wakes, SelectedBy)}
     for path in dict.fromkeys(watched_paths(controller, watch)):
         where = f"the path {path!r} of {watch.resource.kind}"
         try:
-            found = root.at(path)
+            shape = root.at(path)
         except UsageError as error:
             yield f"{where}: {error}"
             continue
-        if path in strings and found.type not in ("string", "any"):
-            yield f"{where} must be a string to be looked up, but its type is {found.type}"
-        has_labels = found.fields.keys().isdisjoint(SELECTOR_KEYS)  # A CRD may list the allowed labels as fields.
-        if path in is_plain and found.type in ("map", "object") and is_plain[path] != has_labels:
+        if path in strings and shape.type not in ("string", "any"):
+            yield f"{where} must be a string to be looked up, but its type is {shape.type}"
+        has_labels = shape.fields.keys().isdisjoint(SELECTOR_KEYS)  # A CRD may list the allowed labels as fields.
+        if path in is_plain and shape.type in ("map", "object") and is_plain[path] != has_labels:
             yield f"{where} needs SelectedBy(..., plain={has_labels})"

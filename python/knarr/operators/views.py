@@ -15,6 +15,7 @@ from knarr.controllers.runtime.declare import Controller, Counts, Lens, Views, W
 from knarr.controllers.runtime.given import given as unchecked_given
 from knarr.operators.arguments import UsageError, check_labels, check_selector, check_type
 from knarr.operators.owning import Deletion
+from knarr.operators.rewrites import Reads
 from knarr.operators.schemas import check_resource, path_problems, shape_of
 
 R = TypeVar("R")
@@ -60,7 +61,7 @@ def given(
 class CheckedViews(Views):
     """The views of one reconcile. `namespace` is the only watched one, if any."""
 
-    __slots__ = ("_controller", "_key", "_namespace", "_report")
+    __slots__ = ("_controller", "_key", "_namespace", "_report", "reads")
 
     def __init__(
         self, views: Views, controller: Controller, report: Callable[[str], None], key: str = "", namespace: str = ""
@@ -68,6 +69,7 @@ class CheckedViews(Views):
         super().__init__(views._lenses, views.catalog, views.settings)
         self.memory, self._answers = views.memory, views._answers
         self._controller, self._report, self._key, self._namespace = controller, report, key, namespace
+        self.reads = Reads()
 
     def __getitem__(self, row: type[R]) -> Lens[R]:
         watches = [watch for watch in self._controller.watches if watch.row is row]
@@ -82,7 +84,7 @@ class CheckedViews(Views):
     def counts(self, row: type[R]) -> Counts[R]:
         if not any(row in watch.counts for watch in self._controller.watches):
             raise _NotWatched(f"{self._controller.name} has no Watch with {row!r} in its counts")
-        return _CheckedCounts(self._lenses[row])
+        return _CheckedCounts(self, self._lenses[row])
 
     def ask(self, *questions: Any) -> list[Any]:
         for question in questions:
@@ -90,11 +92,15 @@ class CheckedViews(Views):
                 raise wrong_shape(
                     "each argument of ask", "a pair of a path and a body, which is '' for a GET", question
                 )
-        return super().ask(*questions)
+        return self.note_value(super().ask(*questions))
 
     def answered(self, answers: Mapping[Any, Any]) -> Views:
         check_mapping("answers", answers)
         return CheckedViews(super().answered(answers), self._controller, self._report, self._key, self._namespace)
+
+    def note_value(self, value: R) -> R:
+        self.reads.values.append(value)
+        return value
 
     def _all_lenses(self) -> list[Lens[Any]]:
         return [self._lenses[watch.row] for watch in self._controller.watches]
@@ -140,12 +146,13 @@ class CheckedViews(Views):
 
 
 class _CheckedCounts:
-    def __init__(self, counts: Counts[Any]) -> None:
+    def __init__(self, views: CheckedViews, counts: Counts[Any]) -> None:
+        self._views = views
         self._counts = counts
 
     def of(self, uid: str, selector: Object | None, namespace: str | None = None) -> list[Any]:
         check_selector(selector)
-        return self._counts.of(uid, selector, namespace)
+        return self._views.note_value(self._counts.of(uid, selector, namespace))
 
 
 class _CheckedLens:
@@ -155,28 +162,28 @@ class _CheckedLens:
         self._views, self._watch, self._lens = views, watch, lens
 
     def __len__(self) -> int:
-        return len(self._lens)
+        return self._views.note_value(len(self._lens))
 
     def get(self, namespace: str, name: str) -> Any:
         row = self._lens.get(namespace, name)
         if row is None and (namespace or name):  # Both are empty for an optional reference that is not set.
             self._views.explain_missing(self._watch, namespace, name)
-        return row
+        return self._noted_row(row)
 
     def of_uid(self, uid: str) -> Any:
-        return self._lens.of_uid(self._views.check_uid(uid))
+        return self._noted_row(self._lens.of_uid(self._views.check_uid(uid)))
 
     def all(self) -> list[Any]:
-        return self._lens.all()
+        return self._noted(self._lens.all())
 
     def in_namespace(self, namespace: str) -> list[Any]:
         return self._explained(self._lens.in_namespace(namespace), namespace)
 
     def owned_by(self, uid: str) -> list[Any]:
-        return self._lens.owned_by(self._views.check_uid(uid))
+        return self._noted(self._lens.owned_by(self._views.check_uid(uid)))
 
     def controlled_by(self, uid: str) -> list[Any]:
-        return self._lens.controlled_by(self._views.check_uid(uid))
+        return self._noted(self._lens.controlled_by(self._views.check_uid(uid)))
 
     def orphans(self, selector: Object | None, namespace: str) -> list[Any]:
         check_selector(selector)
@@ -184,13 +191,13 @@ class _CheckedLens:
 
     def strays(self, uid: str, selector: Object | None) -> list[Any]:
         check_selector(selector)
-        return self._lens.strays(self._views.check_uid(uid), selector)
+        return self._noted(self._lens.strays(self._views.check_uid(uid), selector))
 
     def with_field(self, field: str, value: str) -> list[Any]:
-        return self._look_up(self._lens.with_field, field, value)
+        return self._noted(self._look_up(self._lens.with_field, field, value))
 
     def field_values(self, field: str) -> dict[str, int]:
-        return self._look_up(self._lens.field_values, field)
+        return self._views.note_value(self._look_up(self._lens.field_values, field))
 
     def selected(self, selector: Object | None, namespace: str | None = None) -> list[Any]:
         check_selector(selector)
@@ -203,7 +210,14 @@ class _CheckedLens:
     def _explained(self, rows: list[Any], namespace: str | None) -> list[Any]:
         if not rows and namespace is not None:
             self._views.explain_empty(self._watch.resource, namespace)
+        return self._noted(rows)
+
+    def _noted(self, rows: list[Any]) -> list[Any]:
+        self._views.reads.rows.append((self._watch.resource, tuple(rows)))
         return rows
+
+    def _noted_row(self, row: Any) -> Any:
+        return None if row is None else self._noted([row])[0]
 
     def _look_up(self, method: Callable[..., R], field: str, *values: str) -> R:
         try:

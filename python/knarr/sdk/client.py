@@ -50,7 +50,16 @@ from knarr.sdk.signatures import (
     WatchOptions,
 )
 from knarr.sdk.streams import Listing
-from knarr.sdk.wait import Condition, WaitTimeout, describe_unmet_condition, has_rollouts, parse
+from knarr.sdk.wait import (
+    Condition,
+    JobFailed,
+    WaitTimeout,
+    check_reachable,
+    default_condition,
+    describe_unmet_condition,
+    has_rollouts,
+    parse,
+)
 from knarr.sdk.writing import Writing
 
 if TYPE_CHECKING:
@@ -59,6 +68,7 @@ if TYPE_CHECKING:
     from knarr.sdk.sync import SyncClient
 
 PAGE: Final = 500
+_NOT_CREATED: Final = "does not exist; if something is about to create it, wait for 'create' first"
 
 
 class Event(NamedTuple, Generic[Item]):
@@ -251,16 +261,17 @@ class Client(Writing, Containers, LogSearch):
         target: an object, `deployment/web`, or a kind together with `name`.
         condition: `rollout`, `condition=Ready`, `jsonpath={.status.phase}=Running`, `create`, `delete` (returns the
         last known state, or None), or a function of the object. The default is `rollout` for a Deployment, StatefulSet
-        or DaemonSet, and otherwise `condition=Ready`.
+        or DaemonSet, `condition=Complete` for a Job, and otherwise `condition=Ready`.
         timeout: in seconds; None for no limit.
-        Raises WaitTimeout, NotFound, RolloutFailed.
+        Raises WaitTimeout, also at once for a Job or Pod that has ended otherwise; JobFailed; RolloutFailed; NotFound
+        if the object does not exist, unless the condition is `create` or `delete`.
         """
         timeout = math.inf if timeout is None else timeout
         if isinstance(target, type) and not name:
             raise InputError(f"the name is missing: write wait({target.__name__}, CONDITION, name=NAME)")
         found = await self._kinds.target(target, name, namespace)
         if condition is None:
-            condition = "rollout" if has_rollouts(found.resource) else "condition=Ready"
+            condition = default_condition(found.resource)
         elif condition == "rollout" and not has_rollouts(found.resource):
             raise InputError(f"{found} has no rollout: only Deployments, StatefulSets and DaemonSets do")
         must_exist = condition != "delete"
@@ -271,10 +282,11 @@ class Client(Writing, Containers, LogSearch):
                 last = state
                 if test(state):
                     return state
+                check_reachable(found.resource, state, condition, str(found))
             elif condition == "delete":
                 return last
             elif condition != "create":
-                why = "does not exist" if last is None else "was deleted while waiting for it"
+                why = _NOT_CREATED if last is None else "was deleted while waiting for it"
                 raise NotFound(404, "NotFound", f"{found} {why}", {"kind": found.resource.plural, "name": found.name})
         wanted = condition if isinstance(condition, str) else getattr(condition, "__name__", "the condition")
         raise WaitTimeout(
@@ -322,4 +334,4 @@ class Client(Writing, Containers, LogSearch):
         return await diagnose(self._http, found.resource, found.name, found.namespace, connect=connect)
 
 
-__all__ = ["ApiError", "Client", "ConfigError", "Event", "InputError", "RolloutFailed", "WaitTimeout"]
+__all__ = ["ApiError", "Client", "ConfigError", "Event", "InputError", "JobFailed", "RolloutFailed", "WaitTimeout"]

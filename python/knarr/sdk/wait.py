@@ -28,6 +28,32 @@ class WaitTimeout(TimeoutError):
         return type(self), (str(self), self.last)
 
 
+class JobFailed(WaitTimeout):
+    """The Job has failed, so it will never be complete. `wait` raises this at once. last: the Job."""
+
+
+def default_condition(resource: Resource) -> str:
+    if has_rollouts(resource):
+        return "rollout"
+    return "condition=Complete" if resource.group_resource == "jobs.batch" else "condition=Ready"
+
+
+def check_reachable(resource: Resource, item: Mapping[str, Any], condition: Condition, title: str) -> None:
+    """Raise JobFailed or WaitTimeout if a Job or Pod has ended, and so will never have the condition."""
+    if not isinstance(condition, str):
+        return
+    status = item.get("status") or {}
+    reached = {each["type"]: each for each in status.get("conditions") or () if each.get("status") == "True"}
+    match resource.group_resource, condition.casefold().removesuffix("=true"):
+        case "jobs.batch", "condition=complete" if "Failed" in reached:
+            cause = ": ".join(filter(None, map(reached["Failed"].get, ("reason", "message"))))
+            raise JobFailed(f"{title} has failed: {cause or 'its status does not say why'}", item)
+        case "jobs.batch", "condition=failed" if "Complete" in reached:
+            raise WaitTimeout(f"{title} is complete, so it will never have {condition}", item)
+        case "pods", "condition=ready" if status.get("phase") in ("Succeeded", "Failed"):
+            raise WaitTimeout(f"{title} has the phase {status['phase']}, so it will never have {condition}", item)
+
+
 def parse(condition: Condition) -> Predicate:
     """The test for `condition=TYPE[=STATUS]`, `jsonpath={.a.b}[=VALUE]`, `rollout` or a function. The caller handles
     `delete` and `create`. Raises InputError."""

@@ -6,7 +6,7 @@ import asyncio
 import re
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -25,7 +25,7 @@ from knarr.sdk.sync import SyncClient
 __all__ = ["OperatorError", "RunningOperator"]
 
 _POLL_SECONDS: Final = 0.005
-_FIRST_PASS_SECONDS_MAX: Final = 5.0  # An operator may never be idle.
+_SETTLE_SECONDS_MAX: Final = 5.0  # An operator may never be idle.
 _BUGS: Final = (TypeError, AttributeError, NameError, SystemExit)
 # A Status has no reason for these causes: quotas and webhooks respond with the same codes.
 _DENIED: Final = re.compile(r'User "[^"]*" cannot |attempting to grant RBAC permissions')
@@ -93,13 +93,21 @@ class StrictOperator(Operator):
         self._cleanup.callback(loop.call_soon_threadsafe, self._stop.set)
         while not self._ended.done() and not self.compared.is_set():
             time.sleep(_POLL_SECONDS)
-        end = time.monotonic() + _FIRST_PASS_SECONDS_MAX
+        self._cleanup.callback(self._wait_until, loop, self._has_no_suspect)
+        self._wait_until(loop, self._has_settled)
+        self.raise_mistake()
+
+    def _wait_until(self, loop: asyncio.AbstractEventLoop, check: Callable[[], Coroutine[Any, Any, bool]]) -> None:
+        end = time.monotonic() + _SETTLE_SECONDS_MAX
         with suppress(TimeoutError):
             while (left := end - time.monotonic()) > 0 and not self._ended.done():
-                if asyncio.run_coroutine_threadsafe(self._has_settled(), loop).result(left):
+                if asyncio.run_coroutine_threadsafe(check(), loop).result(left):
                     break
                 time.sleep(_POLL_SECONDS)
-        self.raise_mistake()
+
+    async def _has_no_suspect(self) -> bool:
+        """A short test would otherwise end before endless writes are recognized."""
+        return not any(each.is_suspicious() for each in self.rewrites.values())
 
     async def _has_settled(self) -> bool:
         watched = {watch.resource for each in self.controllers for watch in each.watches}

@@ -46,6 +46,7 @@ from knarr.controllers.runtime.wakes import (
     ItsNamespace,
     NamedByField,
     NamedByLabel,
+    ReferencedBy,
     SelectedBy,
     Wakes,
 )
@@ -335,6 +336,8 @@ def watched_paths(controller: Controller, watch: Watch) -> list[str]:
         match wakes:
             case Every(row=row, with_field=(path, _)) | SelectedBy(row=row, path=path) if row is watch.row:
                 paths.append(path)
+            case ReferencedBy(row=row, path=path) if row is watch.row:
+                paths.append(path)
     return paths
 
 
@@ -349,6 +352,8 @@ def view_requirements(controllers: Iterable[Controller]) -> dict[Resource, tuple
             for wakes in (wakes for each in controller.watches for wakes in each.wakes):
                 if isinstance(wakes, Every) and wakes.row is watch.row and wakes.with_field:
                     indexes[wakes.with_field[0]] = None
+                if isinstance(wakes, ReferencedBy) and wakes.row is watch.row:
+                    indexes[wakes.path] = None
             kept[watch.resource] = (fields, indexes, labels or watch.labels)
     return {
         resource: ([*dict.fromkeys([*META_PATHS, *fields])], [*indexes], labels)
@@ -374,9 +379,20 @@ def keys_to_wake(every: Every, lens: Lens[Any]) -> list[str]:
     return [f"{row.namespace}/{row.name}" for row in rows]
 
 
+def referring_keys(wakes: ReferencedBy, lens: Lens[Any], changed: list[str]) -> list[str]:
+    """The keys of the objects that name the changed ones. lens: any lens over the resource of `wakes.row`."""
+    keys = []
+    for key in changed:
+        namespace, _, name = key.partition("/")
+        for row in lens.with_field(wakes.path, name):
+            if not namespace or row.namespace in ("", namespace):
+                keys.append(f"{row.namespace}/{row.name}")
+    return keys
+
+
 def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tuple[Resource, int, Wakes]]:
     """Subscribes to the changes that a controller's watches declare. Readers of a subscription of `Every` must replace
-    any key by `keys_to_wake`."""
+    any key by `keys_to_wake`, and those of `ReferencedBy` by `referring_keys`."""
     resource_of = {watch.row: watch.resource for watch in controller.watches}
     subscribed: list[tuple[Resource, int, Wakes]] = []
     for watch in controller.watches:
@@ -388,7 +404,7 @@ def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tu
             match wakes:
                 case Itself(containing=(path, text)):
                     identity = view.subscribe("containing", [*fields, path], argument=path, text=text)
-                case Itself():
+                case Itself() | ReferencedBy():
                     identity = view.subscribe("itself", fields)
                 case ItsNamespace(containing=(path, text)):
                     identity = view.subscribe("namespace", [*fields, path], argument=path, text=text)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from knarr.client.http import HttpClient
+from knarr.client.http import HttpClient, Outcomes
 from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Resource
 from knarr.controllers.runtime.lease import Election
 from knarr.controllers.runtime.metrics import Metrics
+from knarr.controllers.runtime.plan import Write
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.sources import Source
 
@@ -29,6 +30,12 @@ class Hooks:
 
     def on_failure(self, controller: str, key: str, error: BaseException) -> None:
         """A reconcile has raised, or one of its requests has failed."""
+
+    def on_woken(self, controller: str, resource: Resource, keys: list[str]) -> None:
+        """Changes of this kind have woken the keys."""
+
+    def on_executed(self, controller: str, key: str, writes: list[Write], outcomes: Outcomes) -> None:
+        """The writes of a key have had these results."""
 
     def on_written(self, client: HttpClient) -> None:
         """The writes of a plan have been sent with this client."""

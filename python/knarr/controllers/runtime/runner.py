@@ -30,6 +30,7 @@ from knarr.controllers.runtime.declare import (
     Unanswered,
     Views,
     keys_to_wake,
+    referring_keys,
 )
 from knarr.controllers.runtime.hooks import Hooks
 from knarr.controllers.runtime.metrics import Metrics
@@ -38,7 +39,7 @@ from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.shares import NamespaceThrottle, has_namespace_keys
 from knarr.controllers.runtime.sources import METADATA_ONLY, Source
 from knarr.controllers.runtime.steps import write_to_step
-from knarr.controllers.runtime.wakes import Every, ItsController, Itself, Wakes
+from knarr.controllers.runtime.wakes import Every, ItsController, Itself, ReferencedBy, Wakes
 from knarr.kits import clock
 from knarr.kits.log_format import library_logger
 from knarr.kits.tasks import supervise
@@ -114,6 +115,7 @@ class Runner:
         self._subscriptions.append((source, subscription))
 
         def enqueue(keys: list[str]) -> None:
+            self._hooks.on_woken(self.controller.name, source.resource, keys)
             self._enqueue_keys([key for key in keys if self._may_have_work(wakes, key)] if wakes.only_if else keys)
 
         translate = self._key_translation(wakes)
@@ -137,9 +139,11 @@ class Runner:
 
     def _key_translation(self, wakes: Wakes) -> Callable[[list[str]], list[str]]:
         """The function that turns the keys of the core into those of the controller."""
-        if isinstance(wakes, Every):
+        if isinstance(wakes, Every | ReferencedBy):
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
             lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
+            if isinstance(wakes, ReferencedBy):
+                return lambda keys: referring_keys(wakes, lens, keys)
             return lambda keys: keys_to_wake(wakes, lens)
         if isinstance(wakes, ItsController) and self._is_cluster_scoped(wakes.kind):
             # The core gives the owner's key the namespace of its dependent.
@@ -430,6 +434,7 @@ class Runner:
         else:
             outcomes = await self._shares.execute(self.queue.namespace(key), client, steps)
         self._hooks.on_written(client)
+        self._hooks.on_executed(self.controller.name, key, writes, outcomes)
         failure: ApiError | None = None
         newest: dict[Source, int] = {}
         for write, outcome in zip(writes, outcomes, strict=True):

@@ -71,6 +71,15 @@ class SelectedBy(Wakes):
 
 
 @dataclass(frozen=True, slots=True)
+class ReferencedBy(Wakes):
+    """Wakes the `row` objects whose string at `path` is the changed object's name. If both kinds have namespaces, only
+    those in its namespace."""
+
+    row: type[Any]
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
 class Every(Wakes):
     """Wakes all objects of a row class, for rare changes that affect all of them."""
 
