@@ -74,3 +74,20 @@ def test_the_command_line_skips_links_and_unsafe_entries(tmp_path: Path) -> None
     assert skipped == [str(tmp_path / name) for name in ("new/soft", "other", "new/stolen")]
     assert {path.name: path.read_text() for path in tmp_path.rglob("*") if path.is_file()} == {"f": "x", "hard": "x"}
     assert not (tmp_path / "new/f").stat().st_mode & 0o7111
+
+
+def test_directories_links_and_files_arrive_in_any_order_with_their_times(tmp_path: Path) -> None:
+    entries = [("d/a/soft", SYMTYPE, "../f"), ("d/b/empty", DIRTYPE, ""), ("d/c/f", REGTYPE, "x")]
+    unpack_entries(entries, tmp_path / "new")
+    assert (tmp_path / "new/a/soft").is_symlink() and (tmp_path / "new/b/empty").is_dir()
+    assert (tmp_path / "new/c/f").stat().st_mtime == 0
+
+
+def test_an_absolute_link_is_rejected_even_if_it_stays_inside(tmp_path: Path) -> None:
+    with pytest.raises(UnsafeArchiveError, match="links to"):
+        unpack_entries([("d/soft", SYMTYPE, str(tmp_path / "new/f"))], tmp_path / "new")
+
+
+def test_an_entry_that_was_not_asked_for_is_rejected(tmp_path: Path) -> None:
+    with pytest.raises(UnsafeArchiveError, match="tar contents corrupted"):
+        unpack_entries([("e/f", REGTYPE, "x")], tmp_path / "new")

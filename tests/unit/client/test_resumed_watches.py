@@ -1,0 +1,101 @@
+"""Goal: a watch misses nothing across broken connections, and gives up in time. Method: a scripted server, in skipped
+time."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from knarr.client import watch, workloads
+from knarr.client.errors import ConnectionFailed, Expired, NotFound
+from knarr.client.protocol import WatchEvent
+from knarr.client.resources import PODS
+
+from tests.support.skipping_loop import START, elapsed, skipping_time
+
+DOWN = ConnectionFailed("down")
+
+
+def pod(revision):
+    return {"metadata": {"resourceVersion": str(revision), "uid": "u"}}
+
+
+def change(kind, revision):
+    return WatchEvent(kind, pod(revision))
+
+
+class Server:
+    """Each watch is a list of events and errors. After the last one, a watch is silent until its timeout."""
+
+    wire = asyncio
+
+    def __init__(self, *watches, listed=()):
+        self.watches = list(watches)
+        self.listed = list(listed)
+        self.requests = []
+
+    async def get(self, *_):
+        raise NotFound(404, "NotFound", "missing")
+
+    async def list(self, *_, **__):
+        return {"metadata": {"resourceVersion": "50"}, "items": self.listed}
+
+    async def watch(self, *_, resource_version, timeout_seconds, **__):
+        self.requests.append((resource_version, timeout_seconds))
+        if not self.watches:
+            await asyncio.sleep(timeout_seconds)
+            return
+        for step in self.watches.pop(0):
+            if isinstance(step, Exception):
+                raise step
+            yield step
+
+
+@skipping_time(watch)
+async def test_a_broken_watch_resumes_after_the_last_event_or_bookmark_until_the_deadline():
+    server = Server([change("ADDED", 2), DOWN], [change("BOOKMARK", 3)])
+    changes = [each async for each in watch.watch_changes(server, PODS, "", "1", deadline=START + 10)]
+    assert (changes, elapsed()) == ([change("ADDED", 2)], 10)
+    assert server.requests == [("1", 10), ("2", 9.5), ("3", 9.5)]
+
+
+@skipping_time(watch)
+async def test_a_watch_gives_up_half_a_minute_after_its_last_event():
+    server = Server(*[[DOWN]] * 40, [change("BOOKMARK", 2), DOWN], *[[DOWN]] * 100)
+    with pytest.raises(ConnectionFailed):
+        await anext(watch.watch_changes(server, PODS, "", "1"))
+    assert (elapsed(), server.requests[-1]) == (20 + 30.5, ("2", None))
+
+
+@skipping_time(watch)
+async def test_an_expired_watch_names_its_revision():
+    with pytest.raises(Expired, match="changes of pods since 1 are no longer available"):
+        await anext(watch.watch_changes(Server([Expired(410, "", "")]), PODS, "", "1"))
+
+
+@pytest.mark.parametrize(
+    ("watches", "listed", "expected"),
+    [
+        ([[change("ADDED", 2), change("DELETED", 3)]], [], [None, pod(2), None]),
+        ([[Expired(410, "", "")]], [], [None]),
+        ([[Expired(410, "", "")]], [pod(2)], [None, pod(2) | {"apiVersion": "v1", "kind": "Pod"}]),
+    ],
+)
+@skipping_time(watch)
+async def test_a_missing_object_is_watched_until_the_time_is_up(watches, listed, expected):
+    states = watch.watch_object(Server(*watches, listed=listed), PODS, "n", "a", 5)
+    assert ([each async for each in states], elapsed()) == (expected, 5)
+
+
+@pytest.mark.parametrize(
+    ("server", "expected"),
+    [
+        (lambda: Server(listed=[pod(2), pod(1)]), ([pod(1), pod(2)], 0)),
+        (lambda: Server([change("DELETED", 51), change("ADDED", 52)]), ([pod(52)], 0)),
+        (Server, ([], 5)),
+    ],
+)
+@skipping_time(watch, workloads)
+async def test_a_workloads_pods_are_sorted_or_awaited(server, expected):
+    pods = await workloads.selected_pods(server(), "n", "a=b", lambda each: each["metadata"]["resourceVersion"], 5)
+    assert (pods, elapsed()) == expected
