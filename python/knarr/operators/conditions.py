@@ -8,7 +8,8 @@ from typing import Any, Final
 
 from knarr._arguments import wrong_shape
 from knarr.client.protocol import Object
-from knarr.controllers.runtime.objects import condition, set_condition
+from knarr.controllers.runtime.objects import set_condition
+from knarr.conventions.conditions import condition
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
 from knarr.operators.arguments import UsageError, check_items, check_type
