@@ -1,0 +1,140 @@
+"""Goal: `knarr why` learns on what a pod listens, and what has changed since it started. Method: pods as values, and
+tables like those of /proc/net."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+from knarr.agent.pods.env_digests import env_annotation
+from knarr.agent.pools import Pools
+from knarr.agent.runtime import Container, ContainerState, Image, Sandbox
+from knarr.agent.server import pod_facts
+from knarr.agent.server.pod_facts import PodFacts, read_listeners
+
+from tests.unit.agent.samples import facts, make
+
+
+def write_table(path, *sockets):
+    lines = ["sl local remote state"]
+    for address, port, state in sockets:
+        packed = socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)
+        words = "".join(f"{word:08X}" for (word,) in struct.iter_unpack("=I", packed))
+        lines.append(f"0: {words}:{port:04X} 0:0 {state} more")
+    path.write_text("\n".join(lines) + "\n")
+
+
+class Node:
+    def __init__(self, directory):
+        write_table(directory / "tcp", ("0.0.0.0", 80, "0A"))
+        write_table(directory / "udp")
+        self.images, self.secrets = {}, {}
+        self.container = Container("c0", "s", "c", 0, ContainerState.RUNNING, 0, image_ref="old")
+        sandboxes = {name: Sandbox(name, "p", "ns", "u", 0, name == "s", 0) for name in ("stopped", "s")}
+        self.pod = SimpleNamespace(pod=make(), sandboxes=sandboxes, containers={"c0": self.container})
+        self.shared = SimpleNamespace(
+            pools=Pools(),
+            facts=facts,
+            runtime=SimpleNamespace(image=AsyncMock(side_effect=self.images.get)),
+            objects=SimpleNamespace(get=lambda _uid, _kind, _namespace, name: self.secrets.get(name)),
+            cgroups=SimpleNamespace(network_directory=lambda group: directory if group.endswith("/s") else None),
+        )
+
+    async def read(self, namespace="ns"):
+        return await PodFacts(self.shared, lambda: [self.pod]).read(namespace)
+
+    async def fact(self, name):
+        return (await self.read())["u"][name]
+
+
+@pytest.fixture
+def node(tmp_path):
+    return Node(tmp_path)
+
+
+async def test_only_the_pods_of_the_namespace_are_reported(node):
+    expected = {"u": {"listeners": [("TCP", "0.0.0.0", 80)], "redirects": False, "oldImages": [], "sources": {}}}
+    assert [await node.read(namespace) for namespace in ("ns", "", "other")] == [expected, expected, {}]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda node, _: node.pod.containers.update(c0=replace(node.container, state=ContainerState.EXITED)),
+        lambda node, _: node.pod.sandboxes.pop("s"),
+        lambda node, _: node.pod.pod["spec"].update(runtimeClassName="gvisor"),
+        lambda node, _: setattr(node.shared, "cgroups", None),
+        lambda _, directory: (directory / "udp").unlink(),
+    ],
+)
+async def test_listeners_that_cannot_be_seen_are_unknown_instead_of_none(node, tmp_path, change):
+    change(node, tmp_path)
+    assert await node.fact("listeners") is None
+
+
+def test_listening_sockets_of_both_families_are_read(tmp_path, monkeypatch):
+    write_table(tmp_path / "tcp", ("127.0.0.1", 80, "0A"), ("10.0.0.1", 1, "01"), ("10.0.0.1", 2, "0A"))
+    write_table(tmp_path / "tcp6", ("::ffff:10.0.0.2", 443, "0A"), ("fd00::1", 8080, "0A"))
+    write_table(tmp_path / "udp", ("10.0.0.1", 3, "01"), ("0.0.0.0", 53, "07"))
+    monkeypatch.setattr(pod_facts, "_SOCKETS_MAX", 2)
+    assert read_listeners(tmp_path) == [
+        ("TCP", "10.0.0.2", 443),
+        ("TCP", "127.0.0.1", 80),
+        ("TCP", "fd00::1", 8080),
+        ("UDP", "0.0.0.0", 53),
+    ]
+    write_table(tmp_path / "udp6", *[("::", 53, "07")] * 3)
+    with pytest.raises(ValueError, match="too many sockets"):
+        read_listeners(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("context", "redirects"),
+    [
+        ({"privileged": True}, True),
+        ({"capabilities": {"add": ["CHOWN", "cap_net_admin"]}}, True),
+        ({"capabilities": {"add": ["ALL"]}}, True),
+        ({"capabilities": {"add": ["CHOWN"], "drop": ["ALL"]}}, False),
+    ],
+)
+async def test_any_container_may_redirect_ports(node, context, redirects):
+    node.pod.pod["spec"]["initContainers"] = [{"name": "init", "securityContext": context}]
+    assert await node.fact("redirects") is redirects
+
+
+@pytest.mark.parametrize(
+    ("reference", "images", "is_old"),
+    [
+        ("old", {"i": Image("old")}, False),
+        ("old", {"i": Image("new", digests=("old",))}, False),
+        ("old", {"i": Image("new"), "old": Image("new")}, False),
+        ("old", {"i": Image("new"), "old": Image("old")}, True),
+        ("old", {"i": Image("new")}, True),
+        ("old", {}, False),
+        ("", {"i": Image("new")}, False),
+    ],
+)
+async def test_an_image_is_old_if_its_name_stands_for_another(node, reference, images, is_old):
+    node.images.update(images)
+    node.pod.containers["c0"] = replace(node.container, image_ref=reference)
+    node.pod.containers["x"] = replace(node.container, name="not in the spec")
+    assert await node.fact("oldImages") == (["i"] if is_old else [])
+
+
+async def test_a_secret_has_changed_if_any_container_has_an_older_value(node):
+    def start(name):
+        spec = {"name": name, "image": "i", "envFrom": [{"secretRef": {"name": "s"}}]}
+        node.pod.pod["spec"]["containers"].append(spec)
+        annotations = env_annotation(spec, SimpleNamespace(secrets=node.secrets, config_maps={}))
+        node.pod.containers[name] = replace(node.container, name=name, annotations=annotations)
+
+    node.secrets["s"] = {"data": {"k": "1"}}
+    start("first")
+    assert await node.fact("sources") == {"Secret/s": False}
+    node.secrets["s"] = {"data": {"k": "2"}}
+    start("second")
+    assert await node.fact("sources") == {"Secret/s": True}

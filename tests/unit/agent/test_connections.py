@@ -1,0 +1,106 @@
+"""Goal: the watch of pods resumes before the others, and one namespace cannot take all requests. Method: the agent's
+clients on an HTTP client whose streams and calls the test ends."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+from knarr.agent import connections as module
+from knarr.agent.connections import Connections
+from knarr.client import Connection, HttpClient
+from knarr.client.errors import ConnectionFailed
+from knarr.kits.shares import TENANT
+
+SERVER = Connection(("http://127.0.0.1:1",))
+
+
+async def settle():
+    for _ in range(20):
+        await asyncio.sleep(0)
+
+
+@pytest.fixture
+def opened(monkeypatch):
+    """The streams that were opened. One with the path `lost` fails."""
+    streams = []
+
+    async def stream(_client, path, *, params, accept, on_open):
+        if path == "lost":
+            raise ConnectionFailed("no master")
+        streams.append((path, params))
+        on_open()
+        yield b"chunk"
+
+    monkeypatch.setattr(HttpClient, "stream", stream)
+    monkeypatch.setattr(module, "PODS_WAIT_SECONDS_MAX", 1e6)
+    return streams
+
+
+async def read(client, path, **options):
+    return [chunk async for chunk in client.stream(path, **options)]
+
+
+async def test_other_watches_wait_until_the_watch_of_pods_has_resumed(opened):
+    connections = Connections(SERVER, None)
+    with pytest.raises(ConnectionFailed):
+        await read(connections.pods, "lost")
+    nodes = asyncio.create_task(read(connections.own, "nodes"))
+    await settle()
+    assert not opened
+    await read(connections.pods, "pods")
+    await settle()
+    assert nodes.result() == [b"chunk"] and [path for path, _ in opened] == ["pods", "nodes"]
+
+
+async def test_other_watches_do_not_wait_for_ever(opened, monkeypatch):
+    monkeypatch.setattr(module, "PODS_WAIT_SECONDS_MAX", 0)
+    connections = Connections(SERVER, None)
+    with pytest.raises(ConnectionFailed):
+        await read(connections.pods, "lost")
+    assert await read(connections.own, "nodes") == [b"chunk"]
+
+
+async def test_a_watch_leaves_its_duration_to_the_server_and_its_loss_delays_no_other(opened):
+    connections = Connections(SERVER, None)
+    with pytest.raises(ConnectionFailed):
+        await read(connections.objects, "lost")
+    params = {"watch": "1", "timeoutSeconds": "5"}
+    nodes = asyncio.create_task(read(connections.own, "nodes", params=params, on_open=lambda: opened.append("told")))
+    await settle()
+    assert nodes.done() and opened == [("nodes", {"watch": "1"}), "told"]
+
+
+@pytest.mark.parametrize("method", ["call", "request"])
+async def test_a_namespace_has_a_share_of_the_reads(monkeypatch, method):
+    sent, answered = [], asyncio.Event()
+
+    async def send(_client, _method, path):
+        sent.append(path)
+        await answered.wait()
+        return path
+
+    async def get(namespace):
+        TENANT.set(namespace)
+        return await getattr(connections.objects, method)("GET", namespace)
+
+    monkeypatch.setattr(HttpClient, method, send)
+    connections = Connections(SERVER, None)
+    reads = asyncio.gather(*map(get, "a" * 20 + "b"))
+    await settle()
+    assert "".join(sent) == "a" * 8 + "b"
+    answered.set()
+    assert "".join(await reads) == "a" * 20 + "b"
+
+
+@pytest.mark.parametrize(("kubeconfig", "transports"), [(None, 2), (Path("proxy.conf"), 3)])
+async def test_the_proxy_has_its_own_connection_only_with_its_own_credentials(monkeypatch, kubeconfig, transports):
+    monkeypatch.setattr(module, "load_kubeconfig", lambda _path: SERVER)
+    monkeypatch.setattr(HttpClient, "close", close := AsyncMock())
+    connections = Connections(SERVER, kubeconfig)
+    assert connections.proxy() is connections.proxy()
+    assert (connections.proxy() is connections.requests) == (kubeconfig is None)
+    await connections.close()
+    assert close.await_count == transports
