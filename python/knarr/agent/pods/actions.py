@@ -347,9 +347,9 @@ class PodActions(PodState):
         try:
             await shared.runtime.stop_container(action.id, seconds)
         except RuntimeCallError as error:
-            self._runs[action.id].grace = None
             self._warn("FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(1.0)
+            self._runs[action.id].grace = None  # Only now, or the worker's next decision would end the pause.
             return
         await self._refresh_container(action.id)
 
