@@ -101,3 +101,41 @@ def test_a_sidecars_clean_exit_does_not_mean_that_it_had_started(started, reason
     subject = pod(init=(init("s", sidecar=True, startupProbe={}),), deleted=True)
     running = seen(ran("s"), probes={"s0": ProbeState(started=started)})
     assert reasons(after(subject, running, seen(ran("s", EXITED), cleaned=True))) == ["Completed", reason]
+
+
+def test_the_init_containers_up_to_the_last_that_ran_are_terminated_in_a_failed_pod() -> None:
+    subject = pod(init=(init("i"), init("j"), init("k")))
+    lost = seen(ran("i", EXITED), rejection=steps.DEADLINE)
+    ended = after(subject, seen(ran("i", EXITED), ran("j")), lost)
+    assert reasons(ended) == ["Completed", "ContainerStatusUnknown", "PodInitializing", "PodInitializing"]
+
+
+def test_an_init_container_without_a_record_has_completed_once_a_main_container_exists() -> None:
+    status = after(pod(init=(init("i"), init("s", sidecar=True))), seen(ran("c")))["status"]
+    regular, sidecar = status["initContainerStatuses"]
+    assert (regular["state"]["terminated"]["reason"], regular["ready"]) == ("Completed", True)
+    assert "waiting" in sidecar["state"]
+
+
+def test_an_exit_outlasts_the_runtimes_record_of_it() -> None:
+    ended = after(pod(policy="Never"), seen(replace(ran("c", EXITED, 3, attempt=2), image_ref="sha256:a")))
+    before, [kept] = ended["status"]["containerStatuses"], after(ended, seen())["status"]["containerStatuses"]
+    assert [kept] == before and (kept["restartCount"], kept["imageID"]) == (2, "sha256:a")
+
+
+def test_the_last_state_outlasts_the_record_of_the_previous_run() -> None:
+    second = replace(ran("c", attempt=1), user=(1, 2, (3,)))
+    [entry] = after(pod(), seen(ran("c", EXITED, 3)), seen(second), seen(second))["status"]["containerStatuses"]
+    assert entry["lastState"]["terminated"]["exitCode"] == 3
+    assert entry["user"] == {"linux": {"uid": 1, "gid": 2, "supplementalGroups": [3]}}
+
+
+def test_the_fields_of_other_writers_and_the_last_address_stay() -> None:
+    others = {"nominatedNodeName": "n", "resize": "Proposed", "resourceClaimStatuses": [{"name": "gpu"}]}
+    status = after(pod() | {"status": others}, seen(), seen(boxes=()))["status"]
+    assert status.items() >= others.items() and status["podIPs"] == [{"ip": "10.0.0.1"}]
+
+
+def test_a_rejected_pod_shows_only_the_reason() -> None:
+    status = after(pod(), ObservedState(rejection=Rejection("OutOfpods", "full")))["status"]
+    assert status.keys() == {"phase", "reason", "message", "observedGeneration", "startTime", "qosClass"}

@@ -8,6 +8,10 @@ import pytest
 from knarr.agent.runtime import ExecResult, RuntimeCallError, containerd_execs
 from knarr.agent.runtime.docker import exec_timeout
 from knarr.containerd.api import task_events_pb2
+from knarr.kits.grpc import unix_channel
+
+from tests.support.polling import until
+from tests.unit.agent.runtime.fake_cri import Failure, serving
 
 SUCCESS = ExecResult(0, b"", b"")
 LONG = 0.2  # many times the grace period
@@ -87,3 +91,32 @@ async def test_the_timeout_does_not_run_until_docker_has_started_the_command(mon
     output = asyncio.create_task(asyncio.sleep(LONG))
     await exec_timeout.await_command(AsyncMock(**{"call.return_value": {"Pid": 0}}), "c", "e", output, 0)
     assert output.done()
+
+
+@pytest.mark.parametrize(("state", "message"), [("NOT_FOUND", ""), ("INTERNAL", "the state of the command is unknown")])
+async def test_containerd_is_asked_about_the_commands_that_its_events_name(
+    tmp_path_factory, monkeypatch, state, message
+):
+    async def request():
+        await until(lambda: len(server.requests["Tasks.Get"]) > 2 * containerd_execs.GRACE_POLLS)
+        return SUCCESS
+
+    monkeypatch.setattr(containerd_execs, "POLL_SECONDS", 0.001)
+    monkeypatch.setattr(containerd_execs, "session_members", lambda *_: set())
+    started = task_events_pb2.TaskExecStarted(container_id="c", exec_id="e").SerializeToString()
+    async with serving(tmp_path_factory.mktemp("c")) as server, unix_channel(server.endpoint) as channel:
+        server.responses["Events.Subscribe"] = [{"topic": containerd_execs.STARTED, "event": {"value": started}}]
+        server.responses["Tasks.Get"] = Failure(state, "no")
+        [outcome] = await asyncio.gather(
+            containerd_execs.ExecTimeouts(channel).run(request(), "c", 0), return_exceptions=True
+        )
+    assert message in str(outcome) and (outcome == SUCCESS) == (not message)
+    assert server.requests["Tasks.Get"][0].exec_id == "e"
+
+
+@pytest.mark.parametrize(("process", "kills"), [(None, 1), ("a virtual machine", 0)])
+async def test_children_are_killed_only_if_the_pid_was_the_commands_own(monkeypatch, process, kills):
+    monkeypatch.setattr(containerd_execs, "Process", Mock(of=lambda _: process))
+    monkeypatch.setattr(containerd_execs, "kill_session", kill := Mock())
+    await containerd_execs._kill_children(containerd_execs._Command("c", "e", 7, 0.0))
+    assert [call.args for call in kill.call_args_list] == [(7, "c", set())] * kills
