@@ -66,7 +66,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"error: {options.busybox or 'busybox'} is missing\nhint: install the package busybox", file=sys.stderr)
         return 1
     archive = Archive()
-    archive.image(BUSYBOX, [archive.layer(busybox_files(options.busybox.absolute()))], Cmd=["sh"])
+    archive.image(BUSYBOX, [archive.layer(busybox_files(options.busybox.absolute()))], is_base=True, Cmd=["sh"])
     archive.write(options.out)
     return 0
 

@@ -1,4 +1,4 @@
-"""Images from this machine's Docker or buildah, for `knarr image load --from-docker` and `knarr image build`.
+"""Images from this machine's Docker or buildah, for `knarr image load --from-docker`, `image build` and `compose up`.
 
 Both give an archive, which is loaded like any other one.
 """
@@ -21,13 +21,16 @@ from knarr.agent.images.store import DockerStore
 from knarr.agent.runtime.docker.engine import SOCKET, Engine
 from knarr.cluster import builder_copies
 from knarr.cluster.config import Config
-from knarr.cluster.images import load, require_image_store, translate_errors
+from knarr.cluster.image_users import repository_of
+from knarr.cluster.images import list_images, load, require_image_store, translate_errors
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
 from knarr.kits.text.image_references import is_reference
 
 DOCKER_SECONDS = 2.0
+BUILDAH = ("buildah",)
+TAG_LENGTH = 12
 NO_CLIENT = "install the package docker-cli (docker-ce-cli in Docker's own repository), or buildah"
 NO_BUILDER = "run `sudo apt-get install buildah`; `knarr image load` takes an image that was built elsewhere"
 
@@ -69,6 +72,7 @@ class Recipe(NamedTuple):
     file: str = ""
     arguments: Sequence[str] = ()
     target: str = ""
+    flags: Sequence[str] = ()  # further ones, which both builders know
 
     def command_line(self) -> list[str]:
         """The arguments for either builder. Raises Refusal."""
@@ -83,6 +87,7 @@ class Recipe(NamedTuple):
             f"--file={file if file == '-' else os.path.abspath(file)}",
             *(f"--build-arg={each}" for each in self.arguments),
             *([f"--target={self.target}"] if self.target else []),
+            *self.flags,
             os.path.abspath(self.folder),
         ]
 
@@ -95,29 +100,58 @@ def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: 
         raise Refusal(f"{name!r} is not a name for an image", "write NAME:TAG with a lowercase name, such as web:1")
     for unset in (each for each in recipe.arguments if "=" not in each and each not in os.environ):
         say(f"warning: --build-arg {unset} has no value; sudo drops variables, so write {unset}=VALUE")
-    endpoint = local_docker_endpoint(config)
-    docker_runs, has_client = _docker_responds(endpoint), shutil.which("docker") is not None
+    builder = _find_builder(config)
     name = full_name(name)  # buildah would put `localhost/` before a short name, and Docker export all its tags.
+    _run_builder(*builder, "build", "--tag", name, *arguments)
+    _load_built(config, builder, name, nodes, say)
+
+
+def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str:
+    """Build an image, and put it on all nodes with its id as the tag. Returns that name. Raises Refusal.
+
+    The builder's cache gives the same id while nothing has changed that the Dockerfile reads.
+    """
+    if not is_reference(name):
+        raise Refusal(f"{name!r} is not a name for an image", "write a lowercase name, such as web")
+    builder = _find_builder(config)
+    with tempfile.TemporaryDirectory() as scratch:
+        id_file = Path(scratch) / "id"
+        caching = ["--layers"] if builder == BUILDAH else []
+        _run_builder(*builder, "build", *caching, f"--iidfile={id_file}", *recipe.command_line())
+        image_id = id_file.read_text().strip().removeprefix("sha256:")
+    tagged = f"{repository_of(name)}:{image_id[:TAG_LENGTH]}"
+    _run_builder(*builder, "tag", image_id, tagged)
+    if not any(each.entry.name == tagged and each.there >= each.wanted for each in list_images(config)):
+        _load_built(config, builder, tagged, (), say)
+    return tagged.removeprefix("docker.io/library/")
+
+
+def _find_builder(config: Config) -> tuple[str, ...]:
+    """The command of Docker, or else of buildah. Raises Refusal."""
+    endpoint = local_docker_endpoint(config)
+    docker_runs = _docker_responds(endpoint)
+    has_client = shutil.which("docker") is not None
     if docker_runs and has_client:
-        docker = ("docker", "--host", _socket_url(endpoint))
-        _run_builder(*docker, "build", "--tag", name, *arguments)
-        if config.docker_endpoint is None:  # Otherwise the builder's copy is the node's.
-            builder_copies.record(config, docker, name, say)
+        return "docker", "--host", _socket_url(endpoint)
+    if shutil.which("buildah") is not None:
+        return BUILDAH
+    if docker_runs:
+        raise Refusal("Docker is running, but the command `docker` is not installed", NO_CLIENT)
+    if has_client:
+        raise Refusal(f"Docker does not respond at {endpoint}", f"start it, or {NO_BUILDER}")
+    raise Refusal("building an image needs buildah or Docker, and neither is installed", NO_BUILDER)
+
+
+def _load_built(config: Config, builder: tuple[str, ...], name: str, nodes: Sequence[str], say: Say) -> None:
+    if builder == BUILDAH or config.docker_endpoint is None:  # Otherwise the builder's copy is the node's.
+        builder_copies.record(config, builder, name, say)
+    if builder == BUILDAH:
+        with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
+            archive = Path(scratch) / "image.tar"
+            _run_builder("buildah", "push", name, f"docker-archive:{archive}:{name}")
+            load(config, str(archive), nodes, say)
+    else:
         load_from_docker(config, name, nodes, say)
-        builder_copies.remove_old(config, say)
-        return
-    if shutil.which("buildah") is None:
-        if docker_runs:
-            raise Refusal("Docker is running, but the command `docker` is not installed", NO_CLIENT)
-        if has_client:
-            raise Refusal(f"Docker does not respond at {endpoint}", f"start it, or {NO_BUILDER}")
-        raise Refusal("building an image needs buildah or Docker, and neither is installed", NO_BUILDER)
-    with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
-        archive = Path(scratch) / "image.tar"
-        _run_builder("buildah", "build", "--tag", name, *arguments)
-        builder_copies.record(config, ("buildah",), name, say)
-        _run_builder("buildah", "push", name, f"docker-archive:{archive}:{name}")
-        load(config, str(archive), nodes, say)
     builder_copies.remove_old(config, say)
 
 
@@ -134,6 +168,11 @@ def _socket_url(endpoint: str) -> str:
 
 
 def _run_builder(*command: str) -> None:
-    """Run a builder. Its output is progress, so it goes to standard error."""
-    if subprocess.run(command, stdout=sys.stderr, check=False).returncode != 0:
+    """Run a builder. Its output is progress: a terminal shows it at once, and a log gets it only after a failure."""
+    # An attestation has the time of the build, so it would change the image's id.
+    environment = os.environ | {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1"}
+    output = sys.stderr if sys.stderr.isatty() else subprocess.PIPE
+    result = subprocess.run(command, stdout=output, stderr=subprocess.STDOUT, env=environment, check=False)
+    if result.returncode != 0:
+        sys.stderr.write((result.stdout or b"").decode(errors="replace"))
         raise Refusal(f"{command[0]} failed", "its output above says why")

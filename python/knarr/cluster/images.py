@@ -34,6 +34,7 @@ from knarr.kits.deadline import Deadline
 from knarr.kits.text.image_references import is_reference
 
 POLL_SECONDS = 0.2
+LARGE_BYTES = 500_000_000
 STALL_SECONDS = 120.0
 """How long to wait while no node makes progress: time for several of their retries."""
 ENTRIES_MAX = 1000
@@ -271,13 +272,13 @@ async def admin_client(config: Config) -> AsyncIterator[HttpClient]:
 
 
 class Progress:
-    """Reports how much of an archive has been read, in steps of a tenth."""
+    """Reports how much of an archive has been read, in tenths. Off a terminal, only for a large one."""
 
     def __init__(self, size: int, say: Say) -> None:
         self._size, self._say, self._tenths = size, say, 0
 
     def __call__(self, count: int) -> None:
         tenths = count * 10 // max(self._size, 1)
-        if tenths > self._tenths:
+        if tenths > self._tenths and (self._size >= LARGE_BYTES or sys.stderr.isatty()):
             self._tenths = tenths
             self._say(f"{tenths * 10} % of {self._size / 1e6:.1f} MB loaded")

@@ -42,12 +42,19 @@ class Archive:
         descriptor = self._add_blob("layer.v1.tar+gzip", gzip.compress(data, 6, mtime=0))
         return descriptor, f"sha256:{hashlib.sha256(data).hexdigest()}"
 
-    def image(self, name: str, layers: Sequence[tuple[dict[str, object], str]], **config: object) -> None:
-        """Add an image. config: the OCI image's config fields (Entrypoint, Cmd, Env, User, WorkingDir)."""
+    def image(
+        self, name: str, layers: Sequence[tuple[dict[str, object], str]], *, is_base: bool = False, **config: object
+    ) -> None:
+        """Add an image. config: the OCI image's config fields (Entrypoint, Cmd, Env, User, WorkingDir).
+
+        is_base: gives it a history, without which buildah cannot cache the builds that start from it.
+        """
         config.setdefault("Env", ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"])
         target = {"architecture": self._architecture, "os": "linux"}
         diff_ids = [diff_id for _, diff_id in layers]
-        document = {**target, "config": config, "rootfs": {"type": "layers", "diff_ids": diff_ids}}
+        document: dict[str, object] = {**target, "config": config, "rootfs": {"type": "layers", "diff_ids": diff_ids}}
+        if is_base:
+            document["history"] = [{"created": "1970-01-01T00:00:00Z"} for _ in layers]
         manifest = {
             "schemaVersion": 2,
             "mediaType": "application/vnd.oci.image.manifest.v1+json",

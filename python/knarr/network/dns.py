@@ -69,6 +69,8 @@ class ClusterDns:
         self, domain: str, resolv_conf: Path, address: str, nft: Nft, stub_domains: StubDomains | None = None
     ) -> None:
         self._server = _core.Dns(domain)
+        self._domain = domain
+        self._underscore_names: dict[Key, str] = {}
         self._resolv_conf, self._address, self._nft = resolv_conf, address, nft
         self._stub_domains = {name: list(servers) for name, servers in (stub_domains or {}).items()}
         self._table: DnsTable | None = None
@@ -137,6 +139,7 @@ class ClusterDns:
         self._server.set_clients(namespaces)
 
     def put(self, service: Service, backends: Backends) -> None:
+        self._set_underscore_name(service.key, service.underscore_name)
         if service.external_name:
             self._server.put_external(service.namespace, service.name, service.external_name)
         elif service.headless:
@@ -148,6 +151,15 @@ class ClusterDns:
 
     def remove(self, key: Key) -> None:
         self._server.remove(*key)
+        self._set_underscore_name(key, "")
+
+    def _set_underscore_name(self, key: Key, alias: str) -> None:
+        namespace, name = key
+        if (earlier := self._underscore_names.pop(key, alias)) != alias:
+            self._server.remove(namespace, earlier)
+        if alias:
+            self._underscore_names[key] = alias
+            self._server.put_external(namespace, alias, f"{name}.{namespace}.svc.{self._domain}")
 
     def put_namespace(self, name: str) -> None:
         self._server.put_namespace(name)

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
+from knarr.conventions.service_names import underscore_name
 from knarr.kits.objects import Object
 from knarr.network.balancer_status import matches_record, recorded_ports
 from knarr.network.values import (
@@ -70,6 +71,7 @@ class Service:
     virtual: str = ""  # its address from the pool
     candidates: tuple[str, ...] = ()  # the nodes that may hold that address
     kept: tuple[tuple[str, str, int], ...] = ()  # see kept_sockets
+    underscore_name: str = ""
 
     @property
     def key(self) -> Key:
@@ -212,6 +214,7 @@ def parse_service(item: Object, warn: Warn = ignore_warning) -> Service:
         candidates=candidates,
         kept=kept_sockets(item, virtual) if is_balancer else (),
         created=meta.get("creationTimestamp") or "",
+        underscore_name=underscore_name(item),
     )
 
 

@@ -184,6 +184,7 @@ class ContainerStarter:
                 reference, image = await pull(container, record_event)
                 now = asyncio.get_running_loop().time()
                 self._last_pulls[name] = after_pull(self._last_pulls.get(name), container, now)
+            await self._volumes.fill_from_image(container, reference)
         except ImageError as error:
             missing = ", ".join(each for each in names if each and facts.sources.secrets.get(each) is None)
             if missing and error.reason == "ErrImagePull":

@@ -29,6 +29,7 @@ from .disk_queue import WRITE_THREADS, DiskQueue, in_disk_thread
 from .empty_dir import EmptyDir
 from .errors import AttachLimitExceeded, ImageMountError, VolumeError
 from .files import PLUGINS, FilesVolume
+from .first_files import fill_volumes
 from .host_path import HostPath
 from .image import ImageVolume, Pull
 from .nfs import Nfs
@@ -236,6 +237,11 @@ class PodVolumes:
         for name in dict.fromkeys(mount["name"] for mount in container.get("volumeMounts") or ()):
             if isinstance(volume := self._volumes.get(name), ImageVolume):
                 await volume.mount(pull, self.disk)
+
+    async def fill_from_image(self, container: v1.Container, image_id: str) -> None:
+        """Raises ConfigError."""
+        ready = {name: self._volumes[name] for name in self._ready}
+        await fill_volumes(self._context, ready, container, image_id, self.disk)
 
     def image_ids(self) -> list[str]:
         return [each.image_id for each in self._volumes.values() if isinstance(each, ImageVolume) and each.image_id]

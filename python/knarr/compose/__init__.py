@@ -1,0 +1,8 @@
+"""`knarr compose`: runs a Compose project, or prints its manifests. docs/start/compose.md is the manual.
+
+Knows: what Compose's keys mean, and the standard API. Does not know: the syntax of a Compose file, because Docker's own
+program reads it (reader.py).
+
+Start reading at convert.py, which turns a project into objects. It reads every key through keys.py, so a key that
+nothing asks for is refused. up.py applies the objects in order, and progress.py decides how far a service is.
+"""

@@ -1,0 +1,86 @@
+"""What `up` checks before it changes anything."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from knarr.client import resources
+from knarr.client.errors import AlreadyExists, BadRequest, Forbidden, Invalid, NotFound
+from knarr.client.wire import finish
+from knarr.cluster.refusal import Refusal
+from knarr.compose.component import Component
+from knarr.compose.convert import Application
+from knarr.compose.names import name_of, reference_to
+from knarr.compose.pod import HOSTNAME
+from knarr.compose.removal import CLAIM
+from knarr.compose.stored import Stored
+from knarr.kits.objects import Object
+
+
+def ensure_namespace(stored: Stored) -> None:
+    """Raises Refusal, ApiError."""
+    try:
+        namespace = finish(stored.client.get(resources.NAMESPACES, stored.namespace))
+    except Forbidden:  # The user may still have rights inside it.
+        return
+    except NotFound:
+        namespace = finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
+    if "deletionTimestamp" in namespace["metadata"]:
+        raise Refusal(f"the namespace {stored.namespace} is being deleted", "wait until it is gone")
+
+
+def check_same_project(stored: Stored, workloads: Sequence[Object], names: Collection[str]) -> None:
+    """A project is named after its directory, so two that are both in `app` would remove each other's services."""
+    present = sorted(map(name_of, workloads))
+    if present and not set(present).intersection(names):
+        problem = f"a project of this name runs in the namespace {stored.namespace}, with only other services"
+        hint = "give this one another name with -p, or first run `knarr compose down`"
+        raise Refusal(f"{problem}: {', '.join(present)}", hint)
+
+
+def check_same_node(component: Component, workloads: Sequence[Object]) -> None:
+    """On another node, the same path would be an empty directory."""
+    spec = component.template["spec"]
+    node = spec.get("nodeSelector", {}).get(HOSTNAME)
+    for each in (each["spec"]["template"]["spec"] for each in workloads if name_of(each) == component.name):
+        earlier = (each.get("nodeSelector") or {}).get(HOSTNAME)
+        if node and earlier not in (None, node) and (paths := _host_paths(each)):
+            problem = f"{component.title} has its data in {paths[0]} on the node {earlier}, and this is {node}"
+            raise Refusal(problem, "run the command there. To move it, run `knarr compose down`, and copy the data")
+
+
+def _host_paths(pod_spec: Object) -> list[str]:
+    return [each["hostPath"]["path"] for each in pod_spec.get("volumes") or () if "hostPath" in each]
+
+
+def missing_claims(stored: Stored, application: Application) -> list[Object]:
+    """A claim that exists is used as it is, whoever has made it. Raises Refusal, ApiError."""
+    present = {name_of(each): each for each in stored.list_of(resources.PERSISTENT_VOLUME_CLAIMS, {})}
+    for name in application.external_claims:
+        if name not in present:
+            problem = f"the external volume {name} is not a claim in the namespace {stored.namespace}"
+            raise Refusal(problem, f"create the {CLAIM} (docs/guides/storage.md), or remove `external`")
+    for name in (*application.external_claims, *map(name_of, application.claims)):
+        if name in present and "deletionTimestamp" in present[name]["metadata"]:
+            hint = "run `knarr compose down`; `knarr volume restore --from bin` then brings its data back"
+            raise Refusal(f"the claim {name} is being deleted", hint)
+    return [each for each in application.claims if name_of(each) not in present]
+
+
+def check_accepted(stored: Stored, new: Sequence[Object], others: Sequence[Object]) -> None:
+    """Send every object as a dry run. Raises Refusal, ApiError."""
+    problems = []
+    for item in (*new, *others):
+        try:
+            if item in new:
+                stored.create(item, dry_run=True)
+            elif item["kind"] != "Job":
+                stored.write(item, dry_run=True)
+            elif stored.find_own(item):  # A Job cannot be changed, so it will be replaced.
+                stored.create(item | {"metadata": item["metadata"] | {"name": f"{name_of(item)}-next"}}, dry_run=True)
+            else:
+                stored.create(item, dry_run=True)
+        except (AlreadyExists, BadRequest, Forbidden, Invalid) as error:
+            problems.append(f"the cluster rejects {reference_to(item)}: {' '.join(error.message.split())}")
+    if problems:
+        raise Refusal("\n  ".join(problems), "nothing was changed; `knarr compose convert` shows the objects")

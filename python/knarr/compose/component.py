@@ -1,0 +1,216 @@
+"""Turns one service into its objects."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from knarr.compose import container, networks, pod, ports, security
+from knarr.compose.builds import Build, image_name, read_build
+from knarr.compose.keys import Keys
+from knarr.compose.mounts import Mounts
+from knarr.compose.names import name_of, without_empty
+from knarr.compose.restarts import COMPLETED, HEALTHY, STARTED, Restarts, read_restarts
+from knarr.compose.service import Service
+from knarr.compose.variables import Variables
+from knarr.conventions.volume_filling import FILL_VOLUMES
+from knarr.kits.objects import Object
+
+#: Without a health check, a container counts as working once it has run for this long.
+SETTLE_SECONDS: Final = 3
+#: In a rolling update, an old pod serves for this long, until the proxies have dropped it.
+DRAIN_SECONDS: Final = 3
+
+
+class Dependency(NamedTuple):
+    title: str
+    condition: str
+    restart: bool  # whether to restart when the other service is replaced
+
+
+@dataclass(slots=True)
+class Component:
+    """A service's objects, and what `up` must know to start it."""
+
+    title: str
+    workload: Object
+    data: list[Object]  # its Secrets and ConfigMaps
+    names: list[Object]  # its headless Services
+    routes: list[Object]  # its other Services, its Ingress and its NetworkPolicy
+    claims: list[str]
+    build: Build | None
+    dependencies: list[Dependency]
+    restarts: Restarts
+    is_awaited: bool  # whether another service waits for it to complete
+    health_seconds_max: int  # 0 if it has no health check
+
+    @property
+    def name(self) -> str:
+        return name_of(self.workload)
+
+    @property
+    def template(self) -> Object:
+        template: Object = self.workload["spec"]["template"]
+        return template
+
+    @property
+    def container(self) -> Object:
+        first: Object = self.template["spec"]["containers"][0]
+        return first
+
+    def objects(self) -> list[Object]:
+        return [*self.data, *self.names, self.workload, *self.routes]
+
+
+def dependencies_of(service: Service) -> list[Dependency]:
+    """Those in the active profiles. Compose has rejected the file if a required one is missing."""
+    section = service.keys.section("depends_on")
+    active = service.context.top.section("services").values
+    dependencies = []
+    for title in section:
+        keys = section.section(title)
+        dependency = Dependency(title, keys.get("condition", STARTED), keys.get("restart", False))
+        if not keys.get("required", True) and title in active:
+            keys.warn("required", f"has no effect while {title} is active; `up` stops if that fails")
+        if title in active:
+            dependencies.append(dependency)
+    return dependencies
+
+
+def convert_service(service: Service, awaited: set[str]) -> Component:
+    """awaited: the conditions for which other services wait."""
+    keys = service.keys
+    keys.get("profiles")  # Compose has applied them.
+    replicas = _replicas(keys)
+    variables = Variables(service)
+    mounts = Mounts(service, replicas)
+    health = container.health_check(service, variables)
+    if HEALTHY in awaited and not health:
+        problem = "is missing, and another service waits for service_healthy"
+        keys.refuse("healthcheck", problem, "add one; knarr does not run an image's HEALTHCHECK")
+    has_host_network = networks.network_mode(service) == "host"
+    published = _published_ports(keys, has_host_network)
+    declared = [*published, *ports.exposed_ports(keys)]
+    site = ports.read_site(service, declared)
+    open_ports = [*published, *([site.port] if site else [])]
+    restarts = read_restarts(service, awaited, serves=bool(declared or site or health))
+    is_exclusive = mounts.has_writable_data or has_host_network or any(port.address for port in published)
+    is_rolling = _starts_first(keys, default=bool(open_ports) and not is_exclusive) and not restarts.is_job
+
+    lifecycle = container.hooks(keys)
+    grace_seconds = container.seconds(keys.get("stop_grace_period", "10s"))
+    if is_rolling and "preStop" not in lifecycle:
+        lifecycle["preStop"] = {"sleep": {"seconds": DRAIN_SECONDS}}
+        grace_seconds += DRAIN_SECONDS
+    main = {"name": service.name, "image": image_name(service), **container.command_fields(service, variables)}
+    main |= variables.container_fields() | without_empty(
+        imagePullPolicy=container.pull_policy(keys),
+        ports=[] if has_host_network else ports.container_ports([*declared, *open_ports]),
+        readinessProbe=health and health.probe,
+        lifecycle=lifecycle,
+        resources=container.resources(keys),
+        securityContext=security.container_security(keys),
+        volumeMounts=mounts.mounts(),
+    )
+    template = _template(service, main, mounts, has_host_network)
+    template["spec"] |= {"terminationGracePeriodSeconds": grace_seconds, **restarts.pod_fields()}
+    if restarts.is_job:
+        workload = _job(service, template, replicas, restarts)
+    else:
+        workload = _deployment(service, template, replicas, is_rolling, has_health_check=bool(health))
+    return Component(
+        title=service.title,
+        workload=workload,
+        data=[*variables.secrets(), *mounts.files.objects()],
+        names=_name_services(service),
+        routes=[
+            *ports.published_services(service, published),
+            *(ports.site_objects(service, site) if site else []),
+            *networks.service_policies(service, open_ports),
+        ],
+        claims=mounts.claims,
+        build=read_build(service),
+        dependencies=dependencies_of(service),
+        restarts=restarts,
+        is_awaited=COMPLETED in awaited,
+        health_seconds_max=health.seconds_max if health else 0,
+    )
+
+
+def _replicas(keys: Keys) -> int:
+    deploy = keys.section("deploy")
+    if deploy.get("mode", "replicated") != "replicated":
+        deploy.refuse("mode", "only `replicated` is supported", "write a DaemonSet (docs/guides/workloads.md)")
+    return int(keys.get("scale", deploy.get("replicas", 1)))
+
+
+def _published_ports(keys: Keys, has_host_network: bool) -> list[ports.Port]:
+    published = ports.read_ports(keys)
+    if published and has_host_network:
+        keys.warn("ports", "has no effect in the host's network, as with Docker")
+    return [] if has_host_network else published
+
+
+def _starts_first(keys: Keys, default: bool) -> bool:
+    """Whether the new container starts before the old one stops."""
+    order = keys.section("deploy").section("update_config").get("order")
+    return default if order is None else bool(order == "start-first")
+
+
+def _template(service: Service, main: Object, mounts: Mounts, has_host_network: bool) -> Object:
+    keys = service.keys
+    spec = {
+        "containers": [main],
+        # Compose's containers get no token, and no variables such as WEB_PORT.
+        "automountServiceAccountToken": False,
+        "enableServiceLinks": False,
+        **without_empty(volumes=mounts.volumes()),
+        **pod.name_fields(keys, has_host_network),
+        **pod.placement_fields(keys, service.context.target.node if mounts.needs_this_machine else ""),
+        **security.pod_security(keys, has_host_network),
+    }
+    annotations = pod.pod_annotations(keys) | without_empty(**{FILL_VOLUMES: ",".join(mounts.filled)})
+    labels = service.labels | networks.network_labels(service)
+    return {"metadata": without_empty(labels=labels, annotations=annotations), "spec": spec}
+
+
+def _job(service: Service, template: Object, replicas: int, restarts: Restarts) -> Object:
+    counts = {} if replicas == 1 else {"completions": replicas, "parallelism": replicas}
+    return service.new_object("Job", spec={"template": template, **counts, **restarts.job_fields()})
+
+
+def _deployment(service: Service, template: Object, replicas: int, is_rolling: bool, has_health_check: bool) -> Object:
+    rolling = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
+    spec = {
+        "replicas": replicas,
+        "selector": {"matchLabels": service.labels},
+        "strategy": rolling if is_rolling else {"type": "Recreate"},
+        "template": template,
+    }
+    return service.new_object(
+        "Deployment", spec=spec | ({} if has_health_check else {"minReadySeconds": SETTLE_SECONDS})
+    )
+
+
+def _name_services(service: Service) -> list[Object]:
+    items = [ports.name_service(service, *each) for each in _names(service)]
+    return list({repr(item): item for item in items if item}.values())
+
+
+def _names(service: Service) -> Iterator[tuple[Keys, str, str]]:
+    """Each name by which Docker's DNS finds the service, after the key that gives it."""
+    keys = service.keys
+    yield keys, "", service.title
+    if name := keys.get("container_name"):
+        yield keys, "container_name", name
+    if ports.is_label(hostname := keys.get("hostname", "").lower()) and hostname != "localhost":
+        yield keys, "hostname", hostname
+    for network in map(keys.section("networks").section, networks.networks_of(service)):
+        for alias in network.get("aliases", ()):
+            yield network, "aliases", alias
+    services = service.context.top.section("services")
+    for other in map(services.section, services):
+        for title, _, alias in (link.partition(":") for link in other.get("links", ())):
+            if title == service.title and alias:
+                yield other, "links", alias

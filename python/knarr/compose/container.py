@@ -1,0 +1,135 @@
+"""The container of a service: its command, health check, hooks and resources."""
+
+from __future__ import annotations
+
+import math
+import re
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import Any, Final
+
+from knarr import _core
+from knarr.compose.keys import Keys
+from knarr.compose.names import without_empty
+from knarr.compose.service import Service
+from knarr.compose.variables import Variables, escape
+from knarr.kits.objects import Object
+
+SHELL: Final = ("/bin/sh", "-c")
+_PULL_POLICIES: Final = {
+    "always": "Always",
+    "build": "IfNotPresent",
+    "if_not_present": "IfNotPresent",
+    "missing": "IfNotPresent",
+    "never": "Never",
+}
+
+
+def seconds(duration: str) -> int:
+    return math.ceil(_core.duration_seconds(duration))
+
+
+def binary_quantity(count: str | int) -> str:
+    """A number of bytes in the largest unit that divides it."""
+    for unit, shift in (("Gi", 30), ("Mi", 20), ("Ki", 10)):
+        if int(count) % (1 << shift) == 0:
+            return f"{int(count) >> shift}{unit}"
+    return str(count)
+
+
+def command_fields(service: Service, variables: Variables) -> Object:
+    keys = service.keys
+    command = variables.arguments("entrypoint")
+    arguments = variables.arguments("command")
+    if keys.get("entrypoint") == []:  # This removes the image's entry point.
+        if not arguments:
+            keys.refuse("entrypoint", "is empty, and there is no `command`", "add the command")
+        command, arguments = arguments, []
+    return without_empty(
+        command=command,
+        args=arguments,
+        workingDir=keys.get("working_dir"),
+        stdin=keys.get("stdin_open"),
+        tty=keys.get("tty"),
+    )
+
+
+def pull_policy(keys: Keys) -> str:
+    policy = keys.get("pull_policy", "missing")
+    if policy not in _PULL_POLICIES:
+        keys.refuse("pull_policy", f"{policy} is not supported", "use `always` or `missing`")
+    if keys.values.get("build"):
+        return "IfNotPresent"
+    if policy == "always":
+        keys.warn("pull_policy", "the image is pulled when a container starts; a newer one alone restarts nothing")
+    return _PULL_POLICIES.get(policy, "")
+
+
+@dataclass(frozen=True, slots=True)
+class HealthCheck:
+    probe: Object
+    seconds_max: int  # from a container's start until Docker would call it unhealthy
+
+
+def health_check(service: Service, variables: Variables) -> HealthCheck | None:
+    """A readiness probe, because Docker restarts no container for being unhealthy."""
+    keys = service.keys.section("healthcheck")
+    form, *words = keys.get("test") or [""]
+    if not keys.values or keys.get("disable") or form == "NONE":
+        keys.skip_rest()
+        return None
+    if not words:
+        keys.refuse("test", "is missing, and knarr does not run an image's HEALTHCHECK", "copy the test from the image")
+        keys.skip_rest()
+        return None
+    if form == "CMD-SHELL":
+        script = words[0]
+        if not variables.is_public("healthcheck", script):
+            script = f'eval "${variables.hide("KNARR_HEALTHCHECK", script)}"'
+        words = [*SHELL, script]
+    elif not all(variables.is_public("healthcheck", word) for word in words):
+        keys.warn("test", "a variable's value becomes part of the pod; with CMD-SHELL it would stay in a Secret")
+    period = seconds(keys.get("interval", "0s")) or 30
+    timeout = seconds(keys.get("timeout", "0s")) or 30
+    retries = keys.get("retries") or 3
+    probe = {
+        "exec": {"command": [escape(word) for word in words]},
+        "periodSeconds": period,
+        "timeoutSeconds": timeout,
+        "failureThreshold": retries,
+    }
+    return HealthCheck(probe, seconds(keys.get("start_period", "0s")) + (retries + 1) * period + timeout)
+
+
+def hooks(keys: Keys) -> Object:
+    lifecycle = without_empty(postStart=_hook(keys, "post_start"), preStop=_hook(keys, "pre_stop"))
+    signal = str(keys.get("stop_signal", "TERM")).upper().removeprefix("SIG")
+    if signal in ("TERM", "15"):
+        return lifecycle
+    if "preStop" in lifecycle or keys.get("init") or keys.get("pid") or not re.fullmatch(r"[A-Z0-9+]+", signal):
+        way = "remove it, and set STOPSIGNAL in the image"
+        keys.refuse("stop_signal", "must name a signal, and cannot be combined with `pre_stop`, `init` or `pid`", way)
+    keys.warn("stop_signal", f"is sent by {SHELL[0]}; an image without that shell gets its own STOPSIGNAL")
+    return lifecycle | {"preStop": {"exec": {"command": [*SHELL, f"kill -{signal} 1; while sleep 1; do :; done"]}}}
+
+
+def _hook(keys: Keys, key: str) -> Object | None:
+    commands = [each.get("command") for each in keys.items(key)]
+    if len(commands) > 1:
+        keys.refuse(key, "can have only one command", "put them into a script")
+    return {"exec": {"command": commands[0]}} if commands else None
+
+
+def resources(keys: Keys) -> Object:
+    section = keys.section("deploy").section("resources")
+    limits = _amounts(section.section("limits"), keys.get("cpus"), keys.get("mem_limit"))
+    requests = _amounts(section.section("reservations"), None, keys.get("mem_reservation"))
+    # Kubernetes would reserve the whole limit, and Docker reserves nothing.
+    return without_empty(limits=limits, requests=dict.fromkeys(limits, "0") | requests)
+
+
+def _amounts(keys: Keys, cpus: Any, memory: Any) -> dict[str, str]:
+    millicores = round(Fraction(str(keys.get("cpus") or cpus or 0)) * 1000)
+    memory = max(int(keys.get("memory") or memory or 0), 0)
+    cpu = f"{millicores}m" if millicores % 1000 else str(millicores // 1000)
+    return without_empty(cpu=millicores > 0 and cpu, memory=memory > 0 and binary_quantity(memory))

@@ -1,0 +1,120 @@
+"""Turns a project into Kubernetes' objects."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from graphlib import TopologicalSorter
+from typing import Final
+
+from knarr.codec import yaml_dump
+from knarr.compose.component import Component, convert_service, dependencies_of
+from knarr.compose.keys import Keys, Report
+from knarr.compose.names import NAME, name_of, reference_to
+from knarr.compose.networks import project_policy
+from knarr.compose.pod import HOSTNAME
+from knarr.compose.reader import Project
+from knarr.compose.service import Context, Service, Target
+from knarr.kits.objects import Object
+
+VOLUME_GROUP: Final = "knarr.dev/volume-group"
+
+
+@dataclass(frozen=True, slots=True)
+class Application:
+    labels: dict[str, str]  # of all its objects
+    components: list[Component]  # each after those that it depends on
+    claims: list[Object]
+    external_claims: list[str]
+    policy: Object
+    warnings: list[str]
+
+    def objects(self) -> list[Object]:
+        return [self.policy, *self.claims, *(item for each in self.components for item in each.objects())]
+
+
+def convert(project: Project, target: Target) -> Application:
+    """Raises Refusal with every key that cannot work."""
+    report = Report(list(project.warnings))
+    context = Context(project, target, Keys(project.config, "", report))
+    context.top.get("name")
+    services = {title: Service(context, title) for title in context.top.section("services")}
+    if not services:
+        context.top.refuse("services", "no service is active", "add one, or choose a profile with --profile")
+    dependencies = {title: dependencies_of(service) for title, service in services.items()}
+    awaited: dict[str, set[str]] = defaultdict(set)
+    for dependency in (each for own in dependencies.values() for each in own):
+        awaited[dependency.title].add(dependency.condition)
+    order = TopologicalSorter({title: [each.title for each in own] for title, own in dependencies.items()})
+    components = [convert_service(services[title], awaited[title]) for title in order.static_order()]
+    policy = project_policy(context)
+    _keep_users_of_a_volume_together(components, context.labels)
+    _refuse_conflicts(components, context.top.section("services"))
+    if not target.is_known:
+        _warn_of_differences(components, context.top)
+    for section in ("volumes", "secrets", "configs"):  # One that no service uses does nothing.
+        context.top.section(section).skip_rest()
+    context.top.report_unread()
+    report.raise_refusals()
+    claims = list(context.claims.values())
+    return Application(context.labels, components, claims, sorted(context.external_claims), policy, report.warnings)
+
+
+def manifests(application: Application, namespace: str = "") -> str:
+    objects = application.objects()
+    for item in objects if namespace else ():
+        item["metadata"]["namespace"] = namespace
+    return "---\n".join(map(yaml_dump, objects))
+
+
+def _keep_users_of_a_volume_together(components: Sequence[Component], project_labels: dict[str, str]) -> None:
+    """A volume is on one node. If a service uses two, both must be created on the same one."""
+    groups: list[set[str]] = []
+    for claims in (set(each.claims) for each in components if each.claims):
+        joined = claims.union(*(group for group in groups if group & claims))
+        groups = [*(group for group in groups if not group & claims), joined]
+    for group in groups:
+        members = [each for each in components if group.intersection(each.claims)]
+        if len(members) == 1 and members[0].workload["spec"].get("replicas", 1) <= 1:
+            continue
+        label = {VOLUME_GROUP: min(group)}
+        term = {"labelSelector": {"matchLabels": project_labels | label}, "topologyKey": HOSTNAME}
+        nodes = [each.template["spec"].get("nodeSelector", {}).get(HOSTNAME) for each in members]
+        for member in members:
+            member.template["metadata"]["labels"] |= label
+            spec = member.template["spec"]
+            spec["affinity"] = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+            if node := next(filter(None, nodes), None):  # One of them has a bind mount.
+                spec.setdefault("nodeSelector", {})[HOSTNAME] = node
+
+
+def _refuse_conflicts(components: Sequence[Component], services: Keys) -> None:
+    owners: dict[str, str] = {}
+    for component in components:
+        for what in _exclusive_things(component):
+            if what in owners:
+                services.refuse(component.title, f"needs {what}, and so does {owners[what]}", "change one of them")
+            owners[what] = component.title
+
+
+def _exclusive_things(component: Component) -> Iterator[str]:
+    yield f"the name {component.name}"
+    for item in (*component.names, *component.routes):
+        if item["kind"] == "Service" and name_of(item) != item["metadata"]["labels"][NAME]:
+            yield f"the name {name_of(item)}"
+        if item["spec"].get("type") == "LoadBalancer":
+            yield from (f"the port {port['name']}" for port in item["spec"]["ports"])
+        if item["kind"] == "Ingress":
+            yield f"the host name {item['spec']['rules'][0]['host']}"
+
+
+def _warn_of_differences(components: Sequence[Component], top: Keys) -> None:
+    """What `up` does, and plain manifests cannot."""
+    if any(each.dependencies for each in components):
+        top.warn("depends_on", "has no effect in manifests; all services start at once")
+    if any(each.claims for each in components):
+        top.warn("volumes", "only knarr fills a new volume with the image's files")
+    for each in components:
+        if each.restarts.is_job:
+            top.section("services").warn(each.title, f"to run it again, first delete {reference_to(each.workload)}")

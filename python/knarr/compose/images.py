@@ -1,0 +1,75 @@
+"""Builds a project's images, and puts them on the nodes."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from knarr.client.kubeconfig import Connection, load_kubeconfig
+from knarr.cluster.config import Config
+from knarr.cluster.config import load as load_config
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import Say
+from knarr.compose.builds import Build
+from knarr.compose.component import Component
+from knarr.compose.waiting import Show
+
+_ELSEWHERE = "run the command with sudo on a master. Or push the image to a registry, and name only `image`"
+
+
+def building_host(components: Sequence[Component], connection: Connection) -> Config | None:
+    """This host's settings, or None if nothing is to be built. Raises Refusal if it cannot give the cluster images."""
+    titles = ", ".join(each.title for each in components if each.build)
+    if not titles:
+        return None
+    try:
+        if sys.platform != "linux":
+            raise Refusal("this machine is no master")
+        from knarr.cluster.images import require_image_store
+
+        config = load_config(None)
+        require_image_store(config)
+        own = config.paths.admin_kubeconfig
+        if not own.exists() or not _share_a_ca(load_kubeconfig(own), connection):
+            raise Refusal("this host is no master of the cluster that the kubeconfig names")
+    except Refusal as refusal:
+        raise Refusal(f"cannot build {titles}: {refusal.message}", _ELSEWHERE) from None
+    return config
+
+
+def _share_a_ca(first: Connection, second: Connection) -> bool:
+    """While the keys are replaced, a kubeconfig has two CAs."""
+    return bool(first.ca and second.ca) and (first.ca.strip() in second.ca or second.ca.strip() in first.ca)
+
+
+def build_images(config: Config, components: Sequence[Component], show: Show, say: Say) -> None:
+    """Set the built image in each container that has `build`, or names the `image` of one that has. Raises Refusal."""
+    built: dict[Build, str] = {}
+    replacements: dict[str, str] = {}
+    for component in components:
+        if component.build is None:
+            continue
+        name = component.container["image"]
+        if component.build not in built:
+            show(component.title, "building")
+            built[component.build] = _build(config, component.build, name, say)
+        replacements[name] = built[component.build]
+        component.container["image"] = built[component.build]
+    for component in components:
+        if component.build is None and component.container["image"] in replacements:
+            component.container["image"] = replacements[component.container["image"]]
+            component.container["imagePullPolicy"] = "IfNotPresent"
+
+
+def _build(config: Config, build: Build, name: str, say: Say) -> str:
+    from knarr.cluster.image_builders import Recipe, build_by_content
+
+    with tempfile.TemporaryDirectory() as scratch:
+        file = build.file or str(Path(scratch, "Dockerfile"))
+        if not build.file:
+            Path(file).write_text(build.inline)
+        return build_by_content(
+            config, Recipe(build.folder, file, build.arguments, build.target, build.flags), name, say
+        )

@@ -1,0 +1,155 @@
+"""How a service is reached: by its names, its published ports, and its host name with HTTPS."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from knarr.compose.keys import EXTENSION, Keys
+from knarr.compose.names import new_object, without_empty
+from knarr.compose.service import Service
+from knarr.conventions.service_names import UNDERSCORE_NAME
+from knarr.kits.objects import Object
+
+MIDDLEWARES: Final = "traefik.ingress.kubernetes.io/router.middlewares"
+_LABEL: Final = r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
+_HOST: Final = re.compile(rf"(?=.{{,253}}$)({_LABEL}\.)+(?![0-9]+$){_LABEL}")
+_SITE_EXAMPLE: Final = "write `x-knarr: {host: shop.example.com, port: 8000}`"
+
+
+def is_label(text: str) -> bool:
+    return re.fullmatch(_LABEL, text) is not None
+
+
+def is_host_name(text: str) -> bool:
+    return is_label(text) or _HOST.fullmatch(text) is not None
+
+
+def name_service(service: Service, keys: Keys, key: str, name: str) -> Object | None:
+    """A headless Service, so that the name leads to the containers on every port, also before they are healthy."""
+    name = name.lower()
+    dashed = name.replace("_", "-")
+    if not is_label(dashed):
+        keys.refuse(key, f"{name} cannot be a name in the cluster", "use letters, digits, - and _, at most 63")
+        return None
+    spec = {"clusterIP": "None", "publishNotReadyAddresses": True, "selector": service.labels}
+    item = new_object("Service", dashed, service.labels, spec=spec)
+    if name != dashed:
+        item["metadata"]["annotations"] = {UNDERSCORE_NAME: name}
+        if not service.context.target.is_known:
+            keys.warn(key, f"only knarr's DNS knows the name {name}; in other clusters, use {dashed}")
+    return item
+
+
+class Port(NamedTuple):
+    target: int
+    protocol: str
+    published: int = 0  # 0 for any
+    address: str = ""  # empty for all
+
+
+def read_ports(keys: Keys) -> list[Port]:
+    ports = []
+    for each in keys.items("ports", "target"):
+        for comment in ("mode", "name", "app_protocol"):  # Docker Compose does nothing with these either.
+            each.get(comment)
+        address = each.get("host_ip", "")
+        published = int(str(each.get("published") or 0).partition("-")[0])
+        if ":" in address:
+            each.refuse("", f"{address} is an IPv6 address", "publish the port on IPv4")
+        address = "" if address == "0.0.0.0" else address
+        if address and not published:
+            each.refuse("", f"a port on {address} needs a number", f"write {address}:PORT:{each.get('target')}")
+        ports.append(Port(each.get("target"), each.get("protocol", "tcp").upper(), published, address))
+    return list(dict.fromkeys(ports))
+
+
+def exposed_ports(keys: Keys) -> list[Port]:
+    """`expose` only documents ports. A range is left out."""
+    parts = (str(each).partition("/") for each in keys.get("expose", ()))
+    return [Port(int(number), protocol.upper() or "TCP") for number, _, protocol in parts if number.isdigit()]
+
+
+def container_ports(ports: Iterable[Port]) -> list[Object]:
+    """A port on one address, such as 127.0.0.1, is a hostPort: a load balancer would open it to the network."""
+    entries = dict.fromkeys(port if port.address else Port(port.target, port.protocol) for port in ports)
+    return [
+        without_empty(
+            containerPort=port.target,
+            protocol=port.protocol != "TCP" and port.protocol,
+            hostIP=port.address,
+            hostPort=port.published or None,
+        )
+        for port in entries
+    ]
+
+
+def published_services(service: Service, ports: Iterable[Port]) -> list[Object]:
+    on_all_addresses = [port for port in ports if not port.address]
+    groups = (
+        ("LoadBalancer", "ports", [port for port in on_all_addresses if port.published]),
+        ("NodePort", "node-ports", [port for port in on_all_addresses if not port.published]),
+    )
+    return [
+        service.new_object(
+            "Service", suffix, spec={"type": kind, "selector": service.labels, "ports": list(map(_service_port, group))}
+        )
+        for kind, suffix, group in groups
+        if group
+    ]
+
+
+def _service_port(port: Port) -> Object:
+    number = port.published or port.target
+    entry = {"name": f"{port.protocol.lower()}-{number}", "port": number, "targetPort": port.target}
+    return entry | without_empty(protocol=port.protocol != "TCP" and port.protocol)
+
+
+class Site(NamedTuple):
+    host: str
+    port: Port
+
+
+def read_site(service: Service, declared: Iterable[Port]) -> Site | None:
+    keys = service.keys
+    if EXTENSION not in keys.values:
+        return None
+    if not isinstance(keys.get(EXTENSION), dict):
+        keys.refuse(EXTENSION, "must be a mapping", _SITE_EXAMPLE)
+        return None
+    site = keys.section(EXTENSION)
+    for key in site.values.keys() - {"host", "port"}:
+        site.refuse(key, "is unknown", _SITE_EXAMPLE)
+    site.skip_rest()
+    host = str(site.get("host", "")).lower()
+    if not _HOST.fullmatch(host):
+        site.refuse("host", f"{host!r} is not a host name with a domain", _SITE_EXAMPLE)
+    candidates = {port.target for port in declared if port.protocol == "TCP"}
+    number = str(site.get("port", min(candidates) if len(candidates) == 1 else ""))
+    if not re.fullmatch("[0-9]{1,5}", number) or not 0 < int(number) < 65536:
+        site.refuse("port", "must be the port on which the container serves HTTP", _SITE_EXAMPLE)
+        return None
+    if service.context.target.ingress is None:
+        way = "run `sudo knarr ingress enable --acme-email ADDRESS` on a master"
+        site.refuse("", "needs an ingress controller, and the cluster has no default one", way)
+    return Site(host, Port(int(number), "TCP"))
+
+
+def site_objects(service: Service, site: Site) -> list[Object]:
+    ports = [{"name": "http", "port": 80, "targetPort": site.port.target}]
+    backend = service.new_object("Service", "http", spec={"selector": service.labels, "ports": ports})
+    target = {"service": {"name": backend["metadata"]["name"], "port": {"number": 80}}}
+    ingress_class = service.context.target.ingress
+    spec = without_empty(
+        ingressClassName=ingress_class and ingress_class.name,
+        tls=[{"hosts": [site.host], "secretName": f"{service.name}-tls"}],
+        rules=[{"host": site.host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": target}]}}],
+    )
+    ingress = service.new_object("Ingress", spec=spec)
+    ingress["metadata"]["annotations"] = {"kubernetes.io/tls-acme": "true"}
+    if ingress_class and ingress_class.is_built_in:
+        ingress["metadata"]["annotations"][MIDDLEWARES] = "redirect-to-https@file"
+    elif not service.context.target.is_known:
+        service.keys.warn(EXTENSION, "the Ingress does not redirect HTTP, because each controller has its own way")
+    return [backend, ingress]

@@ -1,0 +1,147 @@
+"""How far a service is, judged from its workload and its pods. It reads no clock and sends no request."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from knarr.client.rollouts import REVISION
+from knarr.compose.component import Component
+from knarr.compose.restarts import COMPLETED, HEALTHY, STARTED
+from knarr.kits.objects import Object, find_controller
+
+#: An application may end a few times while its database starts. With the back-off, this allows it about 30 seconds.
+RESTARTS_MAX: Final = 3
+_LASTING_REASONS: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+_FAILING_REASONS: Final = (*_LASTING_REASONS, "ErrImagePull", "CrashLoopBackOff", "RunContainerError")
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    text: str
+    met: frozenset[str] = frozenset()  # the conditions of `depends_on` that hold
+    is_done: bool = False
+    has_failed: bool = False
+    has_exited: bool = False  # a Deployment's container ended with 0, and the file has no restart policy
+    #: The containers that run but are not ready, and all that run, by their ids.
+    unready: frozenset[str] = frozenset()
+    running: frozenset[str] = frozenset()
+
+
+def owned_by(owner: Object, items: Sequence[Object]) -> list[Object]:
+    uid = owner["metadata"]["uid"]
+    return [
+        each for each in items if (find_controller(each["metadata"].get("ownerReferences")) or {}).get("uid") == uid
+    ]
+
+
+def revision_of(item: Object) -> str:
+    return str((item["metadata"].get("annotations") or {}).get(REVISION, ""))
+
+
+def current_replica_set(deployment: Object, replica_sets: Sequence[Object]) -> Object | None:
+    """None until the controller has seen the latest spec."""
+    if deployment["metadata"]["generation"] > (deployment.get("status") or {}).get("observedGeneration", 0):
+        return None
+    own = owned_by(deployment, replica_sets)
+    return next((each for each in own if revision_of(each) == revision_of(deployment)), None)
+
+
+def _container(pod: Object) -> Object:
+    statuses: list[Object] = (pod.get("status") or {}).get("containerStatuses") or [{}]
+    return statuses[0]
+
+
+def _state(container: Object, name: str, key: str = "state") -> Object | None:
+    state: Object | None = (container.get(key) or {}).get(name)
+    return state
+
+
+def _is_running(container: Object) -> bool:
+    return _state(container, "running") is not None
+
+
+def _waiting_reason(container: Object) -> str:
+    return str((_state(container, "waiting") or {}).get("reason", ""))
+
+
+def _exit_code(container: Object) -> int | None:
+    """Of its last run, if it is not running now."""
+    ended = _state(container, "terminated") or _state(container, "terminated", "lastState")
+    return None if ended is None or _is_running(container) else int(ended["exitCode"])
+
+
+def is_backing_off(pod: Object) -> bool:
+    """Whether the node pauses before its next attempt, which may be minutes away."""
+    return _waiting_reason(_container(pod)) in _FAILING_REASONS
+
+
+def _is_live(pod: Object) -> bool:
+    has_ended = (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
+    return not has_ended and "deletionTimestamp" not in pod["metadata"]
+
+
+def _of_pods(component: Component, pods: Sequence[Object]) -> Progress:
+    containers = [_container(pod) for pod in pods if _is_live(pod)]
+    for each in containers:
+        code = _exit_code(each)
+        if (reason := _waiting_reason(each)) in _LASTING_REASONS:
+            return Progress(f"cannot get its image ({reason})", has_failed=True)
+        if code == 0 and not component.restarts.is_stated:
+            return Progress("exited with code 0", has_exited=True)
+        if code is not None and each.get("restartCount", 0) >= RESTARTS_MAX:
+            return Progress(f"keeps exiting, with code {code}", has_failed=True)
+    running = [each for each in containers if _is_running(each)]
+    unready = [each for each in running if not each.get("ready")]
+    codes = [code for each in containers if (code := _exit_code(each)) is not None]
+    text = "starting"
+    if codes:
+        text = f"exited with code {codes[0]}, restarting"
+    elif running:
+        text = "waiting for its health check" if unready and component.health_seconds_max else "started"
+    return Progress(
+        text,
+        met=frozenset([STARTED] if running or codes else []),
+        unready=frozenset(each.get("containerID", "") for each in unready),
+        running=frozenset(each.get("containerID", "") for each in running),
+    )
+
+
+def of_deployment(
+    component: Component, deployment: Object, replica_sets: Sequence[Object], pods: Sequence[Object]
+) -> Progress:
+    if (current := current_replica_set(deployment, replica_sets)) is None:
+        return Progress("starting")
+    wanted = deployment["spec"]["replicas"]
+    own = owned_by(current, pods)
+    progress = _of_pods(component, own)
+    if progress.has_failed or progress.has_exited:
+        return progress
+    older = [pod for each in owned_by(deployment, replica_sets) if each is not current for pod in owned_by(each, pods)]
+    ready = [pod for pod in own if _is_live(pod) and _container(pod).get("ready")]
+    if len(ready) < wanted or (current.get("status") or {}).get("availableReplicas", 0) < wanted:
+        return progress
+    # The service's name leads to an old container until that has gone.
+    if any((pod.get("status") or {}).get("phase") == "Running" for pod in older) or len(ready) > wanted:
+        return Progress("stopping its old containers", met=frozenset([STARTED]))
+    text = "healthy" if component.health_seconds_max else "running"
+    return Progress(text if wanted else "has no replicas", met=frozenset([STARTED, HEALTHY]), is_done=True)
+
+
+def of_job(component: Component, job: Object, pods: Sequence[Object], settled: frozenset[str]) -> Progress:
+    """settled: the containers that have run for a while."""
+    conditions = {
+        each["type"] for each in (job.get("status") or {}).get("conditions") or () if each["status"] == "True"
+    }
+    own = owned_by(job, pods)
+    if "Complete" in conditions:
+        return Progress("completed", met=frozenset([STARTED, HEALTHY, COMPLETED]), is_done=True)
+    if "Failed" in conditions:
+        codes = [code for pod in own if (code := _exit_code(_container(pod)))]
+        return Progress(f"exited with code {codes[-1]}" if codes else "failed", has_failed=True)
+    progress = _of_pods(component, own)
+    if not progress.running or progress.unready or progress.has_failed:
+        return progress
+    is_done = not component.is_awaited and progress.running <= settled
+    return Progress("running", met=frozenset([STARTED, HEALTHY]), is_done=is_done, running=progress.running)

@@ -1,0 +1,69 @@
+"""A service of the project while it is converted, and what it is converted for."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from knarr.compose.keys import Keys
+from knarr.compose.names import NAME, PART_OF, new_object, object_name
+from knarr.compose.reader import Project
+from knarr.kits.objects import Object
+
+
+class IngressClass(NamedTuple):
+    name: str  # empty for the cluster's default
+    is_built_in: bool
+
+
+UNKNOWN_CLASS: Final = IngressClass("", is_built_in=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """What is known about the cluster. The default is that of `convert`, which asks none."""
+
+    is_known: bool = False
+    node: str = ""  # the hostname label of this machine, if it is a node
+    ingress: IngressClass | None = UNKNOWN_CLASS  # None if there is no controller
+
+
+@dataclass(slots=True)
+class Context:
+    project: Project
+    target: Target
+    top: Keys
+    claims: dict[str, Object] = field(default_factory=dict)
+    claim_sources: dict[str, str] = field(default_factory=dict)  # the Compose volume of each claim
+    external_claims: set[str] = field(default_factory=set)
+
+    @property
+    def labels(self) -> dict[str, str]:
+        return {PART_OF: object_name(self.project.name)}
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    context: Context
+    title: str  # its name in the Compose file
+
+    @property
+    def name(self) -> str:
+        return object_name(self.title)
+
+    @property
+    def keys(self) -> Keys:
+        return self.context.top.section("services").section(self.title)
+
+    @property
+    def labels(self) -> dict[str, str]:
+        return {NAME: self.name} | self.context.labels
+
+    def written(self, key: str) -> Any:
+        """A key's value before variables were filled in; None if that is unknown."""
+        services: Mapping[str, Any] = self.context.project.written.get("services") or {}
+        return (services.get(self.title) or {}).get(key)
+
+    def new_object(self, kind: str, suffix: str = "", **content: Any) -> Object:
+        return new_object(kind, f"{self.name}-{suffix}" if suffix else self.name, self.labels, **content)

@@ -1,0 +1,53 @@
+"""Asks the cluster what a conversion depends on."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from knarr.client import resources
+from knarr.client.errors import Forbidden
+from knarr.client.http import HttpClient
+from knarr.client.wire import finish
+from knarr.cluster.config import load as load_config
+from knarr.cluster.ingress.settings import is_own
+from knarr.cluster.refusal import Refusal
+from knarr.compose.names import name_of
+from knarr.compose.pod import HOSTNAME
+from knarr.compose.reader import Project
+from knarr.compose.service import IngressClass, Target
+
+BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+_DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
+
+
+def examine(client: HttpClient, project: Project) -> Target:
+    """Raises ApiError."""
+    services = (project.config.get("services") or {}).values()
+    has_binds = any(volume["type"] == "bind" for each in services for volume in each.get("volumes") or ())
+    return Target(is_known=True, node=_this_node(client) if has_binds else "", ingress=_ingress_class(client))
+
+
+def _this_node(client: HttpClient) -> str:
+    try:
+        boot_id = BOOT_ID.read_text().strip()
+        nodes = finish(client.list(resources.NODES))["items"]
+    except (OSError, Forbidden):
+        return ""
+    here = [each for each in nodes if ((each.get("status") or {}).get("nodeInfo") or {}).get("bootID") == boot_id]
+    if len(here) > 1:  # Several nodes share this kernel.
+        with suppress(Refusal):
+            name = load_config(None).node_name
+            here = [each for each in here if name_of(each) == name]
+    return str((here[0]["metadata"].get("labels") or {}).get(HOSTNAME, "")) if len(here) == 1 else ""
+
+
+def _ingress_class(client: HttpClient) -> IngressClass | None:
+    try:
+        classes = finish(client.list(resources.INGRESS_CLASSES))["items"]
+    except Forbidden:  # A tenant gets the default class.
+        return IngressClass("", is_built_in="knarr" in finish(client.call("GET", "/version"))["gitVersion"])
+    defaults = [each for each in classes if (each["metadata"].get("annotations") or {}).get(_DEFAULT_CLASS) == "true"]
+    chosen = next(iter([*filter(is_own, classes), *defaults]), None)
+    return None if chosen is None else IngressClass(name_of(chosen), is_built_in=is_own(chosen))

@@ -1,0 +1,79 @@
+"""Goal: `knarr compose` gives Docker Compose's values to real containers, and reports mistakes. Method: the command
+with Docker's real program. `tests/manual.sh compose` compares many more projects."""
+
+import re
+
+import pytest
+from knarr.codec import yaml_load_all
+
+from tests.support.clusters import KNARR, ROOT, run
+from tests.support.compose import knarr_compose, write_files
+
+PROJECT = """
+services:
+  my_store:
+    image: knarr.dev/busybox:1
+    command: [sh, -c, 'trap exit TERM; echo "$$0" >/etc/index.html; httpd -f -p 7001 -h /etc & wait', "${WORDS}"]
+    volumes: ["files:/etc"]
+    healthcheck: {test: cat /etc/index.html, interval: 1s, start_period: 2m}
+  reader:
+    image: knarr.dev/busybox:1
+    command: sh -c "until wget -qO- my_store:7001 my_store:7001/group; do sleep 1; done; exit $$CODE"
+    environment: [CODE]
+    depends_on: {my_store: {condition: service_healthy}}
+  last:
+    image: knarr.dev/busybox:1
+    scale: 0
+    depends_on: {reader: {condition: service_completed_successfully}}
+volumes: {files: }
+"""
+
+
+def test_a_project_runs_fails_with_its_cause_and_keeps_its_volume(real, tmp_path):
+    directory = write_files(tmp_path / "shop", {"compose.yaml": PROJECT, ".env": "WORDS='a $(b) $$c' # no\nCODE=0"})
+
+    def compose(*arguments, **environment):
+        return knarr_compose(directory, *arguments, "--data-dir", str(real.data_dir), prefix=real.prefix, **environment)
+
+    done = compose("up", "-d")
+    assert done.code == 0 and done.out == "shop is up, in the namespace shop\n", done.err
+    assert "a $(b) $$c\nroot:x:0:\n" in real.ok("logs", "job/reader", "-n", "shop")
+
+    done = compose("up", CODE="3")
+    assert done.code == 1 and "my_store  unchanged" in done.err, done.err
+    assert "Job shop/reader is unhealthy" in done.err and "error: reader exited with code 3\nhint: " in done.err
+
+    done = compose("down")
+    assert done.out == "shop is down; its volumes stay: files\n", done.err
+    assert real.ok("get", "pods,pvc,services,secrets", "-n", "shop", "-o", "name") == "persistentvolumeclaim/files\n"
+
+
+def test_the_manuals_example_converts_and_keeps_its_password_in_secrets(tmp_path):
+    example = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/start/compose.md").read_text(), re.S)[1]
+    done = knarr_compose(write_files(tmp_path, {"compose.yaml": example, ".env": 'PASSWORD="two words"'}), "convert")
+    objects = yaml_load_all(done.out)
+    assert {each["kind"] for each in objects if "two words" in str(each)} == {"Secret"}, done.err
+    workloads = {each["metadata"]["name"]: each["kind"] for each in objects if "template" in each.get("spec", ())}
+    assert workloads == {"db": "Deployment", "migrate": "Job", "web": "Deployment"}
+    assert "shop.example.com" in done.out
+
+
+@pytest.mark.parametrize(
+    ("files", "message"),
+    [
+        ({}, "error: there is no compose.yaml here\nhint: "),
+        ({"compose.yaml": "services: {a: {imag: b}}"}, "error: Docker Compose cannot read the project: "),
+        ({"compose.yaml": "services: {a: {image: b, gpus: all}}"}, "error: services.a.gpus: is not supported\nhint: "),
+    ],
+)
+def test_a_project_that_cannot_work_prints_no_manifests(tmp_path, files, message):
+    done = knarr_compose(write_files(tmp_path, files), "convert")
+    assert (done.code, done.out) == (1, "") and done.err.startswith(message), done.err
+
+
+def test_a_missing_or_old_program_is_named_with_its_install_line(tmp_path):
+    done = run(KNARR, "compose", "convert", PATH=str(tmp_path))
+    assert "it is not installed" in done.err and "apt-get install docker-compose" in done.err
+    write_files(tmp_path, {"docker-compose": "#!/bin/sh\necho 1.29.2"})
+    (tmp_path / "docker-compose").chmod(0o755)
+    assert "only version 1.29.2 is installed" in run(KNARR, "compose", "convert", PATH=str(tmp_path)).err

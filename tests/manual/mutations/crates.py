@@ -1,0 +1,41 @@
+"""Runs a seeded sample of cargo-mutants' changes to the pure crates. Each gets the tests of its own crate.
+
+usage: sh tests/manual.sh mutants [--seed N] [--count N] [CRATE ...]
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import random
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+# knarr-sim is itself a test, and Python's tests check knarr-kinds and knarr-machinery.
+LEFT_OUT = {"knarr-sim", "knarr-kinds", "knarr-machinery"}
+PURE_CRATES = sorted({path.parent.name for path in Path("rust").glob("*/clippy.toml")} - LEFT_OUT)
+MISSED, TIMED_OUT = 2, 3  # exit codes of a run that worked
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument("crates", nargs="*", default=PURE_CRATES)
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--count", type=int, default=50)
+    arguments = parser.parse_args()
+    command = [os.environ["CARGO_MUTANTS"], "mutants", *(f"--package={crate}" for crate in arguments.crates)]
+    names = subprocess.run([*command, "--list"], capture_output=True, text=True, check=True).stdout.splitlines()
+    chosen = random.Random(arguments.seed).sample(names, min(arguments.count, len(names)))
+    patterns = ["--re=^" + re.sub(r"([][\\.+*?()|{}^$])", r"\\\1", name) + "$" for name in chosen]
+    # It works in a copy of the tree. Unoptimized code needs a larger stack.
+    environment = {name: value for name, value in os.environ.items() if name != "CARGO_TARGET_DIR"}
+    environment |= {"CARGO_PROFILE_DEV_DEBUG": "0", "RUST_MIN_STACK": str(64 << 20), "PROPTEST_RNG_SEED": "1"}
+    flags = ["--gitignore=true", "--output=.cache", "--baseline=run", "--timeout=300", "--caught", "--unviable"]
+    code = subprocess.run([*command, *patterns, *flags, "--cargo-arg=--tests"], env=environment).returncode
+    sys.exit(0 if code in (MISSED, TIMED_OUT) else code)
+
+
+if __name__ == "__main__":
+    main()
