@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs one of the tests that take too long for tests/run.sh. It first installs and builds what the test needs.
 # usage: sh tests/manual.sh NAME [ARGUMENT ...]      docs/maintainers/testing.md says what each does, and which need root
-#   addons, backups, csi, dashboard, databases, encryption, ingress, keys, login, odd, runtimes, vm      the arguments are pytest's
+#   addons, backups, compose, csi, dashboard, databases, encryption, ingress, keys, login, odd, runtimes, vm     the arguments are pytest's
 #   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
 #   coverage [PATH ...]                                                      these tests instead of tests/unit
 #   tutorial                                                                 likewise; -s prints the session
@@ -9,7 +9,7 @@
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
 #   authorization, clients, conformance, drill, fuzz, histories, instructions, kubelet, packages, record, scheduler, services,
-#   mutations, soak, suites, upgrade                                         NAME --help lists the arguments
+#   mutants, mutations, soak, suites, upgrade                                NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
 # ROUNDS=N, SEED=N: databases makes this many backups, and chooses its kills by this seed.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
@@ -72,6 +72,13 @@ test_addons() {
 test_backups() {
     use_containers
     install_packages age=age
+    offline $PYTEST "$@"
+}
+
+test_compose() {
+    use_containers
+    docker_packages
+    install_packages buildah=buildah pg_ctlcluster=postgresql /usr/lib/python3/dist-packages/psycopg2=python3-psycopg2
     offline $PYTEST "$@"
 }
 
@@ -196,6 +203,12 @@ test_monitoring() {
     get_programs promtool prometheus
     python -m tests.manual.monitoring.rules "$(program_path promtool)"
     offline python -m tests.manual.monitoring.run "$(program_path prometheus)"
+}
+
+test_mutants() {
+    use_python
+    need_rust
+    CARGO_MUTANTS=$(program_path cargo-mutants) python -m tests.manual.mutations.crates "$@"
 }
 
 test_mutations() {

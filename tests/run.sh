@@ -37,7 +37,7 @@ CLIPPY='cargo clippy --release --locked --workspace --all-targets -q -- -D warni
 # These modules have the golden objects, and the sources of the generated tables.
 kubernetes=$(kubernetes_version)
 GO_MODULES="$(printf "k8s.io/%s@v0.${kubernetes#1.} " api apimachinery apiextensions-apiserver kube-aggregator metrics)k8s.io/kubernetes@v$kubernetes"
-CLUSTER_PROGRAMS='victoria-logs fluentforward'
+CLUSTER_PROGRAMS='docker-compose victoria-logs fluentforward'
 [ -n "${KUBECTL:-}" ] || CLUSTER_PROGRAMS="kubectl $CLUSTER_PROGRAMS"
 # Without micromamba, the tests of S3 and of a stock kube-scheduler are skipped.
 ! command -v micromamba >/dev/null || CLUSTER_PROGRAMS="weed prebuilt-kube-scheduler $CLUSTER_PROGRAMS"

@@ -54,8 +54,10 @@ jobs:
           - authorization
           - backups
           - clients
+          - compose
           - controllers
           - coverage
+          - mutants
           - mutations
           - csi
           - dashboard

@@ -5,6 +5,8 @@
 #       from conda-forge where micromamba is installed and finds the version; else built from the Go module
 #   cargo-deny
 #       likewise from conda-forge; else built from crates.io
+#   cargo-mutants
+#       always built from crates.io
 #   etcd, etcdctl
 #       always built from the Go module: conda-forge and Debian 12 have only 3.4
 #   e2e.test, ginkgo, agnhost, nonewprivs, resource-consumer, sample-apiserver
@@ -23,6 +25,8 @@
 #       CSI drivers of Kubernetes and cert-manager, and the sidecar that registers them; always built from the Go module
 #   traefik
 #       the release that `knarr ingress enable` installs, without DNS providers, Knative and basic auth; always built from the Go module
+#   docker-compose
+#       from conda-forge where micromamba is installed; else built from the Go module
 #   helm, argocd, redis-server
 #       the programs of tests/manual.sh clients; only from conda-forge
 #   prebuilt-kube-scheduler
@@ -81,6 +85,8 @@ csi-lib) module=github.com/cert-manager/csi-lib go_package=. ;;
 csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registrar go_package=$module/cmd/$name ;;
 actionlint) conda_package=$name module=github.com/rhysd/$name go_package=$module/cmd/$name ;;
 cargo-deny) conda_package=$name crate=$name ;;
+cargo-mutants) crate=$name ;;
+docker-compose) conda_package=$name module=github.com/docker/compose/v5 go_package=$module/cmd ;;
 helm) conda_package=kubernetes-helm ;;
 argocd) conda_package=argocd-cli ;;
 traefik) module=github.com/traefik/traefik/v3 go_package=./cmd/$name ;;
@@ -105,6 +111,8 @@ csi-lib) project=$name version=${2:-0.12.0} ;;
 csi-node-driver-registrar) project=$name version=${2:-1.3.1-0.20261123145223-94d9281501c9} ;;
 actionlint) project=$name version=${2:-1.7.12} ;;
 cargo-deny) project=$name version=${2:-0.19.0} ;;
+cargo-mutants) project=$name version=${2:-27.1.0} ;;
+docker-compose) project=$name version=${2:-5.5.1} ;;
 helm) project=$name version=${2:-4.2.0} ;;
 argocd) project=$name version=${2:-3.4.3} ;;
 traefik) project=$name version=${2:-$(traefik_version)} ;;

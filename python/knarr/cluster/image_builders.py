@@ -13,7 +13,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
 from knarr.agent.daemons.docker import wait_for_engine
 from knarr.agent.errors import AgentError
@@ -116,14 +116,34 @@ def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str
     builder = _find_builder(config)
     with tempfile.TemporaryDirectory() as scratch:
         id_file = Path(scratch) / "id"
-        caching = ["--layers"] if builder == BUILDAH else []
-        _run_builder(*builder, "build", *caching, f"--iidfile={id_file}", *recipe.command_line())
+        arguments = [f"--iidfile={id_file}", *recipe.command_line()]
+        if builder == BUILDAH:
+            _build_repeatably_with_buildah(arguments, say)
+        else:
+            _run_builder(*builder, "build", *arguments)
         image_id = id_file.read_text().strip().removeprefix("sha256:")
     tagged = f"{repository_of(name)}:{image_id[:TAG_LENGTH]}"
     _run_builder(*builder, "tag", image_id, tagged)
     if not any(each.entry.name == tagged and each.there >= each.wanted for each in list_images(config)):
         _load_built(config, builder, tagged, (), say)
     return tagged.removeprefix("docker.io/library/")
+
+
+def _build_repeatably_with_buildah(arguments: Sequence[str], say: Say) -> None:
+    """Its cache fails on a base image without a history. Fixed times then keep the id, if each step is repeatable."""
+    output = bytearray()
+    with subprocess.Popen(
+        [*BUILDAH, "build", "--layers", *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    ) as process:
+        for line in process.stdout or ():
+            output += line
+            if sys.stderr.isatty():
+                sys.stderr.write(line.decode(errors="replace"))
+    if process.returncode != 0 and b"internal error: history lists" in output:
+        say("the base image has no history, so buildah builds without its cache")
+        _run_builder(*BUILDAH, "build", "--timestamp=1", *arguments)
+    elif process.returncode != 0:
+        _fail("buildah", b"" if sys.stderr.isatty() else bytes(output))
 
 
 def _find_builder(config: Config) -> tuple[str, ...]:
@@ -174,5 +194,9 @@ def _run_builder(*command: str) -> None:
     output = sys.stderr if sys.stderr.isatty() else subprocess.PIPE
     result = subprocess.run(command, stdout=output, stderr=subprocess.STDOUT, env=environment, check=False)
     if result.returncode != 0:
-        sys.stderr.write((result.stdout or b"").decode(errors="replace"))
-        raise Refusal(f"{command[0]} failed", "its output above says why")
+        _fail(command[0], result.stdout or b"")
+
+
+def _fail(program: str, unseen_output: bytes) -> NoReturn:
+    sys.stderr.write(unseen_output.decode(errors="replace"))
+    raise Refusal(f"{program} failed", "its output above says why")

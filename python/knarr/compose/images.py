@@ -19,7 +19,7 @@ from knarr.compose.waiting import Show
 _ELSEWHERE = "run the command with sudo on a master. Or push the image to a registry, and name only `image`"
 
 
-def building_host(components: Sequence[Component], connection: Connection) -> Config | None:
+def building_host(components: Sequence[Component], connection: Connection, data_dir: str | None) -> Config | None:
     """This host's settings, or None if nothing is to be built. Raises Refusal if it cannot give the cluster images."""
     titles = ", ".join(each.title for each in components if each.build)
     if not titles:
@@ -29,7 +29,7 @@ def building_host(components: Sequence[Component], connection: Connection) -> Co
             raise Refusal("this machine is no master")
         from knarr.cluster.images import require_image_store
 
-        config = load_config(None)
+        config = load_config(data_dir)
         require_image_store(config)
         own = config.paths.admin_kubeconfig
         if not own.exists() or not _share_a_ca(load_kubeconfig(own), connection):

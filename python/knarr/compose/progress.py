@@ -13,6 +13,7 @@ from knarr.kits.objects import Object, find_controller
 
 #: An application may end a few times while its database starts. With the back-off, this allows it about 30 seconds.
 RESTARTS_MAX: Final = 3
+STARTING: Final = "starting"
 _LASTING_REASONS: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 _FAILING_REASONS: Final = (*_LASTING_REASONS, "ErrImagePull", "CrashLoopBackOff", "RunContainerError")
 
@@ -95,7 +96,7 @@ def _of_pods(component: Component, pods: Sequence[Object]) -> Progress:
     running = [each for each in containers if _is_running(each)]
     unready = [each for each in running if not each.get("ready")]
     codes = [code for each in containers if (code := _exit_code(each)) is not None]
-    text = "starting"
+    text = STARTING
     if codes:
         text = f"exited with code {codes[0]}, restarting"
     elif running:
@@ -112,7 +113,7 @@ def of_deployment(
     component: Component, deployment: Object, replica_sets: Sequence[Object], pods: Sequence[Object]
 ) -> Progress:
     if (current := current_replica_set(deployment, replica_sets)) is None:
-        return Progress("starting")
+        return Progress(STARTING)
     wanted = deployment["spec"]["replicas"]
     own = owned_by(current, pods)
     progress = _of_pods(component, own)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -11,6 +12,7 @@ from knarr.client.errors import Forbidden
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
 from knarr.cluster.config import load as load_config
+from knarr.cluster.config import saved_settings
 from knarr.cluster.ingress.settings import is_own
 from knarr.cluster.refusal import Refusal
 from knarr.compose.names import name_of
@@ -22,14 +24,21 @@ BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
 
 
-def examine(client: HttpClient, project: Project) -> Target:
+def data_directory(kubeconfigs: Sequence[Path]) -> str | None:
+    """That of this host, if one of these files is its admin.conf; None for the default one."""
+    directories = (str(each.absolute().parent) for each in kubeconfigs if each.name == "admin.conf")
+    return next(filter(saved_settings, directories), None)
+
+
+def examine(client: HttpClient, project: Project, data_dir: str | None) -> Target:
     """Raises ApiError."""
     services = (project.config.get("services") or {}).values()
     has_binds = any(volume["type"] == "bind" for each in services for volume in each.get("volumes") or ())
-    return Target(is_known=True, node=_this_node(client) if has_binds else "", ingress=_ingress_class(client))
+    node = _this_node(client, data_dir) if has_binds else ""
+    return Target(is_known=True, node=node, ingress=_ingress_class(client))
 
 
-def _this_node(client: HttpClient) -> str:
+def _this_node(client: HttpClient, data_dir: str | None) -> str:
     try:
         boot_id = BOOT_ID.read_text().strip()
         nodes = finish(client.list(resources.NODES))["items"]
@@ -38,7 +47,7 @@ def _this_node(client: HttpClient) -> str:
     here = [each for each in nodes if ((each.get("status") or {}).get("nodeInfo") or {}).get("bootID") == boot_id]
     if len(here) > 1:  # Several nodes share this kernel.
         with suppress(Refusal):
-            name = load_config(None).node_name
+            name = load_config(data_dir).node_name
             here = [each for each in here if name_of(each) == name]
     return str((here[0]["metadata"].get("labels") or {}).get(HOSTNAME, "")) if len(here) == 1 else ""
 

@@ -102,7 +102,8 @@ class Follower:
                 state = progress.of_job(component, workload, pods, settled)
             else:
                 state = progress.of_deployment(component, workload, replica_sets, pods)
-            if state.text != self._states[component.title].text:
+            earlier = self._states[component.title].text
+            if state.text not in (earlier, progress.STARTING) and (earlier or not state.is_done):
                 self._show(component.title, state.text)
             self._states[component.title] = self._stop(component) if state.has_exited else state
             self._check(component, state)

@@ -29,9 +29,11 @@ KEY = Path("/etc/docker/key.json")
 
 
 class Dockerd:
-    """live_restore: containers keep running while it is stopped."""
+    """live_restore: containers keep running while it is stopped. netns: a network namespace in which it may have its
+    bridges and rules."""
 
-    def __init__(self, live_restore: bool = False) -> None:
+    def __init__(self, live_restore: bool = False, netns: str = "") -> None:
+        self._netns = netns
         self.folder = Path(tempfile.mkdtemp(prefix="knarr-dockerd-"))
         self.socket = self.folder / "docker.sock"
         self.endpoint = f"unix://{self.socket}"
@@ -42,6 +44,7 @@ class Dockerd:
     def start(self) -> None:
         (self.folder / "daemon.json").write_text(os.environ.get("DOCKERD_CONFIG", "{}"))
         command = [
+            *(("nsenter", f"--net=/run/netns/{self._netns}") if self._netns else ()),
             "dockerd",
             f"--config-file={self.folder / 'daemon.json'}",
             f"--data-root={self.folder / 'data'}",
@@ -53,8 +56,7 @@ class Dockerd:
             f"--cgroup-parent={CGROUP}",
             f"--live-restore={str(self.live_restore).lower()}",
             "--exec-opt=native.cgroupdriver=cgroupfs",
-            "--bridge=none",
-            "--iptables=false",
+            *(() if self._netns else ("--bridge=none", "--iptables=false")),
             "--ip6tables=false",
         ]
         with (self.folder / "log").open("ab") as log:

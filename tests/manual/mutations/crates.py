@@ -1,4 +1,4 @@
-"""Runs a seeded sample of cargo-mutants' changes to the pure crates. Each gets the tests of its own crate.
+"""Runs every nth of cargo-mutants' changes to the pure crates. Each gets the tests of its own crate.
 
 usage: sh tests/manual.sh mutants [--seed N] [--count N] [CRATE ...]
 """
@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import random
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -27,13 +25,13 @@ def main() -> None:
     arguments = parser.parse_args()
     command = [os.environ["CARGO_MUTANTS"], "mutants", *(f"--package={crate}" for crate in arguments.crates)]
     names = subprocess.run([*command, "--list"], capture_output=True, text=True, check=True).stdout.splitlines()
-    chosen = random.Random(arguments.seed).sample(names, min(arguments.count, len(names)))
-    patterns = ["--re=^" + re.sub(r"([][\\.+*?()|{}^$])", r"\\\1", name) + "$" for name in chosen]
+    shards = max(len(names) // arguments.count, 1)
+    sample = [f"--shard={arguments.seed % shards}/{shards}", "--sharding=round-robin"]
     # It works in a copy of the tree. Unoptimized code needs a larger stack.
     environment = {name: value for name, value in os.environ.items() if name != "CARGO_TARGET_DIR"}
     environment |= {"CARGO_PROFILE_DEV_DEBUG": "0", "RUST_MIN_STACK": str(64 << 20), "PROPTEST_RNG_SEED": "1"}
     flags = ["--gitignore=true", "--output=.cache", "--baseline=run", "--timeout=300", "--caught", "--unviable"]
-    code = subprocess.run([*command, *patterns, *flags, "--cargo-arg=--tests"], env=environment).returncode
+    code = subprocess.run([*command, *sample, *flags, "--cargo-arg=--tests"], env=environment).returncode
     sys.exit(0 if code in (MISSED, TIMED_OUT) else code)
 
 

@@ -11,7 +11,7 @@ import click
 
 from knarr.cli.colors import highlight
 from knarr.cli.confirmation import confirm_on_terminal
-from knarr.cli.global_flags import open_session, session_flags
+from knarr.cli.global_flags import given_flags, open_session, session_flags
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.color import Style, paint
 
@@ -56,14 +56,17 @@ class _Commands(click.Group):
 @click.option("--env-file", "env_files", metavar="FILE", multiple=True, type=click.Path(), help="Instead of .env.")
 @click.option("--project-directory", "directory", metavar="DIR", default="", help="[default: that of the first file]")
 @click.option("-n", "--namespace", metavar="NAME", default="", help="[default: the project's name]")
+@click.option("--data-dir", metavar="DIR", help="The same as --kubeconfig DIR/admin.conf.")
 @session_flags
 @click.pass_context
-def command(context: click.Context, /, namespace: str, **flags: Any) -> None:
+def command(context: click.Context, /, namespace: str, data_dir: str | None, **flags: Any) -> None:
     """Run a Docker Compose project, or convert it to manifests.
 
     Docker's program `docker compose` reads the files, so it must be installed. It needs no Docker daemon."""
     from knarr.compose.reader import Selection
 
+    if data_dir is not None:
+        given_flags(context).insert(0, f"--kubeconfig={data_dir}/admin.conf")
     context.obj = Selection(**flags), namespace
 
 
@@ -78,19 +81,20 @@ def up(given: tuple[Selection, str], timeout: int) -> None:
     from knarr.compose import images
     from knarr.compose.convert import convert
     from knarr.compose.reader import read_project
-    from knarr.compose.target import examine
+    from knarr.compose.target import data_directory, examine
     from knarr.compose.up import Output, Up
     from knarr.compose.waiting import Clock, Failure
 
     selection, namespace = given
     project = read_project(selection)
     with _project_in_cluster(project.name, namespace) as stored:
-        application = convert(project, examine(stored.client, project))
+        data_dir = data_directory(open_session().kubeconfigs)
+        application = convert(project, examine(stored.client, project, data_dir))
         for warning in application.warnings:
             _warn(warning)
         width = max(len(each.title) for each in application.components)
         output = Output(lambda title, state: _show(title.ljust(width), state), _warn)
-        host = images.building_host(application.components, stored.client.connection)
+        host = images.building_host(application.components, stored.client.connection, data_dir)
         run = Up(stored, application, project.inactive, output)
         run.check()
         if host:

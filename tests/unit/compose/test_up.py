@@ -1,0 +1,199 @@
+"""Goal: `up` changes only what differs and in order, `down` keeps the data, and neither touches others' objects.
+Method: a control plane in this process, with hollow nodes."""
+
+import itertools
+import time
+
+import pytest
+from knarr import Cluster
+from knarr.client import HttpClient, load_kubeconfig
+from knarr.client.wire import Blocking
+from knarr.cluster.refusal import Refusal
+from knarr.compose import going_back, removal
+from knarr.compose.names import PART_OF, name_of, reference_to
+from knarr.compose.service import Target
+from knarr.compose.stored import DATA, RESOURCES, Stored
+from knarr.compose.up import Output, Up
+from knarr.compose.waiting import Clock, Failure
+
+from tests.unit.compose.projects import after, application, bind, volume
+
+NAMESPACES = (f"shop-{number}" for number in itertools.count())
+COMPLETED = "service_completed_successfully"
+SERVER = {"healthcheck": {"test": ["CMD", "true"]}}  # Without a check, a container must first run for some seconds.
+
+
+def task(code=0):
+    return {"restart": "no", "annotations": {"knarr.dev/exit-code": str(code)}}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster() as made:
+        made.add_nodes(1)
+        yield made
+
+
+class Session:
+    def __init__(self, cluster):
+        client = HttpClient(load_kubeconfig(cluster.kubeconfig), wire=Blocking())
+        self.stored = Stored(client, next(NAMESPACES), {PART_OF: "shop"})
+        self.lines = []
+        self.warnings = []
+
+    def show(self, title, state):
+        self.lines.append(f"{title} {state}")
+
+    def up(self, services, inactive=(), **rest):
+        """Returns what it did to each service, in order."""
+        self.lines = []
+        run = Up(self.stored, application(services, **rest), inactive, Output(self.show, self.warnings.append))
+        run.check()
+        run.run(120, Clock(sleep=lambda _: time.sleep(0.02)))
+        actions = ("creating", "updating", "unchanged", "running again", "removed")
+        return [line for line in self.lines if line.endswith(actions)]
+
+    def objects(self, *kinds):
+        return sorted(map(reference_to, self.stored.own(*kinds or RESOURCES)))
+
+
+@pytest.fixture
+def session(cluster):
+    return Session(cluster)
+
+
+def shop(release="1", code=0):
+    return {
+        "web": SERVER | after(COMPLETED, "migrate") | {"image": f"web:{release}"},
+        "migrate": task(code) | after("service_healthy", "db"),
+        "db": SERVER,
+    }
+
+
+def test_each_release_migrates_first_and_an_unchanged_project_is_left_alone(session):
+    assert session.up(shop()) == ["db creating", "migrate creating", "web creating"]
+    assert session.lines.index("db healthy") < session.lines.index("migrate creating")
+    assert session.lines.index("migrate completed") < session.lines.index("web creating")
+
+    def versions():
+        return [
+            (each["metadata"]["uid"], each["metadata"].get("generation")) for each in session.stored.own(*RESOURCES)
+        ]
+
+    before = versions()
+    assert session.up(shop()) == ["db unchanged", "migrate unchanged", "web unchanged"]
+    assert versions() == before
+    assert session.up(shop("2")) == ["db unchanged", "migrate running again", "web updating"]
+
+
+def test_a_failed_migration_leaves_the_earlier_release_running_and_is_repeated(session):
+    session.up(shop())
+    for _ in range(2):
+        with pytest.raises(Failure, match="migrate exited with code 3"):
+            session.up(shop("2", code=3))
+        assert "migrate running again" in session.lines
+    assert "web:1" in str(session.stored.find("Deployment", "web"))
+    assert going_back.undo_commands(session.stored) == []
+
+
+def test_the_way_back_leads_to_what_last_worked_and_its_values_are_kept(session):
+    def release(password, code):
+        services = {
+            "web": SERVER | {"environment": {"PW": password}},
+            "last": task(code) | after("service_healthy", "web"),
+        }
+        return session.up(services, written={"web": SERVER, "last": {}})
+
+    release("first", 0)
+    for password in ("second", "third"):
+        with pytest.raises(Failure):
+            release(password, 1)
+    command = f"knarr rollout undo deployment/web --to-revision=1 -n {session.stored.namespace}"
+    assert going_back.undo_commands(session.stored) == [command]
+    assert len(session.objects(*DATA)) == 3
+    release("first", 0)
+    assert len(session.objects(*DATA)) == 3 and going_back.undo_commands(session.stored) == []
+
+
+def test_a_change_by_hand_is_reverted_but_a_restart_is_not(session):
+    session.up({"web": SERVER})
+    deployment = session.stored.find("Deployment", "web")
+    restarted = {"annotations": {"kubectl.kubernetes.io/restartedAt": "then"}}
+    session.stored.patch(deployment, {"spec": {"template": {"metadata": restarted}}})
+    assert session.up({"web": SERVER}) == ["web unchanged"]
+    session.stored.patch(deployment, {"spec": {"template": {"spec": {"hostname": "by-hand"}}}})
+    assert session.up({"web": SERVER}) == ["web updating"]
+    assert "by-hand" not in str(session.stored.find("Deployment", "web")["spec"])
+
+
+def test_a_service_restarts_with_its_dependency_only_if_it_asks_for_that(session):
+    def services(image):
+        followers = {
+            "asks": SERVER | after("service_started", "db", restart=True),
+            "other": SERVER | after("service_started", "db"),
+        }
+        return {"db": SERVER | {"image": image}, **followers}
+
+    session.up(services("db:1"))
+    assert session.up(services("db:2")) == ["db updating", "asks updating", "other unchanged"]
+    assert session.up(services("db:2")) == ["db unchanged", "asks unchanged", "other unchanged"]
+
+
+def test_a_service_that_left_the_file_goes_first_and_one_of_another_profile_stays(session):
+    with_secret = SERVER | {"environment": {"A": "b"}}
+    session.up({"kept": SERVER, "old": with_secret, "tool": with_secret}, written={"kept": SERVER})
+    assert session.up({"kept": SERVER, "new": SERVER}, inactive=["tool"]) == [
+        "old removed",
+        "kept unchanged",
+        "new creating",
+    ]
+    assert not [name for name in session.objects() if "old" in name]
+    assert {"deployment/tool", "service/tool"} < set(session.objects()) and len(session.objects("Secret")) == 1
+
+
+def test_down_stops_in_order_and_deletes_volumes_only_when_asked(session):
+    session.up({"db": {"scale": 0, "volumes": [volume("data")]}, "web": SERVER | after("service_started", "db")})
+    session.lines = []
+    assert removal.down(session.stored, None, session.show, 120) == ["data"]
+    assert session.lines == ["web removed", "db removed"]
+    assert session.objects() == ["persistentvolumeclaim/data"]
+
+    session.up({"web": SERVER})
+    assert session.warnings[0].startswith("no service uses the volume data; it is kept")
+
+    def decline(claims):
+        raise Refusal(str(claims))
+
+    with pytest.raises(Refusal, match="data"):
+        removal.down(session.stored, decline, session.show, 120)
+    assert "deployment/web" in session.objects()
+    assert removal.down(session.stored, list, session.show, 120) == [] == session.objects()
+    assert removal.down(session.stored, None, session.show, 120) is None
+
+
+@pytest.mark.parametrize(
+    ("services", "sections", "message"),
+    [
+        ({"other": SERVER}, {}, "with only other services: web"),
+        ({"web": {"image": "web:2"}, "foreign": {}}, {}, "service/foreign in the namespace .* does not belong"),
+        ({"web": {"image": "web:2"}, "bad": {"mem_limit": "1", "mem_reservation": "2"}}, {}, "rejects deployment/bad"),
+        ({"web": {"volumes": [volume("old")]}}, {"volumes": {"old": {"external": True}}}, "external volume old is not"),
+    ],
+)
+def test_a_refusal_changes_nothing(cluster, session, services, sections, message):
+    session.up({"web": SERVER})
+    metadata = {"name": "foreign", "namespace": session.stored.namespace, "labels": {PART_OF: "shop"}}
+    cluster.client.create({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"clusterIP": "None"}})
+    before = session.objects()
+    with pytest.raises(Refusal, match=message):
+        session.up(services, **sections)
+    assert session.objects() == before and "web:1" in str(session.stored.find("Deployment", "web"))
+    removal.down(session.stored, list, session.show, 120)
+    assert name_of(session.stored.find("Service", "foreign")) == "foreign"
+
+
+def test_a_bind_mount_does_not_move_to_another_node(session, tmp_path):
+    services = {"db": {"scale": 0, "volumes": [bind(tmp_path)]}}
+    session.up(services)
+    with pytest.raises(Refusal, match=f"db has its data in {tmp_path} on the node node-0, and this is node-1"):
+        session.up(services, target=Target(is_known=True, node="node-1"))
