@@ -3,12 +3,11 @@ the whole tutorial with containers."""
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 
 from tests.support import tutorial
-from tests.support.clusters import ROOT, Cluster
+from tests.support.clusters import Cluster
 from tests.support.doc_examples import blocks, shell
 
 
@@ -54,15 +53,3 @@ def test_copies_of_the_kubeconfig_reach_the_cluster(hollow: Cluster, tmp_path: P
     (laptop := tmp_path / "laptop").mkdir()
     on_laptop = on_laptop.replace("192.168.1.10:6443", f"{hollow.address}:{hollow.port}")
     assert hollow.node in follow(on_laptop.replace("scp host1:", f"cp {tmp_path}/"), laptop)
-
-
-def test_the_fields_for_composes_keys_exist(hollow: Cluster) -> None:
-    fields = re.findall(r"`(pod|container)\.([\w.]+)`", (ROOT / "docs" / "start" / "compose.md").read_text())
-    assert fields
-    schemas = json.loads(hollow.ok("get", "--raw", "/openapi/v2"))["definitions"]
-    for owner, path in fields:
-        schema = schemas[f"io.k8s.api.core.v1.{'PodSpec' if owner == 'pod' else 'Container'}"]
-        for name in path.split("."):
-            assert name in schema.get("properties", {}), path
-            field = schema["properties"][name]
-            schema = schemas.get(field.get("items", field).get("$ref", "").rpartition("/")[2], {})

@@ -63,7 +63,7 @@ def write_images(directory: Path) -> list[Path]:
     path = f"PATH={_postgres_directory() / 'bin'}:/usr/bin:/bin"
     variables = [path, f"PGDATA={DATA}", "PGHOST=/tmp"]
     recipes = {
-        "busybox": ([], {"Cmd": ["sh"]}),
+        "busybox": ([], {"Cmd": ["sh"], "is_base": True}),
         "python": ([_python], {}),
         "postgres": ([_postgres], {"Cmd": ["/start"], "User": "postgres", "Env": variables}),
     }

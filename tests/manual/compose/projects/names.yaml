@@ -15,7 +15,7 @@
           links: ["my_store:linked"]
 - up: works
 - in: client
-  run: for name in my_store the-store shelf depot linked; do wget -qO- -T 5 $name:7001; done | uniq -c | xargs
+  run: for name in my_store the-store shelf depot linked; do timeout 4 wget -qO- $name:7001; done | uniq -c | xargs
   prints: 5 stored
 - {in: my_store, run: hostname; wget -qO- my_store:7001, prints: "shelf\nstored"}
 - {in: client, run: env | grep -c MY_STORE_PORT; ls /var/run/secrets, prints: 0}

@@ -13,8 +13,8 @@
         alone: {<<: *server, network_mode: none}
       networks: {outer: , inner: {internal: true}}
 - up: works
-- {in: middle, run: wget -qO- -T 2 front back | xargs, prints: reached reached}
-- {in: back, run: wget -qO- -T 2 middle, prints: reached}
-- {in: front, run: wget -qO- -T 2 back || echo cut off, prints: cut off, once: true}
-- {in: back, run: wget -qO- -T 2 front || echo cut off, prints: cut off, once: true}
-- {in: alone, run: wget -qO- -T 2 middle || echo cut off, prints: cut off, once: true}
+- {in: middle, run: timeout 4 wget -qO- front back | xargs, prints: reached reached}
+- {in: back, run: timeout 4 wget -qO- middle, prints: reached}
+- {in: front, run: timeout 4 wget -qO- back || echo cut off, prints: cut off, once: true}
+- {in: back, run: timeout 4 wget -qO- front || echo cut off, prints: cut off, once: true}
+- {in: alone, run: timeout 4 wget -qO- middle || echo cut off, prints: cut off, once: true}

@@ -58,6 +58,9 @@
 - up: works
 - *serves
 - {<<: *visit, prints: 2 north}
+- {in: web, run: touch /tmp/mark && echo marked, prints: marked}
+- up: works
+- {in: web, run: ls /tmp, prints: mark, once: true}
 - down: []
 - up: works
 - *serves
