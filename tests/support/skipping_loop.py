@@ -10,7 +10,7 @@ from types import ModuleType, SimpleNamespace
 from unittest.mock import patch
 
 START = 1000.0  # The clock's first value. Code may treat 0 as "never".
-_TURNS_MAX = 200_000
+_TURNS_MAX = 30_000
 
 
 class _Selector(selectors.SelectSelector):

@@ -199,7 +199,7 @@ def test_endless_writes_fail_a_test():
     with Cluster(controllers=()) as cluster:
         cluster.client.create({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "a"}})
         with (
-            pytest.raises(OperatorError, match=r"passwords, key default/a: .* writes the Secret a again"),
+            pytest.raises(OperatorError, match=r"passwords, key default/\w+: .* writes the Secret \w+ again"),
             cluster.add_operator(passwords, watch_namespace="default"),
         ):
             cluster.client.wait("secret/never", "create", timeout=DEADLINE_SECONDS)

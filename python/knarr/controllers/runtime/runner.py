@@ -498,7 +498,7 @@ def _prune_timestamps(times: dict[str, float], after: float) -> dict[str, float]
 
 
 def _is_observed(source: Source, revision: int, uid: str, deadline: float) -> bool:
-    if time.monotonic() > deadline:
+    if time.monotonic() >= deadline:
         return True
     if uid:
         row = source.meta.of_uid(uid)
