@@ -10,10 +10,11 @@ import unicodedata
 from typing import Final, NamedTuple
 
 _ODD: Final = "\u00a0\u2000-\u200b\u202f\u205f\u3000"
-_ANYWHERE: Final = re.compile(f"[{_ODD}]")
-_AT_LINE_START: Final = re.compile(rf"""[ -]*(?P<key>["']?[\w./-]+["']?:)?(?P<space>[{_ODD}])""")
+# These are compiled on first use, because every command reads a kubeconfig and few need them.
+_ANYWHERE: Final = f"[{_ODD}]"
+_AT_LINE_START: Final = rf"""[ -]*(?P<key>["']?[\w./-]+["']?:)?(?P<space>[{_ODD}])"""
 #: How a plain value begins if it was meant to be an item of a list, or a key with its value.
-_MISREAD_VALUE: Final = re.compile(rf"[{_ODD}][ {_ODD}]*-[ {_ODD}]|-[{_ODD}]|[a-z][\w./-]*:[{_ODD}]")
+_MISREAD_VALUE: Final = rf"[{_ODD}][ {_ODD}]*-[ {_ODD}]|-[{_ODD}]|[a-z][\w./-]*:[{_ODD}]"
 
 
 class OddSpace(NamedTuple):
@@ -23,10 +24,10 @@ class OddSpace(NamedTuple):
 
 def find_odd_space(data: bytes) -> OddSpace | None:
     """The first such space that breaks the structure of UTF-8 text. Those in comments and strings are harmless."""
-    if data.isascii() or not _ANYWHERE.search(text := data.decode(errors="replace")):
+    if data.isascii() or not re.search(_ANYWHERE, text := data.decode(errors="replace")):
         return None
     lines = text.split("\n")
-    suspects = {number: match for number, line in enumerate(lines, 1) if (match := _AT_LINE_START.match(line))}
+    suspects = {number: match for number, line in enumerate(lines, 1) if (match := re.match(_AT_LINE_START, line))}
     if not suspects or (number := min(_broken_lines(text, set(suspects)), default=None)) is None:
         return None
     space = suspects[number]["space"]
@@ -44,13 +45,13 @@ def _broken_lines(text: str, suspects: set[int]) -> set[int]:
     try:
         pending = [(root, False) for root in yaml_nodes(text)]
     except ValueError as error:
-        return suspects if _syntax_error(_ANYWHERE.sub(" ", text)) != str(error) else set()
+        return suspects if _syntax_error(re.sub(_ANYWHERE, " ", text)) != str(error) else set()
     broken = set()
     for _ in text:  # Aliases can make a tree much larger than its text.
         if not pending:
             break
         node, is_key = pending.pop()
-        if node.plain and (_ANYWHERE.match(node.text) if is_key else _MISREAD_VALUE.match(node.text)):
+        if node.plain and (re.match(_ANYWHERE, node.text) if is_key else re.match(_MISREAD_VALUE, node.text)):
             broken.add(node.line)
         pending += [(item, False) for item in node.items]
         pending += [each for key, value in node.entries for each in ((key, True), (value, False))]
