@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import IPv4Network
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlencode
 
 from knarr.client.errors import ApiError
@@ -21,6 +21,9 @@ from knarr.network.pod_routes.pod_ranges import (
     parse_range,
 )
 from knarr.network.values import ignore_warning, parse_address, parse_each, parse_network
+
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import PodRangeShortage
 
 NAMESPACE_PATH = f"/api/v1/namespaces/{NAMESPACE}"
 SERVICE_CIDRS = "/apis/networking.k8s.io/v1/servicecidrs"
@@ -111,7 +114,7 @@ def count_usage(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence
     ]
 
 
-def range_shortage(config: Config) -> dict[str, int] | None:
+def range_shortage(config: Config) -> PodRangeShortage | None:
     """The numbers of taken and of all node ranges if they are running out; None otherwise, or if that is unknown."""
     try:
         ranges = _pod_ranges(config, call(config, "GET", NAMESPACE_PATH, seconds=SECONDS_MAX))

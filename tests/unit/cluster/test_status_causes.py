@@ -116,11 +116,11 @@ def test_a_renewal_extends_a_ca_that_was_made_under_a_wrong_clock(master: Config
 
 def test_a_clock_that_differs_from_the_masters_is_named(node: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     async def server_time(*_: object) -> datetime.datetime:
-        return datetime.datetime.now(datetime.UTC) + 700 * DAY
+        return datetime.datetime.now(datetime.UTC) + 700.5 * DAY
 
     monkeypatch.setattr(master_status, "server_time", server_time)
-    assert "clock is 700 days behind" in told(node)
-    with pytest.raises(Refusal, match="clock is 700 days behind"):  # no certificate is valid, so no master is found
+    assert "clock is 700d behind" in told(node)
+    with pytest.raises(Refusal, match="clock is 700d behind"):  # no certificate is valid, so no master is found
         master_status.refuse_unverified(node, ["127.0.0.1:1"], [])
 
 

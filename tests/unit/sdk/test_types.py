@@ -29,11 +29,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, assert_type
 from knarr import Client
+from knarr.cluster.status.document import Status
 from knarr.sdk.client import Event
 from knarr.sdk.objects import Object
 from knarr.types import Deployment, HorizontalPodAutoscaler, Pod, ResourceClaim
 
 class CronTab(Object): ...
+
+def misspelt_status(report: Status) -> None:
+    report["node"]["reason"] = report["roles"]["agent"]["starting"]
+    report["node"]["raeson"] = ""  # wrong
+    print(report["dataDri"])  # wrong
 
 def untyped(event: Event, item: Object, pod: Pod) -> Object:
     item.anything = event.object.anything + item.other

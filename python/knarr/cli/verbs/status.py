@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -33,6 +33,9 @@ from knarr.cluster.status import (
     volume_status,
 )
 
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import Master, Status
+
 
 @click.command()
 @options.data_dir
@@ -41,59 +44,59 @@ def command(data_dir: str | None, output: str | None) -> None:
     """Show health, version, processes, masters, nodes and pods.
 
     If something is down or failing, the exit code is 1, and a hint says what to do."""
-    found = host_status.status(load(data_dir))
-    click.echo(json.dumps(found, indent=1) if output == "json" else highlight(format_status(found), sys.stdout))
-    problem = host_status.problem(found)
+    report = host_status.status(load(data_dir))
+    click.echo(json.dumps(report, indent=1) if output == "json" else highlight(format_status(report), sys.stdout))
+    problem = host_status.problem(report)
     if problem is not None:
         raise problem
 
 
-def format_status(found: dict[str, Any]) -> str:
-    node = found["node"]
+def format_status(report: Status) -> str:
+    node = report["node"]
     lines = [f"{'ROLE':<12} {'PID':>8} {'MEMORY':>9} {'RESTARTS':>8}"]
-    for name, role in found["roles"].items():
+    for name, role in report["roles"].items():
         memory = f"{role['memoryBytes'] / (1 << 20):.0f} MiB"
         lines.append(f"{name:<12} {role['pid'] or '-':>8} {memory:>9} {role['restarts']:>8}")
     lines += [
         "",
-        f"server      {found['server']} ({'ready' if found['ready'] else 'not ready'})",
-        *([f"why         {found['why']}"] if "why" in found else []),
-        *master_lines(found),
-        *(_unready_master_line(each) for each in found["masters"] if each["problem"]),
-        *address_status.lines(found.get("virtualAddresses", [])),
-        *etcd_lines(found),
-        *store_quota.lines(found["cluster"]),
-        *audit_status.lines(found["audit"]),
-        *security_status.lines(found["security"]),
-        *encryption.status_lines(found["encryption"]),
-        *login_status.lines(found["login"]),
-        *manifest_status.lines(found.get("manifests", {})),
-        *ingress_status.lines(found.get("ingress", {})),
-        *backup_status.lines(found["backups"]),
-        *volume_status.lines(found.get("volumeBackups", {})),
+        f"server      {report['server']} ({'ready' if report['ready'] else 'not ready'})",
+        *([f"why         {report['why']}"] if "why" in report else []),
+        *master_lines(report),
+        *(_unready_master_line(each) for each in report["masters"] if each["problem"]),
+        *address_status.lines(report["virtualAddresses"]),
+        *etcd_lines(report),
+        *store_quota.lines(report["cluster"]),
+        *audit_status.lines(report["audit"]),
+        *security_status.lines(report["security"]),
+        *encryption.status_lines(report["encryption"]),
+        *login_status.lines(report["login"]),
+        *manifest_status.lines(report["manifests"]),
+        *ingress_status.lines(report["ingress"]),
+        *backup_status.lines(report["backups"]),
+        *volume_status.lines(report["volumeBackups"]),
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
-        *forgotten_volumes.lines(found["forgottenVolumes"]),
-        *parts_status.lines(found["parts"]),
-        *([f"warning     {found['volumesDisk']['message']}"] if found.get("volumesDisk") else []),
-        *claim_status.lines(found.get("deletedClaims", [])),
-        *counts.lines(found["counts"], found["role"]),
-        *pod_range_lines(found),
-        *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),
-        *(f"certificate {name} expires {ends[:10]}" for ends, name in first_expiry(found)),
-        *expiry_status.lines(found.get("expiring", [])),
-        *rotation_lines(found.get("keyRotation", RETIRED)),
-        *version_lines(found),
-        f"data        {found['dataDir']}",
+        *forgotten_volumes.lines(report["forgottenVolumes"]),
+        *parts_status.lines(report["parts"]),
+        *([f"warning     {report['volumesDisk']['message']}"] if report["volumesDisk"] else []),
+        *claim_status.lines(report["deletedClaims"]),
+        *counts.lines(report["counts"], report["role"]),
+        *pod_range_lines(report),
+        *([f"kubeconfig  {report['kubeconfig']}"] if report["kubeconfig"] else []),
+        *(f"certificate {name} expires {ends[:10]}" for ends, name in first_expiry(report)),
+        *expiry_status.lines(report["expiring"]),
+        *rotation_lines(report.get("keyRotation") or RETIRED),
+        *version_lines(report),
+        f"data        {report['dataDir']}",
     ]
     return "\n".join(lines)
 
 
-def version_lines(found: dict[str, Any]) -> list[str]:
+def version_lines(report: Status) -> list[str]:
     """The installed build, and the processes that still run another one."""
-    lines = [f"version     {found['version']}"]
-    for name, role in found["roles"].items():
-        if role.get("version", found["version"]) != found["version"]:
+    lines = [f"version     {report['version']}"]
+    for name, role in report["roles"].items():
+        if "version" in role and role["version"] != report["version"]:
             lines.append(f"            {name}: {role['version'] or '0.3 or earlier'}, until it restarts")
     return lines
 
@@ -103,23 +106,23 @@ def rotation_lines(stage: str) -> list[str]:
     return [] if stage == RETIRED else [f"keys        rotation at the stage {stage}: see `knarr keys status`"]
 
 
-def first_expiry(found: dict[str, Any]) -> list[tuple[str, str]]:
+def first_expiry(report: Status) -> list[tuple[str, str]]:
     """The expiry date and name of the certificate that expires first; empty if there is none."""
-    return sorted((ends, name) for name, ends in found["certificates"].items())[:1]
+    return sorted((ends, name) for name, ends in report["certificates"].items())[:1]
 
 
-def pod_range_lines(found: dict[str, Any]) -> list[str]:
+def pod_range_lines(report: Status) -> list[str]:
     """A warning if few ranges are left for new nodes."""
-    if not (shortage := found.get("podRangeShortage")):
+    if not (shortage := report["podRangeShortage"]):
         return []
-    use = "{taken} of {capacity} node ranges for pods are taken".format_map(shortage)
+    use = f"{shortage['taken']} of {shortage['capacity']} node ranges for pods are taken"
     return [f"warning     {use}; make room for more nodes with `knarr ranges add CIDR`"]
 
 
-def etcd_lines(found: dict[str, Any]) -> list[str]:
+def etcd_lines(report: Status) -> list[str]:
     """Status lines for the members of an external etcd."""
     lines: list[str] = []
-    for each in found["store"]["members"]:
+    for each in report["store"]["members"]:
         role = "leader" if each["leads"] else "follower"
         health = "healthy" if each["healthy"] else "unhealthy"
         if each["version"]:  # etcd may show the details only to its role root
@@ -129,12 +132,14 @@ def etcd_lines(found: dict[str, Any]) -> list[str]:
     return lines
 
 
-def master_lines(found: dict[str, Any]) -> list[str]:
+def master_lines(report: Status) -> list[str]:
     """Status lines for the masters; empty if there is only one."""
-    members, cluster = found["members"], found["cluster"]
+    members = report["members"]
+    cluster = report["cluster"]
     if len(members) < 2:
         return []
-    standing, size = cluster["standing"], cluster["live_bytes"] / (1 << 20)
+    standing = cluster["standing"]
+    size = cluster["live_bytes"] / (1 << 20)
     lines = [f"masters     {len(members)}, term {standing['term']}, {size:.0f} MiB"]
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
@@ -146,6 +151,6 @@ def master_lines(found: dict[str, Any]) -> list[str]:
     return lines
 
 
-def _unready_master_line(master: dict[str, str]) -> str:
+def _unready_master_line(master: Master) -> str:
     state = "stopping" if master["problem"] == STOPPING else "down"
     return f"{state:12}master {master['name']} at {master['address']}"

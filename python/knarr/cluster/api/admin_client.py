@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.http import HttpClient
@@ -18,6 +18,9 @@ from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 from knarr.conventions.image_space import unused_images_size
 from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS
 from knarr.kits.system.load import stretch
+
+if TYPE_CHECKING:
+    from knarr.cluster.api.documents import Members
 
 T = TypeVar("T")
 
@@ -69,7 +72,8 @@ def send_to_master(
         urls = [f"https://{at}"]
     elif config.master:
         urls = [url for url in urls if url != config.server_url] if others else [config.server_url]
-    pki, user = config.paths.pki, "admin" if config.master else "agent"
+    pki = config.paths.pki
+    user = "admin" if config.master else "agent"
     why = "" if urls else "this host knows no other master"
     for url in urls:
         timeout = seconds or (LAST_SERVER_SECONDS_MAX if url == urls[-1] else SECONDS_MAX)
@@ -187,8 +191,8 @@ def require_master(config: Config) -> None:
         raise Refusal("this host is a node, not a master", "run it on a master")
 
 
-def get_members(config: Config) -> dict[str, Any]:
+def get_members(config: Config) -> Members:
     """The cluster's id, members, state and metrics, from this host's server. Raises Refusal."""
     require_master(config)
     with translate_api_errors("cannot list the members"):
-        return call(config, "GET", MEMBERS)
+        return cast("Members", call(config, "GET", MEMBERS))

@@ -6,7 +6,7 @@ import dataclasses
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from knarr.client.drain import DrainOptions, cordon, drain_verdict, evict, has_ended
@@ -23,6 +23,9 @@ from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.deadline import Deadline
 
+if TYPE_CHECKING:
+    from knarr.cluster.api.documents import Member, Standing
+
 LEAVE = "/knarr/v1/leave"
 NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
@@ -31,7 +34,7 @@ DRAIN_SECONDS_MAX = 180.0  # Give up if no pod terminates for this long, plus th
 DRAIN = DrainOptions(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
 
 
-def expects_heartbeats(standing: dict[str, Any], member: dict[str, Any]) -> bool:
+def expects_heartbeats(standing: Standing, member: Member) -> bool:
     """Whether this master should get messages from that member. A follower gets them only from the leader."""
     return bool(standing["leads"] or standing["leader"] is None or member["leads"])
 

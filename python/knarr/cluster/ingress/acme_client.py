@@ -11,7 +11,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from acme import challenges, client, crypto_util, errors, messages
 from josepy import json_util, jwa, jwk
@@ -20,6 +20,9 @@ from josepy.errors import Error as JoseError
 from knarr.cluster.ingress.settings import LETS_ENCRYPT, IngressSettings
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import make_key, pem_of_key
+
+if TYPE_CHECKING:
+    from knarr.cluster.ingress.documents import Order
 
 REQUEST_SECONDS_MAX: Final = 30
 NONCE_ATTEMPTS_MAX: Final = 20
@@ -93,7 +96,7 @@ def _describe(error: Exception) -> str:
 
 
 def main() -> None:
-    order = json.load(sys.stdin)
+    order: Order = json.load(sys.stdin)
     try:
         print(json.dumps(order_certificate(IngressSettings(**order["settings"]), order["account"], order["hosts"])))
     except Refusal as refusal:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Client, Object, Resource
@@ -26,6 +26,9 @@ from knarr.cluster.ingress.settings import (
     parse_copies,
 )
 from knarr.conventions.conditions import is_ready
+
+if TYPE_CHECKING:
+    from knarr.cluster.ingress.documents import IngressStatus
 
 DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
 FAILED_SECRET: Final = re.compile(r"([-a-z0-9]+/[a-z0-9][-.a-z0-9]*): ")  # how a line of the failures begins
@@ -58,7 +61,7 @@ async def load_settings(client: Client) -> IngressSettings:
     return IngressSettings.parse(await find_or_copy(client, CONFIG_MAPS, SETTINGS))
 
 
-async def inspect_leftovers(client: Client) -> dict[str, Any]:
+async def inspect_leftovers(client: Client) -> IngressStatus:
     """The problem of an installation whose settings are gone without a copy; empty if there is no such one."""
     own_class = await find(client, INGRESS_CLASSES, NAME)
     if not own_class or not is_own(own_class) or await find(client, CONFIG_MAPS, SETTINGS):
@@ -78,10 +81,11 @@ def addresses_of(service: Object | None) -> list[str]:
     return [each.get("ip") or each.get("hostname", "") for each in entries]
 
 
-async def inspect(client: Client, settings: IngressSettings) -> dict[str, Any]:
+async def inspect(client: Client, settings: IngressSettings) -> IngressStatus:
     """The addresses, the count of ready pods, warnings, and a problem with its hint. Raises ApiError."""
     daemon_set, service = await find(client, DAEMON_SETS, NAME), await find(client, SERVICES, NAME)
-    addresses, problem, hint = addresses_of(service), "", ""
+    addresses = addresses_of(service)
+    problem = hint = ""
     classes = (INGRESS_CLASSES, GATEWAY_CLASSES) if settings.gateway_api else (INGRESS_CLASSES,)
     parts = {DAEMON_SETS: daemon_set, SERVICES: service} | {each: await find(client, each, NAME) for each in classes}
     missing = [f"{resource.kind} {NAME}" for resource, found in parts.items() if found is None]

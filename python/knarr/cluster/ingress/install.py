@@ -58,9 +58,10 @@ async def _enable(
     settings = replace(stored, enabled=True, **changes)
     is_previous_minor = names.minor_of(settings.image) == names.PREVIOUS_MINOR
     settings = replace(settings, is_previous_minor=is_previous_minor)
-    if not settings.acme_email and (changes.get("acme_server") or changes.get("acme_ca")):
+    given = IngressSettings(**changes)
+    if not settings.acme_email and (given.acme_server or given.acme_ca):
         raise Refusal("--acme-server and --acme-ca have no effect without --acme-email", "add --acme-email")
-    if changes.get("address") and "load-balancer" not in config.disable:
+    if given.address and "load-balancer" not in config.disable:
         _check_address(config, settings.address)
     scope = await neighbours.choose_scope(client, config, settings, say)
     crds = await gateway_crds.crds_to_install(client, settings, crd_source) if settings.gateway_api else []

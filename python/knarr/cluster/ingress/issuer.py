@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from importlib.util import find_spec
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.events import Event, Recorder
@@ -36,6 +36,9 @@ from knarr.cluster.refusal import Refusal
 from knarr.controllers.runtime.plan import reference
 from knarr.diagnosis.route_faults import FAULTS_MAX, Fault, parents_of
 from knarr.kits.tasks import Backoff, Latch, TaskSet
+
+if TYPE_CHECKING:
+    from knarr.cluster.ingress.documents import Order
 
 HOUR: Final = 3600.0
 ORDERS_AT_ONCE: Final = 4
@@ -92,7 +95,8 @@ class _Namespace:
 class Issuer:
     def __init__(self, client: HttpClient, settings: IngressSettings, traefik: Traefik) -> None:
         self.on_failures_changed: Callable[[], None] = lambda: None
-        self._client, self._settings = client, settings
+        self._client = client
+        self._settings = settings
         self._traefik = traefik
         self._allowed = Orders.NONE
         self._gateways: set[tuple[str, str]] = set()  # those of Traefik's class
@@ -234,7 +238,8 @@ class Issuer:
             raise Refusal("knarr has not created this Secret, and will not overwrite it; delete it or name another")
         renewal_time = certificates.renewal_time(secret, certificate.hosts, self._server)
         if (remaining := renewal_time - time.time()) > 0:
-            certificate.check_at, certificate.unsaved = min(certificate.check_at, time.monotonic() + remaining), None
+            certificate.check_at = min(certificate.check_at, time.monotonic() + remaining)
+            certificate.unsaved = None
             return False
         secret["metadata"].setdefault("annotations", {})[certificates.SERVER_ANNOTATION] = self._server
         if certificate.unsaved is None:
@@ -321,14 +326,14 @@ def account_key_of(secret: Object) -> str:
 
 async def run_order(settings: IngressSettings, account_key: str, hosts: list[str]) -> dict[str, str]:
     """Run acme_client.py, and return the data for a Secret. Raises Refusal."""
-    order = json.dumps({"settings": asdict(settings), "account": account_key, "hosts": hosts}).encode()
+    order: Order = {"settings": asdict(settings), "account": account_key, "hosts": hosts}
     pipe = asyncio.subprocess.PIPE
     child = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-m", f"{__package__}.acme_client", stdin=pipe, stdout=pipe, stderr=pipe
     )
     try:
         async with asyncio.timeout(ORDER_SECONDS_MAX):
-            output, error = await child.communicate(order)
+            output, error = await child.communicate(json.dumps(order).encode())
     except TimeoutError:
         raise Refusal(f"the order did not finish in {ORDER_SECONDS_MAX} s") from None
     finally:

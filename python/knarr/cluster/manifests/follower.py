@@ -16,7 +16,7 @@ import time
 from collections import defaultdict
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
@@ -26,6 +26,9 @@ from knarr.cluster.manifests.reader import Manifest, read_each_manifest
 from knarr.cluster.paths import write_private
 from knarr.files.own_files import FileError
 from knarr.kits.tasks import Backoff
+
+if TYPE_CHECKING:
+    from knarr.cluster.manifests.state import FileState
 
 POLL_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 60.0
@@ -57,7 +60,10 @@ def _is_short_lived(manifest: Manifest) -> bool:
 
 class DirectoryFollower:
     def __init__(self, client: HttpClient, root: Path, master: str, state_file: Path) -> None:
-        self._client, self._root, self._master, self._state_file = client, root, master, state_file
+        self._client = client
+        self._root = root
+        self._master = master
+        self._state_file = state_file
         self._known_stamps: dict[str, str] = {}  # also of files that are gone
         self._last_stamps: dict[str, str] = {}
         self._files: dict[str, _File] = {}
@@ -185,7 +191,7 @@ class DirectoryFollower:
         return errors
 
     def _save(self) -> None:
-        state = {
+        state: dict[str, FileState] = {
             name: {
                 "stamp": file.stamp,
                 "digest": file.digest,

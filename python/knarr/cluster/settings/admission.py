@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.setting import FileField
 from knarr.files import admission_manifests, kube_file
 from knarr.files.admission_manifests import DIRECTORY, PLUGINS
 from knarr.files.kube_file import FieldSteps, KubeFile, OneOf, Required, Unsupported
@@ -97,7 +98,7 @@ def check(config: Config) -> None:
             raise Refusal(f"--enable-admission-plugins {name!r} is not supported", hint)
 
 
-def plugin_settings(config: Config, contents: Mapping[str, str]) -> dict[str, dict[str, Any]]:
+def plugin_settings(config: Config, contents: Mapping[FileField, str]) -> dict[str, dict[str, Any]]:
     """The settings of the plugins that are enabled or configured, by name. contents: from `security.contents`."""
     plugins: dict[str, dict[str, Any]] = {name: {} for name in config.enable_admission_plugins}
     for plugin in json.loads(contents.get("admission_control_config_file", "{}")).get("plugins", []):
@@ -112,13 +113,13 @@ def manifest_directories(config: Config) -> list[str]:
     return list(admission_manifests.directories(plugin_settings(config, contents)).values())
 
 
-def manifest_fingerprints(config: Config, contents: Mapping[str, str]) -> dict[str, str]:
+def manifest_fingerprints(config: Config, contents: Mapping[FileField, str]) -> dict[str, str]:
     """Digests of the manifests that are on this host's disk now."""
-    found = {}
+    digests = {}
     for plugin, directory in admission_manifests.directories(plugin_settings(config, contents)).items():
         key = admission_manifests.fingerprint_key(plugin)
         try:
-            found[key] = admission_manifests.digest(admission_manifests.read_directory(directory))
+            digests[key] = admission_manifests.digest(admission_manifests.read_directory(directory))
         except kube_file.KubeFileError:
-            found[key] = "unreadable"
-    return found
+            digests[key] = "unreadable"
+    return digests

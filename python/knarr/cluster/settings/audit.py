@@ -60,7 +60,8 @@ def options(config: Config) -> AuditOptions | None:
 
     if not config.audit_policy_file:
         return None
-    files, log = security.saved_file_contents(config), None
+    files = security.saved_file_contents(config)
+    log = None
     if config.audit_log_path:
         # As in kube-apiserver, a size of 0 selects the default.
         size = (config.audit_log_maxsize or DEFAULTS["audit_log_maxsize"]) << 20

@@ -15,6 +15,7 @@ from knarr import _core
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import token_issuer
 from knarr.cluster.settings.declarations import SECURITY, Config
+from knarr.cluster.settings.setting import FileField
 from knarr.files import kube_file
 from knarr.files.kube_file import FieldSteps, OneOf, Required, Unsupported
 from knarr.kits.objects import Object
@@ -108,7 +109,7 @@ def check(config: Config) -> None:
             raise Refusal(f"--oidc-required-claim names {claim} twice", "remove one of them")
 
 
-def check_issuers_differ(config: Config, contents: Mapping[str, str]) -> None:
+def check_issuers_differ(config: Config, contents: Mapping[FileField, str]) -> None:
     """Raises Refusal if the cluster is its own OIDC provider: the tokens of deleted pods would then log in."""
     login = login_options(config, contents)
     for provider in json.loads(login[0]).get("jwt") or () if login else ():
@@ -116,7 +117,7 @@ def check_issuers_differ(config: Config, contents: Mapping[str, str]) -> None:
             raise Refusal(f"--service-account-issuer {url} is also an OIDC provider of users", "use another URL")
 
 
-def login_options(config: Config, contents: Mapping[str, str]) -> tuple[bytes, Sequence[str]] | None:
+def login_options(config: Config, contents: Mapping[FileField, str]) -> tuple[bytes, Sequence[str]] | None:
     """The configuration, and the algorithms that tokens may be signed with. contents: from `security.contents`."""
     if config.authentication_config:
         return contents["authentication_config"].encode(), ALGORITHMS

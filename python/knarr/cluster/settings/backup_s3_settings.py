@@ -76,6 +76,10 @@ def from_config(config: Config) -> dict[str, Any]:
     return {name: getattr(config, name) for name in FIELDS}
 
 
+def differ(config: Config, other: Config) -> bool:
+    return from_config(config) != from_config(other)
+
+
 def check_server(endpoint: str, region: str) -> None:
     """Raises Refusal for an invalid endpoint or region."""
     if endpoint and not ((match := re.fullmatch(ENDPOINT, endpoint)) and 0 < int(match["port"] or 1) < 1 << 16):

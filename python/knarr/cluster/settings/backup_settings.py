@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.declarations import Config, as_config
 from knarr.cluster.settings.parsing import NEVER
 
 STORE_RESERVE_BYTES: Final = 64 << 20
@@ -29,8 +29,10 @@ def check(config: Config) -> None:
 def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
     """Raises Refusal if new settings of S3 lack the library or keys. With unchanged ones the cluster must start, and
     `knarr status` reports what is missing."""
-    fields = ("snapshot_dir", *backup_s3_settings.FIELDS)
-    if bucket_prefix(config) and any(getattr(config, name) != saved.get(name) for name in fields):
+    before = as_config(saved)
+    if bucket_prefix(config) and (
+        config.snapshot_dir != before.snapshot_dir or backup_s3_settings.differ(config, before)
+    ):
         backup_s3_settings.require_library()
         backup_s3_settings.load_access(backup_s3_settings.from_config(config))
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import dataclasses
 import ipaddress
 import json
+from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
 from knarr.cluster.address import bracket_ipv6
 from knarr.cluster.paths import Paths, paths_of, write_private
 from knarr.cluster.settings import node_settings, parsing, registration, volume_settings
-from knarr.cluster.settings.setting import Setting, flag_of, setting, settings_of
+from knarr.cluster.settings.setting import FileField, Setting, flag_of, setting, settings_of
 from knarr.kits.log_format import LEVELS
 
 FORMAT = 1  # The data directory's format version. Raise it when older releases cannot use the directory.
@@ -525,7 +526,7 @@ class Config:
         """The settings that all hosts of a cluster share, by field."""
         return {name: getattr(self, name) for name in (*SHARED, *FOLLOWED, "changed_at")}
 
-    def file_contents(self) -> dict[tuple[str, str], str]:
+    def file_contents(self) -> dict[tuple[FileField, str], str]:
         """The saved contents of the security settings' files, by field and path."""
         return {(name, path): content for name, path, content in map(json.loads, self.security_files)}
 
@@ -551,6 +552,12 @@ SYNCED = tuple(each.field for each in HOST if each.scope == "synced")
 FOLLOWED = (*SYNCED, "cluster_id")  # The fields whose changes spread to all hosts.
 S3 = tuple(each for each in HOST if each.key.startswith("snapshot-s3-"))
 STORE_ACCESS = tuple(each for each in HOST if each.key in ("store-ca", "store-cert", "store-key", "store-prefix"))
+
+
+def as_config(values: Mapping[str, Any]) -> Config:
+    """Saved or given values by field, unchecked, for reading them by name. Missing ones are empty or the defaults."""
+    required: dict[str, Any] = {"data_dir": "", "node_name": "", "node_ip": ""}
+    return Config(**required | {name: value for name, value in values.items() if name in DEFAULTS})
 
 
 def sticky_fields(joined: bool) -> list[str]:

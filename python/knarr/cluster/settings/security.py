@@ -15,9 +15,9 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import DEFAULTS, SECURITY, Config
-from knarr.cluster.settings.setting import describe_value, flag_of
+from knarr.cluster.settings.setting import FileField, describe_value, flag_of
 
-READERS: Final = {
+READERS: Final[dict[FileField, str]] = {
     "authentication_config": "knarr.cluster.settings.authentication:read_file",
     "oidc_ca_file": "knarr.cluster.settings.authentication:read_ca",
     "admission_control_config_file": "knarr.cluster.settings.admission:read_file",
@@ -34,7 +34,8 @@ def is_set(config: Config, field: str) -> bool:
 
 def load_security_files(config: Config, say: Callable[[str], None]) -> Config:
     """The settings with the current contents of their files. Raises Refusal."""
-    saved, entries = config.file_contents(), []
+    saved = config.file_contents()
+    entries = []
     for field, path in _file_paths(config).items():
         if (field, path) in saved and not os.path.lexists(path):
             say(f"warning: {path} is gone; using the content that it had at the last start")
@@ -45,7 +46,7 @@ def load_security_files(config: Config, say: Callable[[str], None]) -> Config:
     return dataclasses.replace(config, security_files=tuple(entries))
 
 
-def saved_file_contents(config: Config) -> dict[str, str]:
+def saved_file_contents(config: Config) -> dict[FileField, str]:
     """The contents of the security settings' files as read at the last start, by field. Raises Refusal."""
     saved = config.file_contents()
     return {field: saved.get((field, path)) or _read(field, path) for field, path in _file_paths(config).items()}
@@ -66,13 +67,14 @@ def changed_files(config: Config) -> list[str]:
 def shared_settings(config: Config) -> dict[str, Any]:
     """What a joining master inherits, by key: the values that are set. A file is given by its content, and a path in
     the data directory is relative to it. Raises Refusal."""
-    found, files = {}, saved_file_contents(config)
+    shared = {}
+    files: dict[str, str] = dict(saved_file_contents(config).items())
     for setting in SECURITY:
         if is_set(config, setting.field):
             value = files.get(setting.field, getattr(config, setting.field))
             own_path = setting.type == "path" and setting.field not in files
-            found[setting.key] = value.removeprefix(f"{config.data_dir}/") if own_path else value
-    return found
+            shared[setting.key] = value.removeprefix(f"{config.data_dir}/") if own_path else value
+    return shared
 
 
 def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
@@ -128,11 +130,11 @@ def inherit(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any],
     return values, files
 
 
-def _file_paths(config: Config) -> dict[str, str]:
+def _file_paths(config: Config) -> dict[FileField, str]:
     return {field: getattr(config, field) for field in READERS if getattr(config, field)}
 
 
-def _read(field: str, path: str) -> str:
+def _read(field: FileField, path: str) -> str:
     module, _, function = READERS[field].partition(":")
     try:
         content: str = getattr(importlib.import_module(module), function)(path)

@@ -14,6 +14,14 @@ Scope = Literal["host", "master", "security", "cluster", "synced"]
 """Each `host` or `master` has its own value. `security` is equal on all masters, and `cluster` on all hosts.
 `synced` is equal on all hosts too, and a change on one master spreads to them."""
 
+FileField = Literal[
+    "authentication_config",
+    "oidc_ca_file",
+    "admission_control_config_file",
+    "audit_policy_file",
+    "audit_webhook_config_file",
+]
+"""The security settings that name a file whose content is saved at each start."""
 OFF = "none"  # This value resets a security setting or a synced one.
 
 

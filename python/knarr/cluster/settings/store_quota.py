@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
+
+if TYPE_CHECKING:
+    from knarr.cluster.api.documents import Members, Quota
 
 MIB: Final = 1 << 20
 DEFAULT_BYTES_MIN: Final = 64 * MIB
@@ -32,7 +34,7 @@ def default_bytes(memory_bytes: int) -> int:
     return min(max(share, DEFAULT_BYTES_MIN), DEFAULT_BYTES_MAX)
 
 
-def lines(cluster: Mapping[str, Any]) -> list[str]:
+def lines(cluster: Members) -> list[str]:
     """The status line for a response to GET /knarr/v1/members. An earlier release reports no quota."""
     if not (quota := cluster.get("quota")):
         return []
@@ -42,7 +44,7 @@ def lines(cluster: Mapping[str, Any]) -> list[str]:
     return [f"quota       {_format_usage(quota)}{state}, {_describe_origin(quota)}; {events}"]
 
 
-def problem(cluster: Mapping[str, Any]) -> Refusal | None:
+def problem(cluster: Members) -> Refusal | None:
     """The error that `knarr status` shows if the store is full; otherwise None."""
     quota = cluster.get("quota")
     if not quota or quota["used_bytes"] < quota["quota_bytes"]:
@@ -56,9 +58,9 @@ def problem(cluster: Mapping[str, Any]) -> Refusal | None:
     )
 
 
-def _format_usage(quota: Mapping[str, Any]) -> str:
+def _format_usage(quota: Quota) -> str:
     return f"{quota['used_bytes'] // MIB} of {quota['quota_bytes'] // MIB} MiB"
 
 
-def _describe_origin(quota: Mapping[str, Any]) -> str:
+def _describe_origin(quota: Quota) -> str:
     return f"set on {quota['master']}" if quota["is_set"] else f"by the memory of {quota['master']}"

@@ -14,7 +14,7 @@ from typing import Any
 
 from knarr.cluster.child import run_in_child
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.declarations import Config, as_config
 from knarr.cluster.settings.setting import flag_of
 
 SCHEME = "etcd://"
@@ -32,10 +32,11 @@ def etcd_members(config: Config) -> list[str]:
 def refuse_store_change(directory: str, known: Mapping[str, Any], given: Mapping[str, Any]) -> None:
     """Raises Refusal if --store would switch a cluster's kind of store. `known` has the saved settings, if any."""
     store = given.get("store")
-    if not known or store is None or known.get("role") == "node":
+    before = as_config(known)
+    if not known or store is None or not before.master:
         return
-    if bool(store) != bool(known.get("store")):
-        where = "in etcd" if known.get("store") else "there"
+    if bool(store) != bool(before.store):
+        where = "in etcd" if before.store else "there"
         raise Refusal(f"the cluster of {directory} keeps its data {where}", "to move it, use `knarr store copy`")
 
 
@@ -46,8 +47,8 @@ def check(config: Config) -> None:
             if getattr(config, name) is not None:
                 raise Refusal(f"{flag_of(name)} needs --store", "name the etcd: --store etcd://HOST:PORT")
         return
-    found = [MEMBER.fullmatch(each) for each in etcd_members(config)]
-    if not config.store.startswith(SCHEME) or not all(each and 0 < int(each[3]) < 65536 for each in found):
+    matches = [MEMBER.fullmatch(each) for each in etcd_members(config)]
+    if not config.store.startswith(SCHEME) or not all(each and 0 < int(each[3]) < 65536 for each in matches):
         raise Refusal(
             f"--store {config.store!r} is not an etcd", "use etcd://HOST:PORT, with a comma between several members"
         )
@@ -58,7 +59,7 @@ def check(config: Config) -> None:
     if config.store_ca is None:
         if config.store_cert is not None:
             raise Refusal("--store-cert needs --store-ca", "name the CA that has signed etcd's certificates")
-        if not all(each and is_loopback(each[1]) for each in found):
+        if not all(each and is_loopback(each[1]) for each in matches):
             raise Refusal(
                 f"{config.store} would be used without TLS", "name the CA of its certificates with --store-ca"
             )

@@ -10,22 +10,24 @@ from typing import Any
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
-from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.declarations import Config, as_config
 
 
 def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
     """Raises Refusal for new values that cannot work. Unchanged ones pass, so a master starts without that disk."""
-    location, password_file = config.volume_backup_dir, config.volume_backup_password_file
-    if password_file and password_file != saved.get("volume_backup_password_file"):
+    before = as_config(saved)
+    location = config.volume_backup_dir
+    password_file = config.volume_backup_password_file
+    if password_file and password_file != before.volume_backup_password_file:
         read_password_file(password_file)
     if not location:
         return
     if backup_s3_settings.is_url(location):
         backup_s3_settings.parse(location)
-        if any(getattr(config, name) != saved.get(name) for name in ("volume_backup_dir", *backup_s3_settings.FIELDS)):
+        if location != before.volume_backup_dir or backup_s3_settings.differ(config, before):
             backup_s3_settings.require_library()
             backup_s3_settings.load_access(backup_s3_settings.from_config(config))
-    elif location != saved.get("volume_backup_dir"):
+    elif location != before.volume_backup_dir:
         _check_directory(config, Path(location))
 
 

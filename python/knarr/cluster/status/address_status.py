@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from knarr.client.resources import LEASES, SERVICES
 from knarr.cluster.api import admin_client
@@ -15,17 +15,19 @@ from knarr.network.virtual.election import OVERLAP_SECONDS, RENEW_SECONDS
 from knarr.network.virtual.pool import NO_ENDPOINTS, find_condition, parse_assignment
 from knarr.network.virtual.record import API_LABEL, API_NAMESPACE, API_PREFIX, NODE_NAMESPACE, Record, parse_record
 
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import VirtualAddress
+
 API = "the API"
-Entry = dict[str, Any]
 
 
-def status(config: Config, is_ready: bool) -> list[Entry]:
+def status(config: Config, is_ready: bool) -> list[VirtualAddress]:
     """All addresses in use. A node, or a master without the API, knows only those that it holds."""
     if not config.has_virtual_addresses:
         return []
     if not (config.master and is_ready):
         held = ((each, API if each == config.api_address else "a Service") for each in sorted(virtual_addresses()))
-        return [_entry(address, user, []) | {"holder": config.node_name} for address, user in held]
+        return [_entry(address, user, [], holder=config.node_name) for address, user in held]
     entries = []
     if config.api_address:
         leases = _read(config, f"{LEASES.path(API_NAMESPACE)}?labelSelector={API_LABEL}").get("items", [])
@@ -37,25 +39,26 @@ def status(config: Config, is_ready: bool) -> list[Entry]:
             if condition := find_condition(service.get("status", {}).get("conditions")):
                 entry = _entry(address, "Service {namespace}/{name}".format_map(service["metadata"]), list(nodes))
                 # What a tenant can cause is no fault of the cluster.
-                is_idle = not address or condition["message"] == NO_ENDPOINTS
-                entries.append(entry | ({"waiting": condition["message"]} if is_idle else {}))
+                if not address or condition["message"] == NO_ENDPOINTS:
+                    entry["waiting"] = condition["message"]
+                entries.append(entry)
     _find_holders(config, entries)
     return entries
 
 
-def _entry(address: str, user: str, candidates: list[str]) -> Entry:
-    return {"address": address, "for": user, "holder": "", "candidates": candidates}
+def _entry(address: str, user: str, candidates: list[str], holder: str = "") -> VirtualAddress:
+    return {"address": address, "for": user, "holder": holder, "candidates": candidates}
 
 
 def _read(config: Config, path: str) -> dict[str, Any]:
     return dict(json.loads(admin_client.get(config, path) or b"{}"))
 
 
-def _lease_path(entry: Entry, name: str) -> str:
+def _lease_path(entry: VirtualAddress, name: str) -> str:
     return LEASES.path(API_NAMESPACE, API_PREFIX + name) if entry["for"] == API else LEASES.path(NODE_NAMESPACE, name)
 
 
-def _find_holders(config: Config, entries: list[Entry]) -> None:
+def _find_holders(config: Config, entries: list[VirtualAddress]) -> None:
     first: dict[str, Record] = {}
     for attempt in range(int(OVERLAP_SECONDS / RENEW_SECONDS)):
         unknown = [each for each in entries if not each["holder"] and "conflict" not in each]
@@ -88,17 +91,20 @@ def _is_current(config: Config, address: str, name: str, candidates: dict[str, R
     )
 
 
-def lines(entries: list[Entry]) -> list[str]:
-    def state(entry: Entry) -> str:
-        return f"held by {entry['holder']}" if entry["holder"] else entry.get("waiting", "no holder")
+def lines(entries: list[VirtualAddress]) -> list[str]:
+    def state(entry: VirtualAddress) -> str:
+        return f"held by {entry['holder']}" if entry["holder"] else entry.get("waiting") or "no holder"
 
     return [f"address     {each['address'] or 'none'} for {each['for']} ({state(each)})" for each in entries]
 
 
-def problem(entries: list[Entry]) -> Refusal | None:
+def problem(entries: list[VirtualAddress]) -> Refusal | None:
     for each in entries:
-        what, flag = "{address}, the address of {for}".format_map(each), "--load-balancer-pool"
-        flag, hosts, log = ("--api-address", "master", "server") if each["for"] == API else (flag, "node", "agent")
+        what = f"{each['address']}, the address of {each['for']}"
+        is_api = each["for"] == API
+        flag = "--api-address" if is_api else "--load-balancer-pool"
+        hosts = "master" if is_api else "node"
+        log = "server" if is_api else "agent"
         if "conflict" in each:
             message = f"the host with the hardware address {each['conflict']} uses {what}"
             return Refusal(message, f"give that host another address, or change {flag}")

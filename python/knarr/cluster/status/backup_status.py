@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 import time
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.cluster import identity
 from knarr.cluster.backup import backup_state
@@ -15,19 +15,26 @@ from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings, backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url
 from knarr.cluster.supervision.processes import role_process
+from knarr.kits.text.human_time import duration
+
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import BackupFile, Backups
 
 DIRECTORY_SECONDS_MAX: Final = 10
 BUCKET_SECONDS_MAX: Final = 5
 
 
-def status(config: Config) -> dict[str, Any] | None:
+def status(config: Config) -> Backups | None:
     """The state of this master's backups; None on a node."""
     if not config.master:
         return None
-    state, now, server = backup_state.read(config), time.time(), role_process(config, "server")
+    state = backup_state.read(config)
+    now = time.time()
+    server = role_process(config, "server")
     last = state.backups[-1] if state.backups else None
     due = failure = None
-    is_gone, prefix = False, backup_settings.bucket_prefix(config)
+    is_gone = False
+    prefix = backup_settings.bucket_prefix(config)
     if backup_settings.is_scheduled(config):
         started = now - server.age_seconds() if server else now
         current = backup_state.last_in_target(config, state)
@@ -44,7 +51,7 @@ def status(config: Config) -> dict[str, Any] | None:
         if failure is None and is_gone:
             failure = Refusal("the last backup was deleted or moved", "make a new one with `knarr snapshot save`")
         if failure is None and backup_state.is_overdue(config, state, started, now):
-            failure = Refusal(f"the backup is {_format_duration(now - due)} late", f"see {config.paths.log('server')}")
+            failure = Refusal(f"the backup is {duration(now - due)} late", f"see {config.paths.log('server')}")
     fallbacks = backup_state.read(config, fallback=True).backups
     is_fallback_newer = bool(fallbacks) and fallbacks[-1].taken > (state.succeeded or 0)
     return {
@@ -52,22 +59,22 @@ def status(config: Config) -> dict[str, Any] | None:
         "directory": backup_settings.target(config),
         "schedule": config.snapshot_schedule_cron,
         "encrypted": bool(config.snapshot_recipients),
-        "last": last and _describe(last, now),
+        "last": _describe(last, now) if last else None,
         "fallback": _describe(fallbacks[-1], now) if is_fallback_newer else None,
         "lastIsGone": is_gone,
-        "nextInSeconds": due and max(0, int(due - now)),
-        "problem": failure and {"message": failure.message, "hint": failure.hint},
+        "nextInSeconds": None if due is None else max(0, int(due - now)),
+        "problem": {"message": failure.message, "hint": failure.hint} if failure else None,
     }
 
 
-def _describe(backup: Backup, now: float) -> dict[str, Any]:
+def _describe(backup: Backup, now: float) -> BackupFile:
     return {"file": backup.path, "bytes": backup.size, "ageSeconds": max(0, int(now - backup.taken))}
 
 
 def _directory_problem(config: Config, state: BackupState) -> Refusal | None:
     """Check the backup directory. A thread does it, because a network file system may block forever."""
     directory = backup_settings.directory(config)
-    found: list[Refusal | None] = []
+    outcomes: list[Refusal | None] = []
 
     def inspect() -> None:
         last = state.backups[-1] if state.backups else None
@@ -78,15 +85,17 @@ def _directory_problem(config: Config, state: BackupState) -> Refusal | None:
             if not existing.is_dir() or not os.access(existing, os.W_OK):
                 raise Refusal(f"{existing} is not a writable directory", "change that, or --snapshot-dir")
             backup_settings.require_space(config, existing, last.size if last else 1)
-            found.append(None)
+            outcomes.append(None)
         except (Refusal, OSError) as cause:
             refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, directory)
-            found.append(Refusal(f"no backup can be made: {refusal.message}", refusal.hint))
+            outcomes.append(Refusal(f"no backup can be made: {refusal.message}", refusal.hint))
 
     thread = threading.Thread(target=inspect, daemon=True)
     thread.start()
     thread.join(DIRECTORY_SECONDS_MAX)
-    return found[0] if found else Refusal(f"no backup can be made: {directory} does not respond", "check its mount")
+    return (
+        outcomes[0] if outcomes else Refusal(f"no backup can be made: {directory} does not respond", "check its mount")
+    )
 
 
 def _inspect_bucket(config: Config, state: BackupState, prefix: Url) -> tuple[Refusal | None, bool]:
@@ -100,37 +109,27 @@ def _inspect_bucket(config: Config, state: BackupState, prefix: Url) -> tuple[Re
         backup_settings.require_space(config, config.paths.data_dir, last.size if last else 1)
         if config.snapshot_s3_credentials is None:  # the keys are in the server's environment, which may not be ours
             return None, False
-        found = Bucket(prefix.bucket, backup_s3_settings.from_config(config), BUCKET_SECONDS_MAX).objects(prefix)
+        stored = Bucket(prefix.bucket, backup_s3_settings.from_config(config), BUCKET_SECONDS_MAX).objects(prefix)
     except (Refusal, OSError) as cause:
         refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
         return Refusal(f"no backup can be made: {refusal.message}", refusal.hint), False
     current = backup_state.last_in_target(config, state)
-    return None, current is not None and all(each.path != current.path for each in found)
+    return None, current is not None and all(each.path != current.path for each in stored)
 
 
-def lines(found: dict[str, Any] | None) -> list[str]:
-    if found is None:
+def lines(backups: Backups | None) -> list[str]:
+    if backups is None:
         return []
-    last, due = found["last"], found["nextInSeconds"]
-    gone = ", which is GONE" if found["lastIsGone"] else ""
-    parts = [f"{_format_duration(last['ageSeconds'])} ago, {last['file']}{gone}" if last else "none yet"]
-    parts.append(
-        "FAILING" if found["problem"] else "not scheduled" if due is None else f"next in {_format_duration(due)}"
-    )
+    last = backups["last"]
+    due = backups["nextInSeconds"]
+    gone = ", which is GONE" if backups["lastIsGone"] else ""
+    parts = [f"{duration(last['ageSeconds'])} ago, {last['file']}{gone}" if last else "none yet"]
+    parts.append("FAILING" if backups["problem"] else "not scheduled" if due is None else f"next in {duration(due)}")
     shown = [f"backup      {parts[0]} ({parts[1]})"]
-    if fallback := found["fallback"]:
-        shown.append(
-            f"            {_format_duration(fallback['ageSeconds'])} ago, {fallback['file']} (only on this host)"
-        )
-    return [*shown, f"cluster id  {found['clusterId'] or 'unknown'}"]
+    if fallback := backups["fallback"]:
+        shown.append(f"            {duration(fallback['ageSeconds'])} ago, {fallback['file']} (only on this host)")
+    return [*shown, f"cluster id  {backups['clusterId'] or 'unknown'}"]
 
 
-def problem(found: dict[str, Any] | None) -> Refusal | None:
-    return Refusal(**found["problem"]) if found and found["problem"] else None
-
-
-def _format_duration(seconds: float) -> str:
-    for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
-        if seconds >= 2 * size:
-            return f"{int(seconds // size)}{unit}"
-    return f"{int(seconds)}s"
+def problem(backups: Backups | None) -> Refusal | None:
+    return Refusal(**backups["problem"]) if backups and backups["problem"] else None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
@@ -17,19 +17,22 @@ from knarr.cluster.refusal import Refusal
 from knarr.conventions.pod_claims import claim_names
 from knarr.kits.objects import Object
 
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import DeletedClaim
+
 CLAIMS_SHOWN_MAX: Final = 5
 _PAGE_SIZE: Final = 500
 
 
-def status(config: Config) -> list[dict[str, Any]]:
+def status(config: Config) -> list[DeletedClaim]:
     """Those whose data is at stake come first."""
     with suppress(ApiError, Refusal):  # The other parts of the status report an API that fails.
-        found = send_to_master(config, _held_claims, seconds=SECONDS_MAX)
-        return sorted(found, key=lambda each: not each["losesData"])
+        held = send_to_master(config, _held_claims, seconds=SECONDS_MAX)
+        return sorted(held, key=lambda each: not each["losesData"])
     return []
 
 
-async def _held_claims(client: HttpClient) -> list[dict[str, Any]]:
+async def _held_claims(client: HttpClient) -> list[DeletedClaim]:
     deleted = [each async for each in _list(client, PERSISTENT_VOLUME_CLAIMS) if _is_deleted_with_a_volume(each)]
     if not deleted:
         return []
@@ -40,15 +43,16 @@ async def _held_claims(client: HttpClient) -> list[dict[str, Any]]:
         async for pod in _list(client, PODS, namespace):
             if "deletionTimestamp" not in pod["metadata"] and pod["spec"].get("nodeName"):
                 users |= {(namespace, name): pod["metadata"]["name"] for name in claim_names(pod)}
-    found = []
+    held: list[DeletedClaim] = []
     for claim in deleted:
         namespace, name = claim["metadata"]["namespace"], claim["metadata"]["name"]
         if user := users.get((namespace, name)):
             with suppress(NotFound):
                 volume = await client.get(PERSISTENT_VOLUMES, claim["spec"]["volumeName"])
-                entry = {"claim": f"{namespace}/{name}", "pod": user, "losesData": deleted_claims.loses_data(volume)}
-                found.append(entry | {"hint": deleted_claims.claim_hint(claim, volume)})
-    return found
+                loses_data = deleted_claims.loses_data(volume)
+                hint = deleted_claims.claim_hint(claim, volume)
+                held.append({"claim": f"{namespace}/{name}", "pod": user, "losesData": loses_data, "hint": hint})
+    return held
 
 
 def _is_deleted_with_a_volume(claim: Object) -> bool:
@@ -66,17 +70,17 @@ async def _list(client: HttpClient, resource: Resource, namespace: str = "") -> 
         params["continue"] = page["metadata"]["continue"]
 
 
-def _describe(entry: dict[str, Any]) -> str:
+def _describe(entry: DeletedClaim) -> str:
     outcome = "its data is deleted when that pod is" if entry["losesData"] else "its volume is retained"
     return f"the claim {entry['claim']} was deleted while pod {entry['pod']} uses it; {outcome}"
 
 
-def lines(found: list[dict[str, Any]]) -> list[str]:
-    texts = [_describe(each) for each in found[:CLAIMS_SHOWN_MAX]]
-    if (hidden := len(found) - CLAIMS_SHOWN_MAX) > 0:
+def lines(claims: list[DeletedClaim]) -> list[str]:
+    texts = [_describe(each) for each in claims[:CLAIMS_SHOWN_MAX]]
+    if (hidden := len(claims) - CLAIMS_SHOWN_MAX) > 0:
         texts.append(f"{hidden} more deleted claims are in use: see `knarr why -A`")
     return [f"warning     {each}" for each in texts]
 
 
-def problem(found: list[dict[str, Any]]) -> Refusal | None:
-    return next((Refusal(_describe(each), each["hint"]) for each in found if each["losesData"]), None)
+def problem(claims: list[DeletedClaim]) -> Refusal | None:
+    return next((Refusal(_describe(each), each["hint"]) for each in claims if each["losesData"]), None)

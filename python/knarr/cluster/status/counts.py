@@ -2,27 +2,30 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.codec import json_loads
 
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import Count, Counts
+
 _PAGE_SIZE: Final = 500
 
 
-def status(config: Config) -> dict[str, dict[str, int]]:
+def status(config: Config) -> Counts:
     """The `total` of each kind and, if it fits a page, how many are `ready` and `completed`. A node counts its pods."""
-    queries = (
-        {"nodes": "", "pods": ""} if config.master else {"pods": f"&fieldSelector=spec.nodeName={config.node_name}"}
-    )
-    pages = {
-        kind: admin_client.get(config, f"/api/v1/{kind}?limit={_PAGE_SIZE}{rest}") for kind, rest in queries.items()
-    }
-    return {kind: _count(json_loads(page)) for kind, page in pages.items() if page}
+    counts: Counts = {}
+    if config.master and (page := admin_client.get(config, f"/api/v1/nodes?limit={_PAGE_SIZE}")):
+        counts["nodes"] = _count(json_loads(page))
+    selector = "" if config.master else f"&fieldSelector=spec.nodeName={config.node_name}"
+    if page := admin_client.get(config, f"/api/v1/pods?limit={_PAGE_SIZE}{selector}"):
+        counts["pods"] = _count(json_loads(page))
+    return counts
 
 
-def _count(page: dict[str, Any]) -> dict[str, int]:
+def _count(page: dict[str, Any]) -> Count:
     statuses = [item.get("status") or {} for item in page.get("items") or ()]
     if remaining := page.get("metadata", {}).get("remainingItemCount"):
         return {"total": len(statuses) + remaining}
@@ -34,13 +37,15 @@ def _count(page: dict[str, Any]) -> dict[str, int]:
     }
 
 
-def lines(counts: dict[str, dict[str, int]], role: str) -> list[str]:
-    found = []
-    for kind, count in counts.items():
+def lines(counts: Counts, role: str) -> list[str]:
+    shown = []
+    for kind, count in (("nodes", counts.get("nodes")), ("pods", counts.get("pods"))):
+        if count is None:
+            continue
         text = f"{kind:<12}{count['total']:,}{' on this node' * (role != 'master')}"
         if count["total"] and "ready" in count:
             unready = count["total"] - count["ready"] - count["completed"]
             parts = {"ready": count["ready"], "completed": count["completed"], "not ready: see `knarr why -A`": unready}
             text += f" ({', '.join(f'{number} {state}' for state, number in parts.items() if number > 0)})"
-        found.append(text)
-    return found
+        shown.append(text)
+    return shown

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from cryptography import x509
 
@@ -25,6 +25,9 @@ from knarr.codec import json_loads
 from knarr.kits.crypto.certificates import LEAF_DAYS, is_issued_by
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.timestamps import format_time, parse_time
+
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import Count, Expiring
 
 SAFE_PAUSE: Final = timedelta(days=LEAF_DAYS // 3)  # A running node's certificates have at least this much left.
 WARNING_TIME: Final = timedelta(days=60)  # for what a person has to replace
@@ -57,30 +60,30 @@ class Expiry:
     is_certain: bool = True
 
 
-def status(config: Config, nodes: Mapping[str, int], failed_secrets: Sequence[str]) -> list[dict[str, Any]]:
+def status(config: Config, nodes: Count | None, failed_secrets: Sequence[str]) -> list[Expiring]:
     """The things that are due, the earliest first. Unreadable files are left to other checks.
 
     nodes: their `counts`. failed_secrets: those that ACME could not renew, as NAMESPACE/NAME.
     """
     now = datetime.now(UTC)
-    found = [
+    expiries = [
         *_authorities(config, now),
         *_host_certificates(config),
         *_kubeconfigs(config),
         *(_foreign(each.subject, each.certificate, each.hint) for each in supplied_certificates(config)),
         *_acme_certificates(config, failed_secrets),
-        *(_silent_nodes(config) if nodes.get("ready") != nodes.get("total") else ()),
+        *(_silent_nodes(config) if nodes and nodes.get("ready") != nodes["total"] else ()),
     ]
-    return [_describe(each, now) for each in sorted(found, key=lambda each: each.end) if _is_due(each, now)]
+    return [_describe(each, now) for each in sorted(expiries, key=lambda each: each.end) if _is_due(each, now)]
 
 
-def lines(due: Sequence[dict[str, Any]]) -> list[str]:
+def lines(due: Sequence[Expiring]) -> list[str]:
     shown = [escape_unprintable(f"{each['message']}; {each['hint']}") for each in due[:SHOWN_MAX]]
     more = [f"{len(due) - SHOWN_MAX} more expire soon; see `knarr status -o json`"] if due[SHOWN_MAX:] else []
     return [f"warning     {text}" for text in (*shown, *more)]
 
 
-def problem(due: Sequence[dict[str, Any]]) -> Refusal | None:
+def problem(due: Sequence[Expiring]) -> Refusal | None:
     return next((Refusal(each["message"], each["hint"]) for each in due if each["fails"]), None)
 
 
@@ -88,7 +91,7 @@ def _is_due(expiry: Expiry, now: datetime) -> bool:
     return expiry.end - now < expiry.notice.warning and (expiry.notice.failure is not None or now < expiry.end)
 
 
-def _describe(expiry: Expiry, now: datetime) -> dict[str, Any]:
+def _describe(expiry: Expiry, now: datetime) -> Expiring:
     future, past = ("expires", "expired") if expiry.is_certain else ("may expire", "may have expired")
     return {
         "message": f"{expiry.subject} {future if now < expiry.end else past} on {expiry.end:%Y-%m-%d}",
@@ -107,7 +110,8 @@ def _foreign(subject: str, certificate: x509.Certificate, hint: str) -> Expiry:
 
 def _authorities(config: Config, now: datetime) -> Iterator[Expiry]:
     """The CAs for the Raft port and the front proxy have the dates of the cluster's CA, and follow it."""
-    pki, state = config.paths.pki, None
+    pki = config.paths.pki
+    state = None
     with suppress(OSError):
         state = rotation_state.read_local(pki)
     for authority in read_certificates(pki / "ca.crt")[:1]:

@@ -6,7 +6,7 @@ import json
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.cluster import address, encryption, startup, store_guard
 from knarr.cluster.api import admin_client
@@ -40,11 +40,15 @@ from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import Process
 from knarr.kits.text.timestamps import format_time
 
+if TYPE_CHECKING:
+    from knarr.cluster.api.documents import Members
+    from knarr.cluster.status.document import Node, OptionalKeys, Problem, Role, Status
+
 FULL_BYTES = 1 << 20  # with less free space, a disk counts as full
 START_HINT = "start it with `knarr up`"
 
 
-def status(config: Config) -> dict[str, Any]:
+def status(config: Config) -> Status:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
     roles = describe_roles(config)
     readyz, why = admin_client.probe(config, "/readyz")
@@ -52,44 +56,34 @@ def status(config: Config) -> dict[str, Any]:
     if conditions.get("Ready", {}).get("status") == "Unknown":  # A leader may have just lost its majority.
         readyz, why = admin_client.probe(config, "/readyz")
     ready = readyz == b"ok"
-    members = json.loads(admin_client.get(config, "/knarr/v1/members") or b"{}") if config.master else {}
-    problems = {
-        "reason": admin_client.why_not_ready(conditions) if ready else "the API server is not ready",
-        "failingTasks": admin_client.failing_tasks(conditions),
-        "pressures": admin_client.active_pressures(conditions),
-        "diskShortage": admin_client.disk_shortage(conditions),
-        "unusedImages": admin_client.unused_images(conditions),
-        "namespacesBeyondShare": admin_client.namespaces_beyond_share(conditions),
-        "largestClaims": admin_client.largest_claims(conditions),
-    }
-    node = {"name": config.node_name, "address": config.node_ip, "ready": not problems["reason"]}
+    cluster: Members = json.loads(admin_client.get(config, admin_client.MEMBERS) or b"{}") if config.master else {}
+    members = cluster.pop("members", [])
+    etcd_members = cluster.pop("etcd", None) or []
     cause = next(filter(None, _root_causes(config, roles["supervisor"]["running"])), None)
-    masters = master_status.status(config, members.get("members", [])) if ready else []
+    masters = master_status.status(config, members) if ready else []
     numbers = counts.status(config) if ready else {}
     ingress = ingress_status.status(config) if config.master and ready else {}
     return {
         "version": str(BUILD),
         "dataDir": config.data_dir,
         "server": config.server_url,
-        "node": node | {key: text for key, text in problems.items() if text},
+        "node": _describe_node(config, conditions, ready),
         "role": config.role,
         "kubeconfig": config.admin_kubeconfig if config.master else None,
         "ready": ready,
-        **({"why": why} if why else {}),
-        **({"rejected": True} if why == admin_client.CERTIFICATE_REJECTED else {}),
-        **({"cause": {"message": cause.message, "hint": cause.hint}} if cause else {}),
+        **_describe_failure(why, cause),
         "roles": roles,
         "counts": numbers,
         "certificates": _expiry_dates(config),
-        "expiring": expiry_status.status(config, numbers.get("nodes", {}), ingress.get("failedSecrets", ())),
-        **({"keyRotation": rotation.stage} if (rotation := _read_rotation(config)) else {}),
-        "members": members.get("members", []),
+        "expiring": expiry_status.status(config, numbers.get("nodes"), ingress.get("failedSecrets") or ()),
+        **_describe_rotation(config),
+        "members": members,
         "masters": masters,
-        "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
-        "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},
+        "cluster": cluster,
+        "store": {"url": config.store or "embedded", "members": etcd_members},
         "audit": audit_status.backends(config),
         "encryption": json.loads(admin_client.get(config, encryption.PATH) or b"{}") if config.master and ready else {},
-        "security": security_status.status(config, members.get("members", [])),
+        "security": security_status.status(config, members),
         "login": login_status.status(config),
         "parts": parts_status.status(config, ready),
         "manifests": manifest_status.status(config, ready),
@@ -104,32 +98,63 @@ def status(config: Config) -> dict[str, Any]:
     }
 
 
-def problem(found: dict[str, Any]) -> Refusal | None:
+def _describe_node(config: Config, conditions: dict[str, dict[str, str]], is_api_ready: bool) -> Node:
+    reason = admin_client.why_not_ready(conditions) if is_api_ready else "the API server is not ready"
+    node: Node = {"name": config.node_name, "address": config.node_ip, "ready": not reason}
+    if reason:
+        node["reason"] = reason
+    if tasks := admin_client.failing_tasks(conditions):
+        node["failingTasks"] = tasks
+    if pressures := admin_client.active_pressures(conditions):
+        node["pressures"] = pressures
+    if shortage := admin_client.disk_shortage(conditions):
+        node["diskShortage"] = shortage
+    if size := admin_client.unused_images(conditions):
+        node["unusedImages"] = size
+    if namespaces := admin_client.namespaces_beyond_share(conditions):
+        node["namespacesBeyondShare"] = namespaces
+    if claims := admin_client.largest_claims(conditions):
+        node["largestClaims"] = claims
+    return node
+
+
+def _describe_failure(why: str, cause: Refusal | None) -> OptionalKeys:
+    keys: OptionalKeys = {}
+    if why:
+        keys["why"] = why
+    if why == admin_client.CERTIFICATE_REJECTED:
+        keys["rejected"] = True
+    if cause:
+        keys["cause"] = {"message": cause.message, "hint": cause.hint}
+    return keys
+
+
+def problem(report: Status) -> Refusal | None:
     """The first problem in the result of `status`; it usually explains the others."""
-    if "cause" in found:
-        return Refusal(**found["cause"])
+    if "cause" in report:
+        return Refusal(**report["cause"])
     return (
-        _process_problem(found)
-        or _api_problem(found)
-        or claim_status.problem(found.get("deletedClaims", []))  # Other cures may stop its pod.
-        or store_quota.problem(found["cluster"])
-        or _node_problem(found)
-        or (Refusal(**found["volumesDisk"]) if found.get("volumesDisk") else None)
-        or master_status.problem(found["masters"])
-        or _silent_member_problem(found)
-        or address_status.problem(found.get("virtualAddresses", []))
-        or security_status.problem(found["security"])
-        or audit_status.problem(found["audit"])
-        or encryption.status_problem(found["encryption"])
-        or backup_status.problem(found["backups"])
-        or forgotten_volumes.problem(found.get("forgottenVolumes", []))
-        or expiry_status.problem(found.get("expiring", []))
-        or login_status.problem(found["login"])
-        or parts_status.problem(found["parts"])
-        or manifest_status.problem(found.get("manifests", {}))
-        or ingress_status.problem(found.get("ingress", {}))
-        or _disk_share_problem(found["node"])
-        or volume_status.problem(found.get("volumeBackups", {}))
+        _process_problem(report)
+        or _api_problem(report)
+        or claim_status.problem(report["deletedClaims"])  # Other cures may stop its pod.
+        or store_quota.problem(report["cluster"])
+        or _node_problem(report)
+        or (Refusal(**report["volumesDisk"]) if report["volumesDisk"] else None)
+        or master_status.problem(report["masters"])
+        or _silent_member_problem(report)
+        or address_status.problem(report["virtualAddresses"])
+        or security_status.problem(report["security"])
+        or audit_status.problem(report["audit"])
+        or encryption.status_problem(report["encryption"])
+        or backup_status.problem(report["backups"])
+        or forgotten_volumes.problem(report["forgottenVolumes"])
+        or expiry_status.problem(report["expiring"])
+        or login_status.problem(report["login"])
+        or parts_status.problem(report["parts"])
+        or manifest_status.problem(report["manifests"])
+        or ingress_status.problem(report["ingress"])
+        or _disk_share_problem(report["node"])
+        or volume_status.problem(report["volumeBackups"])
     )
 
 
@@ -160,7 +185,7 @@ def _address_problem(config: Config, is_running: bool) -> Refusal | None:
     return Refusal(f"{lost}; it now has {current}", "wait a minute: knarr moves there" if is_running else START_HINT)
 
 
-def _volumes_disk(config: Config) -> dict[str, str]:
+def _volumes_disk(config: Config) -> Problem:
     """The message and the hint if the disk of `volumes-dir` is absent."""
     if not config.volumes_dir:
         return {}
@@ -202,54 +227,55 @@ def _saved_refusal(config: Config, is_running: bool) -> Refusal | None:
     )
 
 
-def _process_problem(found: dict[str, Any]) -> Refusal | None:
-    down = [name for name, role in found["roles"].items() if not role["running"]]
-    if len(down) == len(found["roles"]):
+def _process_problem(report: Status) -> Refusal | None:
+    down = [name for name, role in report["roles"].items() if not role["running"]]
+    if len(down) == len(report["roles"]):
         return Refusal("nothing is running here", START_HINT)
-    if found.get("rejected"):
-        return Refusal(admin_client.CERTIFICATE_REJECTED, JOIN_AS_MASTER if found["role"] == "master" else JOIN_AGAIN)
-    if down and found["roles"]["supervisor"].get("stopping"):
+    if report.get("rejected"):
+        return Refusal(admin_client.CERTIFICATE_REJECTED, JOIN_AS_MASTER if report["role"] == "master" else JOIN_AGAIN)
+    if down and report["roles"]["supervisor"].get("stopping"):
         return Refusal("knarr is stopping on this host", f"wait until it has stopped; then {START_HINT}")
     if down:
-        hint = START_HINT if "supervisor" in down else f"see {found['dataDir']}/logs"
+        hint = START_HINT if "supervisor" in down else f"see {report['dataDir']}/logs"
         return Refusal(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running", hint)
     return None
 
 
-def _api_problem(found: dict[str, Any]) -> Refusal | None:
-    for each in found["store"]["members"]:
+def _api_problem(report: Status) -> Refusal | None:
+    for each in report["store"]["members"]:
         if not each["healthy"]:
             return Refusal(f"etcd at {each['address']}: {each['problem']}", "see the logs of that etcd")
-    standing = found["cluster"].get("standing", {})
-    if standing.get("removed"):
+    standing = report["cluster"].get("standing")
+    if standing and standing.get("removed"):
         return store_guard.removed_error()
-    if found["members"] and standing["leader"] is None:
+    if report["members"] and standing and standing["leader"] is None:
         hint = (
             "start the other masters; if their addresses have changed, see `knarr member move --help`."
             " Only if they are lost for good: `knarr recover --force-new-cluster`"
         )
         return Refusal("no majority of the masters responds", hint)
-    if found["ready"]:
+    if report["ready"]:
         return None
-    why = found.get("why", "/readyz is not ok")
-    if found["role"] == "master" and why == admin_client.STOPPING:
-        return master_status.stopping_problem(found["node"]["name"])
-    if found["role"] == "master":
-        return Refusal(f"the API server is not ready: {why}", f"see {found['dataDir']}/logs/server.log")
+    why = report.get("why") or "/readyz is not ok"
+    if report["role"] == "master" and why == admin_client.STOPPING:
+        return master_status.stopping_problem(report["node"]["name"])
+    if report["role"] == "master":
+        return Refusal(f"the API server is not ready: {why}", f"see {report['dataDir']}/logs/server.log")
     hint = f"run `knarr status` on a master. If the masters have new addresses, {JOIN_AGAIN}"
     return Refusal(f"no master responds: {why}", hint)
 
 
-def _node_problem(found: dict[str, Any]) -> Refusal | None:
-    node, logs = found["node"], f"{found['dataDir']}/logs"
-    for name, role in found["roles"].items():
+def _node_problem(report: Status) -> Refusal | None:
+    node = report["node"]
+    logs = f"{report['dataDir']}/logs"
+    for name, role in report["roles"].items():
         if "starting" in role:  # the Node may still be Ready from an earlier run
             return Refusal(f"{name} is starting: {role['starting']}", f"wait, or see {logs}/{name}.log")
     describe = f"knarr describe node {node['name']}"
     if node.get("reason") == admin_client.NO_NODE:
         hint = "register it again with `knarr down`, then `knarr up`; volumes stay"
         return Refusal(f"the Node {node['name']} was deleted", hint)
-    if "cannot start pods" in node.get("reason", ""):
+    if "cannot start pods" in (node.get("reason") or ""):
         describe = "repair that, with the help of `knarr check`; the node then recovers within a minute"
     if not node["ready"]:
         return Refusal(f"node {node['name']} is not Ready: {node['reason']}", describe)
@@ -262,27 +288,27 @@ def _node_problem(found: dict[str, Any]) -> Refusal | None:
             text += UNUSED_IMAGES + node["unusedImages"]
             hint = f"{PRUNE_HINT}, or {hint}"
         return Refusal(text + (LARGEST_CLAIMS + node["largestClaims"] if "largestClaims" in node else ""), hint)
-    if node.get("failingTasks", "").startswith(("containerd-config: ", "registries: ")):
+    if (node.get("failingTasks") or "").startswith(("containerd-config: ", "registries: ")):
         return Refusal(f"on node {node['name']}, {node['failingTasks']}", "correct that; it needs no restart")
     if "failingTasks" in node:
         return Refusal(f"node {node['name']} has failing tasks: {node['failingTasks']}", f"see {logs}/agent.log")
     return None
 
 
-def _disk_share_problem(node: dict[str, Any]) -> Refusal | None:
+def _disk_share_problem(node: Node) -> Refusal | None:
     hint = f"free space or enlarge the disk; until then their new pods wait. See `knarr why node/{node['name']}`"
     if "unusedImages" in node:
         hint = f"{PRUNE_HINT}, or {hint}"
     return Refusal(f"on node {node['name']}, {node['diskShortage']}", hint) if "diskShortage" in node else None
 
 
-def _silent_member_problem(found: dict[str, Any]) -> Refusal | None:
+def _silent_member_problem(report: Status) -> Refusal | None:
     """Reports masters whose API responds, but which send this leader no Raft messages."""
-    lost = [each["name"] for each in found["members"] if not each["heard"] and found["cluster"]["standing"]["leads"]]
+    lost = [each["name"] for each in report["members"] if not each["heard"] and report["cluster"]["standing"]["leads"]]
     return Refusal(f"{', '.join(lost)} does not respond", "run `knarr check` there") if lost else None
 
 
-def describe_roles(config: Config) -> dict[str, dict[str, Any]]:
+def describe_roles(config: Config) -> dict[str, Role]:
     state = read_state(config)
     supervisor = Process.from_json(state.get("supervisor")) or next(
         iter(find_by_command_line("up", config.data_dir)), None
@@ -307,7 +333,7 @@ def describe_roles(config: Config) -> dict[str, dict[str, Any]]:
     return roles
 
 
-def describe_process(process: Process | None, restarts: int) -> dict[str, Any]:
+def describe_process(process: Process | None, restarts: int) -> Role:
     """One role as `knarr status` shows it."""
     return {
         "pid": process.pid if process else None,
@@ -327,8 +353,9 @@ def _expiry_dates(config: Config) -> dict[str, str]:
     return dict(sorted(dates.items(), key=lambda item: item[1]))
 
 
-def _read_rotation(config: Config) -> rotation_state.Rotation | None:
+def _describe_rotation(config: Config) -> OptionalKeys:
     try:
-        return rotation_state.read_local(config.paths.pki)
+        rotation = rotation_state.read_local(config.paths.pki)
     except OSError:  # the check of the certificates reports it
-        return None
+        return {}
+    return {"keyRotation": rotation.stage} if rotation else {}

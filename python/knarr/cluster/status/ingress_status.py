@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Client
@@ -15,13 +15,16 @@ from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.log_format import escape_unprintable
 
+if TYPE_CHECKING:
+    from knarr.cluster.ingress.documents import IngressStatus
+
 ADDRESSES_SHOWN_MAX: Final = 4
 
 
-def status(config: Config) -> dict[str, Any]:
+def status(config: Config) -> IngressStatus:
     """Empty if ingress is off."""
 
-    async def read(client: Client) -> dict[str, Any]:
+    async def read(client: Client) -> IngressStatus:
         settings = await health.load_settings(client)
         return await health.inspect(client, settings) if settings.enabled else await health.inspect_leftovers(client)
 
@@ -32,16 +35,16 @@ def status(config: Config) -> dict[str, Any]:
         return {"problem": f"cannot read the state of ingress: {error.message}", "hint": hint}
 
 
-def wait_until_serving(config: Config, seconds: float, say: Say) -> dict[str, Any]:
+def wait_until_serving(config: Config, seconds: float, say: Say) -> IngressStatus:
     """Wait for Traefik, and for a holder of its virtual address. Returns the status. Raises Refusal."""
-    found: dict[str, Any] = {}
+    ingress: IngressStatus = {}
     cause: Refusal | None = None
 
     def pending() -> str:
-        nonlocal found, cause
-        if not (found := status(config)):
+        nonlocal ingress, cause
+        if not (ingress := status(config)):
             raise Refusal("ingress has been disabled meanwhile", "run the command again")
-        cause = problem(found) or _address_problem(config, found["addresses"])
+        cause = problem(ingress) or _address_problem(config, ingress["addresses"])
         return cause.message if cause else ""
 
     try:
@@ -50,7 +53,7 @@ def wait_until_serving(config: Config, seconds: float, say: Say) -> dict[str, An
         if cause and not refusal.hint:
             refusal.hint = f"it stays enabled; {cause.hint}"
         raise
-    return found
+    return ingress
 
 
 def _address_problem(config: Config, addresses: list[str]) -> Refusal | None:
@@ -60,15 +63,16 @@ def _address_problem(config: Config, addresses: list[str]) -> Refusal | None:
     return address_status.problem(entries)
 
 
-def lines(found: dict[str, Any]) -> list[str]:
-    if "addresses" not in found:
+def lines(ingress: IngressStatus) -> list[str]:
+    if "addresses" not in ingress:
         return []
-    addresses, ready = found["addresses"], found["readyNodes"]
+    addresses = ingress["addresses"]
+    ready = ingress["readyNodes"]
     shown = ", ".join(addresses[:ADDRESSES_SHOWN_MAX]) + ", ..." * (len(addresses) > ADDRESSES_SHOWN_MAX)
     where = f"ports 80 and 443 at {shown}" if shown else "no address"
-    warnings = (f"warning     {escape_unprintable(each)}" for each in (*found["warnings"], *found["routeFaults"]))
+    warnings = (f"warning     {escape_unprintable(each)}" for each in (*ingress["warnings"], *ingress["routeFaults"]))
     return [f"ingress     {where} (Traefik is ready on {ready} node{'s' * (ready != 1)})", *warnings]
 
 
-def problem(found: dict[str, Any]) -> Refusal | None:
-    return Refusal(found["problem"], found["hint"]) if found.get("problem") else None
+def problem(ingress: IngressStatus) -> Refusal | None:
+    return Refusal(ingress["problem"], ingress["hint"]) if ingress.get("problem") else None

@@ -3,27 +3,30 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import TYPE_CHECKING
 
 from knarr.cluster.api.admin_client import get
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
+if TYPE_CHECKING:
+    from knarr.cluster.api.documents import LoginProvider
 
-def status(config: Config) -> list[dict[str, Any]]:
+
+def status(config: Config) -> list[LoginProvider]:
     if not (config.authentication_config or config.oidc_issuer_url):
         return []
     return list(json.loads(get(config, "/knarr/v1/login") or b"{}").get("providers", []))
 
 
-def lines(providers: list[dict[str, Any]]) -> list[str]:
+def lines(providers: list[LoginProvider]) -> list[str]:
     return [
         f"login       {each['issuer']} ({each['keys']} signing keys{', FAILING' if each['error'] else ''})"
         for each in providers
     ]
 
 
-def problem(providers: list[dict[str, Any]]) -> Refusal | None:
+def problem(providers: list[LoginProvider]) -> Refusal | None:
     for each in providers:
         if each["error"]:
             hint = "check the provider and its CA; tokens signed with a known key, and all other users, still work"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
@@ -16,6 +16,10 @@ from knarr.cluster.manifests import directory, records
 from knarr.cluster.refusal import Refusal
 from knarr.kits.log_format import escape_unprintable
 
+if TYPE_CHECKING:
+    from knarr.cluster.manifests.state import FileState, ManifestError
+    from knarr.cluster.status.document import ManifestFile, Manifests
+
 ERRORS_SHOWN_MAX: Final = 5  # for each file
 _METADATA: Final = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json"
 _DELETED_HINT: Final = (
@@ -24,38 +28,41 @@ _DELETED_HINT: Final = (
 )
 
 
-def status(config: Config, is_ready: bool) -> dict[str, Any]:
+def status(config: Config, is_ready: bool) -> Manifests:
     """Each file that is in the directory now, with the outcome for its current content."""
     if not config.manifests_dir:
         return {}
     root = Path(config.manifests_dir)
     try:
-        state = json.loads(config.paths.manifest_state.read_bytes())
+        state: dict[str, FileState] = json.loads(config.paths.manifest_state.read_bytes())
     except (OSError, ValueError):
         state = {}
     in_force = _records(config) if is_ready else {}
-    files = []
+    files: list[ManifestFile] = []
     for name, stamp in directory.scan(root).items():
-        known, record = state.get(name, {}), in_force.get(records.record_name(name))
-        is_pending = known.get("stamp") != stamp
-        errors = [] if is_pending else known["errors"]
-        if not is_pending and not errors and known["objects"] and record and record.digest != known["digest"]:
+        known = state.get(name)
+        if known is None or known["stamp"] != stamp:
+            files.append({"path": str(root / name), "pending": True, "errors": []})
+            continue
+        record = in_force.get(records.record_name(name))
+        errors = known["errors"]
+        if not errors and known["objects"] and record and record.digest != known["digest"]:
             errors = [{"line": 0, "message": record.conflict}]
-        elif is_ready and not is_pending:
-            errors = [*errors, *_deleted_objects(config, known.get("applied", {}))]
-        files.append({"path": str(root / name), "pending": is_pending, "errors": errors})
+        elif is_ready:
+            errors = [*errors, *_deleted_objects(config, known.get("applied") or {})]
+        files.append({"path": str(root / name), "pending": False, "errors": errors})
     return {"directory": str(root), "exists": root.exists(), "files": files}
 
 
-def _deleted_objects(config: Config, applied: dict[str, tuple[int, str]]) -> list[dict[str, Any]]:
+def _deleted_objects(config: Config, applied: dict[str, tuple[int, str]]) -> list[ManifestError]:
     """An error for each applied object that has been deleted since."""
 
-    async def read(client: HttpClient) -> list[dict[str, Any]]:
-        errors = []
+    async def read(client: HttpClient) -> list[ManifestError]:
+        errors: list[ManifestError] = []
         for path, (line, title) in applied.items():
             try:
-                found = json.loads(await client.request("GET", path, accept=_METADATA))
-                state = "is being deleted" if "deletionTimestamp" in found["metadata"] else ""
+                stored = json.loads(await client.request("GET", path, accept=_METADATA))
+                state = "is being deleted" if "deletionTimestamp" in stored["metadata"] else ""
             except NotFound:
                 state = "was deleted"
             if state:
@@ -72,17 +79,20 @@ def _records(config: Config) -> dict[str, records.Record]:
     return {each["metadata"]["name"]: records.parse_record(each) for each in json.loads(body or b"{}").get("items", ())}
 
 
-def lines(found: dict[str, Any]) -> list[str]:
-    if not found:
+def lines(manifests: Manifests) -> list[str]:
+    if not manifests:
         return []
-    applied = sum(not (each["pending"] or each["errors"]) for each in found["files"])
-    summary = f"{applied} of {len(found['files'])} files applied" if found["exists"] else "does not exist"
-    return [f"manifests   {found['directory']} ({summary})", *(f"            {each}" for each in _errors(found))]
+    applied = sum(not (each["pending"] or each["errors"]) for each in manifests["files"])
+    summary = f"{applied} of {len(manifests['files'])} files applied" if manifests["exists"] else "does not exist"
+    return [
+        f"manifests   {manifests['directory']} ({summary})",
+        *(f"            {each}" for each in _errors(manifests)),
+    ]
 
 
-def _errors(found: dict[str, Any]) -> list[str]:
+def _errors(manifests: Manifests) -> list[str]:
     texts = []
-    for file in found.get("files", ()):
+    for file in manifests.get("files") or ():
         for each in file["errors"][:ERRORS_SHOWN_MAX]:
             place = f"{file['path']}, line {each['line']}" if each["line"] else file["path"]
             texts.append(f"{place}: {each['message']}")
@@ -91,13 +101,13 @@ def _errors(found: dict[str, Any]) -> list[str]:
     return list(map(escape_unprintable, texts))
 
 
-def problem(found: dict[str, Any]) -> Refusal | None:
-    if errors := _errors(found):
-        first = next(each for file in found["files"] for each in file["errors"])
+def problem(manifests: Manifests) -> Refusal | None:
+    if errors := _errors(manifests):
+        first = next(each for file in manifests["files"] for each in file["errors"])
         if first.get("deleted"):
             return Refusal(errors[0], _DELETED_HINT)
         return Refusal(errors[0], "knarr tries again when you save the file; the other files do not wait for it")
-    for each in found.get("files", ()):
+    for each in manifests.get("files") or ():
         if each["pending"]:
             return Refusal(f"{escape_unprintable(each['path'])} is not applied yet", "wait a few seconds")
     return None

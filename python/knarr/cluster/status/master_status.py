@@ -7,13 +7,18 @@ import json
 import time
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
 from knarr.cluster.api import admin_client, group_record, masters, peers
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
+from knarr.kits.text.human_time import duration
+
+if TYPE_CHECKING:
+    from knarr.cluster.api.documents import MasterAddress, Member
+    from knarr.cluster.status.document import Master
 
 PATH: Final = "/knarr/v1/masters"
 CLOCK_SECONDS_MAX: Final = 60.0  # A join has the same limit.
@@ -21,24 +26,25 @@ CLOCK_RESPONSE_SECONDS_MAX: Final = 6.0  # Longer than the timeout of `peers.pro
 SET_CLOCK: Final = "set the clock that is wrong, preferably with NTP on all hosts"
 
 
-def status(config: Config, members: Sequence[dict[str, Any]]) -> list[dict[str, str]]:
+def status(config: Config, members: Sequence[Member]) -> list[Master]:
     """The name, address and problem of each master. members: used if the server is too old to list the masters."""
-    listed = json.loads(admin_client.get(config, PATH) or b"{}").get("masters")
+    listed: list[MasterAddress] | None = json.loads(admin_client.get(config, PATH) or b"{}").get("masters")
     if listed is None:
         several = members if len(members) > 1 else ()
         listed = [{"name": each["name"], "address": masters.api_address(each["address"])} for each in several]
 
-    def probe(master: dict[str, str]) -> dict[str, str]:
+    def probe(master: MasterAddress) -> Master:
         is_own = config.master and master["name"] == config.node_name
-        return master | {"problem": "" if is_own else admin_client.probe(config, "/readyz", master["address"])[1]}
+        why = "" if is_own else admin_client.probe(config, "/readyz", master["address"])[1]
+        return {"name": master["name"], "address": master["address"], "problem": why}
 
     with ThreadPoolExecutor(len(listed) or 1) as pool:
         return list(pool.map(probe, listed))
 
 
-def problem(found: Sequence[dict[str, str]]) -> Refusal | None:
-    stopping = [each["name"] for each in found if each["problem"] == admin_client.STOPPING]
-    down = [each for each in found if each["problem"] and each["name"] not in stopping]
+def problem(probed: Sequence[Master]) -> Refusal | None:
+    stopping = [each["name"] for each in probed if each["problem"] == admin_client.STOPPING]
+    down = [each for each in probed if each["problem"] and each["name"] not in stopping]
     if not down:
         return stopping_problem(stopping[0]) if stopping else None
     name = down[0]["name"]
@@ -58,11 +64,11 @@ def stopping_problem(name: str) -> Refusal:
 def group_problem(config: Config) -> Refusal | None:
     """Reports a node that reaches only masters of earlier groups."""
     record = None if config.master else group_record.read(config)
-    found = peers.probe(config, masters.known_addresses(config)) if record else []
-    if record is None or not found or any(record.group.admits(each.group) for each in found):
+    responding = peers.probe(config, masters.known_addresses(config)) if record else []
+    if record is None or not responding or any(record.group.admits(each.group) for each in responding):
         return None
     return Refusal(
-        f"no master of this node's {record.group} responds; the one at {found[0].address} is of an earlier group",
+        f"no master of this node's {record.group} responds; the one at {responding[0].address} is of an earlier group",
         f"start the master that was recovered or restored last. Only if it is lost for good, {JOIN_AGAIN}",
     )
 
@@ -76,10 +82,10 @@ def clock_problem(config: Config) -> Refusal | None:
     return _clock_problem(config, _clock_differences(others).values())
 
 
-def refuse_unverified(config: Config, asked: Iterable[str], found: Iterable[peers.Peer]) -> None:
+def refuse_unverified(config: Config, asked: Iterable[str], verified: Iterable[peers.Peer]) -> None:
     """Raises Refusal if a master failed the probe but accepts connections. It is slow or its certificate is not
     trusted, so it may still work, and no new group must be founded."""
-    differences = _clock_differences(sorted(set(asked) - {each.address for each in found}))
+    differences = _clock_differences(sorted(set(asked) - {each.address for each in verified}))
     if differences:
         message = f"a master runs at {', '.join(differences)}, but is too slow or has a certificate that is not trusted"
         hint = f"check {config.paths.pki / 'ca.crt'} and `knarr status` there. If that master is of no use, stop it"
@@ -100,7 +106,7 @@ def _clock_problem(config: Config, differences: Iterable[float]) -> Refusal | No
     ahead = min(differences, key=abs, default=0.0)
     if abs(ahead) <= CLOCK_SECONDS_MAX:
         return None
-    how = f"{_format_duration(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'}"
+    how = f"{duration(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'}"
     return Refusal(f"this host's clock is {how} that of the {'other ' * config.master}masters", SET_CLOCK)
 
 
@@ -111,10 +117,3 @@ async def _seconds_ahead(address: str) -> float | None:
     except (OSError, EOFError, ValueError):
         return None
     return time.time() - theirs.timestamp() if theirs else None
-
-
-def _format_duration(seconds: float) -> str:
-    for unit, size in (("days", 86400), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {unit}"
-    return f"{seconds:.0f} seconds"

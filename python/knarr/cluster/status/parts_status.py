@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.api.admin_client import get
 from knarr.cluster.config import DEFAULTS, Config
@@ -18,35 +18,44 @@ from knarr.conventions.node_readiness import POD_TRAFFIC, pod_traffic_problem
 from knarr.kits.api_level import KUBERNETES
 from knarr.kits.objects import Object
 
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import Parts, Problem
+
 CONFLICTS: Final = "knarr.dev/conflicts"  # See agent/node/conflicts.py.
 _NODES: Final = "/api/v1/nodes"
 _MASTER: Final = "node-role.kubernetes.io/control-plane"
 
 
-def status(config: Config, is_ready: bool) -> dict[str, Any]:
+def status(config: Config, is_ready: bool) -> Parts:
     """A master reports on all hosts, and a node on itself."""
-    found: dict[str, Any] = {"disabled": list(config.disable), "conflicts": {}, "tooOld": [], "pending": []}
-    found["logsNotSent"] = "log-store" in config.disable and bool(config.logs_store or config.logs_forward)
-    found["stubDomainsIgnored"] = "dns" in config.disable and bool(config.dns_stub_domains)
+    parts: Parts = {
+        "disabled": list(config.disable),
+        "conflicts": {},
+        "tooOld": [],
+        "pending": [],
+        "logsNotSent": "log-store" in config.disable and bool(config.logs_store or config.logs_forward),
+        "stubDomainsIgnored": "dns" in config.disable and bool(config.dns_stub_domains),
+    }
     if not is_ready:
-        return found
+        return parts
     own = json.loads(get(config, f"{_NODES}/{config.node_name}") or b"{}")
     reporting = list_items(config, _NODES, labelSelector=CONFLICTS) if config.master else [own]
-    found["conflicts"] = _node_conflicts(reporting)
+    parts["conflicts"] = _node_conflicts(reporting)
     if traffic := _pod_traffic(reporting, config.node_name):
-        found["podTraffic"] = traffic
+        parts["podTraffic"] = traffic
     if config.master:
         for part, find in FINDERS.items():
             if part not in config.disable and (text := find(config)):
-                found["conflicts"][part] = text
+                parts["conflicts"][part] = text
         for node in _nodes_with_other_settings(config):
             is_old = node["status"]["nodeInfo"]["kubeletVersion"] != f"v{KUBERNETES}"
-            found["tooOld" if is_old else "pending"].append(node["metadata"]["name"])
+            names = parts["tooOld"] if is_old else parts["pending"]
+            names.append(node["metadata"]["name"])
     spec = own.get("spec") or {}
-    found["awaitsCloud"] = any(each["key"] == registration.UNINITIALIZED for each in spec.get("taints") or ())
+    parts["awaitsCloud"] = any(each["key"] == registration.UNINITIALIZED for each in spec.get("taints") or ())
     if config.provider_id and spec.get("providerID", config.provider_id) != config.provider_id:
-        found["otherProviderID"] = spec["providerID"]
-    return found
+        parts["otherProviderID"] = spec["providerID"]
+    return parts
 
 
 def _node_conflicts(nodes: list[Object]) -> dict[str, str]:
@@ -59,9 +68,9 @@ def _node_conflicts(nodes: list[Object]) -> dict[str, str]:
     return {part: f"on {name_some(list(texts))}, {next(iter(texts.values()))}" for part, texts in by_part.items()}
 
 
-def _pod_traffic(nodes: list[Object], own_name: str) -> dict[str, str]:
+def _pod_traffic(nodes: list[Object], own_name: str) -> Problem:
     """The report of this node, or else of the first one, that its pods cannot reach those of others."""
-    reports = {node["metadata"]["name"]: found for node in nodes if (found := pod_traffic_problem(node))}
+    reports = {node["metadata"]["name"]: report for node in nodes if (report := pod_traffic_problem(node))}
     if not reports:
         return {}
     name = own_name if own_name in reports else next(iter(reports))
@@ -84,38 +93,38 @@ def _nodes_with_other_settings(config: Config) -> list[Object]:
     ]
 
 
-def lines(found: dict[str, Any]) -> Iterator[str]:
-    if found["disabled"]:
-        yield f"disabled    {', '.join(found['disabled'])}"
-    for part, text in found["conflicts"].items():
-        if part in PARTS and part not in found["disabled"]:
+def lines(parts: Parts) -> Iterator[str]:
+    if parts["disabled"]:
+        yield f"disabled    {', '.join(parts['disabled'])}"
+    for part, text in parts["conflicts"].items():
+        if part in PARTS and part not in parts["disabled"]:
             yield f"conflict    {part}: {text}; add {part} to the setting `disable`"
         else:
             yield f"warning     {part}: {text}"
-    if "podTraffic" in found:
-        yield f"network     {found['podTraffic']['message']}"
-    if found["pending"]:
-        yield f"settings    not yet in effect on {name_some(found['pending'])}"
-    if found["tooOld"]:
-        yield f"settings    ignored by the earlier release on {name_some(found['tooOld'])}"
+    if "podTraffic" in parts:
+        yield f"network     {parts['podTraffic']['message']}"
+    if parts["pending"]:
+        yield f"settings    not yet in effect on {name_some(parts['pending'])}"
+    if parts["tooOld"]:
+        yield f"settings    ignored by the earlier release on {name_some(parts['tooOld'])}"
 
 
-def problem(found: dict[str, Any]) -> Refusal | None:
-    if "podTraffic" in found:
-        return Refusal(**found["podTraffic"])
-    if found["tooOld"]:
-        message = f"the release on {name_some(found['tooOld'])} cannot obey the cluster's settings, such as `disable`"
+def problem(parts: Parts) -> Refusal | None:
+    if "podTraffic" in parts:
+        return Refusal(**parts["podTraffic"])
+    if parts["tooOld"]:
+        message = f"the release on {name_some(parts['tooOld'])} cannot obey the cluster's settings, such as `disable`"
         return Refusal(message, "upgrade knarr there")
-    if found["logsNotSent"]:
+    if parts["logsNotSent"]:
         hint = "remove log-store from `disable`, or set logs.store and logs.forward to none"
         return Refusal("no logs are sent to their receivers, because the log store is off", hint)
-    if found["stubDomainsIgnored"]:
+    if parts["stubDomainsIgnored"]:
         hint = "configure these domains in your DNS server, then set `dns-stub-domains: []` and restart knarr"
         return Refusal("dns-stub-domains has no effect, because the built-in DNS server is off", hint)
-    if "otherProviderID" in found:
+    if "otherProviderID" in parts:
         hint = "correct provider-id, or drain and delete the Node, then restart knarr"
-        return Refusal(f"this Node has the provider ID {found['otherProviderID']}, which cannot change", hint)
-    if found.get("awaitsCloud"):
+        return Refusal(f"this Node has the provider ID {parts['otherProviderID']}, which cannot change", hint)
+    if parts.get("awaitsCloud"):
         hint = "install your cloud's controller manager, or see its logs"
         return Refusal("no cloud controller has initialized this node, so it takes no ordinary pods", hint)
     return None

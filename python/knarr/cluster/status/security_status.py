@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError
 from knarr.cluster.api.admin_client import get, send_to_master
@@ -15,42 +15,51 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import exposed_files, security
 from knarr.kits.log_format import escape_unprintable
 
+if TYPE_CHECKING:
+    from knarr.cluster.api.documents import Member, Security
+    from knarr.cluster.status.document import SecurityStatus
+
 PATH: Final = "/knarr/v1/security"
 SECONDS_MAX: Final = 2.0  # a master that is gone must not hold up the status for long
 
 
-def status(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
+def status(config: Config, members: Sequence[Member]) -> SecurityStatus:
     response = get(config, PATH) if config.master and config.admission_control_config_file else None
-    errors = json.loads(response or b"{}").get("manifestErrors")
-    found = {"manifestErrors": errors, "changedFiles": security.changed_files(config)}
-    found["exposedFiles"] = exposed_files.warnings(config)
-    return _compare(config, members) | {key: value for key, value in found.items() if value}
+    own: Security = json.loads(response or b"{}")
+    compared = _compare(config, members)
+    if errors := own.get("manifestErrors"):
+        compared["manifestErrors"] = errors
+    if changed := security.changed_files(config):
+        compared["changedFiles"] = changed
+    if exposed := exposed_files.warnings(config):
+        compared["exposedFiles"] = exposed
+    return compared
 
 
-def _compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
+def _compare(config: Config, members: Sequence[Member]) -> SecurityStatus:
     """The keys that differ on each master, and the masters that did not respond."""
     if len(members) < 2:
         return {"differences": {}, "notCompared": []}
     with ThreadPoolExecutor(len(members)) as pool:
         responses = pool.map(lambda member: _fetch_fingerprints(config, member), members)
-        found = dict(zip((member["name"] for member in members), responses, strict=True))
+        by_master = dict(zip((member["name"] for member in members), responses, strict=True))
     ours = security.host_fingerprints(config)
-    keys = {name: security.differing_keys(ours, theirs) for name, theirs in found.items() if theirs is not None}
+    keys = {name: security.differing_keys(ours, theirs) for name, theirs in by_master.items() if theirs is not None}
     return {
         "differences": {name: differing for name, differing in keys.items() if differing},
-        "notCompared": [name for name in found if name not in keys],
+        "notCompared": [name for name in by_master if name not in keys],
     }
 
 
-def lines(compared: dict[str, Any]) -> list[str]:
+def lines(compared: SecurityStatus) -> list[str]:
     differing = (f"{name} differs in {', '.join(keys)}" for name, keys in compared["differences"].items())
     silent = (f"{name} could not be compared" for name in compared["notCompared"])
-    files = (*compared.get("changedFiles", ()), *map(escape_unprintable, compared.get("exposedFiles", ())))
+    files = (*(compared.get("changedFiles") or ()), *map(escape_unprintable, compared.get("exposedFiles") or ()))
     return [f"security    {text}" for text in (*differing, *silent, *files)]
 
 
-def problem(compared: dict[str, Any]) -> Refusal | None:
-    for error in compared.get("manifestErrors", ()):
+def problem(compared: SecurityStatus) -> Refusal | None:
+    for error in compared.get("manifestErrors") or ():
         hint = "correct it; the previous manifests stay in effect, but a mistake in a file prevents the next start"
         return Refusal(f"an admission manifest cannot be loaded: {error}", hint)
     for name, keys in compared["differences"].items():
@@ -61,13 +70,14 @@ def problem(compared: dict[str, Any]) -> Refusal | None:
     return None
 
 
-def _fetch_fingerprints(config: Config, member: dict[str, Any]) -> dict[str, str] | None:
+def _fetch_fingerprints(config: Config, member: Member) -> dict[str, str] | None:
     if member["lag"] is not None and not member["heard"]:  # only the leader knows the lag, and who is silent
         return None
     try:
         address = api_address(member["address"])
         response = send_to_master(config, lambda http: http.request("GET", PATH), seconds=SECONDS_MAX, at=address)
-        return dict(json.loads(response)["fingerprints"])
+        theirs: Security = json.loads(response)
+        return theirs["fingerprints"]
     except (Refusal, ValueError):
         return None
     except ApiError as error:

@@ -6,7 +6,7 @@ import json
 import time
 from collections import Counter
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
 from knarr.client.resources import CONFIG_MAPS, PERSISTENT_VOLUMES
@@ -16,6 +16,9 @@ from knarr.cluster.refusal import Refusal
 from knarr.conventions.volume_backup_states import PAGE_SIZE, WORST_FIRST, VolumeBackupState, read_page
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.human_time import duration
+
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import Master, VolumeBackup, VolumeBackups
 
 LISTED_MAX: Final = 100  # volumes in the JSON
 SHOWN_MAX: Final = 10  # volumes in the text
@@ -30,7 +33,7 @@ _COUNTED_AS: Final = {
 }
 
 
-def status(config: Config, masters: Sequence[dict[str, str]]) -> dict[str, Any]:
+def status(config: Config, masters: Sequence[Master]) -> VolumeBackups:
     """Counts by verdict, and the most urgent volumes; empty without any. masters: as from `master_status`."""
     now = time.time()
     try:
@@ -49,8 +52,9 @@ def status(config: Config, masters: Sequence[dict[str, str]]) -> dict[str, Any]:
         "stalled": stall,
         "counts": {verdict: counts[verdict] for verdict in WORST_FIRST},
         "volumes": [_describe_volume(each, now) for each in states[:LISTED_MAX]],
-        "problem": failure
-        and {"message": escape_unprintable(failure.message), "hint": escape_unprintable(failure.hint)},
+        "problem": None
+        if failure is None
+        else {"message": escape_unprintable(failure.message), "hint": escape_unprintable(failure.hint)},
     }
 
 
@@ -100,7 +104,7 @@ def _describe_fault(
     return Refusal(f"the backup of the claim {claim} is {duration(now - first.due)} late{rest}", hint)
 
 
-def _describe_volume(state: VolumeBackupState, now: float) -> dict[str, Any]:
+def _describe_volume(state: VolumeBackupState, now: float) -> VolumeBackup:
     return {
         "claim": f"{state.namespace}/{state.claim}",
         "volume": state.volume,
@@ -125,22 +129,22 @@ def _summarize(state: VolumeBackupState, now: float) -> str:
     return newest
 
 
-def lines(found: dict[str, Any]) -> list[str]:
-    if "counts" not in found:
+def lines(backups: VolumeBackups) -> list[str]:
+    if "counts" not in backups:
         return []
-    counts = found["counts"]
+    counts = backups["counts"]
     total = sum(counts.values())
     summary = ", ".join(f"{count:,} {_COUNTED_AS[verdict]}" for verdict, count in counts.items() if count)
-    details = [f"{each['claim']}: {each['summary']}" for each in found["volumes"][:SHOWN_MAX]]
+    details = [f"{each['claim']}: {each['summary']}" for each in backups["volumes"][:SHOWN_MAX]]
     if total > SHOWN_MAX:
         details.append(f"and {total - SHOWN_MAX:,} more: see `knarr volume list`")
-    if found["stalled"]:
-        details.append(found["stalled"])
+    if backups["stalled"]:
+        details.append(backups["stalled"])
     return [
         f"volumes     {total:,} local ({summary})",
         *(f"            {escape_unprintable(each)}" for each in details),
     ]
 
 
-def problem(found: dict[str, Any]) -> Refusal | None:
-    return Refusal(**found["problem"]) if found.get("problem") else None
+def problem(backups: VolumeBackups) -> Refusal | None:
+    return Refusal(**failure) if (failure := backups.get("problem")) else None

@@ -1,0 +1,85 @@
+"""The responses of knarr's own routes, as types. Only type checkers read this file: import it under TYPE_CHECKING."""
+
+from typing import Any, NotRequired
+
+from typing_extensions import TypedDict
+
+class Member(TypedDict, closed=True):
+    id: int
+    name: str
+    address: str  # of its Raft port
+    voter: bool
+    leads: bool
+    heard: bool
+    lag: int | None  # Only the leader knows it.
+
+class Standing(TypedDict, closed=True):
+    """The state of the master that responds."""
+
+    member: int
+    term: int
+    leader: int | None
+    leads: bool
+    serves: bool
+    alone: bool
+    removed: NotRequired[bool]
+    level: int
+    applied: NotRequired[int]  # only with the embedded store
+    lostEntry: NotRequired[int | None]
+
+class EtcdMember(TypedDict, closed=True):
+    address: str
+    healthy: bool
+    leads: bool
+    version: str
+    bytes: int
+    problem: str
+
+class Quota(TypedDict, closed=True):
+    used_bytes: int
+    quota_bytes: int
+    event_bytes: int
+    event_bytes_max: int
+    master: str
+    is_set: bool
+
+class Members(TypedDict, total=False, closed=True):
+    """GET /knarr/v1/members. Earlier releases lack `group` and `quota`."""
+
+    cluster: str
+    members: list[Member]
+    standing: Standing
+    etcd: list[EtcdMember] | None
+    log_bytes: int
+    live_bytes: int
+    group: dict[str, Any] | None
+    quota: Quota
+
+class MasterAddress(TypedDict, closed=True):
+    """An item of GET /knarr/v1/masters."""
+
+    name: str
+    address: str
+
+class AuditBackend(TypedDict, closed=True):
+    """An item of GET /knarr/v1/audit."""
+
+    name: str
+    destination: str
+    events: int
+    lost: int
+    waitingBytes: int
+    error: str
+
+class LoginProvider(TypedDict, closed=True):
+    """An item of GET /knarr/v1/login."""
+
+    issuer: str
+    keys: int
+    error: str
+
+class Security(TypedDict, total=False, closed=True):
+    """GET /knarr/v1/security."""
+
+    fingerprints: dict[str, str]
+    manifestErrors: list[str]

@@ -1,0 +1,23 @@
+"""The JSON documents of this package, as types. Only type checkers read this file: import it under TYPE_CHECKING."""
+
+from typing import Any
+
+from typing_extensions import TypedDict
+
+class IngressStatus(TypedDict, total=False, closed=True):
+    """Empty if ingress is off. If its state cannot be read, it has only `problem` and `hint`."""
+
+    addresses: list[str]
+    readyNodes: int
+    warnings: list[str]
+    routeFaults: list[str]
+    failedSecrets: list[str]
+    problem: str
+    hint: str
+
+class Order(TypedDict, closed=True):
+    """The input of acme_client.py."""
+
+    settings: dict[str, Any]  # the fields of IngressSettings
+    account: str
+    hosts: list[str]

@@ -1,0 +1,17 @@
+"""The file in which follower.py tells `knarr status` its outcome, as types. Import it under TYPE_CHECKING."""
+
+from typing import NotRequired
+
+from typing_extensions import TypedDict
+
+class ManifestError(TypedDict, closed=True):
+    line: int  # 0 stands for the whole file.
+    message: str
+    deleted: NotRequired[bool]  # Only `knarr status` finds these.
+
+class FileState(TypedDict, closed=True):
+    stamp: str
+    digest: str
+    objects: int
+    applied: NotRequired[dict[str, tuple[int, str]]]  # The line and the title, by path in the API.
+    errors: list[ManifestError]

@@ -1,0 +1,205 @@
+"""The document of `knarr status -o json`, as types. Its keys are public.
+
+Only type checkers read this file: import it under TYPE_CHECKING. The types are closed, so mypy knows that a misspelt
+key is never there, and reports the code behind `"kye" in part` or `part.get("kye")` as unreachable (pyproject.toml).
+It cannot see a misspelt key in `get` with a default, so avoid that form.
+"""
+
+from typing import NotRequired
+
+from typing_extensions import TypedDict
+
+from knarr.cluster.api.documents import AuditBackend, EtcdMember, LoginProvider, Member, Members
+from knarr.cluster.encryption import EncryptionStatus
+from knarr.cluster.ingress.documents import IngressStatus
+from knarr.cluster.manifests.state import ManifestError
+
+class Problem(TypedDict, total=False, closed=True):
+    """It has both keys, or none."""
+
+    message: str
+    hint: str
+
+class Node(TypedDict, closed=True):
+    name: str
+    address: str
+    ready: bool
+    reason: NotRequired[str]
+    failingTasks: NotRequired[str]
+    pressures: NotRequired[list[str]]
+    diskShortage: NotRequired[str]
+    unusedImages: NotRequired[str]
+    namespacesBeyondShare: NotRequired[str]
+    largestClaims: NotRequired[str]
+
+class Role(TypedDict, closed=True):
+    pid: int | None
+    running: bool
+    memoryBytes: int
+    cpuSeconds: float
+    restarts: int
+    version: NotRequired[str]  # "" for release 0.3 and earlier ones
+    stopping: NotRequired[bool]
+    starting: NotRequired[str]  # the last line of its log
+
+class Count(TypedDict, closed=True):
+    total: int
+    ready: NotRequired[int]
+    completed: NotRequired[int]
+
+class Counts(TypedDict, total=False, closed=True):
+    nodes: Count
+    pods: Count
+
+class Expiring(TypedDict, closed=True):
+    message: str
+    hint: str
+    expires: str
+    fails: bool
+
+class Master(TypedDict, closed=True):
+    name: str
+    address: str
+    problem: str
+
+class Store(TypedDict, closed=True):
+    url: str
+    members: list[EtcdMember]
+
+class SecurityStatus(TypedDict, closed=True):
+    differences: dict[str, list[str]]  # the keys that differ, by master
+    notCompared: list[str]
+    manifestErrors: NotRequired[list[str]]
+    changedFiles: NotRequired[list[str]]
+    exposedFiles: NotRequired[list[str]]
+
+class Parts(TypedDict, closed=True):
+    disabled: list[str]
+    conflicts: dict[str, str]
+    tooOld: list[str]
+    pending: list[str]
+    logsNotSent: bool
+    stubDomainsIgnored: bool
+    podTraffic: NotRequired[Problem]
+    awaitsCloud: NotRequired[bool]
+    otherProviderID: NotRequired[str]
+
+class ManifestFile(TypedDict, closed=True):
+    path: str
+    pending: bool
+    errors: list[ManifestError]
+
+class Manifests(TypedDict, total=False, closed=True):
+    """Empty without a manifests directory."""
+
+    directory: str
+    exists: bool
+    files: list[ManifestFile]
+
+class DeletedClaim(TypedDict, closed=True):
+    claim: str
+    pod: str
+    losesData: bool
+    hint: str
+
+class BackupFile(TypedDict, closed=True):
+    file: str
+    bytes: int
+    ageSeconds: int
+
+class Backups(TypedDict, closed=True):
+    clusterId: str
+    directory: str
+    schedule: str
+    encrypted: bool
+    last: BackupFile | None
+    fallback: BackupFile | None
+    lastIsGone: bool
+    nextInSeconds: int | None
+    problem: Problem | None
+
+class VolumeBackup(TypedDict, closed=True):
+    claim: str
+    volume: str
+    state: str
+    summary: str
+    ageSeconds: int | None
+    consistency: str
+    error: str
+    hint: str
+
+class VolumeBackups(TypedDict, total=False, closed=True):
+    """Empty without local volumes. If they cannot be read, it has only `problem`."""
+
+    masters: list[str]
+    stalled: str
+    counts: dict[str, int]  # by verdict
+    volumes: list[VolumeBackup]
+    problem: Problem | None
+
+class ForgottenVolume(TypedDict, closed=True):
+    name: str
+    node: str
+    namespace: str
+    claim: str
+    holdsClaim: bool
+
+VirtualAddress = TypedDict(
+    "VirtualAddress",
+    {
+        "address": str,
+        "for": str,
+        "holder": str,
+        "candidates": list[str],
+        "waiting": NotRequired[str],
+        "conflict": NotRequired[str],
+    },
+    closed=True,
+)
+
+class PodRangeShortage(TypedDict, closed=True):
+    taken: int
+    capacity: int
+
+class OptionalKeys(TypedDict, total=False, closed=True):
+    """The keys of Status that it has only if there is something to report."""
+
+    why: str
+    rejected: bool
+    cause: Problem
+    keyRotation: str
+
+class Status(TypedDict, closed=True):
+    version: str
+    dataDir: str
+    server: str
+    node: Node
+    role: str
+    kubeconfig: str | None
+    ready: bool
+    why: NotRequired[str]
+    rejected: NotRequired[bool]
+    cause: NotRequired[Problem]
+    roles: dict[str, Role]
+    counts: Counts
+    certificates: dict[str, str]
+    expiring: list[Expiring]
+    keyRotation: NotRequired[str]
+    members: list[Member]
+    masters: list[Master]
+    cluster: Members  # without `members` and `etcd`
+    store: Store
+    audit: list[AuditBackend]
+    encryption: EncryptionStatus  # empty if it is unknown
+    security: SecurityStatus
+    login: list[LoginProvider]
+    parts: Parts
+    manifests: Manifests
+    ingress: IngressStatus
+    deletedClaims: list[DeletedClaim]
+    volumesDisk: Problem
+    backups: Backups | None
+    volumeBackups: VolumeBackups
+    forgottenVolumes: list[ForgottenVolume]
+    virtualAddresses: list[VirtualAddress]
+    podRangeShortage: PodRangeShortage | None
