@@ -10,7 +10,7 @@ from typing import NotRequired
 from typing_extensions import TypedDict
 
 from knarr.cluster.api.documents import AuditBackend, EtcdMember, LoginProvider, Member, Members
-from knarr.cluster.encryption import EncryptionStatus
+from knarr.cluster.documents import EncryptionStatus
 from knarr.cluster.ingress.documents import IngressStatus
 from knarr.cluster.manifests.state import ManifestError
 
