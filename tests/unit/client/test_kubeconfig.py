@@ -12,7 +12,7 @@ from unittest.mock import MagicMock
 
 import pytest
 from knarr.client import kubeconfig, local_cluster
-from knarr.client.impersonation import without_impersonation
+from knarr.client.impersonation import with_impersonation, without_impersonation
 from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect, in_cluster
 
 OWN_ADDRESS = "192.0.2.7"
@@ -134,6 +134,8 @@ def test_a_kubeconfig_that_cannot_be_used_is_refused_with_the_reason(home, conte
 def test_a_user_may_act_as_another(home):
     user = {"as": "a", "as-uid": "1", "as-groups": ["g"], "as-user-extra": {"x/y": ["z"]}}
     headers = connect(write(home / "a", user=user)).with_headers(Impersonate_Uid="2", Other_One="b").headers
+    replaced = with_impersonation((("Impersonate-User", "a"), ("Other", "b")), "c", "", ())
+    assert replaced == (("Other", "b"), ("Impersonate-User", "c"))
     assert dict(headers) == {
         "Impersonate-User": "a",
         "Impersonate-Group": "g",

@@ -123,6 +123,7 @@ async def test_a_word_names_the_preferred_or_the_given_version():
     served, failures = await discover(client)
     assert failures == ["air.io/v1: stale group discovery"]
     assert served[0].names == {"boats", "boat", "bt"} and served[0].resource.namespaced
+    assert find_by_name(served[1:], "boat") is served[1]
     words = {
         "BT": "v1",
         "boats.v1": "v1",

@@ -3,17 +3,13 @@ and a pod that need no write; each case changes a few fields, and names the writ
 
 from __future__ import annotations
 
-from copy import deepcopy
-
 import pytest
-from knarr.controllers.runtime.declare import Unanswered
-from knarr.controllers.runtime.given import given
 from knarr.controllers.storage import attach_detach, local_path, persistentvolume_binder
 from knarr.controllers.storage._rows import BIND_COMPLETED, PROVISIONED_BY, PROVISIONER, SELECTED_NODE
 from knarr.controllers.storage.local_path import CREATED, FINALIZER, NAME
 from knarr.conventions.csi_names import attachment_name, unique_volume_name
 
-from tests.unit.controllers.support import START
+from tests.unit.controllers.variations import planned, summary, varied_views
 
 AT, LATER = "2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"
 ONCE, SIZE = ["ReadWriteOnce"], {"storage": "2Gi"}
@@ -51,7 +47,6 @@ OBJECTS = {
         "status": {"phase": "Bound"},
     },
     "class": {
-        "apiVersion": "storage.k8s.io/v1",
         "kind": "StorageClass",
         "metadata": {"name": "s"},
         "provisioner": NAME,
@@ -72,7 +67,6 @@ OBJECTS = {
         "status": {"phase": "Running", "startTime": AT},
     },
     "attachment": {
-        "apiVersion": "storage.k8s.io/v1",
         "kind": "VolumeAttachment",
         "metadata": {"name": attachment_name("driver", "handle", "node")},
         "spec": {"nodeName": "node", "source": {"persistentVolumeName": "pvc-u"}},
@@ -81,35 +75,9 @@ OBJECTS = {
 }
 
 
-def views_with(controller, changes):
-    """changes: a value for each path of keys, which are separated by spaces. None removes the field or object."""
-    objects = deepcopy(OBJECTS)
-    for path, value in changes.items():
-        *parents, last = path.split()
-        parent = objects
-        for step in parents:
-            parent = parent.setdefault(step, {})
-        parent[last] = deepcopy(value)
-        if value is None:
-            del parent[last]
-    kinds = {watch.resource.kind for watch in controller.watches}
-    return given(controller, [{"apiVersion": "v1"} | each for each in objects.values() if each["kind"] in kinds])
-
-
 def steps(module, key, changes):
-    """Each write as its verb and the names of the fields that it sets, then each Event's reason."""
-    views = views_with(module.CONTROLLER, changes)
-    try:
-        plan = module.reconcile(views, key, START)
-    except Unanswered as asked:
-        plan = module.reconcile(views.answered({each: {"items": []} for each in asked.questions}), key, START)
-    words = []
-    for write in plan.writes:
-        fields = [field for part in (write.body or {}).values() for field in part] if write.verb == "patch" else []
-        words.append(
-            ",".join(each for each in fields if each not in ("message", "lastPhaseTransitionTime")) or write.verb
-        )
-    return " ".join([*words, *(event.reason for event in plan.events), *["later"] * bool(plan.requeue_after)])
+    views = varied_views(module.CONTROLLER, OBJECTS, changes)
+    return summary(planned(module.CONTROLLER, views, key, {"items": []}))
 
 
 UNBOUND = {"claim spec volumeName": None, f"claim metadata annotations {BIND_COMPLETED}": None}
@@ -330,4 +298,6 @@ def test_the_next_steps_of_an_attachment(key, changes, expected):
     ],
 )
 def test_a_node_is_woken_only_if_it_may_have_volumes(changes, expected):
-    assert attach_detach._may_have_volumes(views_with(attach_detach.CONTROLLER, changes), "/node") is expected
+    assert (
+        attach_detach._may_have_volumes(varied_views(attach_detach.CONTROLLER, OBJECTS, changes), "/node") is expected
+    )

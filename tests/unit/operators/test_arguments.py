@@ -90,7 +90,7 @@ replace(C, catalog="yes") -> of type bool
 replace(C, source=1) -> Controller.source
 replace(C, extra_rules=("get",)) -> each item of Controller.extra_rules
 replace(C, ownership=True) -> needs catalog=True
-roles(replace(C, catalog=True), watch_namespace="a") -> takes no watch_namespace
+roles(C, replace(C, catalog=True), watch_namespace="a") -> takes no watch_namespace
 roles(replace(C, account="A")) -> Controller.account must be one name
 roles(C, namespace="A") -> namespace must be one name
 roles(C, lease="A") -> lease must be one name

@@ -205,10 +205,11 @@ def test_endless_writes_fail_a_test():
             cluster.client.wait("secret/never", "create", timeout=DEADLINE_SECONDS)
 
 
+@pytest.mark.parametrize(("case", "expected"), [("password", True), ("counter", False)])
 @skipping_time(*TIMED)
-async def test_a_series_is_suspicious_long_before_its_limit():
-    async with operating(operator(password)) as server:
+async def test_a_series_without_new_input_is_suspicious_long_before_its_limit(case, expected):
+    async with operating(operator(ENDLESS[case][0])) as server:
         server.put(WEBS, "shop")
         while len(server.writes) < 4:  # noqa: ASYNC110 - time is skipped
             await asyncio.sleep(0.001)
-        assert server.operator.rewrites["webs"].is_suspicious() and not server.failures
+        assert server.operator.rewrites["webs"].is_suspicious() is expected and not server.failures
