@@ -194,3 +194,13 @@ def test_a_kubelets_request_is_approved_if_its_sender_has_the_permission(
     status = w.of(CERTIFICATE_SIGNING_REQUESTS)[0].get("status", {})
     assert [each["reason"] for each in status.get("conditions", ())] == ["AutoApproved"] * approved
     assert ("certificate" in status) == approved
+
+
+@pytest.mark.parametrize(
+    ("usage", "expected"), [("digital signature", (True, False)), ("key encipherment", (False, True))]
+)
+def test_a_certificate_has_exactly_the_requested_usages(usage: str, expected: tuple[bool, bool]) -> None:
+    extension = issued(asked("ada", "staff"), usages=["client auth", usage]).extensions.get_extension_for_class
+    key_usage = extension(x509.KeyUsage).value
+    assert (key_usage.digital_signature, key_usage.key_encipherment) == expected
+    assert list(extension(x509.ExtendedKeyUsage).value) == [x509.ExtendedKeyUsageOID.CLIENT_AUTH]
