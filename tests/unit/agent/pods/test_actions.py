@@ -8,6 +8,7 @@ import pytest
 from knarr.agent.devices.allocations import Allocation, ContainerEdits
 from knarr.agent.devices.errors import AllocationFailed
 from knarr.agent.images.pull import ImageError
+from knarr.agent.pods import isolation
 from knarr.agent.pods.env import ConfigError
 from knarr.agent.runtime import ContainerState, ExecResult, RuntimeCallError
 from knarr.agent.volumes import MountLost
@@ -408,3 +409,46 @@ async def test_the_files_of_a_container_are_replaced_and_open_to_its_user(node):
     await node.run()
     assert (stale.read_text(), stale.stat().st_mode & 0o777, hosts.stat().st_mode & 0o777) == ("", 0o666, 0o644)
     assert "xx" not in hosts.read_text()
+
+
+@simulated
+async def test_a_name_is_never_reused_even_if_the_restart_count_is_behind(node):
+    await node.run()
+    [(_, sandbox_id, spec, sandbox)] = node.runtime.calls["create_container"]
+    node.runtime.exit("c0", 1)
+    for name, attempt in (("c0", 5), ("other", 8)):
+        await node.runtime.real.create_container(sandbox_id, replace(spec, name=name, attempt=attempt), sandbox)
+    await node.restart()
+    assert (node.runtime.running()["c0"].attempt, node.container()["restartCount"]) == (6, 1)
+
+
+@pytest.mark.parametrize("errors", [[], [BROKEN]])
+@simulated
+async def test_a_container_in_an_unknown_state_never_runs_twice(node, errors):
+    await node.run({}, {})
+    lost = node.runtime.running()["c0"]
+    node.runtime.real._containers[lost.id] = replace(lost, state=ContainerState.UNKNOWN)
+    node.runtime.errors["stop_container"] = list(errors)
+    await node.restart()
+    await sleep(3)
+    assert [call[1] for call in node.runtime.calls["stop_container"]] == [lost.id] and len(
+        node.messages("Killing")
+    ) == 1
+    assert ("c0" in node.runtime.running()) == (not errors)
+
+
+@simulated
+async def test_the_sandbox_ends_containers_that_were_being_started(node):
+    node.runtime.seconds["container"] = 5
+    worker = await node.run()
+    worker.evict("memory", "low on memory")
+    await sleep(10)
+    assert not node.runtime.running() and node.phase() == "Failed"
+
+
+@simulated
+async def test_a_container_that_mounts_its_own_hosts_file_keeps_it(node):
+    node.monkeypatch.setattr(Volumes, "container_mounts", lambda _self, _container, _sources, files: tuple(files))
+    node.monkeypatch.setattr(isolation, "enforce", lambda _pod, _container, spec, _support: spec)
+    await node.run({"volumeMounts": [{"name": "v", "mountPath": path} for path in ("/data", "etc/hosts/")]})
+    assert node.phase() == "Running" and not (node.root / "pods/p/etc-hosts").exists()

@@ -239,3 +239,45 @@ async def test_an_event_may_come_before_the_runtimes_record(node):
     node.runtime.kill_sandbox(event=False)
     await sleep(1)
     assert [each.ready for each in node.runtime.all_sandboxes] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("status", "trace", "has_worker"),
+    [
+        ({"phase": "Running", "startTime": "before"}, "", True),
+        ({"phase": "Pending"}, "stopped sandbox", True),
+        ({"phase": "Pending"}, "", False),
+        ({"phase": "Failed", "startTime": "before"}, "stopped sandbox", False),
+        ({"phase": "Failed"}, "sandbox", True),
+        ({"phase": "Failed"}, "directory", True),
+    ],
+)
+@simulated
+async def test_a_pod_that_an_earlier_agent_has_not_cleaned_up_is_never_parked(node, status, trace, has_worker):
+    if trace == "directory":
+        (node.root / "pods/p").mkdir(parents=True)
+    elif trace:
+        await node.runtime.run_sandbox(SandboxSpec("p", "ns", "p", 0, labels={AGENT_LABEL: "i"}))
+        if trace == "stopped sandbox":
+            node.runtime.kill_sandbox(event=False)
+    await node.manager.read_runtime()
+    node.pools.pod_bytes = FairBudget(1, 1, 0)
+    assert (await node.run(status=status) is not None) == has_worker
+
+
+@simulated
+async def test_a_worker_is_busy_until_its_last_status_is_stored_and_again_when_it_is_deleted(node):
+    worker = await node.run(restartPolicy="Never")
+    patch = node.api.patch
+
+    async def patch_slowly(*arguments, **options):
+        await sleep(5)
+        return await patch(*arguments, **options)
+
+    node.api.patch = patch_slowly
+    await node.exit("c0", 0)
+    assert node.volumes.teardown.called and not worker.is_finished_and_idle
+    await sleep(15)
+    assert worker.is_finished_and_idle
+    node.api.remove("p")
+    assert not worker.is_finished_and_idle

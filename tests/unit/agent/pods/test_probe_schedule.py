@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager, nullcontext
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
+import grpc.aio
 import pytest
 from knarr.agent.pods.observed import ProbeState
 from knarr.agent.pods.probing import hooks, probe_requests, probes
@@ -178,3 +179,28 @@ async def test_every_failure_of_a_hook_is_a_hook_error(monkeypatch, hook, outcom
     with pytest.raises(hooks.HookError) as caught:
         await hooks.run_hook(Mock(exec_sync=AsyncMock(side_effect=[outcome])), hook, CONTAINER, "id", "")
     assert str(caught.value) == message
+
+
+@pytest.mark.parametrize(
+    ("response", "ok", "text"),
+    [
+        (b"\x08\x01", True, "service healthy"),
+        (b"\x08\x02", False, 'service unhealthy (responded with "NOT_SERVING")'),
+        (b"\xff", False, "the response cannot be decoded"),
+        (grpc.StatusCode.UNIMPLEMENTED, False, "does not implement the grpc health protocol"),
+        (grpc.StatusCode.INTERNAL, False, "health rpc probe failed: rpc error: code = Internal"),
+    ],
+)
+async def test_a_grpc_probe_succeeds_only_for_a_serving_service(response, ok, text):
+    async def check(_request, context):
+        return response if isinstance(response, bytes) else await context.abort(response, "no")
+
+    methods = {"Check": grpc.unary_unary_rpc_method_handler(check)}
+    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("grpc.health.v1.Health", methods)])
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    try:
+        result = await probe_requests.grpc_health("127.0.0.1", port, "", 3600)
+    finally:
+        await server.stop(None)
+    assert result.ok == ok and text in result.text

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.agent.pods.resources import container_limits, oom_score, pod_limits, qos_class
+from knarr.agent.pods.resources import container_limits, cpu_weight, oom_score, pod_limits, qos_class
 
 from tests.unit.agent.samples import make
 
@@ -62,3 +62,7 @@ def test_a_container_without_a_limit_gets_that_of_its_pod() -> None:
 def test_the_oom_score_follows_node_criticality_and_pod_level_requests(spec: dict[str, Any], score: int) -> None:
     subject = make({"resources": {"requests": {"memory": "100"}}}, **spec)
     assert oom_score(subject, subject["spec"]["containers"][0], 1000) == score
+
+
+def test_cpu_shares_become_weights_of_cgroup_v2():
+    assert [cpu_weight(shares) for shares in (0, 2, 1024, 262_144)] == [1, 1, 39, 10_000]

@@ -135,3 +135,20 @@ def test_the_connections_of_a_runtime_are_found_behind_systemds_socket(
     monkeypatch.setattr(pull_watch, "tcp_connections", connections)
     (tmp_path / "docker.pid").write_text(pid_file)
     assert pull_watch._silent_seconds(f"{tmp_path}/docker.sock") == expected
+
+
+def test_slowness_and_shortages_do_not_prove_a_broken_node():
+    failures = "deadline exceeded", "too many open files", "runc: not found"
+    assert [trial.is_inconclusive(each) for each in failures] == [True, True, False]
+
+
+@skipping_time()
+async def test_hollow_containers_exit_as_their_role_and_their_pod_say():
+    runtime = HollowRuntime()
+    pod = replace(POD, annotations={EXIT_CODE: "3", EXIT_AFTER: "5"})
+    sandbox = await runtime.run_sandbox(pod)
+    for role in ("init", "sidecar", "main"):
+        await runtime.start_container(await runtime.create_container(sandbox, replace(CONTAINER, role=role), pod))
+    for seconds, reasons in ((4, ["Completed", "", ""]), (2, ["Completed", "", "Error"])):
+        await asyncio.sleep(seconds)
+        assert [each.reason for each in await runtime.containers()] == reasons
