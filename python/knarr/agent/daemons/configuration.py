@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TypedDict
 
 from knarr.kits.system.load import stretch
 from knarr.kits.system.paths import find_program, short_id, write_atomic
@@ -29,6 +30,13 @@ DUMP_SECONDS = 120.0
 
 Texts = Mapping[str, str]
 """The contents of drop-ins by their file names."""
+
+
+class _Record(TypedDict):
+    """The content of RECORD."""
+
+    accepted: Texts
+    rejected: Mapping[str, str]  # the reason, by the id of a file's name and text
 
 
 @dataclass
@@ -59,7 +67,8 @@ class Configuration:
 
     async def apply(self, is_running: bool) -> None:
         """Start or restart containerd as needed. Raises AgentError if it does not even run without drop-ins."""
-        inputs, self._named = await asyncio.to_thread(self._direct_inputs), {}
+        inputs = await asyncio.to_thread(self._direct_inputs)
+        self._named = {}
         saved = self._read_record()
         if is_running and (obstacle := await asyncio.to_thread(self.restart_obstacle)):
             self.active = self._last_config()
@@ -70,7 +79,8 @@ class Configuration:
             await self._run(chosen)
             self.problems = self._describe(errors) + await asyncio.to_thread(self._ignored_keys, chosen)
             rejected = {short_id(name, texts[name]): errors[name] for name in errors.keys() & texts.keys()}
-            if (record := {"accepted": chosen, "rejected": rejected}) != saved:
+            record = _Record(accepted=chosen, rejected=rejected)
+            if record != saved:
                 write_atomic(self.data_dir / RECORD, json.dumps(record).encode(), 0o600)
         self.applied_inputs = inputs, self._named
 
@@ -100,8 +110,8 @@ class Configuration:
         except (OSError, ValueError, KeyError):
             return self._merge({})
 
-    def _read_record(self) -> Table:
-        return read_state(self.data_dir / RECORD) or {"accepted": {}, "rejected": {}}
+    def _read_record(self) -> _Record:
+        return read_state(self.data_dir / RECORD) or _Record(accepted={}, rejected={})
 
     def validate(self) -> list[str]:
         """Return the mistakes in drop-ins that show without running containerd, or that `apply` has found. Blocks."""
@@ -190,13 +200,13 @@ class Configuration:
         return done.stdout
 
     def _ignored_keys(self, texts: Texts) -> list[str]:
-        found = []
+        problems = []
         with suppress(ValueError):  # Some versions print TOML that only they can read.
             dump = self._dump(self._merge(texts)) if texts else ""
             for name, text in texts.items():
                 if keys := drop_ins.unknown_keys(text, dump, self.base()):
-                    found.append(f"{drop_ins.DIRECTORY}/{name}: this containerd ignores {', '.join(keys)}")
-        return found
+                    problems.append(f"{drop_ins.DIRECTORY}/{name}: this containerd ignores {', '.join(keys)}")
+        return problems
 
     @staticmethod
     def _describe(errors: Mapping[str, str]) -> list[str]:

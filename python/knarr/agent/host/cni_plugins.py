@@ -40,14 +40,15 @@ def install(config: AgentConfig) -> None:
 
 def refresh(config: AgentConfig) -> None:
     """Copy the plugins that are missing or were upgraded. Those that an installer has written stay. Raises OSError."""
-    own, sources = config.cni_dir / "bin", list[Path]()
+    own = config.cni_dir / "bin"
+    sources: list[Path] = []
     own.mkdir(parents=True, exist_ok=True)
     with suppress(AgentError):  # The package is being upgraded or is gone, and the copies still work.
         sources += Path(cni_bin_dir(config.cni_bin_dirs)).iterdir()
     if STANDARD_DIR.is_dir() and not STANDARD_DIR.samefile(own):  # It had files, so nothing is mounted there.
         sources += STANDARD_DIR.iterdir()
     try:
-        recorded = json.loads((own / COPIES_FILE).read_bytes())
+        recorded: dict[str, str] = json.loads((own / COPIES_FILE).read_bytes())
     except (FileNotFoundError, ValueError):
         recorded = {}
     copies = dict(recorded)

@@ -32,7 +32,9 @@ log = logging.getLogger(__name__)
 
 PODS, LINKS = Path("/var/log/pods"), Path("/var/log/containers")
 KUBELET = Path("/var/lib/kubelet")
-MOUNT_POINTS = (PODS, KUBELET / "pods", Path("/etc/cni/net.d"), Path("/opt/cni/bin"))
+CNI_CONFIGURATIONS = Path("/etc/cni/net.d")
+CNI_PLUGINS = Path("/opt/cni/bin")
+MOUNT_POINTS = (PODS, KUBELET / "pods", CNI_CONFIGURATIONS, CNI_PLUGINS)
 SOCKETS = ("device-plugins", "plugins", "plugins_registry", "pod-resources")
 KUBELET_FILES = ("cpu_manager_state", "memory_manager_state", "kubeadm-flags.env", "pki/kubelet*", "pods/*/etc-hosts")
 """Only a kubelet has these. Any other file may be a user's or a DaemonSet's, such as a seccomp profile or a socket."""
@@ -50,8 +52,8 @@ def bind_mounts(config: AgentConfig) -> dict[Path, Path]:
     """Map each mount point to its source directory."""
     sources = {PODS: config.logs_dir, KUBELET / "pods": config.pods_dir}
     if config.own_network:
-        sources[Path("/etc/cni/net.d")] = config.cni_dir / "net.d"
-        sources[Path("/opt/cni/bin")] = Path(cni_plugins.directory(config))
+        sources[CNI_CONFIGURATIONS] = config.cni_dir / "net.d"
+        sources[CNI_PLUGINS] = Path(cni_plugins.directory(config))
     return {target: folder for target, folder in sources.items() if target != folder}
 
 
@@ -203,7 +205,8 @@ def remove(config: AgentConfig) -> None:
     for socket in (KUBELET / name / "kubelet.sock" for name in SOCKETS):
         if socket.is_socket():
             socket.unlink()
-    for folder in (LINKS, *(KUBELET / name for name in SOCKETS), KUBELET, Path("/etc/cni"), Path("/opt/cni")):
+    parents = KUBELET, CNI_CONFIGURATIONS.parent, CNI_PLUGINS.parent
+    for folder in (LINKS, *(KUBELET / name for name in SOCKETS), *parents):
         with contextlib.suppress(OSError):
             folder.rmdir()
     OWNER_FILE.unlink()

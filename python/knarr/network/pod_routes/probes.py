@@ -14,7 +14,7 @@ import os
 import socket
 import struct
 from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from typing import NamedTuple
 
 PORT = 10250
@@ -46,7 +46,7 @@ class Answers(NamedTuple):
 
 async def probe(source: str, targets: Sequence[Target]) -> dict[Target, Answers]:
     """Send one large ping to each target, and all probes to those that miss it. Raises OSError."""
-    with _Pinger(source) as pinger:
+    with closing(_Pinger(source)) as pinger:
         for each in targets:
             pinger.ping(each.gateway, each.packet_bytes)
         await asyncio.sleep(WAIT_SECONDS)
@@ -58,7 +58,7 @@ async def probe(source: str, targets: Sequence[Target]) -> dict[Target, Answers]
 
 async def _probe_fully(source: str, targets: Sequence[Target]) -> dict[Target, Answers]:
     with ExitStack() as stack:
-        pinger = stack.enter_context(_Pinger(source))
+        pinger = stack.enter_context(closing(_Pinger(source)))
         connections = {}
         for each in targets:
             for size in (*[each.packet_bytes] * LARGE_PINGS, SMALL_BYTES):
@@ -98,32 +98,35 @@ def _outcome(connection: socket.socket, started: int) -> int:
     return 0
 
 
-class _Pinger(socket.socket):
+class _Pinger:
     """Pings from one address. The sequence number of a ping is its size."""
 
     def __init__(self, source: str) -> None:
-        super().__init__(socket.AF_INET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMP)
+        self._socket = socket.socket(socket.AF_INET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMP)
         self._identifier = int.from_bytes(os.urandom(2))
         try:
-            self.setsockopt(SOL_RAW, ICMP_FILTER, ~(1 << ECHO_REPLY))
-            self.bind((source, 0))
+            self._socket.setsockopt(SOL_RAW, ICMP_FILTER, ~(1 << ECHO_REPLY))
+            self._socket.bind((source, 0))
         except OSError:
-            self.close()
+            self._socket.close()
             raise
+
+    def close(self) -> None:
+        self._socket.close()
 
     def ping(self, address: str, size: int) -> None:
         # The payload is zeros, so only the header counts in the checksum.
         total = (ECHO_REQUEST << 8) + self._identifier + size
         header = ECHO.pack(ECHO_REQUEST, -total % 0xFFFF, self._identifier, size)
         with suppress(OSError):  # A packet that cannot be sent gets no reply.
-            self.sendto(header.ljust(size - IP_HEADER_BYTES, b"\0"), (address, 0))
+            self._socket.sendto(header.ljust(size - IP_HEADER_BYTES, b"\0"), (address, 0))
 
     def replies(self) -> set[tuple[str, int]]:
         """The sender and the size of each reply so far."""
         found = set()
         with suppress(BlockingIOError):
             for _ in range(REPLIES_MAX):
-                packet, (sender, _) = self.recvfrom(2 * SMALL_BYTES)
+                packet, (sender, _) = self._socket.recvfrom(2 * SMALL_BYTES)
                 header = packet[(packet[0] & 0xF) * 4 :].ljust(ECHO.size, b"\0")
                 _, _, identifier, size = ECHO.unpack_from(header)
                 if identifier == self._identifier:

@@ -1,0 +1,310 @@
+"""Goal: policies are in force before a container starts, and follow their peers. Method: the enforcer's loop runs
+against a fake API and kernel, in virtual time."""
+
+import asyncio
+
+import pytest
+from knarr.client.resources import NAMESPACES, NETWORK_POLICIES, PODS
+from knarr.kits.tasks import TaskHealth, supervise
+from knarr.network.attachments import LocalPods
+from knarr.network.nft import Nft
+from knarr.network.policy import peer_watches, policy_state
+from knarr.network.policy.enforcer import Enforcer, NetworkError
+from knarr.network.policy.peer_watches import LIST_SECONDS_MAX, UNUSED_SECONDS_MAX, WIDENED_SECONDS
+from knarr.network.policy.port_guard import UNSUPPORTED
+from knarr.network.reconcile import CHECK_SECONDS
+
+from tests.unit.network.fakes.api import namespace, pod, policy
+from tests.unit.network.fakes.clock import in_virtual_time, running, settle
+
+TABLE, GUARD = "ip knarr-policies", "bridge knarr-policies"
+DB = {"app": "db"}
+FROM_WEB = {"podSelector": {"matchLabels": {"app": "web"}}}
+
+
+def new_enforcer(host, api, **options):
+    local = LocalPods(lambda: host.pods, host.directory)
+    return Enforcer(api, api.events.append, "here", Nft(), "10.244.0.0/16", local, **options)
+
+
+def start_db(host, api, **options):
+    api.put(namespace("default"), described := pod("db", "10.244.0.7", **DB))
+    host.start_pod(described[1], **options)
+
+
+def isolated(host):
+    return set(host.nft.elements(TABLE, "ingress"))
+
+
+def peers(host):
+    sets = host.nft.tables[TABLE].sets
+    return {address for name, members in sets.items() if name.startswith("pods_") for address in members}
+
+
+def stall_peers(api):
+    """Returns the event that lets the lists of peers continue."""
+    request, resumed = api.request, asyncio.Event()
+
+    async def stalling(method, path, params, **options):
+        if "labelSelector" in params:
+            await resumed.wait()
+        return await request(method, path, params, **options)
+
+    api.request = stalling
+    return resumed
+
+
+@in_virtual_time
+async def test_tables_and_watches_exist_only_while_there_are_policies(host, api):
+    start_db(host, api)
+    host.start_pod(pod("open", "10.244.0.8")[1])
+    api.put(pod("web", "10.244.1.5", "other", app="web"))
+    host.nft.execute(f"table {TABLE}\ntable {GUARD}")
+    enforcer = new_enforcer(host, api)
+    async with running(enforcer.run()):
+        assert not host.nft.tables and not api.watched("pods") and not enforcer.has_policies
+        api.put(policy("db", DB, FROM_WEB))
+        await settle()
+        assert (isolated(host), peers(host)) == ({"10.244.0.7"}, {"10.244.1.5"})
+        assert api.watched("pods") == [("", ""), ("default", "app=web")]
+        assert {name: list(each) for name, each in host.nft.tables[GUARD].sets.items()} == {
+            "ports": ['"veth-db"', '"veth-open"'],
+            "isolated": ['"veth-db"'],
+            "macs": ['"veth-db" . 02:00:00:00:01:02', '"veth-open" . 02:00:00:00:01:02'],
+            "addresses": ['"veth-db" . 10.244.0.7', '"veth-open" . 10.244.0.8'],
+        }
+        assert host.sysctl("net/bridge/bridge-nf-call-iptables") == 1
+        assert (enforcer.describe_gap(), enforcer.describe_weakness()) == ("", "")
+        api.remove(NETWORK_POLICIES, "db", "default")
+        await settle()
+        assert not host.nft.tables and len(api.watched("pods")) == 2
+        await asyncio.sleep(UNUSED_SECONDS_MAX + CHECK_SECONDS)
+        assert api.watched("pods") == [("", "")]
+        api.remove(PODS, "web", "default")
+        api.put(policy("db", DB, FROM_WEB))
+        await settle()
+        assert (isolated(host), peers(host)) == ({"10.244.0.7"}, set())
+    await settle()
+    assert not api.watched("pods")
+
+
+@in_virtual_time
+async def test_peers_namespaces_labels_and_ranges_are_followed(host, api):
+    start_db(host, api)
+    team = {"namespaceSelector": {"matchLabels": {"team": "a"}}}
+    api.put(policy("db", DB, FROM_WEB, team), namespace("shop"), pod("shop/cart", "10.244.1.6", "other"))
+    enforcer = new_enforcer(host, api)
+    async with running(enforcer.run()):
+        steps = [
+            (lambda: api.put(pod("web", "10.244.1.5", "other", app="web")), {"10.244.1.5"}),
+            (lambda: api.put(namespace("shop", labels={"team": "a"})), {"10.244.1.5", "10.244.1.6"}),
+            (lambda: api.put(pod("web", "10.244.1.5", "other", app="old")), {"10.244.1.6"}),
+            (lambda: api.remove(NAMESPACES, "shop"), set()),
+        ]
+        for change, expected in steps:
+            change()
+            await settle()
+            assert peers(host) == expected
+        api.put(pod("db", "10.244.0.7", app="free"))
+        await settle()
+        assert not isolated(host), "the agent's copy of the pod still has the old labels"
+        api.remove(PODS, "db", "default")
+        await settle()
+        assert isolated(host) == {"10.244.0.7"}
+        host.pods[0] = host.pods[0]._replace(pod=pod("db", "10.244.0.7")[1])
+        enforcer.set_cluster_cidr("10.244.0.0/15")
+        await settle()
+        assert not isolated(host) and "10.244.0.0/15" in host.nft.tables[TABLE].text
+
+
+@in_virtual_time
+async def test_a_pod_is_relabeled_before_the_api_has_its_address_and_is_isolated_until_it_is_deleted(host, api):
+    api.put(policy("db", DB), pod("db", "", app="new"), pod("gone", "10.244.0.9", **DB))
+    host.start_pod(pod("db", "10.244.0.7", app="new")[1])
+    async with running(new_enforcer(host, api).run()):
+        assert isolated(host) == {"10.244.0.9"}
+        api.put(pod("db", "", **DB))
+        await settle()
+        assert isolated(host) == {"10.244.0.7", "10.244.0.9"}
+        api.remove(PODS, "gone", "default")
+        await settle()
+        assert isolated(host) == {"10.244.0.7"}
+
+
+@in_virtual_time
+async def test_a_new_pod_waits_for_a_policy_that_the_watch_has_not_delivered(host, api):
+    enforcer = new_enforcer(host, api)
+    async with running(enforcer.run()):
+        api.stalled.add("networkpolicies")
+        api.put(policy("db", DB))
+        start_db(host, api)
+        await enforcer.secure_pod("uid-db")  # A restart does not ask the API.
+        await enforcer.secure_pod("uid-of-a-pod-in-the-host-network", new=True)
+        with pytest.raises(NetworkError, match="the node has not received the policy db"):
+            await enforcer.secure_pod("uid-db", new=True)
+        asyncio.get_running_loop().call_later(1, api.stalled.clear)
+        await enforcer.secure_pod("uid-db", new=True)
+        assert isolated(host) == {"10.244.0.7"}
+        host.start_pod(pod("second", "10.244.0.8", **DB)[1])
+        async with asyncio.timeout(0.1):
+            await enforcer.secure_pod("uid-second", new=True)
+        assert isolated(host) == {"10.244.0.7", "10.244.0.8"}
+        api.stalled.add("networkpolicies")
+        api.put(policy("db", DB, FROM_WEB))
+        with pytest.raises(NetworkError, match="the node has not received the policy db"):
+            await enforcer.secure_pod("uid-db", new=True)
+        api.fail("networkpolicies", 500)
+        with pytest.raises(NetworkError, match="they cannot be listed"):
+            await enforcer.secure_pod("uid-db", new=True)
+
+
+@pytest.mark.parametrize("obstacle", ["networkpolicies", "namespaces", "pods", "pods that they name", "kernel"])
+@in_virtual_time
+async def test_a_pod_that_cannot_be_secured_is_told_why_and_the_old_table_stays(host, api, obstacle):
+    start_db(host, api)
+    api.put(policy("db", DB, FROM_WEB))
+    api.stalled.add(obstacle)
+    host.nft.execute(f"table {TABLE}")
+    expected = f"the API server has not listed the {obstacle}$"
+    if obstacle == "kernel":
+        host.nft.refuse = lambda _: "no"
+        expected = "the kernel has not accepted the rules"
+    elif " " in obstacle:
+        stall_peers(api)
+    enforcer = new_enforcer(host, api)
+    async with running(enforcer.run()):
+        with pytest.raises(NetworkError, match=expected):
+            await enforcer.secure_pod("uid-db")
+    assert host.nft.scripts == [f"table {TABLE}"]
+
+
+@in_virtual_time
+async def test_new_rules_wait_a_moment_for_their_peers_and_old_watches_stay_meanwhile(host, api):
+    start_db(host, api)
+    api.put(policy("db", DB, FROM_WEB), pod("job", "10.244.1.6", "other", app="job"))
+    async with running(new_enforcer(host, api).run()):
+        resumed = stall_peers(api)
+        api.put(policy("db", DB, {"podSelector": {"matchLabels": {"app": "job"}}}))
+        await asyncio.sleep(LIST_SECONDS_MAX - 1)
+        assert len(host.nft.scripts) == 2
+        await asyncio.sleep(2)
+        assert len(host.nft.scripts) == 3 and not peers(host)
+        await asyncio.sleep(UNUSED_SECONDS_MAX + CHECK_SECONDS)
+        assert ("default", "app=web") in api.watched("pods")
+        resumed.set()
+        await settle()
+        assert peers(host) == {"10.244.1.6"} and api.watched("pods") == [("", ""), ("default", "app=job")]
+
+
+@pytest.mark.parametrize(
+    ("resource", "code", "is_lost"), [("pods", 403, True), ("namespaces", 401, True), ("pods", 503, False)]
+)
+@in_virtual_time
+async def test_the_peers_of_a_rejected_watch_lose_access_until_it_works(host, api, resource, code, is_lost):
+    start_db(host, api)
+    api.put(policy("db", DB, FROM_WEB), pod("web", "10.244.1.5", "other", app="web"))
+    async with running(new_enforcer(host, api).run()):
+        api.fail(resource, code)
+        await asyncio.sleep(25)
+        assert peers(host) == {"10.244.1.5"}
+        await asyncio.sleep(150)
+        assert peers(host) == (set() if is_lost else {"10.244.1.5"})
+        api.failing.clear()
+        await asyncio.sleep(70)
+        assert peers(host) == {"10.244.1.5"}
+
+
+@in_virtual_time
+async def test_watches_that_deliver_the_same_pod_are_replaced_by_one_for_a_while(host, api, monkeypatch):
+    monkeypatch.setattr(peer_watches, "WIDENED_SECONDS", WIDENED_SECONDS / 30)
+    start_db(host, api)
+    labels = dict.fromkeys("abcde", "1")
+    selectors = [{"podSelector": {"matchLabels": {key: "1"}}} for key in labels]
+    api.put(policy("db", DB, *selectors), pod("web", "10.244.1.5", "other", **labels))
+    async with running(new_enforcer(host, api).run()):
+        await asyncio.sleep(2 * CHECK_SECONDS)
+        assert api.watched("pods") == [("", ""), ("default", "")] and peers(host) == {"10.244.1.5"}
+        api.put(pod("web", "10.244.1.5", "other", a="1"))
+        await asyncio.sleep(20)
+        assert ("default", "a=1") in api.watched("pods")
+
+
+@in_virtual_time
+async def test_a_watch_of_peers_that_crashes_is_started_again(host, api):
+    start_db(host, api)
+    api.put(policy("db", DB, FROM_WEB), pod("web", "10.244.1.5", "other", app="web"))
+    health = TaskHealth()
+    async with running(supervise("policies", new_enforcer(host, api).run, health=health)):
+        (queue,) = [queue for queue, (*_, params) in api._watches.items() if "labelSelector" in params]
+        queue.put_nowait({"type": "MODIFIED"})
+        await settle()
+        assert health.failures["policies"].reason == "KeyError: 'object'"
+        await asyncio.sleep(1)
+        assert ("default", "app=web") in api.watched("pods") and not health.failures
+
+
+@pytest.mark.parametrize("own_network", [True, False])
+@in_virtual_time
+async def test_a_sandbox_on_our_bridge_needs_its_cni_result(host, api, own_network):
+    start_db(host, api, result=False)
+    enforcer = new_enforcer(host, api, own_network=lambda: own_network)
+    async with running(asyncio.gather(enforcer.secure_pod("uid-db"), enforcer.run())):
+        api.put(policy("db", DB))
+        await settle()
+        (outcome,) = await asyncio.gather(enforcer.secure_pod("uid-db"), return_exceptions=True)
+    assert ("the runtime has no CNI result" in str(outcome)) if own_network else outcome is None
+
+
+@pytest.mark.parametrize(
+    ("enabled", "own_network", "enforces"), [(True, True, True), (True, False, False), (False, True, False)]
+)
+@in_virtual_time
+async def test_policies_are_left_to_a_network_that_enforces_them(host, api, enabled, own_network, enforces):
+    host.add_link("cali1234")
+    start_db(host, api, bridge="")
+    api.put(policy("db", DB))
+    enforcer = new_enforcer(host, api, enabled=enabled, own_network=lambda: own_network)
+    async with running(enforcer.run()):
+        await enforcer.secure_pod("uid-db", new=True)
+        assert (TABLE in host.nft.tables) == enforces and enforcer.has_policies
+        gap = "NetworkPolicies are not enforced in default: its pods' network bypasses the host"
+        assert enforcer.describe_gap() == (gap if enforces else "")
+
+
+@in_virtual_time
+async def test_a_disabled_enforcer_delays_no_pod(host, api):
+    start_db(host, api)
+    api.fail("networkpolicies", 403)
+    assert await new_enforcer(host, api, enabled=False).secure_pod("uid-db", new=True) is None
+
+
+@pytest.mark.parametrize(("refused", "is_weak"), [("table bridge", True), ("add element bridge", False)])
+@in_virtual_time
+async def test_only_a_kernel_without_bridge_tables_gets_policies_without_the_guard(host, api, refused, is_weak):
+    host.nft.refuse = lambda script: "not supported" * (refused in script)
+    start_db(host, api)
+    api.put(policy("db", DB))
+    enforcer = new_enforcer(host, api)
+    async with running(enforcer.run()):
+        (outcome,) = await asyncio.gather(enforcer.secure_pod("uid-db"), return_exceptions=True)
+        assert (outcome is None, enforcer.describe_weakness()) == (is_weak, UNSUPPORTED * is_weak)
+        assert GUARD not in host.nft.tables
+        api.remove(NETWORK_POLICIES, "db", "default")
+        await settle()
+        assert enforcer.describe_weakness() == ""
+
+
+@in_virtual_time
+async def test_a_policy_that_does_not_fit_gets_an_event_and_a_namespace_in_debt_continues_later(host, api, monkeypatch):
+    monkeypatch.setattr(policy_state, "NAMESPACE_RULES_MAX", 1)
+    monkeypatch.setattr(policy_state, "RULE_CPU_SECONDS", 2.1)
+    start_db(host, api)
+    api.put(policy("first", DB, FROM_WEB))
+    async with running(new_enforcer(host, api).run()):
+        api.put(policy("second", DB, FROM_WEB))
+        await settle()
+        assert not api.messages
+        await asyncio.sleep(2)
+        assert api.messages == [
+            ("second", "this policy allows nothing on here: those of its namespace need more than 1 rules")
+        ]
