@@ -308,3 +308,45 @@ async def test_a_policy_that_does_not_fit_gets_an_event_and_a_namespace_in_debt_
         assert api.messages == [
             ("second", "this policy allows nothing on here: those of its namespace need more than 1 rules")
         ]
+
+
+@in_virtual_time
+async def test_without_policies_a_pod_starts_at_once(host, api):
+    start_db(host, api)
+    enforcer = new_enforcer(host, api)
+    async with running(enforcer.run()), asyncio.timeout(0.001):
+        assert await enforcer.secure_pod("uid-db", new=True) is None
+
+
+@in_virtual_time
+async def test_the_first_rules_wait_for_the_nodes_own_pods(host, api):
+    start_db(host, api)
+    api.put(policy("db", DB))
+    api.stalled.add("pods")
+    async with running(new_enforcer(host, api, own_network=lambda: False).run()):
+        assert not host.nft.tables
+        api.stalled.clear()
+        await settle()
+        assert isolated(host) == {"10.244.0.7"}
+
+
+@in_virtual_time
+async def test_while_its_own_watch_fails_the_node_trusts_the_agents_labels_and_no_local_peer(host, api):
+    start_db(host, api)
+    api.put(pod("db", "10.244.0.7"), pod("web", "10.244.0.9", app="web"), policy("db", DB, FROM_WEB))
+    async with running(new_enforcer(host, api).run()):
+        assert not isolated(host)
+        api.fail("pods", 403)
+        await asyncio.sleep(175)
+        assert (isolated(host), peers(host)) == ({"10.244.0.7"}, set())
+
+
+@in_virtual_time
+async def test_unused_watches_end_early_when_there_are_too_many(host, api, monkeypatch):
+    monkeypatch.setattr(peer_watches, "SCOPES_MAX", 1)
+    start_db(host, api)
+    async with running(new_enforcer(host, api).run()):
+        for app in "abc":
+            api.put(policy("db", DB, {"podSelector": {"matchLabels": {"app": app}}}))
+            await settle()
+        assert [labels for _, labels in api.watched("pods")] == ["", "app=b", "app=c"]

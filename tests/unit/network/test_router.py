@@ -14,7 +14,7 @@ from knarr.network.pod_routes import routing, rtnetlink
 from knarr.network.pod_routes.node_link import NodeLink, read_link
 from knarr.network.pod_routes.node_watch import PodRoutes
 from knarr.network.pod_routes.probes import Answers, Target, probe
-from knarr.network.pod_routes.reachability import PERIOD_SECONDS, ROUNDS, Plan, Reachability
+from knarr.network.pod_routes.reachability import PERIOD_SECONDS, ROUNDS, Fault, Plan, Reachability, describe
 from knarr.network.pod_routes.routes import ROUTES, TUNNEL, parse_peer
 from knarr.network.pod_routes.routing import RESYNC_SECONDS, Router
 
@@ -313,3 +313,14 @@ async def test_a_lasting_loss_is_reported_until_packets_pass_and_a_failed_round_
         host.unbindable.clear()
         await asyncio.sleep(2 * PERIOD_SECONDS)
         assert reports[1:] == [""]
+
+
+def test_the_report_names_the_peers_that_share_the_first_fault():
+    faults = {TARGET._replace(name=name): Fault.PATH for name in "ab"} | {TARGET._replace(name="c"): Fault.SIZE}
+    assert describe(faults).startswith("pods cannot reach the pods of a, b: ")
+
+
+def test_any_of_the_clusters_ranges_will_do_but_not_this_nodes_address(host):
+    router = Router("here", always_tunnel=False)
+    assert router.apply(HERE | NEAR | peer("twin", "192.0.2.1", 3), f"{CLUSTER},10.250.0.0/16") == {}
+    assert host.gateways() == NEAR_ROUTE

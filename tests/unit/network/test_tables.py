@@ -172,3 +172,16 @@ async def test_a_flooding_client_is_stopped_before_the_others_of_its_server(host
 def test_a_full_table_leaves_a_minimum_to_namespaces_that_have_less(account, remaining):
     usage = ConnectionUsage([Connection("198.51.100.1", "10.244.0.8", False)], 6400, 6400, {"10.244.0.8": "shop"})
     assert usage.remaining_share(account) == remaining
+
+
+@in_virtual_time
+async def test_a_new_consumer_of_a_loaded_table_gets_it_whole_and_new_chains_count_as_a_change(host, caplog):
+    table = ServiceTable(Nft(), CLUSTER)
+    for count in (2, 1):
+        desired = DesiredState()
+        desired.put((), addresses(count))
+        await table.follow(desired)
+    desired.put(("chain",), Elements(chains={BalancingChain(1)}))
+    await table.follow(desired)
+    assert len(host.nft.elements(TABLE, "addresses")) == 1 and "of_1" in host.nft.tables[TABLE].chains
+    assert "another program" not in caplog.text
