@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Iterable
 from ipaddress import IPv4Interface
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, NotRequired, TypedDict
 
 from knarr.kits.objects import Object
 
@@ -42,7 +42,15 @@ class Attachment(NamedTuple):
     result: Object  # the output of the CNI plugins
 
 
-def parse_attachment(sandbox_id: str, record: Object) -> Attachment:
+class CniRecord(TypedDict):
+    """What a runtime has stored about a pod's network."""
+
+    result: Object  # the output of the CNI plugins
+    ports: NotRequired[list[Object]]  # only from knarr's Docker runtime
+    capabilityArgs: NotRequired[Object]  # only from libcni
+
+
+def parse_attachment(sandbox_id: str, record: CniRecord) -> Attachment:
     """Parse a record of libcni or of the Docker runtime. Raises LookupError or ValueError unless it describes one
     IPv4 address behind a bridge."""
     result = record["result"]
@@ -70,7 +78,7 @@ class CniResult(NamedTuple):
     bypasses_host: bool  # none of its links ends in the host, as with macvlan
 
 
-def parse_result(sandbox_id: str, record: Object) -> CniResult:
+def parse_result(sandbox_id: str, record: CniRecord) -> CniResult:
     """Raises LookupError if the record has no result."""
     interfaces = record["result"].get("interfaces") or ()
     try:

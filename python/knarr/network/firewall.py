@@ -11,6 +11,7 @@ import logging
 import re
 from collections.abc import Mapping, Sequence
 from functools import cache
+from typing import Literal
 
 from knarr.kits.system.paths import short_id
 from knarr.network import docker
@@ -21,14 +22,15 @@ from knarr.network.pod_routes import probes
 
 log = logging.getLogger("knarr.network")
 
-CHAINS = ("INPUT", "FORWARD", "OUTPUT")
+ChainName = Literal["INPUT", "FORWARD", "OUTPUT"]
+CHAINS: tuple[ChainName, ...] = ("INPUT", "FORWARD", "OUTPUT")
 OWN_RULE = re.compile(r'--comment "knarr rule ([0-9a-f]+)"')
 """Rules are recognized by a hash in their comment, because iptables does not list them as they were written."""
 DEFAULT_DENY = re.compile(r'-A \S+ (-m comment --comment ("[^"]*"|\S+) )?-j (DROP|REJECT|ufw-after-\S+)( |$)')
 PROBES = ("-p icmp --icmp-type echo-request", f"-p tcp --dport {probes.PORT}")
 """What other nodes send to this node's pod gateway, to check the path."""
 
-Matches = Mapping[str, Sequence[str]]
+Matches = Mapping[ChainName, Sequence[str]]
 """The packets to accept, by chain."""
 
 

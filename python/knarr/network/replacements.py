@@ -6,7 +6,7 @@ import shutil
 import socket
 from collections.abc import Collection
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from knarr.network.linux import netlink
 from knarr.network.linux.links import run
@@ -29,6 +29,10 @@ ENFORCING_NETWORKS = {
 """The pod networks that enforce policies themselves, by the prefixes of their links."""
 
 
+Part = Literal["service-proxy", "network-policy", "load-balancer", "dns", "port-guard"]
+"""The parts of the network whose conflicts and gaps a node reports."""
+
+
 class Survey(NamedTuple):
     """The other programs that have left their marks in this network namespace."""
 
@@ -46,9 +50,9 @@ def survey(other_network: bool) -> Survey:
     )
 
 
-def describe(found: Survey, disabled: Collection[str], has_policies: bool) -> dict[str, str]:
+def describe(found: Survey, disabled: Collection[str], has_policies: bool) -> dict[Part, str]:
     """A message for each part that is on and has a replacement, or is off and has none; "" for the others."""
-    messages = dict.fromkeys(("service-proxy", "network-policy", "load-balancer"), "")
+    messages: dict[Part, str] = {"service-proxy": "", "network-policy": "", "load-balancer": ""}
     if "service-proxy" not in disabled:
         if found.kube_proxy_rules:
             messages["service-proxy"] = f"kube-proxy has rules in {found.kube_proxy_rules}"

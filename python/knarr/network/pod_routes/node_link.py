@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from ipaddress import IPv4Network
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from knarr.network.linux.links import ip_json
 
@@ -16,6 +16,15 @@ VPN_FLAGS = frozenset({"NOARP", "POINTOPOINT"})
 MTU_MIN, MTU_MAX = 256, 65535
 
 
+class _StoredLink(TypedDict):
+    """The JSON in the annotation."""
+
+    subnet: str
+    mtu: int
+    tunnel: bool
+    probes: bool
+
+
 class NodeLink(NamedTuple):
     subnet: IPv4Network
     mtu: int
@@ -23,8 +32,10 @@ class NodeLink(NamedTuple):
     answers_probes: bool = True  # False while another pod network is in use
 
     def annotation(self) -> str:
-        fields = {"subnet": str(self.subnet), "mtu": self.mtu, "tunnel": self.needs_tunnel}
-        return json.dumps(fields | {"probes": self.answers_probes})
+        fields = _StoredLink(
+            subnet=str(self.subnet), mtu=self.mtu, tunnel=self.needs_tunnel, probes=self.answers_probes
+        )
+        return json.dumps(fields)
 
 
 def read_link(address: str, always_tunnel: bool) -> NodeLink | None:
@@ -43,7 +54,7 @@ def parse_link(node: Mapping[str, Any]) -> NodeLink | None:
     if not text:
         return None
     try:
-        fields = json.loads(text)
+        fields: _StoredLink = json.loads(text)
         mtu = min(max(int(fields["mtu"]), MTU_MIN), MTU_MAX)
         return NodeLink(IPv4Network(fields["subnet"]), mtu, bool(fields["tunnel"]), bool(fields["probes"]))
     except (ValueError, KeyError, TypeError, OverflowError, RecursionError):

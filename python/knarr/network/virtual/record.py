@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address
-from typing import Any, Final
+from typing import Any, Final, TypedDict
 
 ANNOTATION: Final = "knarr.dev/virtual-addresses"
 NODE_NAMESPACE: Final = "kube-node-lease"
@@ -42,10 +42,28 @@ class Record:
         return json.dumps(vars(self), default=sorted, separators=(",", ":"))
 
 
+class _StoredRecord(TypedDict):
+    """The JSON of a Record."""
+
+    nonce: str
+    host: str
+    standby: list[str]
+    claims: dict[str, int]
+    pending: list[str]
+    conflicts: dict[str, str]
+    stopped: bool
+    beacon: str
+    hardware: str
+    missed: list[str]
+
+
 def parse_record(lease: Mapping[str, Any]) -> Record | None:
     """The record in a Lease; None if it is missing or malformed."""
     try:
-        fields = json.loads(lease["metadata"]["annotations"][ANNOTATION])
+        fields: _StoredRecord = json.loads(lease["metadata"]["annotations"][ANNOTATION])
+        fields.setdefault("beacon", "")
+        fields.setdefault("hardware", "")
+        fields.setdefault("missed", [])
         return Record(
             nonce=str(fields["nonce"]),
             host=str(IPv4Address(fields["host"])) if fields["host"] else "",
@@ -54,9 +72,9 @@ def parse_record(lease: Mapping[str, Any]) -> Record | None:
             pending=frozenset(fields["pending"]),
             conflicts=dict(fields["conflicts"]),
             stopped=bool(fields["stopped"]),
-            beacon=str(fields.get("beacon", "")),
-            hardware=bytes.fromhex(fields.get("hardware", ""))[:HARDWARE_BYTES].hex(),
-            missed=frozenset(fields.get("missed", ())),
+            beacon=str(fields["beacon"]),
+            hardware=bytes.fromhex(fields["hardware"])[:HARDWARE_BYTES].hex(),
+            missed=frozenset(fields["missed"]),
         )
     except (KeyError, TypeError, ValueError, AttributeError, OverflowError, RecursionError):
         return None
