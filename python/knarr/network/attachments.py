@@ -91,7 +91,8 @@ class LocalPods:
     """This node's pods that have an address of their own. cni_dir: the agent's CNI directory."""
 
     def __init__(self, pods: Callable[[], Iterable[LocalPod]], cni_dir: Path) -> None:
-        self._pods, self._cni_dir = pods, cni_dir
+        self._pods = pods
+        self._cni_dir = cni_dir
         self._results: dict[str, CniResult | None] = {}
 
     def pods(self) -> list[LocalPod]:
@@ -99,14 +100,15 @@ class LocalPods:
 
     def results(self) -> dict[str, CniResult]:
         """Return the recorded results by sandbox id. They are cached, since a result never changes."""
-        known, sandboxes = self._results, [pod.sandbox_id for pod in self.pods()]
+        known = self._results
+        sandboxes = [pod.sandbox_id for pod in self.pods()]
         self._results = {each: known[each] if each in known else self._read_result(each) for each in sandboxes}
         return {sandbox_id: each for sandbox_id, each in self._results.items() if each is not None}
 
     def attachments(self, bridge: str = "") -> list[Attachment]:
         """Return the attachments to this bridge, or to any."""
-        found = (each.attachment for each in self.results().values())
-        return [each for each in found if each is not None and bridge in ("", each.bridge)]
+        attached = (each.attachment for each in self.results().values())
+        return [each for each in attached if each is not None and bridge in ("", each.bridge)]
 
     def _read_result(self, sandbox_id: str) -> CniResult | None:
         libcni = LIBCNI_RESULTS.glob(f"*-{sandbox_id}-{POD_LINK}")

@@ -77,30 +77,32 @@ class NamespaceState:
     empty: bool = True  # neither the DNS link nor the bridge exists
 
 
-def check_ownership(found: NamespaceState, node: str, bridge: str) -> bool:
+def check_ownership(state: NamespaceState, node: str, bridge: str) -> bool:
     """Whether this node already owns the namespace; False if it is free. Raises ClaimError if it is taken."""
-    mark, elsewhere = found.mark, "or run this one in another network namespace"
+    mark = state.mark
+    elsewhere = "or run this one in another network namespace"
     if mark is None:
-        if found.bound:
+        if state.bound:
             raise ClaimError(
                 "this network namespace already has a node",
                 f"`ss -xap` shows the process that holds @{SOCKET}: stop it, {elsewhere}",
             )
-        if found.used:
+        if state.used:
             raise ClaimError(
                 f"bridge {bridge} of this network namespace is in use",
                 f"`ip link show master {bridge}` shows what uses it: stop that, {elsewhere}",
             )
         return False
-    where, end = mark.directory, f"`knarr down --data-dir {mark.directory}`, {elsewhere}"
-    if mark.node != node and (found.bound or found.data):
+    where = mark.directory
+    end = f"`knarr down --data-dir {mark.directory}`, {elsewhere}"
+    if mark.node != node and (state.bound or state.data):
         raise ClaimError(f"the node of the cluster in {where} uses this network namespace", f"stop it with {end}")
-    if found.used and not found.data:
+    if state.used and not state.data:
         raise ClaimError(
             f"pods of the deleted cluster in {where} are still running in this network namespace",
             f"stop them with {end}",
         )
-    return mark.node == node and found.data
+    return mark.node == node and state.data
 
 
 def read_owner_mark() -> OwnerMark | None:
@@ -132,8 +134,8 @@ def check_available(node: str, bridge: str, holds_cluster: Callable[[str], bool]
     holds_cluster(directory): whether it contains a cluster's data. clear(): remove leftovers that belong to nobody.
     Raises ClaimError.
     """
-    found = read_state(bridge, holds_cluster)
-    if not check_ownership(found, node, bridge) and not found.empty:
+    state = read_state(bridge, holds_cluster)
+    if not check_ownership(state, node, bridge) and not state.empty:
         with lock_namespace():
             clear()
 
@@ -145,9 +147,9 @@ def claim_namespace(
     """Mark this thread's namespace as the node's. The mark outlives the process. Raises ClaimError, OSError."""
     with lock_namespace():
         # the bound socket is this process's own
-        found = replace(read_state(bridge, holds_cluster), bound=False)
-        if not check_ownership(found, mark.node, bridge):
-            if not found.empty:
+        state = replace(read_state(bridge, holds_cluster), bound=False)
+        if not check_ownership(state, mark.node, bridge):
+            if not state.empty:
                 clear()
             ip("link", "add", LINK, "type", "bridge")
             ip("link", "set", LINK, "alias", mark.text())

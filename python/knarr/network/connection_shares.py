@@ -135,7 +135,8 @@ class ConnectionTable(Table):
 """)
 
     def renew_lease(self) -> None:
-        lease, timeout = f"{self.qualified_name} lease", f"timeout {LEASE_SECONDS}s"
+        lease = f"{self.qualified_name} lease"
+        timeout = f"timeout {LEASE_SECONDS}s"
         with LOCK:
             self._run([f"flush set {lease}", f"add element {lease} {{ ipv4 {timeout}, ipv6 {timeout} }}"])
 
@@ -150,9 +151,12 @@ class ConnectionUsage:
     def __init__(
         self, sample: Sequence[conntrack.Connection], used: int, size: int, namespaces: Mapping[str, str]
     ) -> None:
-        self._size, self._used, self._is_sampled = size, used, bool(sample)
+        self._size = size
+        self._used = used
+        self._is_sampled = bool(sample)
         self._weight = used / max(len(sample), 1)
-        self._counts, self._evictable = Counter[Account](), Counter[Account]()
+        self._counts = Counter[Account]()
+        self._evictable = Counter[Account]()
         self._free = float(size - used)
         for client, server, is_evictable in sample:
             if client in namespaces:
@@ -175,7 +179,8 @@ class ConnectionUsage:
         return [each for each in self._counts if self.entries(each) > HEAVY_FRACTION * self._size]
 
     def remaining_share(self, account: Account) -> float:
-        own, minimum = self.entries(account), SHARE_MIN * self._size
+        own = self.entries(account)
+        minimum = SHARE_MIN * self._size
         reserve = 0 if account.kind == "outbound" else OUTBOUND_RESERVE * self._size
         available = self._free - self._evictable[account] * self._weight + own - reserve
         share = available * (INBOUND_SHARE if account.kind == "inbound" else SHARE)
@@ -197,7 +202,9 @@ class ConnectionShares:
         record: RecordEvent,
         exempt_ports: Sequence[int],
     ) -> None:
-        self._bridge, self._pods, self._record = bridge, pods, record
+        self._bridge = bridge
+        self._pods = pods
+        self._record = record
         self._table = ConnectionTable(nft, exempt_ports)
         self._desired = DesiredState()
         self._namespaces: dict[str, str] = {}  # by address; includes deleted pods, whose entries outlive them
@@ -220,7 +227,8 @@ class ConnectionShares:
         pods = {each.address: each.pod for each in self._pods()}
         current = {address: pod["metadata"]["namespace"] for address, pod in pods.items()}
         self._namespaces = self._namespaces | current if len(self._namespaces) < ADDRESSES_MAX else current
-        is_busy, is_sampled = used > size * BUSY_FRACTION > 0, used > size * SAMPLED_FRACTION > 0
+        is_busy = used > size * BUSY_FRACTION > 0
+        is_sampled = used > size * SAMPLED_FRACTION > 0
         sample = await asyncio.to_thread(conntrack.sample, SAMPLE_ENTRIES) if is_sampled else []
         used, _ = kernel.connection_usage()  # Read it again: sampling takes time, and removes expired entries.
         usage = ConnectionUsage(sample, used, size, self._namespaces)
@@ -230,7 +238,8 @@ class ConnectionShares:
             limits.append(("pods", address, "goto", Account("outbound", namespace)))
             limits.append(("servers", address, "goto", Account("inbound", namespace)))
         limits += [("remotes", f"{a.name} . {a.server}", "jump", a) for a in usage.heavy_accounts() if a.server]
-        elements, rate = Elements(), int(size * BUSY_FRACTION)
+        elements = Elements()
+        rate = int(size * BUSY_FRACTION)
         for map_name, key, verdict, account in limits if size else ():
             chain = RateChain(account, rate, usage.allowed_rate(account) if is_busy else rate)
             elements.chains.add(chain)
@@ -243,7 +252,8 @@ class ConnectionShares:
 
     def _report_throttled(self, pods: Mapping[str, Object], usage: ConnectionUsage, size: int) -> None:
         """Report each account that has just come close to its share: by an Event for a pod, or else in the log."""
-        margin, by_namespace = SHARE_MIN * size, {pod["metadata"]["namespace"]: pod for pod in pods.values()}
+        margin = SHARE_MIN * size
+        by_namespace = {pod["metadata"]["namespace"]: pod for pod in pods.values()}
         full = {a for a in usage.heavy_accounts() if usage.remaining_share(a) < 2 * margin < 2 * usage.entries(a)}
         for account in full - self._reported:
             kind, name, server = account

@@ -25,7 +25,8 @@ class CopyLimit:
         fields: Callable[[Object], list[Any]],  # returns the parts of an object that the node keeps
         fallback: Callable[[Object], Object | None] = lambda _: None,  # shrinks an oversized object; None drops it
     ) -> None:
-        self._fields, self.fallback = fields, fallback
+        self._fields = fields
+        self.fallback = fallback
         self._bytes = FairBudget(SHARES * NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MIN)
 
     def admit(self, key: Key, item: Object | None) -> bool:

@@ -46,7 +46,9 @@ class DnsTable(Table):
     def __init__(self, nft: Nft, address: str, port: int, others: Sequence[str] = ()) -> None:
         """others: further addresses whose queries are redirected."""
         super().__init__(nft)
-        self._address, self._port, self.others = address, port, others
+        self._address = address
+        self._port = port
+        self.others = others
 
     def base(self) -> list[str]:
         addresses = ", ".join([self._address, *self.others])
@@ -71,7 +73,9 @@ class ClusterDns:
         self._server = _core.Dns(domain)
         self._domain = domain
         self._underscore_names: dict[Key, str] = {}
-        self._resolv_conf, self._address, self._nft = resolv_conf, address, nft
+        self._resolv_conf = resolv_conf
+        self._address = address
+        self._nft = nft
         self._stub_domains = {name: list(servers) for name, servers in (stub_domains or {}).items()}
         self._table: DnsTable | None = None
         self._ports: dict[str, int] = {}
@@ -187,11 +191,11 @@ def read_nameservers(resolv_conf: Path) -> list[str]:
         text = resolv_conf.read_text(errors="replace")
     except OSError:
         return []
-    found = []
+    servers = []
     for server in re.findall(r"^[ \t]*nameserver[ \t]+([^\s#;]+)", text, re.MULTILINE):
         with suppress(ValueError, OSError):  # not an address, or its link is gone
             address, _, zone = str(ip_address(server)).partition("%")
             if zone:
                 address += f"%{zone if zone.isdecimal() else socket.if_nametoindex(zone)}"
-            found.append(address)
-    return found
+            servers.append(address)
+    return servers

@@ -120,7 +120,8 @@ class BalancingChain:
         draw = f"{NUMBER} set {number}"
         if not self.affinity:
             return [*masquerade, draw, f"goto {pick}"]
-        client, clients = f"ip saddr . {SERVICE}", AFFINITY_PREFIX + self.namespace
+        client = f"ip saddr . {SERVICE}"
+        clients = AFFINITY_PREFIX + self.namespace
         # Each connection restarts the timeout, so a client that keeps coming keeps its endpoint.
         save_affinity = f"update @{clients} {{ {client} timeout {self.affinity}s : {NUMBER} }}"
         load_affinity = f"{NUMBER} set {client} map @{clients}"
@@ -171,7 +172,9 @@ def service_elements(
     if not service.has_rules:
         return elements
     cluster = [each for each in service.cluster_addresses if ":" not in each]
-    by_port, guarded, guard = backends.by_port(), set(service.guarded), ""
+    by_port = backends.by_port()
+    guarded = set(service.guarded)
+    guard = ""
     if guarded:
         elements.chains.add(sources := SourceRangeChain.of(service.sources))
         guard = f"goto {sources.name}"
@@ -329,12 +332,15 @@ def split_by_port(changes: Difference, size: int) -> list[Difference]:
         return key.partition(" . 0x")[0]
 
     counts = Counter(address_and_port(each[1]) for each in (*changes.add, *changes.delete))
-    parts, part_of, filled = [Difference(chains=changes.chains, maps=changes.maps)], dict[str, Difference](), 0
+    parts = [Difference(chains=changes.chains, maps=changes.maps)]
+    part_of = dict[str, Difference]()
+    filled = 0
     for each, count in counts.items():
         if filled >= size:
             parts.append(Difference())
             filled = 0
-        part_of[each], filled = parts[-1], filled + count
+        part_of[each] = parts[-1]
+        filled = filled + count
     for deleted in changes.delete:
         part_of[address_and_port(deleted[1])].delete.append(deleted)
     for added in changes.add:
@@ -379,7 +385,9 @@ class DesiredState:
 
     def take(self) -> Difference | None:
         """Return and clear the pending changes. None means that they are unknown, so the caller must load `whole`."""
-        changes, chains, maps = self._entries.take(), self._new_chains, self._new_maps
+        changes = self._entries.take()
+        chains = self._new_chains
+        maps = self._new_maps
         self._new_chains, self._new_maps = set(), set()
         return None if changes is None else Difference.of(changes, chains, maps)
 

@@ -36,7 +36,8 @@ Matches = Mapping[ChainName, Sequence[str]]
 
 def accepted_matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) -> Matches:
     """Return the packets to accept. bridge: "" if the runtime has its own network. Each Service IP may be ""."""
-    ranges, link = cluster_cidr.split(","), f" -i {bridge}" if bridge else ""
+    ranges = cluster_cidr.split(",")
+    link = f" -i {bridge}" if bridge else ""
     services = [(address, port) for address, port in ((dns_address, 53), (api_address, 443)) if address]
     return {
         "INPUT": [
@@ -61,10 +62,11 @@ def accepted_matches(cluster_cidr: str, bridge: str, dns_address: str, api_addre
 def plan_commands(listed: str, desired: Matches) -> list[str]:
     """The commands that put our rules in their place, given the output of `iptables -S`. A chain that accepts by
     default gets none."""
-    lines, commands = listed.splitlines(), []
+    lines = listed.splitlines()
+    commands = []
     for chain in CHAINS:
         rules = [line for line in lines if line.startswith(f"-A {chain} ")]
-        ours = {index: found[1] for index, rule in enumerate(rules) if (found := OWN_RULE.search(rule))}
+        ours = {index: own[1] for index, rule in enumerate(rules) if (own := OWN_RULE.search(rule))}
         others = [rule for index, rule in enumerate(rules) if index not in ours]
         position = next((index for index, rule in enumerate(others) if DEFAULT_DENY.match(rule)), len(others))
         denies = position < len(others) or f"-P {chain} DROP" in lines

@@ -40,7 +40,8 @@ class HostPorts:
     """Repairs hostPort rules. network: the name in the CNI configuration. bin_dirs: the plugin's search path."""
 
     def __init__(self, network: str, bin_dirs: Sequence[str]) -> None:
-        self._network, self._path = network, os.pathsep.join(bin_dirs)
+        self._network = network
+        self._path = os.pathsep.join(bin_dirs)
         self._restored: dict[str, Attachment] = {}
 
     def repair(self, attachments: Sequence[Attachment], is_replaced: bool = False) -> None:

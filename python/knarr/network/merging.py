@@ -40,7 +40,8 @@ def merge_maps(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
 
 def diff_maps(before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]]:
     for name in sorted({*before, *after}):
-        old, new = before.get(name, {}), after.get(name, {})
+        old = before.get(name, {})
+        new = after.get(name, {})
         yield from (Change(name, key, value, new.get(key)) for key, value in old.items() if new.get(key) != value)
         yield from (Change(name, key, None, value) for key, value in new.items() if key not in old)
 

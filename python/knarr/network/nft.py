@@ -217,7 +217,8 @@ class Table(ABC):
 
     def _delete_unused(self, chains: set[Chain], maps: set[str]) -> None:
         """Delete unused chains and sets. Reloading the table would be slow, and would end all session affinity."""
-        table, names = self.qualified_name, [chain.name for chain in self.chains - chains]
+        table = self.qualified_name
+        names = [chain.name for chain in self.chains - chains]
         commands = [f"{verb} chain {table} {name}" for verb in ("flush", "delete") for name in names]
         commands += [f"delete set {table} {name}" for name in self._declared - maps if self.declaration(name)]
         if commands:
@@ -257,7 +258,8 @@ class Table(ABC):
         return len(changes.delete) + len(changes.add)
 
     def _run(self, commands: list[str]) -> None:
-        replaces, self.loaded = not self.loaded, False
+        replaces = not self.loaded
+        self.loaded = False
         self._send(commands, replaces)
         self.loaded = True
 
@@ -299,7 +301,8 @@ class ClusterTable(Table):
     def _update(self, changes: Difference | None, whole: Callable[[], Elements]) -> int:
         with LOCK:
             if (cluster_cidr := self.cluster_cidr) != self._loaded_cidr:
-                self._loaded_cidr, self.loaded = cluster_cidr, False
+                self._loaded_cidr = cluster_cidr
+                self.loaded = False
             return super()._update(changes, whole)
 
 
@@ -371,7 +374,8 @@ def base(cluster_cidr: str) -> list[str]:
     connection. Ports in `host_owned` get a no-op DNAT, which shields them from hostPort rules, because only the
     first NAT of a connection counts. The same shields a virtual address, which leads only to its Service or the API.
     """
-    service, node = SERVICE, NODE_PORT
+    service = SERVICE
+    node = NODE_PORT
     target = "ip daddr . th dport"
     text = f"""
 table ip {TABLE}

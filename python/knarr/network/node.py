@@ -77,15 +77,20 @@ class NodeNetwork:
         host_ports: Callable[[], Mapping[Socket, Object]] = dict,  # returns the Pod for each hostPort
         report: Callable[[str, str], None] = lambda _part, _message: None,  # gets each part's conflict or gap, or ""
     ) -> None:
-        self._report, self._dns_due = report, Latch()
+        self._report = report
+        self._dns_due = Latch()
         self._kube_proxy_rules = ""
         self._dns_replacement: Key | None = None
         names_here = bool(config.dns_address) and "dns" not in config.disabled
-        self._config, self._pod_cidrs = config, pod_cidrs
-        node, address, tables = config.node_name, config.dns_address, nft.Nft()
+        self._config = config
+        self._pod_cidrs = pod_cidrs
+        node = config.node_name
+        address = config.dns_address
+        tables = nft.Nft()
         self._tables = tables
         self._local = LocalPods(pods, config.cni_dir)
-        domain, stub_domains = config.cluster_domain, config.dns_stub_domains
+        domain = config.cluster_domain
+        stub_domains = config.dns_stub_domains
         self._dns = dns.ClusterDns(domain, config.resolv_conf, address, tables, stub_domains) if address else None
         services = nft.ServiceTable(tables, config.cluster_cidr)
         scanner = HostScanner(config.cluster_ports, config.cluster_servers, host_ports, config.own_network)
@@ -131,7 +136,8 @@ class NodeNetwork:
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
         self._links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP | ROUTE_GROUP)
         self.cluster_cidr = config.cluster_cidr
-        self._firewall_due, self._masquerading_due = Latch(), Latch()
+        self._firewall_due = Latch()
+        self._masquerading_due = Latch()
         self._firewall_matches: firewall.Matches | None = None
         # One watch serves the pod ranges and DNS. Only DNS needs the other namespaces.
         self._names = self._dns if names_here else None
@@ -225,7 +231,8 @@ class NodeNetwork:
         await self._proxy.run()
 
     async def _open_firewall(self) -> None:
-        config, cluster_cidr = self._config, self.cluster_cidr
+        config = self._config
+        cluster_cidr = self.cluster_cidr
         link = "" if self._is_replaced() else config.bridge
         desired = firewall.accepted_matches(cluster_cidr, link, config.dns_address, config.api_address)
         if self._firewall_matches not in (None, desired):
@@ -246,9 +253,9 @@ class NodeNetwork:
         await asyncio.to_thread(server.configure, self._pod_cidrs(), other_proxy)
 
     def _follow_dns_service(self) -> None:
-        found = self._proxy.state.dns_replacement(self._config.dns_address)
-        if found != self._dns_replacement:
-            self._dns_replacement = found
+        replacement = self._proxy.state.dns_replacement(self._config.dns_address)
+        if replacement != self._dns_replacement:
+            self._dns_replacement = replacement
             self._dns_due.set()
 
     def _update_dns_clients(self) -> None:
@@ -286,17 +293,17 @@ class NodeNetwork:
         )
 
     async def _report_replacements(self) -> None:
-        found = await asyncio.to_thread(replacements.survey, self._is_replaced())
-        if found.kube_proxy_rules != self._kube_proxy_rules:
-            self._kube_proxy_rules = found.kube_proxy_rules
+        others = await asyncio.to_thread(replacements.survey, self._is_replaced())
+        if others.kube_proxy_rules != self._kube_proxy_rules:
+            self._kube_proxy_rules = others.kube_proxy_rules
             self._dns_due.set()
         config = self._config
-        messages = replacements.describe(found, config.disabled, self._enforcer.has_policies)
+        messages = replacements.describe(others, config.disabled, self._enforcer.has_policies)
         messages["port-guard"] = self._enforcer.describe_weakness()
         report_member_health("unenforced-policies", self, self._enforcer.describe_gap() or None)
         if config.dns_address and self._proxy.synced.is_set():
             messages["dns"] = replacements.describe_dns(
-                found, config.disabled, config.dns_address, self._dns_replacement
+                others, config.disabled, config.dns_address, self._dns_replacement
             )
         for part, message in messages.items():
             self._report(part, message)

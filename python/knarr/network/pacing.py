@@ -26,7 +26,8 @@ class Pacer:
     def __init__(
         self, clock: Callable[[], float] = time.monotonic, cpu_clock: Callable[[], float] = time.thread_time
     ) -> None:
-        self._rate, self._cpu_clock = FairRate(CPU_SHARE, BURST_CPU_SECONDS, clock), cpu_clock
+        self._rate = FairRate(CPU_SHARE, BURST_CPU_SECONDS, clock)
+        self._cpu_clock = cpu_clock
         self.charged_seconds = 0.0
 
     def delay(self, namespace: str) -> float:
@@ -47,7 +48,8 @@ class Pacer:
 
     def charging_steps(self, namespace: str, steps: Iterable[None]) -> Iterator[None]:
         """Charges the time of a generator, but not that between its steps."""
-        used, began = 0.0, self._cpu_clock()
+        used = 0.0
+        began = self._cpu_clock()
         for _ in steps:
             used += self._cpu_clock() - began
             yield
@@ -59,7 +61,8 @@ class ResumeTimer:
     """Calls `resume` as soon as one of the waiting namespaces may continue."""
 
     def __init__(self, pacer: Pacer, resume: Callable[[], None]) -> None:
-        self._pacer, self._resume = pacer, resume
+        self._pacer = pacer
+        self._resume = resume
         self._timer: asyncio.TimerHandle | None = None
 
     def set(self, namespaces: Iterable[str]) -> None:

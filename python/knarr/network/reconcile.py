@@ -36,7 +36,8 @@ async def reconcile(
     While it keeps raising OSError or NftError, the supervised task is reported as failing, with the hint.
     """
     changed = changed or Latch()
-    backoff, failures = Backoff(RETRY_SECONDS_FIRST, CHECK_SECONDS), 0
+    backoff = Backoff(RETRY_SECONDS_FIRST, CHECK_SECONDS)
+    failures = 0
     while True:
         try:
             await step()

@@ -50,25 +50,25 @@ def survey(other_network: bool) -> Survey:
     )
 
 
-def describe(found: Survey, disabled: Collection[str], has_policies: bool) -> dict[Part, str]:
+def describe(others: Survey, disabled: Collection[str], has_policies: bool) -> dict[Part, str]:
     """A message for each part that is on and has a replacement, or is off and has none; "" for the others."""
     messages: dict[Part, str] = {"service-proxy": "", "network-policy": "", "load-balancer": ""}
     if "service-proxy" not in disabled:
-        if found.kube_proxy_rules:
-            messages["service-proxy"] = f"kube-proxy has rules in {found.kube_proxy_rules}"
-    elif not found.kube_proxy_rules and not found.has_cilium:
+        if others.kube_proxy_rules:
+            messages["service-proxy"] = f"kube-proxy has rules in {others.kube_proxy_rules}"
+    elif not others.kube_proxy_rules and not others.has_cilium:
         messages["service-proxy"] = "Services may not work: neither kube-proxy nor Cilium was found"
     if "network-policy" not in disabled:
-        if found.policy_engine:
-            messages["network-policy"] = f"{found.policy_engine} enforces NetworkPolicies"
-    elif has_policies and not found.policy_engine:
+        if others.policy_engine:
+            messages["network-policy"] = f"{others.policy_engine} enforces NetworkPolicies"
+    elif has_policies and not others.policy_engine:
         messages["network-policy"] = "NetworkPolicies exist, but no known policy engine enforces them"
-    if found.has_ipvs and "load-balancer" not in disabled:
+    if others.has_ipvs and "load-balancer" not in disabled:
         messages["load-balancer"] = "kube-proxy in IPVS mode takes over the nodes' addresses that a load balancer lists"
     return messages
 
 
-def describe_dns(found: Survey, disabled: Collection[str], address: str, service: Key | None) -> str:
+def describe_dns(others: Survey, disabled: Collection[str], address: str, service: Key | None) -> str:
     """Like `describe`. service: the one whose pods serve the DNS address."""
     if "dns" in disabled:
         if service is None:
@@ -78,7 +78,9 @@ def describe_dns(found: Survey, disabled: Collection[str], address: str, service
         )
     if service is not None:
         return f"the endpoints of the Service {'/'.join(service)} answer the queries"
-    return "Cilium diverts queries before they reach the node's server, so it needs CoreDNS" if found.has_cilium else ""
+    return (
+        "Cilium diverts queries before they reach the node's server, so it needs CoreDNS" if others.has_cilium else ""
+    )
 
 
 def enforcing_network() -> str:

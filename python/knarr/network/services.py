@@ -137,11 +137,11 @@ class Backends:
 
     def by_port(self) -> dict[tuple[str, str], Backends]:
         """The slices that have endpoints, by the name and protocol of each port."""
-        found: dict[tuple[str, str], Backends] = {}
+        by_port: dict[tuple[str, str], Backends] = {}
         for name, each in self.slices.items():
             for port in each.numbers if each.endpoints else ():
-                found.setdefault(port, Backends()).slices[name] = each
-        return found
+                by_port.setdefault(port, Backends()).slices[name] = each
+        return by_port
 
     def has_node(self, names: frozenset[str]) -> bool:
         return any(endpoint.node in names for each in self.slices.values() for endpoint in each.endpoints)
@@ -156,7 +156,7 @@ class Backends:
 
     def endpoints(self, port: ServicePort, family: int) -> list[tuple[Endpoint, int]]:
         """(endpoint, port number) for a Service's port, each address once, in a stable order."""
-        found: dict[tuple[str, int], Endpoint] = {}
+        by_target: dict[tuple[str, int], Endpoint] = {}
         for each in self.slices.values():
             if each.family != family or each.headless:
                 continue
@@ -164,13 +164,14 @@ class Backends:
             if not number:
                 continue
             for endpoint in each.endpoints:
-                if not endpoint.terminating or (endpoint.address, number) not in found:
-                    found[endpoint.address, number] = endpoint
-        return [(endpoint, number) for (_, number), endpoint in sorted(found.items())]
+                if not endpoint.terminating or (endpoint.address, number) not in by_target:
+                    by_target[endpoint.address, number] = endpoint
+        return [(endpoint, number) for (_, number), endpoint in sorted(by_target.items())]
 
 
 def parse_service(item: Object, warn: Warn = ignore_warning) -> Service:
-    meta, spec = item["metadata"], item.get("spec", {})
+    meta = item["metadata"]
+    spec = item.get("spec", {})
     kind = spec.get("type", "ClusterIP")
     cluster = spec.get("clusterIPs") or ([spec["clusterIP"]] if spec.get("clusterIP") else [])
     headless = kind != "ExternalName" and cluster[:1] == ["None"]
@@ -228,7 +229,8 @@ def kept_sockets(item: Object, virtual: str) -> tuple[tuple[str, str, int], ...]
     """The address, protocol and number of each port that a load balancer keeps on the nodes, also on those that its
     status does not list now. The address "" stands for all nodes."""
     status = item.get("status", {})
-    ingress, conditions = (status.get("loadBalancer") or {}).get("ingress"), status.get("conditions")
+    ingress = (status.get("loadBalancer") or {}).get("ingress")
+    conditions = status.get("conditions")
     if ingress and not matches_record(ingress, conditions):
         return ()
     address = "" if virtual else item["spec"].get("loadBalancerIP") or ""
@@ -253,7 +255,8 @@ def source_ranges(item: Object) -> list[str]:
 
 def parse_service_port(port: Object) -> ServicePort:
     """Parse a port of a Service or an EndpointSlice. Raises ValueError."""
-    protocol, number = parse_protocol(port.get("protocol")), parse_port(port.get("port"))
+    protocol = parse_protocol(port.get("protocol"))
+    number = parse_port(port.get("port"))
     node_port = parse_port(port["nodePort"]) if port.get("nodePort") else 0
     return ServicePort(port.get("name") or "", protocol, number, node_port)
 
@@ -298,7 +301,8 @@ def parse_slice(item: Object, node: str, warn: Warn = ignore_warning) -> Slice:
             for address in parse_each(address_of, (each.get("addresses") or [])[:1], warn)
         ]
     labels = meta.get("labels") or {}
-    headless, builtin_dns = HEADLESS_LABEL in labels, labels.get(MANAGED_BY_LABEL) == DNS_MANAGER
+    headless = HEADLESS_LABEL in labels
+    builtin_dns = labels.get(MANAGED_BY_LABEL) == DNS_MANAGER
     return Slice(
         namespace=meta["namespace"],
         name=meta["name"],

@@ -52,10 +52,11 @@ def parse_network(text: str) -> IPv4Network | IPv6Network:
 
 def parse_ipv4_range(text: str) -> tuple[int, int]:
     """The first and the last address, as numbers. Raises ValueError."""
-    found = CANONICAL_IPV4_RANGE.fullmatch(text) or CANONICAL_IPV4_RANGE.fullmatch(str(parse_network(text)))
-    if not found:
+    canonical = CANONICAL_IPV4_RANGE.fullmatch(text) or CANONICAL_IPV4_RANGE.fullmatch(str(parse_network(text)))
+    if not canonical:
         raise ValueError(f"{text!r} is not an IPv4 range")
-    address, host_bits = int.from_bytes(socket.inet_aton(found[1])), 0xFFFFFFFF >> int(found[2])
+    address = int.from_bytes(socket.inet_aton(canonical[1]))
+    host_bits = 0xFFFFFFFF >> int(canonical[2])
     return address & ~host_bits, address | host_bits
 
 

@@ -58,7 +58,10 @@ class Watch:
         self._delayed: dict[str, OrderedDict[Key, bytes]] = {}
         self._first_rejection: tuple[float, int] | None = None
         self._is_lost = False
-        self._record, self._changed, self._put, self._remove = record, changed, put, remove
+        self._record = record
+        self._changed = changed
+        self._put = put
+        self._remove = remove
         self._warnings: dict[Key, list[str]] = {}
         self._conflicts: dict[Key, str] = {}
         self.handlers: list[Callable[[Key, Object | None], None]] = [
@@ -83,7 +86,8 @@ class Watch:
 
         An outage of all masters or of the store does not count, because objects cannot change then.
         """
-        error, failures = self.informer.error, self.informer.failures
+        error = self.informer.error
+        failures = self.informer.failures
         if error is None or not HTTPStatus.BAD_REQUEST <= error.code < HTTPStatus.INTERNAL_SERVER_ERROR:
             self._first_rejection = None
             self._is_lost &= error is not None
@@ -145,7 +149,8 @@ class Watch:
             result = self._remove(key) if kept is None else self._put(kept, warnings.append)
         except Exception as error:
             log.exception("could not read an object: kind=%s key=%s", self.informer.resource.kind, key)
-            warnings, result = [f"this version is ignored: {describe_error(error)}"], None
+            warnings = [f"this version is ignored: {describe_error(error)}"]
+            result = None
         before = self._warnings.pop(key, None)
         if item is not None and (warnings := warnings[:WARNINGS_PER_EVENT]):
             self._warnings[key] = warnings

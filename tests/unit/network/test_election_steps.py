@@ -53,7 +53,8 @@ def holder(**peers):
 
 
 @pytest.mark.parametrize(
-    ("peer", "claims"), [(STANDBY, False), (replace(STANDBY, standby=frozenset()), True), (replace(STANDBY, stopped=True), True)]
+    ("peer", "claims"),
+    [(STANDBY, False), (replace(STANDBY, standby=frozenset()), True), (replace(STANDBY, stopped=True), True)],
 )
 def test_an_earlier_candidate_comes_first_only_if_it_can_take_the_address(peer, claims):
     host = Host("ab")
@@ -84,7 +85,9 @@ def test_the_highest_of_several_claims_wins():
     assert not host.holds and host.election.reasons[ADDRESS] == "c has taken over"
 
 
-@pytest.mark.parametrize(("last", "is_immediate"), [(HOLDER, True), (replace(HOLDER, pending=frozenset({ADDRESS})), False)])
+@pytest.mark.parametrize(
+    ("last", "is_immediate"), [(HOLDER, True), (replace(HOLDER, pending=frozenset({ADDRESS})), False)]
+)
 def test_an_address_that_a_peer_has_just_held_needs_no_probe(last, is_immediate):
     host = Host()
     host.run(a=last)
@@ -107,9 +110,17 @@ def test_a_silent_peer_is_asked_for_writes_then_lost_and_at_last_disregarded():
     assert host.record.missed == {"a"} and host.election.owes_writes() and not host.election.lost
     actions = host.run(2, beats=[""], a=earlier_release)
     assert host.election.lost == {"a"} and not host.election.is_wanted(ADDRESS)
-    assert (actions.lifetimes[ADDRESS], host.election.listeners(), host.election.has_peers()) == (LIFETIME_SECONDS, ["aa"], True)
+    assert (actions.lifetimes[ADDRESS], host.election.listeners(), host.election.has_peers()) == (
+        LIFETIME_SECONDS,
+        ["aa"],
+        True,
+    )
     actions = host.run(GONE_SECONDS, a=earlier_release)
-    assert (actions.lifetimes[ADDRESS], host.election.listeners(), host.election.has_peers()) == (ALONE_SECONDS, [], False)
+    assert (actions.lifetimes[ADDRESS], host.election.listeners(), host.election.has_peers()) == (
+        ALONE_SECONDS,
+        [],
+        False,
+    )
     assert not host.election.owes_writes()
     host.run(LOST_SECONDS - 1)
     assert host.election.lost == {"a"}
@@ -126,7 +137,12 @@ def test_one_live_peer_among_gone_ones_counts():
 
 @pytest.mark.parametrize(
     ("peer", "is_wanted"),
-    [(STANDBY, True), (HOLDER, True), (replace(STANDBY, host=""), False), (replace(STANDBY, standby=frozenset()), False)],
+    [
+        (STANDBY, True),
+        (HOLDER, True),
+        (replace(STANDBY, host=""), False),
+        (replace(STANDBY, standby=frozenset()), False),
+    ],
 )
 def test_a_peer_wants_an_address_that_it_could_take_or_claims(peer, is_wanted):
     host = Host()

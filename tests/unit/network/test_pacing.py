@@ -86,7 +86,11 @@ async def test_each_new_problem_gets_one_event_and_only_changes_wake_the_task(ap
             assert await consumer.changed.wait(0) == wakes
         for _ in range(2):
             consumer.watch.report_conflicts({("default", "web"): "taken", ("default", "deleted"): "taken"})
-    assert [each.message for each in api.events] == ["1; 2; 3", "this version is ignored: ValueError: no address", "taken"]
+    assert [each.message for each in api.events] == [
+        "1; 2; 3",
+        "this version is ignored: ValueError: no address",
+        "taken",
+    ]
     reference = {"apiVersion": "v1", "kind": "Service", "namespace": "default", "name": "web", "uid": "uid-web"}
     assert api.events[0].regarding == reference
 

@@ -89,7 +89,8 @@ def test_a_namespace_pays_once_for_its_rules_members_and_watches():
 
 
 @pytest.mark.parametrize(
-    ("address", "starting", "is_applied"), [("10.244.0.7", [], False), ("10.244.0.8", [], True), ("10.244.0.7", ["default"], True)]
+    ("address", "starting", "is_applied"),
+    [("10.244.0.7", [], False), ("10.244.0.8", [], True), ("10.244.0.7", ["default"], True)],
 )
 def test_a_debt_delays_new_labels_but_not_a_new_address_or_a_starting_pod(address, starting, is_applied):
     state = state_with(policy("p", {"app": "db"}))
@@ -142,4 +143,6 @@ def test_only_current_members_count_against_a_namespace(monkeypatch):
 )
 def test_a_term_that_the_server_might_reject_is_left_out_of_a_watch(key, operator, values):
     terms = [{"key": key, "operator": operator, "values": values}]
-    assert selector_text({"matchLabels": {"example.org/app": "web"}, "matchExpressions": terms}) == "example.org/app=web"
+    assert (
+        selector_text({"matchLabels": {"example.org/app": "web"}, "matchExpressions": terms}) == "example.org/app=web"
+    )

@@ -54,7 +54,9 @@ def test_the_same_objects_again_change_nothing_and_deleted_ones_leave_nothing():
     state.remove_slice(KEY)
     state.sync_all(None)
     empty = vars(state_with())
-    assert {name for name, value in vars(state).items() if isinstance(value, dict | set) and value != empty[name]} == set()
+    assert {
+        name for name, value in vars(state).items() if isinstance(value, dict | set) and value != empty[name]
+    } == set()
 
 
 def test_a_slice_counts_only_for_the_service_that_it_names_now():
@@ -85,7 +87,8 @@ def test_an_external_ip_that_has_another_use_is_ignored(address, answered_here, 
 
 
 @pytest.mark.parametrize(
-    ("address", "candidates", "is_candidate"), [(VIRTUAL, "here", True), (VIRTUAL, "there", False), ("192.0.2.9", "here", False)]
+    ("address", "candidates", "is_candidate"),
+    [(VIRTUAL, "here", True), (VIRTUAL, "there", False), ("192.0.2.9", "here", False)],
 )
 def test_a_node_is_a_candidate_only_for_addresses_of_the_pool_that_name_it(address, candidates, is_candidate):
     state = state_with(service("web", "10.96.0.5", status=assigned(address, candidates), type="LoadBalancer"))
@@ -103,13 +106,20 @@ def test_the_endpoints_of_a_lost_node_are_left_out_until_it_is_back():
 @pytest.mark.parametrize(("answered_here", "expected"), [({DNS}, None), ((), KEY)])
 def test_a_tenant_replaces_dns_only_where_the_node_does_not_answer(answered_here, expected):
     unready = {"addresses": ["10.244.0.8"], "conditions": {"ready": False}}
-    state = state_with(service("web", DNS), endpoints("web", "10.244.0.7", unready), answered_here=frozenset(answered_here))
+    state = state_with(
+        service("web", DNS), endpoints("web", "10.244.0.7", unready), answered_here=frozenset(answered_here)
+    )
     assert state.dns_replacement(DNS) == expected
 
 
-@pytest.mark.parametrize(("labels", "rival"), [({"service.kubernetes.io/service-proxy-name": "x"}, []), ({}, [{"port": 1, "nodePort": 32000}])])
+@pytest.mark.parametrize(
+    ("labels", "rival"),
+    [({"service.kubernetes.io/service-proxy-name": "x"}, []), ({}, [{"port": 1, "nodePort": 32000}])],
+)
 def test_a_health_port_opens_only_for_a_proxied_service_that_gets_the_port(labels, rival):
-    assert not state_with(service("older", "10.96.0.4", rival), service("web", "10.96.0.5", metadata={"labels": labels}, **CHECKED)).checked
+    assert not state_with(
+        service("older", "10.96.0.4", rival), service("web", "10.96.0.5", metadata={"labels": labels}, **CHECKED)
+    ).checked
 
 
 def test_a_service_that_cannot_be_processed_costs_only_itself():
@@ -125,7 +135,12 @@ def test_a_service_that_cannot_be_processed_costs_only_itself():
 def test_a_round_charges_for_elements_and_stops_at_its_budget_or_at_an_unscanned_service(monkeypatch):
     monkeypatch.setattr(service_state, "ROUND_CPU_SECONDS", ELEMENT_CPU_SECONDS / 2)
     state, pacer = state_with(), Pacer(lambda: 0.0, lambda: 0.0)
-    put(state, service("a", "10.96.0.1"), service("b", "10.96.0.2"), service("c", "10.96.0.3", [{"port": 1, "nodePort": 30001}]))
+    put(
+        state,
+        service("a", "10.96.0.1"),
+        service("b", "10.96.0.2"),
+        service("c", "10.96.0.3", [{"port": 1, "nodePort": 30001}]),
+    )
     assert [len(list(state.sync_round(None, pacer))) for _ in range(3)] == [1, 1, 0]
     assert pacer.charged_seconds == 2 * ELEMENT_CPU_SECONDS
 

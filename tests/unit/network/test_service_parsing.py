@@ -58,7 +58,10 @@ def test_the_addresses_of_another_controller_are_recognized(ingress, conditions,
         (LOCAL | {"externalIPs": ["192.0.2.9"]}, {"external_local": True, "health_port": 0}),
         (LOCAL | BALANCER, {"external_local": True, "health_port": 32000, "balanced": True}),
         (BALANCER | {"healthCheckNodePort": 32000}, {"health_port": 0}),
-        (BALANCER | {"loadBalancerClass": "x"} | status(OURS, conditions=[ASSIGNED]), {"balanced": False, "virtual": ""}),
+        (
+            BALANCER | {"loadBalancerClass": "x"} | status(OURS, conditions=[ASSIGNED]),
+            {"balanced": False, "virtual": ""},
+        ),
         (BALANCER | status({"hostname": "x"}, OURS | {"ipMode": "Proxy"}, THEIRS), {"balancers": {THEIRS["ip"]}}),
         (BALANCER | status(OURS, conditions=[ASSIGNED]), {"balanced": False, "candidates": ("a", "b")}),
         (BALANCER | status(THEIRS, OURS, conditions=[ASSIGNED]), {"balanced": True, "virtual": THEIRS["ip"]}),
@@ -68,7 +71,10 @@ def test_the_addresses_of_another_controller_are_recognized(ingress, conditions,
         (BALANCER | status(conditions=[record(OURS)]), {"kept": (("", "tcp", 80),)}),
         (BALANCER | status(THEIRS, conditions=[record(OURS)]), {"kept": ()}),
         ({"sessionAffinity": "ClientIP"}, {"affinity_seconds": 10800}),
-        ({"sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 5}}}, {"affinity_seconds": 5}),
+        (
+            {"sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 5}}},
+            {"affinity_seconds": 5},
+        ),
     ],
 )
 def test_the_fields_of_a_service(given, expected):
@@ -87,7 +93,9 @@ def test_what_is_left_out_gets_a_warning(monkeypatch):
     warnings = []
     parse_service(service("web", "10.96.0.5", externalIPs=["192.0.2.8", "192.0.2.9"])[1], warnings.append)
     item = endpoints("web", "10.244.0.7", "fd00::7", "010.244.0.8")[1]
-    kept = [parse_slice(item | {"addressType": kind}, "", warnings.append).endpoints for kind in ("IPv4", "IPv6", "FQDN")]
+    kept = [
+        parse_slice(item | {"addressType": kind}, "", warnings.append).endpoints for kind in ("IPv4", "IPv6", "FQDN")
+    ]
     assert [[each.address for each in part] for part in kept] == [["10.244.0.7", "10.244.0.8"], ["fd00::7"], []]
     assert warnings[:2] == ["only the first 1 externalIPs are used", "'fd00::7' is not an IPv4 address and is ignored"]
     assert len(warnings) == 5 and "address type FQDN" in warnings[-1]
@@ -121,6 +129,10 @@ def test_endpoints_on_lost_nodes_are_avoided_unless_they_are_the_last(lost, used
 def test_a_pool_is_a_bounded_list_of_addresses_ranges_and_networks():
     parse = pool.parse_pool.__wrapped__
     assert parse(("10.0.0.9", "10.0.0.2/31", "10.0.0.3-10.0.0.4")) == ("10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.9")
-    for item, problem in (("x", "is not an IPv4"), ("10.0.0.2-10.0.0.1", "ends before"), ("10.0.0.0/8", "more than 512")):
+    for item, problem in (
+        ("x", "is not an IPv4"),
+        ("10.0.0.2-10.0.0.1", "ends before"),
+        ("10.0.0.0/8", "more than 512"),
+    ):
         with pytest.raises(ValueError, match=problem):
             parse((item,))

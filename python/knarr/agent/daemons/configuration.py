@@ -131,7 +131,8 @@ class Configuration:
 
     def _read(self) -> tuple[dict[str, str], dict[str, str]]:
         """Return the texts of the drop-ins, and the errors of those that cannot be parsed."""
-        texts, errors = {}, {}
+        texts = {}
+        errors = {}
         for path in drop_ins.files(self.data_dir):
             try:
                 drop_ins.parse(text := drop_ins.read(path))

@@ -133,7 +133,8 @@ class Containerd:
     async def try_handler(self, handler: str) -> str:
         """Return why no pod in the host's network starts with this handler, or ""."""
         driver: CgroupDriver = "systemd" if self._systemd_cgroup else "cgroupfs"
-        config, runtime = self._config, CriRuntime(self.endpoint)
+        config = self._config
+        runtime = CriRuntime(self.endpoint)
         try:
             return await TrialPod(runtime, instance_id(config), driver, config.sandbox_image, handler=handler).run()
         finally:
@@ -195,14 +196,14 @@ class Containerd:
 
     def shims(self, namespace: str = "") -> list[tuple[Process, str]]:
         """The running shims of this containerd, in one namespace or all, each with the id of its sandbox. Blocks."""
-        found = []
+        shims = []
         for process in find_by_arguments(b"-address", os.fsencode(self.socket)):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
                 program, *arguments = Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")
                 is_selected = not namespace or (b"-namespace", namespace.encode()) in pairwise(arguments)
                 if os.path.basename(program).startswith(b"containerd-shim") and is_selected:
-                    found.append((process, os.fsdecode(arguments[arguments.index(b"-id") + 1])))
-        return found
+                    shims.append((process, os.fsdecode(arguments[arguments.index(b"-id") + 1])))
+        return shims
 
     def validate_drop_ins(self) -> list[str]:
         """Return the mistakes that show without starting anything. Blocks. Raises AgentError."""
@@ -221,7 +222,8 @@ class Containerd:
 
     def _prepare_first_start(self) -> None:
         """Choose the cgroup driver, and clear up after a reboot. Running pods keep their state."""
-        in_use, record = self._choose_cgroup_driver(), self.dir / "boot-id"
+        in_use = self._choose_cgroup_driver()
+        record = self.dir / "boot-id"
         if not record.exists() or record.read_text(errors="replace") != boot_id():
             if not in_use:
                 self._clear_state()
@@ -242,8 +244,8 @@ class Containerd:
     def running(self) -> Process | None:
         """The running containerd of this data directory, whoever started it. It is found by its command line, because
         its starter may have been killed before it wrote the pid file."""
-        found = find_by_arguments(b"--config", os.fsencode(self.config_file))
-        return found[0] if found else None
+        processes = find_by_arguments(b"--config", os.fsencode(self.config_file))
+        return processes[0] if processes else None
 
     def _write_pid_file(self, process: Process) -> None:
         write_atomic(self._pid_file, f"{process.pid} {process.started}\n".encode())
@@ -286,12 +288,12 @@ class Containerd:
         """Load the sandbox image if it is missing, since no registry has it. Raises AgentError."""
         runtime = CriRuntime(self.endpoint)
         try:
-            found = await runtime.image(self._config.sandbox_image)
+            image = await runtime.image(self._config.sandbox_image)
         except RuntimeCallError as error:
             raise AgentError(f"containerd could not list its images: {error}", self._log_hint()) from None
         finally:
             await runtime.close()
-        if found is None:
+        if image is None:
             with pause_archive_file(self._config.sandbox_image) as archive:
                 try:
                     async with patient_timeout(CALL_SECONDS, "the sandbox image"):
@@ -310,8 +312,10 @@ class Containerd:
 
     def render(self) -> str:
         """Render knarr's own settings in format version 2, which containerd 1.5 to 2.x can read."""
-        q, snapshotter_name = json.dumps, snapshotter(self.dir)
-        root, state = str(self.dir / "root"), str(self.dir / "state")
+        q = json.dumps
+        snapshotter_name = snapshotter(self.dir)
+        root = str(self.dir / "root")
+        state = str(self.dir / "state")
         cri = 'plugins."io.containerd.grpc.v1.cri"'
         lines = [
             "version = 2",

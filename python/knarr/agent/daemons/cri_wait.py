@@ -19,7 +19,8 @@ STALL_SECONDS = 180.0
 async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
     """Wait until the runtime responds. Raises AgentError with the last error. If its process is known, the wait ends
     when the process exits, and is extended while the process is busy."""
-    runtime, began = CriRuntime(endpoint), time.monotonic()
+    runtime = CriRuntime(endpoint)
+    began = time.monotonic()
     deadline = Deadline(STALL_SECONDS, processes=lambda: [process])
     try:
         while True:

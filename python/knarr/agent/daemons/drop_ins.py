@@ -180,7 +180,8 @@ def programs(handler: Table) -> list[str]:
 
 def usable_handlers(config: Table) -> tuple[list[str], list[str]]:
     """Return the handlers beside runc whose programs are installed, and a message for each of the others."""
-    usable, problems = [], []
+    usable = []
+    problems = []
     for name in sorted(handlers(config).keys() - {"runc"}):
         if missing := [program for program in programs(handlers(config)[name]) if not find_program(program)]:
             problems.append(f"the runtime {name} lacks {' and '.join(missing)}")
@@ -192,23 +193,24 @@ def usable_handlers(config: Table) -> tuple[list[str], list[str]]:
 def installed_handlers() -> dict[str, Table]:
     """Return the configuration of each known runtime that this host has."""
     search = os.pathsep.join((*os.get_exec_path(), *INSTALLER_DIRECTORIES))
-    found: dict[str, Table] = {}
+    installed: dict[str, Table] = {}
     for name, program in (("crun", "crun"), ("nvidia", "nvidia-container-runtime")):
         if path := find_program(program, path=search):
-            found[name] = {"runtime_type": RUNC_TYPE, "options": {"BinaryName": path}}
+            installed[name] = {"runtime_type": RUNC_TYPE, "options": {"BinaryName": path}}
     if find_program("runsc") and find_program("containerd-shim-runsc-v1"):
-        found["runsc"] = {"runtime_type": "io.containerd.runsc.v1"}
+        installed["runsc"] = {"runtime_type": "io.containerd.runsc.v1"}
     if path := find_program("containerd-shim-kata-v2", path=search):
-        found["kata"] = {
+        installed["kata"] = {
             "runtime_type": "io.containerd.kata.v2",
             "runtime_path": path,
             "privileged_without_host_devices": True,  # The host's devices do not exist in the virtual machine.
         }
-    return found
+    return installed
 
 
 def to_toml(table: Table, key: Key = ()) -> str:
-    values, tables = [], []
+    values = []
+    tables = []
     for name, value in table.items():
         inner = (*key, name)
         if isinstance(value, dict):

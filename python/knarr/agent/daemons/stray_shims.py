@@ -34,7 +34,8 @@ class StrayShims:
     """Only the shims of knarr's own containerd, in the namespace of its pods."""
 
     def __init__(self, containerd: Containerd, clock: Callable[[], float] = time.monotonic) -> None:
-        self._containerd, self._clock = containerd, clock
+        self._containerd = containerd
+        self._clock = clock
         self._stray_since: dict[Process, float] = {}
 
     async def sweep(self) -> None:

@@ -130,12 +130,13 @@ class Cgroups:
 
     def legacy_slices(self, instance: str) -> dict[str, str]:
         """Find the slices of pods that are not below `kubepods`. Returns their paths by pod uid."""
-        top, found = root_path(instance, "systemd"), {}
+        top = root_path(instance, "systemd")
+        paths = {}
         for _, folder in self._controller_directories(top):
             for group in (*folder.glob("*-pod*.slice"), *folder.glob("*/*-pod*.slice")):
                 if "-kubepods-" not in group.name:
-                    found[group.stem.rpartition("-pod")[2].replace("_", "-")] = f"{top}/{group.relative_to(folder)}"
-        return found
+                    paths[group.stem.rpartition("-pod")[2].replace("_", "-")] = f"{top}/{group.relative_to(folder)}"
+        return paths
 
     def limit_pod_huge_pages(self, path: str, limits: Mapping[int, int]) -> None:
         """Allow a pod these bytes by page size, and no pages of other sizes. systemd does not manage this controller,
@@ -261,9 +262,9 @@ class Cgroups:
     def _container_path(self, path: str) -> str:
         """Resolve POD/ID to the container's cgroup. Runtimes may name it PREFIX-ID or PREFIX-ID.scope."""
         parent, _, container_id = path.rpartition("/")
-        found = self._directory("memory", parent).glob(f"*{container_id}*")
+        groups = self._directory("memory", parent).glob(f"*{container_id}*")
         # Take the shortest name: CRI-O's monitor has the same id with a longer prefix.
-        return f"{parent}/{min((group.name for group in found), key=len, default=container_id)}"
+        return f"{parent}/{min((group.name for group in groups), key=len, default=container_id)}"
 
     def working_set(self, path: str) -> int:
         """The group's memory in bytes, less the cache that is easy to reclaim."""
@@ -282,7 +283,8 @@ class Cgroups:
         """Read the counters of the container at POD/ID. A counter that the kernel lacks is 0."""
         path = self._container_path(path)
         folder = self._directory("memory", path)
-        cpu, memory = _read_counters(self._directory("cpu", path) / "cpu.stat"), _read_counters(folder / "memory.stat")
+        cpu = _read_counters(self._directory("cpu", path) / "cpu.stat")
+        memory = _read_counters(folder / "memory.stat")
         if self.unified:
             throttled = cpu.get("throttled_usec", 0) * 1000
             used = _read_number(folder / "memory.current")
@@ -328,13 +330,13 @@ class Cgroups:
 
 def interfaces(text: str) -> list[InterfaceCounters]:
     """Parse /proc/net/dev, skipping loopback. Link names come from the pod and may contain control characters."""
-    found = []
+    counters = []
     for line in text.rstrip("\n").split("\n")[2:]:
         name, _, rest = line.partition(":")
         counts = [int(word) for word in rest.split()]
         if name.strip() != "lo":
-            found.append(InterfaceCounters(name.strip(), *counts[:4], *counts[8:12]))
-    return found
+            counters.append(InterfaceCounters(name.strip(), *counts[:4], *counts[8:12]))
+    return counters
 
 
 def _read_counters(path: Path) -> dict[str, int]:

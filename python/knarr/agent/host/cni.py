@@ -65,13 +65,15 @@ def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int =
 
 def write(directory: Path, pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> None:
     """Write the file if it differs; the runtime watches the folder. Plugins that others have added to it stay."""
-    path, backup = directory / OWN_FILE, ipam_dir.parent / CHAINED_FILE
-    found, saved = _read_valid(path), _read_valid(backup)
-    if found is None and path.exists() and abs(time.time() - path.stat().st_mtime) < WRITE_SECONDS:
+    path = directory / OWN_FILE
+    backup = ipam_dir.parent / CHAINED_FILE
+    current = _read_valid(path)
+    saved = _read_valid(backup)
+    if current is None and path.exists() and abs(time.time() - path.stat().st_mtime) < WRITE_SECONDS:
         return
     plain = conflist(pod_cidrs, bridge, ipam_dir, mtu)
-    wanted = _with_chained_plugins(plain, found or saved or plain)
-    if wanted != found:
+    wanted = _with_chained_plugins(plain, current or saved or plain)
+    if wanted != current:
         _write_network(path, wanted)
     if wanted == plain:
         backup.unlink(missing_ok=True)
@@ -153,7 +155,8 @@ def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESU
 
     If no boot id is recorded, nothing is released, because the pods of an earlier release may still be running.
     """
-    record, boot = ipam_dir / "boot-id", boot_id().encode()
+    record = ipam_dir / "boot-id"
+    boot = boot_id().encode()
     if record.exists():
         if record.read_bytes() == boot:
             return

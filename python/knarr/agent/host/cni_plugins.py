@@ -31,7 +31,8 @@ def install(config: AgentConfig) -> None:
     """Decide whether the node needs copies, and make them. Call it before the runtime starts. Raises AgentError."""
     own = config.cni_dir / "bin"
     own.mkdir(parents=True, exist_ok=True)
-    is_searched, can_run = len(config.cni_bin_dirs) > 1, not os.statvfs(own).f_flag & os.ST_NOEXEC
+    is_searched = len(config.cni_bin_dirs) > 1
+    can_run = not os.statvfs(own).f_flag & os.ST_NOEXEC
     if config.host_paths and is_searched and can_run and Path(cni_bin_dir(config.cni_bin_dirs)) != STANDARD_DIR:
         refresh(config)
     else:
@@ -53,7 +54,8 @@ def refresh(config: AgentConfig) -> None:
         recorded = {}
     copies = dict(recorded)
     for name, source in {each.name: each for each in sources if each.is_file() and each.name[0] != "."}.items():
-        wanted, present = _version(source), _version(own / name)
+        wanted = _version(source)
+        present = _version(own / name)
         if wanted and present in ("", copies.get(name), wanted):
             if present != wanted:
                 _copy(source, own / name)

@@ -27,13 +27,13 @@ class DiskIo(NamedTuple):
 
 def read_machine_io(diskstats: Path = DISKSTATS) -> dict[str, DiskIo]:
     """Read the I/O counters of all devices that have been used, by their path in /dev."""
-    found = {}
+    devices = {}
     for major, minor, name, *counts in _read_rows(diskstats):
         reads, _, sectors_read, _, writes, _, sectors_written = map(int, counts[:7])
         if reads or writes:
             sizes = sectors_read * _SECTOR_BYTES, sectors_written * _SECTOR_BYTES
-            found[f"/dev/{name}"] = DiskIo(f"{major}:{minor}", reads, sizes[0], writes, sizes[1])
-    return found
+            devices[f"/dev/{name}"] = DiskIo(f"{major}:{minor}", reads, sizes[0], writes, sizes[1])
+    return devices
 
 
 def read_cgroup_io(directory: Path, unified: bool) -> tuple[DiskIo, ...]:

@@ -15,7 +15,7 @@ def read_or_empty(path: Path | str) -> str:
 def stamp(path: Path | str | None) -> str:
     """A text that changes when the file is replaced, written or made executable; "" if it is missing."""
     try:
-        found = os.stat(path or "")
+        status = os.stat(path or "")
     except (OSError, ValueError):
         return ""
-    return f"{found.st_ino}:{found.st_size}:{found.st_mtime_ns}:{found.st_mode}"
+    return f"{status.st_ino}:{status.st_size}:{status.st_mtime_ns}:{status.st_mode}"

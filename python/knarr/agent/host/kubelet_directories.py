@@ -216,7 +216,8 @@ def remove(config: AgentConfig) -> None:
 def log_link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
     """Return the name and the target of a container's link in /var/log/containers."""
     metadata = pod["metadata"]
-    name, namespace = metadata["name"], metadata["namespace"]
+    name = metadata["name"]
+    namespace = metadata["namespace"]
     folder = PODS / f"{namespace}_{name}_{metadata['uid']}" / container.name
     stem = f"{name}_{namespace}_{container.name}-{container.id}"[: NAME_BYTES_MAX - len(".log")]
     return f"{stem}.log", str(folder / f"{container.attempt}.log")

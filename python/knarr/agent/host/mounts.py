@@ -125,13 +125,13 @@ def is_mounted(path: Path) -> bool:
 def mount_points(below: Path) -> list[str]:
     """The mount points at or below a folder, deepest first."""
     prefix = str(below.resolve())
-    found = []
+    points = []
     # Read bytes: pods choose some of these names, and the kernel escapes only its own separators.
     for line in Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]:
         point = _OCTAL.sub(lambda m: chr(int(m.group(1), 8)), os.fsdecode(line.split(b" ")[4]))
         if point == prefix or point.startswith(prefix.rstrip("/") + "/"):
-            found.append(point)
-    return found[::-1] if found == sorted(found) else sorted(found, key=len, reverse=True)
+            points.append(point)
+    return points[::-1] if points == sorted(points) else sorted(points, key=len, reverse=True)
 
 
 def unmount_below(folder: Path) -> None:

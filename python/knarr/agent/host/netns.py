@@ -44,8 +44,8 @@ def share(folder: Path = FOLDER) -> None:
 
 def hidden_file_in(message: str) -> str:
     """Return the hidden namespace file that a runtime's error names, or "" for other errors."""
-    found = _BUSY_ERROR.search(message)
-    return found[1] if found else ""
+    busy = _BUSY_ERROR.search(message)
+    return busy[1] if busy else ""
 
 
 def remove_hidden(path: str) -> None:

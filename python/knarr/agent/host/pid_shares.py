@@ -29,10 +29,12 @@ PERIOD_SECONDS, BATCH_SECONDS = 2.0, 0.2
 
 def compute_pid_limits(total: int, namespaces: Mapping[str, str], used: Mapping[str, int]) -> dict[str, int]:
     """Return the limit of each pod. All mappings have the pods' cgroups as keys."""
-    pod_counts, held = Counter(namespaces.values()), Counter[str]()
+    pod_counts = Counter(namespaces.values())
+    held = Counter[str]()
     for path, namespace in namespaces.items():
         held[namespace] += used[path]
-    free, limits = total - held.total(), {}
+    free = total - held.total()
+    limits = {}
     for path, namespace in namespaces.items():
         left = max(int((free + held[namespace]) * SHARE) - held[namespace], 0)
         limits[path] = used[path] + max(left // pod_counts[namespace], min(left, BURST))

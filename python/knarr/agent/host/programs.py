@@ -16,7 +16,8 @@ VERSION_SECONDS = 120.0
 
 def require_working_program(name: str, hint: str = "") -> str:
     """Ask the program for its version, and return its path. Raises AgentError."""
-    path, flag = shutil.which(name) or name, "-v" if name == RUNC_SHIM else "--version"
+    path = shutil.which(name) or name
+    flag = "-v" if name == RUNC_SHIM else "--version"
     try:
         subprocess.run([path, flag], capture_output=True, timeout=stretch(VERSION_SECONDS), check=True)
     except (OSError, subprocess.SubprocessError) as error:

@@ -18,12 +18,12 @@ def kill_session(leader: int, container_id: str, earlier: Collection[Process] = 
     """Kill the members of a session, and those that were its members `earlier`. Blocks."""
     killed: set[Process] = set()
     for _ in range(ROUNDS_MAX):
-        if not (found := session_members(leader, container_id).union(earlier) - killed):
+        if not (alive := session_members(leader, container_id).union(earlier) - killed):
             return
         # Parents die first, so that a shell cannot go on to its next command.
-        for process in sorted(found, key=lambda each: (each.started, each.pid)):
+        for process in sorted(alive, key=lambda each: (each.started, each.pid)):
             process.signal(signal.SIGKILL)
-        killed |= found
+        killed |= alive
 
 
 def session_members(leader: int, container_id: str) -> set[Process]:

@@ -30,9 +30,9 @@ class LinkAddress(NamedTuple):
 
 def _parse(body: bytes) -> LinkAddress:
     _, prefix, link = HEADER.unpack_from(body)
-    found = dict(netlink.parse_attributes(body[HEADER.size :]))
-    is_virtual = found.get(LABEL, b"").endswith(LABEL_SUFFIX)
-    return LinkAddress(socket.inet_ntoa(found.get(LOCAL, bytes(4))), prefix, link, is_virtual)
+    attributes = dict(netlink.parse_attributes(body[HEADER.size :]))
+    is_virtual = attributes.get(LABEL, b"").endswith(LABEL_SUFFIX)
+    return LinkAddress(socket.inet_ntoa(attributes.get(LOCAL, bytes(4))), prefix, link, is_virtual)
 
 
 def _request(kind: int, flags: int, body: bytes) -> list[bytes]:

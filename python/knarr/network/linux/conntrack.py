@@ -59,14 +59,14 @@ class Connection(NamedTuple):
 
 def sample(count: int) -> list[Connection]:
     """Read up to `count` connections. They are random, because the kernel lists them by a keyed hash."""
-    found = []
+    connections = []
     with connect() as kernel:
         for entry in islice(netfilter_request(kernel, GET, DUMP, family=socket.AF_UNSPEC), count):
             fields = dict(parse_attributes(entry))
             tuples = [dict(parse_attributes(fields[each])) for each in (ORIGINAL, REPLY)]
             client, server = (socket.inet_ntoa(dict(parse_attributes(t[IP])).get(SOURCE, bytes(4))) for t in tuples)
-            found.append(Connection(client, server, not int.from_bytes(fields[STATUS]) & ASSURED))
-    return found
+            connections.append(Connection(client, server, not int.from_bytes(fields[STATUS]) & ASSURED))
+    return connections
 
 
 class UdpTargets:
@@ -123,18 +123,19 @@ def is_stale_flow(flow: Flow, wanted: Targets) -> bool:
 def delete_flows(is_stale: Callable[[Flow], bool]) -> int:
     """Delete the stale flows in the kernel; returns their number. Raises OSError."""
     with connect() as kernel:
-        found = [flow for flow in parse_flows(netfilter_request(kernel, GET, DUMP)) if is_stale(flow)]
-        for flow in found:
+        stale = [flow for flow in parse_flows(netfilter_request(kernel, GET, DUMP)) if is_stale(flow)]
+        for flow in stale:
             with suppress(FileNotFoundError):  # the flow has just timed out
                 list(netfilter_request(kernel, DELETE, ACK, flow.original))
-    return len(found)
+    return len(stale)
 
 
 def parse_flows(entries: Iterable[bytes]) -> Iterator[Flow]:
     """The UDP flows among the kernel's entries, which are given as attributes."""
     for entry in entries:
         tuples = dict(parse_attributes(entry))
-        original, reply = _tuple_address(tuples[ORIGINAL], DESTINATION), _tuple_address(tuples[REPLY], SOURCE)
+        original = _tuple_address(tuples[ORIGINAL], DESTINATION)
+        reply = _tuple_address(tuples[REPLY], SOURCE)
         if original and reply and (client := _tuple_address(tuples[ORIGINAL], SOURCE)):
             stranded = not int.from_bytes(tuples[STATUS]) & (SEEN_REPLY | SOURCE_NAT)
             yield Flow(original, reply, encode_attribute(ORIGINAL | NESTED, tuples[ORIGINAL]), client[0], stranded)
@@ -143,7 +144,8 @@ def parse_flows(entries: Iterable[bytes]) -> Iterator[Flow]:
 def _tuple_address(value: bytes, which: int) -> Address | None:
     """The source or the destination of a tuple; None if it is not UDP."""
     parts = dict(parse_attributes(value))
-    address, proto = dict(parse_attributes(parts[IP])), dict(parse_attributes(parts[PROTO]))
+    address = dict(parse_attributes(parts[IP]))
+    proto = dict(parse_attributes(parts[PROTO]))
     if proto[NUMBER][0] != UDP or which not in address:
         return None
     port = proto[SOURCE_PORT if which == SOURCE else DESTINATION_PORT]

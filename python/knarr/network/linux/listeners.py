@@ -45,15 +45,15 @@ class Socket(NamedTuple):
 
 def listeners() -> set[Socket]:
     """Return the listening TCP and UDP sockets. Raises OSError."""
-    found: set[Socket] = set()
+    sockets: set[Socket] = set()
     for protocol in LISTENING:
         for family, table in ((socket.AF_INET, protocol), (socket.AF_INET6, f"{protocol}6")):
             if protocol == "tcp" and (listed := _query_tcp_listeners(family)) is not None:
-                found |= listed
+                sockets |= listed
                 continue
             with suppress(FileNotFoundError):  # a kernel without IPv6
-                found |= parse_listeners(protocol, _read_socket_table(protocol, table))
-    return found
+                sockets |= parse_listeners(protocol, _read_socket_table(protocol, table))
+    return sockets
 
 
 def _query_tcp_listeners(family: int) -> set[Socket] | None:

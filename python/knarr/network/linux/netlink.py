@@ -86,7 +86,8 @@ def subscribe(kernel: socket.socket, groups: int, queue_bytes: int) -> None:
 
 def read_notifications(kernel: socket.socket) -> list[tuple[int, bytes]] | None:
     """The messages since the last call; None if some were lost."""
-    received, lost = [], False
+    received = []
+    lost = False
     while True:
         try:
             received.append(kernel.recv(RECEIVE_BYTES))

@@ -27,7 +27,8 @@ class NftMonitor:
 
     def __init__(self) -> None:
         self._intact: set[str] = set()
-        self._requests, self._announcements = netlink.connect(), netlink.connect()
+        self._requests = netlink.connect()
+        self._announcements = netlink.connect()
         for each in (self._requests, self._announcements):
             weakref.finalize(self, each.close)
         netlink.subscribe(self._announcements, GROUP, QUEUE_BYTES)

@@ -75,7 +75,8 @@ class MasqueradeTable(ClusterTable):
     def configure(self, cidrs: Sequence[str]) -> None:
         """Load the table if the node's pod CIDRs or the kernel's copy have changed. Raises NftError."""
         if cidrs != self._cidrs:
-            self._cidrs, self.loaded = cidrs, False
+            self._cidrs = cidrs
+            self.loaded = False
         self.apply(Elements())
 
 

@@ -35,8 +35,10 @@ class PodRoutes:
         on_node: Callable[[str, dict[str, Any] | None], None] = lambda _name, _node: None,
         is_replaced: Callable[[], bool] = bool,  # returns whether another pod network is in use
     ) -> None:
-        self._on_node, self._is_replaced = on_node, is_replaced
-        self._router, self._cluster_cidr = Router(node, always_tunnel), cluster_cidr
+        self._on_node = on_node
+        self._is_replaced = is_replaced
+        self._router = Router(node, always_tunnel)
+        self._cluster_cidr = cluster_cidr
         self._pending: dict[str, Peer | None] = {}
         self._changed = Latch()
         self.nodes = Watch(

@@ -123,12 +123,12 @@ class _Pinger:
 
     def replies(self) -> set[tuple[str, int]]:
         """The sender and the size of each reply so far."""
-        found = set()
+        replies = set()
         with suppress(BlockingIOError):
             for _ in range(REPLIES_MAX):
                 packet, (sender, _) = self._socket.recvfrom(2 * SMALL_BYTES)
                 header = packet[(packet[0] & 0xF) * 4 :].ljust(ECHO.size, b"\0")
                 _, _, identifier, size = ECHO.unpack_from(header)
                 if identifier == self._identifier:
-                    found.add((sender, size))
-        return found
+                    replies.add((sender, size))
+        return replies

@@ -98,7 +98,9 @@ class Reachability:
     """Probes in rounds. report: gets each new message, or "" when the fault has ended."""
 
     def __init__(self, client: Client, plan: Callable[[], Awaitable[Plan]], report: Callable[[str], None]) -> None:
-        self._client, self._plan, self._report = client, plan, report
+        self._client = client
+        self._plan = plan
+        self._report = report
         self._streaks: dict[tuple[Target, Fault], int] = {}
         self._message = ""
 

@@ -75,7 +75,8 @@ def parse_peer(node: Mapping[str, Any], warn: Warn = ignore_warning) -> Peer | N
 
 def why_unroutable(here: LocalNode, peer: Peer, cluster: Sequence[IPv4Network]) -> str:
     """Why the kernel would reject the routes to this node's pods, or they would divert other traffic; "" if not."""
-    address, segment = peer.address, here.segment
+    address = peer.address
+    segment = here.segment
     edges = (segment.network_address, segment.broadcast_address) if segment.prefixlen < 31 else ()
     if address.is_unspecified or address.is_multicast or address.is_reserved or address in edges:
         return f"{address} is not the address of a host"
@@ -112,7 +113,8 @@ def route_entries(here: LocalNode, peer: Peer) -> dict[str, dict[str, str]]:
         if is_direct(here, peer):
             entries.setdefault(ROUTES, {})[str(network)] = str(peer.address)
             continue
-        gateway, hardware = str(network.network_address), hardware_address(peer.address)
+        gateway = str(network.network_address)
+        hardware = hardware_address(peer.address)
         entries.setdefault(ROUTES, {})[str(network)] = f"{gateway} {TUNNEL}"
         entries.setdefault(NEIGHBOURS, {})[gateway] = hardware
         entries.setdefault(FORWARDS, {})[hardware] = str(peer.address)

@@ -52,7 +52,8 @@ class Router:
     """Maintains one node's routes to the pods of other nodes."""
 
     def __init__(self, node: str, always_tunnel: bool) -> None:
-        self._node, self._always_tunnel = node, always_tunnel
+        self._node = node
+        self._always_tunnel = always_tunnel
         self._lock = threading.Lock()  # The thread of a cancelled task may still be running `apply`.
         self._peers: dict[str, Peer] = {}
         self._local_node: LocalNode | None = None
@@ -80,7 +81,8 @@ class Router:
             in_sync &= self._kernel_matches_desired() and time.monotonic() < self._resync_at
             in_sync &= keep_foreign == self._keep_foreign and not (keep_foreign and changed)
             self._keep_foreign = keep_foreign
-            own, cluster = self._peers.get(self._node), parse_cluster_cidr(cluster_cidr)
+            own = self._peers.get(self._node)
+            cluster = parse_cluster_cidr(cluster_cidr)
             for name, peer in changed.items():
                 self._set_peer(name, peer)
             # Skip a lone node once its old routes are gone, so that its address need not be on any link.
@@ -117,7 +119,8 @@ class Router:
 
     def _plan_routes_to(self, name: str) -> None:
         self._skipped.pop(name, None)
-        peer, entries = self._peers.get(name), {}
+        peer = self._peers.get(name)
+        entries = {}
         if peer is not None and self._local_node is not None and name != self._node:
             if why := why_unroutable(self._local_node, peer, self._cluster):
                 self._skipped[name] = why
@@ -221,7 +224,8 @@ def is_expected_tunnel(tunnel: dict[str, Any], local_node: LocalNode) -> bool:
 
 def make_tunnel(local_node: LocalNode) -> None:
     """Create the VXLAN link. Its address is the unused first one of the pod range, from which the node reaches pods."""
-    hardware, mtu = hardware_address(local_node.address), local_node.mtu - TUNNEL_BYTES
+    hardware = hardware_address(local_node.address)
+    mtu = local_node.mtu - TUNNEL_BYTES
     kind = f"vxlan id {VXLAN_ID} local {local_node.address} dstport {VXLAN_PORT} nolearning"
     run_batch(
         "ip",

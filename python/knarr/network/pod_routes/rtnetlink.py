@@ -73,23 +73,24 @@ def parse_entry(kind: int, body: bytes, tunnel: int) -> RoutingEntry | None:
         family, prefix, _, _, table, protocol, *_ = ROUTE.unpack_from(body)
         if (family, table) != (socket.AF_INET, MAIN_TABLE):
             return None
-        found = dict(parse_attributes(body[ROUTE.size :]))
-        key = f"{socket.inet_ntoa(found.get(DESTINATION, bytes(4)))}/{prefix}"
+        attributes = dict(parse_attributes(body[ROUTE.size :]))
+        key = f"{socket.inet_ntoa(attributes.get(DESTINATION, bytes(4)))}/{prefix}"
         if kind == DELETE_ROUTE or protocol != PROTOCOL:
             return RoutingEntry(ROUTES, key, None)
-        gateway = socket.inet_ntoa(found.get(GATEWAY, bytes(4)))
+        gateway = socket.inet_ntoa(attributes.get(GATEWAY, bytes(4)))
         return RoutingEntry(
-            ROUTES, key, f"{gateway} {TUNNEL}" if found.get(LINK) == struct.pack("=i", tunnel) else gateway
+            ROUTES, key, f"{gateway} {TUNNEL}" if attributes.get(LINK) == struct.pack("=i", tunnel) else gateway
         )
     if kind not in (NEW_NEIGHBOUR, DELETE_NEIGHBOUR):
         return None
     family, link, state, *_ = NEIGHBOUR.unpack_from(body)
     if link != tunnel:
         return None
-    found = dict(parse_attributes(body[NEIGHBOUR.size :]))
-    if len(found.get(ADDRESS, b"")) != 4:
+    attributes = dict(parse_attributes(body[NEIGHBOUR.size :]))
+    if len(attributes.get(ADDRESS, b"")) != 4:
         return None
-    address, hardware = socket.inet_ntoa(found[ADDRESS]), found.get(HARDWARE, b"").hex(":")
+    address = socket.inet_ntoa(attributes[ADDRESS])
+    hardware = attributes.get(HARDWARE, b"").hex(":")
     if family == socket.AF_BRIDGE:
         return RoutingEntry(FORWARDS, hardware, address if kind == NEW_NEIGHBOUR else None)
     return RoutingEntry(NEIGHBOURS, address, hardware if kind == NEW_NEIGHBOUR and state & PERMANENT else None)
@@ -100,13 +101,13 @@ def read(tunnel: int) -> dict[str, dict[str, str]]:
     dumps = [(GET_ROUTE, ROUTE.pack(socket.AF_INET, *bytes(8)))]
     if tunnel:
         dumps += [(GET_NEIGHBOUR, NEIGHBOUR.pack(family, 0, 0, 0, 0)) for family in (socket.AF_INET, socket.AF_BRIDGE)]
-    found: dict[str, dict[str, str]] = {}
+    entries: dict[str, dict[str, str]] = {}
     with connect() as kernel:
         for kind, body in dumps:
             for message in netlink.exchange(kernel, kind, DUMP, body):
                 if (entry := parse_entry(*message, tunnel)) and entry.value is not None:
-                    found.setdefault(entry.map, {})[entry.key] = entry.value
-    return found
+                    entries.setdefault(entry.map, {})[entry.key] = entry.value
+    return entries
 
 
 def write(changes: Sequence[Change[str]], tunnel: int, keep_foreign: bool = False) -> None:
@@ -161,9 +162,11 @@ def _encode_route(network: str, via: str | None, tunnel: int) -> bytes:
 def _encode_neighbour(change: Change[str], tunnel: int) -> bytes:
     if change.map == FORWARDS:
         body = NEIGHBOUR.pack(socket.AF_BRIDGE, tunnel, PERMANENT | NO_ARP, SELF, 0)
-        address, hardware = change.after, change.key
+        address = change.after
+        hardware = change.key
     else:
         body = NEIGHBOUR.pack(socket.AF_INET, tunnel, PERMANENT, 0, 0)
-        address, hardware = change.key, change.after or ""
+        address = change.key
+        hardware = change.after or ""
     body += encode_attribute(ADDRESS, socket.inet_aton(address)) if address else b""
     return body + (encode_attribute(HARDWARE, bytes.fromhex(hardware.replace(":", ""))) if hardware else b"")

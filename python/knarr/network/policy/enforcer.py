@@ -57,15 +57,20 @@ class Enforcer:
         own_network: Callable[[], bool] = lambda: True,  # returns whether pods use knarr's bridge
         enabled: bool = True,  # False only removes the tables, and counts the policies
     ) -> None:
-        self._table, self._ports, self._local = PolicyTable(nft, cluster_cidr), PortGuardTable(nft), local
+        self._table = PolicyTable(nft, cluster_cidr)
+        self._ports = PortGuardTable(nft)
+        self._local = local
         self._state = state = PolicyState(node)
         self._changed = changed = Latch()
         self._needs_pods = asyncio.Event()
         self._waiting: dict[asyncio.Event, str] = {}
         self._resume_timer = ResumeTimer(state.pacer, changed.set)
         self._sandboxes: dict[str, tuple[Object, Pod]] = {}
-        self._client, self._own_network = client, own_network
-        self._has_applied, self._enabled, self._guards_ports = False, enabled, True
+        self._client = client
+        self._own_network = own_network
+        self._has_applied = False
+        self._enabled = enabled
+        self._guards_ports = True
         self._watch = watch = partial(Watch, client, record=record, changed=changed)
         limit = CopyLimit(policy_fields, deny_all)
         self.policies = watch(
@@ -88,7 +93,8 @@ class Enforcer:
     def _put_pod(self, pod: Object, warn: Warn) -> bool:
         meta = pod["metadata"]
         key, labels = (meta["namespace"], meta["name"]), (meta["uid"], meta.get("labels") or {})
-        relabeled, self._labels[key] = self._labels.get(key) != labels, labels
+        relabeled = self._labels.get(key) != labels
+        self._labels[key] = labels
         return self._state.put_pod(pod, warn) or relabeled
 
     def _remove_pod(self, key: Key) -> None:
@@ -131,15 +137,15 @@ class Enforcer:
 
         new: the pod has had no container yet. Only then is the API asked, so that restarts work while it is down.
         """
-        found = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
-        if not found or not self._enabled:  # A pod in the host's network is not found.
+        running = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
+        if not running or not self._enabled:  # A pod in the host's network is not found.
             return
-        namespace = found[0].pod["metadata"]["namespace"]
+        namespace = running[0].pod["metadata"]["namespace"]
         if new:
             await self._wait_for_policies(namespace)
         if self.policies.informer.synced.is_set() and not self._must_enforce():
             return
-        sandboxes = {each.sandbox_id for each in found}
+        sandboxes = {each.sandbox_id for each in running}
         applied = asyncio.Event()
         self._waiting[applied] = namespace
         self._changed.set()
@@ -157,7 +163,8 @@ class Enforcer:
     async def _wait_for_policies(self, namespace: str) -> None:
         """Wait until the policy watch has the namespace's policies. It may lag behind the pod watch, for example
         while it reconnects. Raises NetworkError."""
-        backoff, obstacle = Backoff(0.02, 2.0), "the API server does not respond"
+        backoff = Backoff(0.02, 2.0)
+        obstacle = "the API server does not respond"
         try:
             async with asyncio.timeout(SECURE_SECONDS_MAX):
                 while obstacle := await self._missing_policy_reason(namespace):  # noqa: ASYNC110 - it asks the server
@@ -261,11 +268,13 @@ class Enforcer:
 
     def _guard_ports(self, ports: Elements) -> int:
         try:
-            changed_count, self._guards_ports = self._ports.apply(ports), True
+            changed_count = self._ports.apply(ports)
+            self._guards_ports = True
         except NftError:
             if self._ports.is_supported():
                 raise
-            changed_count, self._guards_ports = 0, False
+            changed_count = 0
+            self._guards_ports = False
         kernel.configure()  # without br_netfilter, the rules are not in force between pods of this node
         return changed_count
 

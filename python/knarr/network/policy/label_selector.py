@@ -32,7 +32,9 @@ class LabelSelector:
         required: Values = {key: {value} for key, value in (selector.get("matchLabels") or {}).items()}
         forbidden: Values = {}
         for term in selector.get("matchExpressions") or ():
-            key, operator, values = term.get("key", ""), term.get("operator"), set(term.get("values") or ())
+            key = term.get("key", "")
+            operator = term.get("operator")
+            values = set(term.get("values") or ())
             if operator == "In":
                 required[key] = values if (before := required.get(key)) is None else values & before
             elif operator == "Exists":

@@ -53,7 +53,8 @@ class PeerSets:
     def put_pod(self, key: PodKey, pod: Pod | None) -> None:
         if before := self._pods.pop(key, None):
             discard_from_group(self._pods_in, before.namespace, key)
-        old, new = self._sets_of.pop(key, set()), set[_PeerSet]()
+        old = self._sets_of.pop(key, set())
+        new = set[_PeerSet]()
         if pod:
             self._pods[key] = pod
             self._pods_in.setdefault(pod.namespace, set()).add(key)
@@ -94,12 +95,12 @@ class PeerSets:
 
     def use(self, user: str, source: PeerSelector | Port) -> int:
         """Add a user to a set, creating the set if needed. Returns its number of members."""
-        found = self._sets.get(source) or self._create_set(source)
-        if user not in found.users:
-            found.users.add(user)
+        peer_set = self._sets.get(source) or self._create_set(source)
+        if user not in peer_set.users:
+            peer_set.users.add(user)
             self._used.setdefault(user, set()).add(source)
-            self._member_counts[user] += len(found.members)
-        return len(found.members)
+            self._member_counts[user] += len(peer_set.members)
+        return len(peer_set.members)
 
     def _create_set(self, source: PeerSelector | Port) -> _PeerSet:
         result = self._sets[source] = _PeerSet(source, source.set_name)
@@ -118,15 +119,15 @@ class PeerSets:
     def keep_only(self, user: str, sources: set[PeerSelector | Port]) -> None:
         for source in self._used.get(user, set()) - sources:
             discard_from_group(self._used, user, source)
-            found = self._sets[source]
-            found.users.remove(user)
-            self._member_counts[user] -= len(found.members)
-            if not found.users:
+            peer_set = self._sets[source]
+            peer_set.users.remove(user)
+            self._member_counts[user] -= len(peer_set.members)
+            if not peer_set.users:
                 del self._sets[source]
-                discard_from_group(self._sets_for, _namespace_of(source), found)
-                for key in found.members:
-                    discard_from_group(self._sets_of, key, found)
-                self.changed |= found.members
+                discard_from_group(self._sets_for, _namespace_of(source), peer_set)
+                for key in peer_set.members:
+                    discard_from_group(self._sets_of, key, peer_set)
+                self.changed |= peer_set.members
         if not sources:
             del self._member_counts[user]
 

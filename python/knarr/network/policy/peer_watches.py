@@ -37,7 +37,8 @@ class PeerWatches:
     """The running peer watches. create: returns a new watch. changed: set when a watch has failed."""
 
     def __init__(self, create: Callable[[Scope], Watch], changed: Latch) -> None:
-        self._create, self._changed = create, changed
+        self._create = create
+        self._changed = changed
         self._running: dict[Scope, _ScopeWatch] = {}
         self._needed: set[Scope] = set()
         self._widened_until: dict[Scope, float] = {}

@@ -135,7 +135,8 @@ def short_hash(value: object) -> str:
 
 def parse_policy(item: Object, warn: Warn = ignore_warning) -> Policy:
     """Parse a NetworkPolicy. If its rules cannot be used, it still isolates its pods."""
-    spec, namespace = item.get("spec") or {}, item["metadata"]["namespace"]
+    spec = item.get("spec") or {}
+    namespace = item["metadata"]["namespace"]
     types = spec.get("policyTypes") or ["Ingress"]
 
     rules = {}
@@ -153,7 +154,9 @@ def parse_policy(item: Object, warn: Warn = ignore_warning) -> Policy:
 
 def parse_rules(given: list[Object], peers: str, namespace: str) -> DirectionRules:
     """Parse one direction's rules. Raises ValueError for an invalid rule, or as soon as RULES_MAX is exceeded."""
-    allowed, size, too_many = [], 0, ValueError(f"it needs more than {RULES_MAX} rules")
+    allowed = []
+    size = 0
+    too_many = ValueError(f"it needs more than {RULES_MAX} rules")
     for rule in merge_by_ports(given, peers):
         if sum("ipBlock" not in peer for peer in rule.get(peers, ())) > RULES_MAX:
             raise too_many
@@ -177,17 +180,18 @@ def merge_by_ports(rules: list[Object] | None, peers: str) -> list[Object]:
 
 
 def parse_rule(rule: Object, peers: str, namespace: str) -> AllowRule:
-    given, ports = rule.get(peers), rule.get("ports")
-    found: list[PeerSelector | IpBlocks] = []
+    given = rule.get(peers)
+    ports = rule.get("ports")
+    allowed: list[PeerSelector | IpBlocks] = []
     ranges: list[tuple[int, int]] = []
     for peer in given or ():
         if "ipBlock" in peer:
             ranges += address_ranges(peer["ipBlock"])
         else:
-            found.append(parse_peer(namespace, peer.get("namespaceSelector"), peer.get("podSelector")))
+            allowed.append(parse_peer(namespace, peer.get("namespaceSelector"), peer.get("podSelector")))
     if ranges:
-        found.append(IpBlocks(format_set_elements(ranges, IPv4Address)))
-    return AllowRule(tuple(found) if given else None, tuple(map(parse_policy_port, ports)) if ports else None)
+        allowed.append(IpBlocks(format_set_elements(ranges, IPv4Address)))
+    return AllowRule(tuple(allowed) if given else None, tuple(map(parse_policy_port, ports)) if ports else None)
 
 
 def address_ranges(block: Object) -> list[tuple[int, int]]:
@@ -208,14 +212,16 @@ def parse_peer(namespace: str, namespaces: Object | None, pods: Object | None) -
 
 
 def parse_policy_port(port: Object) -> Port:
-    protocol, number = parse_protocol(port.get("protocol")), port.get("port")
+    protocol = parse_protocol(port.get("protocol"))
+    number = port.get("port")
     if number is None:
         return Port(protocol)
     if isinstance(number, str):
         if not number:
             raise ValueError("a port has an empty name")
         return Port(protocol, name=number)
-    first, last = parse_port(number), parse_port(port.get("endPort") or number)
+    first = parse_port(number)
+    last = parse_port(port.get("endPort") or number)
     if last < first:
         raise ValueError(f"{first}-{last} is not a range of ports")
     return Port(protocol, first, last)
@@ -223,7 +229,8 @@ def parse_policy_port(port: Object) -> Port:
 
 def parse_pod(item: Object, node: str, warn: Warn = ignore_warning) -> Pod | None:
     """Parse a Pod; None if it has no address of its own (yet, or any more)."""
-    spec, status = item.get("spec") or {}, item.get("status") or {}
+    spec = item.get("spec") or {}
+    status = item.get("status") or {}
     addresses = parse_each(parse_address, [each.get("ip", "") for each in status.get("podIPs") or ()], warn)
     address = next((str(each) for each in addresses if each.version == 4), "")
     if not address or spec.get("hostNetwork") or status.get("phase") in ("Succeeded", "Failed"):
@@ -233,7 +240,8 @@ def parse_pod(item: Object, node: str, warn: Warn = ignore_warning) -> Pod | Non
 
 def parse_pod_at(item: Object, address: str, here: bool, warn: Warn = ignore_warning) -> Pod:
     """Parse a Pod that has this address, whatever its status says."""
-    meta, spec = item["metadata"], item.get("spec") or {}
+    meta = item["metadata"]
+    spec = item.get("spec") or {}
     containers = [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
     ports = parse_each(
         lambda port: (port["name"], parse_protocol(port.get("protocol")), parse_port(port.get("containerPort"))),
@@ -274,7 +282,8 @@ Match = tuple[str, ...]
 
 def rule_count(rule: AllowRule) -> int:
     """Count the nftables rules for a policy rule. Each has its own copy of its lists, which count as extra rules."""
-    peers, ports = peer_matches(rule, ""), port_matches(rule)
+    peers = peer_matches(rule, "")
+    ports = port_matches(rule)
     return len(peers) * len(ports) + _list_weight(peers) * len(ports) + _list_weight(ports) * len(peers)
 
 

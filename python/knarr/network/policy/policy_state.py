@@ -68,7 +68,8 @@ class PolicyState:
         self.pods: dict[PodKey, Pod] = {}
         self.dirty: set[str] = set()  # the namespaces whose chains are out of date
         self.scopes: set[Scope] = set()  # the watches that the chains need
-        self.desired, self.pacer = DesiredState(), Pacer()
+        self.desired = DesiredState()
+        self.pacer = Pacer()
         self._local_pods: dict[str, set[PodKey]] = {}
         self._running: set[str] = set()
         self._last_peers: dict[PodKey, Pod] = {}
@@ -89,7 +90,9 @@ class PolicyState:
         return {(space, name): why for space, each in self._applied.items() for name, why in each.problems.items()}
 
     def put_policy(self, item: Object, warn: Warn = ignore_warning) -> None:
-        namespace, name, policy = item["metadata"]["namespace"], item["metadata"]["name"], parse_policy(item, warn)
+        namespace = item["metadata"]["namespace"]
+        name = item["metadata"]["name"]
+        policy = parse_policy(item, warn)
         policies = self.policies.setdefault(namespace, {})
         if policies.get(name) != policy and namespace in self._local_pods:
             self.dirty.add(namespace)
@@ -262,18 +265,22 @@ class PolicyState:
     ) -> Generator[None, None, _NamespaceState]:
         """Find out which policies fit into the namespace's share, and fill their sets."""
         uses = Counter((name, direction) for direction, names in groups for name in names)
-        applied, weight, members = _NamespaceState(), 0, 0
+        applied = _NamespaceState()
+        weight = 0
+        members = 0
         held = self._applied.get(namespace, applied).rules
         room = max(NODE_RULES_MAX - sum(each.rules for each in self._applied.values()), 0) + held
         for name, policy in policies.items():
             used = [(each, count) for direction, each in policy.rules.items() if (count := uses[name, direction])]
             more_rules = sum(each.size * count for each, count in used)
             new = {source for each, _ in used for source in each.sets} - applied.sets
-            more_weight, excess = sum(each.weight for each in new), ""
+            more_weight = sum(each.weight for each in new)
+            excess = ""
             if applied.rules + more_rules > NAMESPACE_RULES_MAX:
                 excess = f"need more than {NAMESPACE_RULES_MAX} rules"
             elif applied.rules + more_rules > max(room, NAMESPACE_RULES_MIN):
-                excess, applied.waits_for_room = f"and the others need more than {NODE_RULES_MAX} rules", True
+                excess = f"and the others need more than {NODE_RULES_MAX} rules"
+                applied.waits_for_room = True
             elif weight + more_weight > NAMESPACE_SETS_MAX:
                 excess = f"have more than {NAMESPACE_SETS_MAX} selectors and named ports"
             for source in () if excess else new:

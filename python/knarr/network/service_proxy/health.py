@@ -157,9 +157,9 @@ def _status_response(path: bytes) -> bytes:
     if path == b"/metrics":
         text = prometheus.render_text(each.family() for each in metrics.ALL)
         return _encode_text(HTTPStatus.OK, prometheus.CONTENT_TYPE, text)
-    found = {b"/proxyMode": "nftables", b"/healthz": "ok"}.get(path)
-    status = HTTPStatus.OK if found else HTTPStatus.NOT_FOUND
-    return _encode_text(status, "text/plain; charset=utf-8", found or "404 page not found\n")
+    answer = {b"/proxyMode": "nftables", b"/healthz": "ok"}.get(path)
+    status = HTTPStatus.OK if answer else HTTPStatus.NOT_FOUND
+    return _encode_text(status, "text/plain; charset=utf-8", answer or "404 page not found\n")
 
 
 def _now() -> str:

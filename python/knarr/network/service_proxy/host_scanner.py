@@ -36,7 +36,9 @@ class HostScanner:
         own_network: bool = True,  # False if the runtime provides the pod network
     ) -> None:
         self.reserved = reserved_ports(ports)
-        self._servers, self._host_ports, self._own_network = servers, host_ports, own_network
+        self._servers = servers
+        self._host_ports = host_ports
+        self._own_network = own_network
         self._addresses = {host: {host} for host, _ in servers if not host or CANONICAL_IPV4.fullmatch(host)}
         self._names = {host for host, _ in servers if host not in self._addresses and ":" not in host}
         self._pods: Mapping[Socket, Object] = {}
@@ -47,8 +49,8 @@ class HostScanner:
         while self._names:
             for name in self._names:
                 try:
-                    found = await asyncio.get_running_loop().getaddrinfo(name, None, family=socket.AF_INET)
-                    self._addresses[name] = {str(address[0]) for *_, address in found}
+                    resolved = await asyncio.get_running_loop().getaddrinfo(name, None, family=socket.AF_INET)
+                    self._addresses[name] = {str(address[0]) for *_, address in resolved}
                 except OSError as error:
                     log.warning("could not resolve a server's name: name=%s error=%s", name, error)
             await asyncio.sleep(RESOLVE_SECONDS)
@@ -61,10 +63,10 @@ class HostScanner:
         )
         if not has_claims and not self._pods:
             return HostScan(servers=servers)
-        addresses, found = await asyncio.to_thread(lambda: (local_addresses(), listeners()))
+        addresses, listening = await asyncio.to_thread(lambda: (local_addresses(), listeners()))
         if not self._own_network:
-            found -= self._pods.keys()  # such a runtime may itself listen on its pods' hostPorts, to reserve them
-        return HostScan(frozenset(addresses), frozenset(found), frozenset(self._pods), servers)
+            listening -= self._pods.keys()  # such a runtime may itself listen on its pods' hostPorts, to reserve them
+        return HostScan(frozenset(addresses), frozenset(listening), frozenset(self._pods), servers)
 
     def report(self, problems: Mapping[Socket, str], record: RecordEvent) -> None:
         """Record an Event for each pod with a new hostPort conflict. `problems` has all current conflicts."""

@@ -40,7 +40,8 @@ class PortOwners:
     """Resolves conflicting claims on ports. reserved: the cluster's own ports on each host."""
 
     def __init__(self, node: str, reserved: frozenset[Port] = frozenset()) -> None:
-        self._node, self._reserved = node, reserved
+        self._node = node
+        self._reserved = reserved
         self._host = HostScan()
         self._public_ports: dict[Port, str] = {}
         self._nodes: dict[str, frozenset[str]] = {}

@@ -59,8 +59,11 @@ class Proxy:
         enabled: bool = True,  # False leaves rules and health ports to another proxy, and only feeds DNS
         on_synced: Callable[[], None] = lambda: None,  # called after each round
     ) -> None:
-        self._enabled, self._on_synced = enabled, on_synced
-        self._record, self._scanner, self._scan_at = record, scanner or HostScanner(), 0.0
+        self._enabled = enabled
+        self._on_synced = on_synced
+        self._record = record
+        self._scanner = scanner or HostScanner()
+        self._scan_at = 0.0
         self._own_node = own_node
         self.table = table
         self.names = names
@@ -128,7 +131,8 @@ class Proxy:
 
     async def step(self, health: HealthPorts) -> None:
         """Apply the changed Services to DNS, nftables and the health ports. Raises NftError, OSError."""
-        node, state = self._own_node(), self.state
+        node = self._own_node()
+        state = self.state
         labels = node.get("metadata", {}).get("labels") or {}
         state.set_zone(labels.get(ZONE_LABEL, ""))
         state.set_excluded(EXCLUDED_LABEL in labels)

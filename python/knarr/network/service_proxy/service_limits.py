@@ -75,7 +75,8 @@ def trim_to_limit(service: Service, backends: Backends, entries_max: int) -> Lim
     costs = _EntryCosts(service)
     if (needed := costs.total(backends)) <= entries_max:
         return LimitedService(service, backends, needed, needed)
-    room, count = max(entries_max - costs.fixed - ENDPOINTS_MIN, 0), _endpoint_count(backends)
+    room = max(entries_max - costs.fixed - ENDPOINTS_MIN, 0)
+    count = _endpoint_count(backends)
     inner_keys = 1 + any(port.node_port for port in service.ports)
     copies = costs.copies * (2 if service.external_local or service.balanced else 1)
     key_entries = 3 + copies * min(count, ENDPOINTS_MIN)
@@ -127,7 +128,9 @@ class ServiceQuotas:
     """
 
     def __init__(self, size: int, total: int = sys.maxsize, minimum: int = 0) -> None:
-        self._size, self._free, self._minimum = size, total, minimum
+        self._size = size
+        self._free = total
+        self._minimum = minimum
         self._held: dict[Key, int] = {}
         self._used: dict[str, int] = {}
         self._waiting: dict[str, dict[Key, int]] = {}
@@ -142,7 +145,8 @@ class ServiceQuotas:
 
     def hold(self, key: Key, amount: int, wants_more: bool = False) -> list[Key]:
         """Set the amount that a Service holds. Returns the waiting Services that should retry now."""
-        namespace, available = key[0], self.available(key)
+        namespace = key[0]
+        available = self.available(key)
         amount = min(amount, available)
         freed = self._held.get(key, 0) - amount
         self._free += freed

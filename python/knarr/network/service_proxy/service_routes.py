@@ -32,7 +32,8 @@ class ServiceRoutes:
     """Maintains the routes to the Service ranges. own_node: returns this node's Node object."""
 
     def __init__(self, client: Client, record: RecordEvent, own_node: Callable[[], Mapping[str, Any]]) -> None:
-        self._own_node, self._changed = own_node, Latch()
+        self._own_node = own_node
+        self._changed = Latch()
         self._ranges: dict[str, list[IPv4Network]] = {}
         self._watch = Watch(client, SERVICE_CIDRS, record, self._changed, self._put, self._remove)
 

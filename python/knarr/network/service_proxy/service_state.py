@@ -87,7 +87,8 @@ class ServiceState:
 
     def set_lost_nodes(self, names: frozenset[str]) -> None:
         """Avoid the endpoints on these nodes, which the cluster takes for ready until its grace period ends."""
-        changed, self._lost_nodes = names ^ self._lost_nodes, names
+        changed = names ^ self._lost_nodes
+        self._lost_nodes = names
         if changed:
             self._mark_dirty(key for key, backends in self.backends.items() if backends.has_node(changed))
 
@@ -136,7 +137,8 @@ class ServiceState:
         self._replace_service(key, None)
 
     def _replace_service(self, key: Key, service: Service | None) -> None:
-        old, new = self.services.pop(key, None) or Service(*key), service or Service(*key)
+        old = self.services.pop(key, None) or Service(*key)
+        new = service or Service(*key)
         if service:
             self.services[key] = service
         self.exposed.discard(key)
@@ -202,7 +204,8 @@ class ServiceState:
     def sync_round(self, names: DnsRecords | None, pacer: Pacer) -> Iterator[None]:
         """Like `sync_in_steps`, for as many Services as each namespace has time for."""
         for namespace in list(self.dirty):
-            queue, end = self.dirty[namespace], pacer.charged_seconds + ROUND_CPU_SECONDS
+            queue = self.dirty[namespace]
+            end = pacer.charged_seconds + ROUND_CPU_SECONDS
             while queue and not pacer.delay(namespace) and pacer.charged_seconds < end:
                 if next(iter(queue)) in self.unscanned:
                     break
@@ -315,7 +318,8 @@ class ServiceState:
 
 def _update_index(users: dict[str, list[Key]], key: Key, before: Iterable[str], after: Iterable[str]) -> set[str]:
     """Move a Service from its old addresses to its new ones in the index. Returns the changed addresses."""
-    old, new = set(before), set(after)
+    old = set(before)
+    new = set(after)
     for address in new - old:
         users.setdefault(address, []).append(key)
     for address in old - new:

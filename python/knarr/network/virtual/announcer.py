@@ -50,8 +50,12 @@ class Announcer:
         on_added: Callable[[], object] = lambda: None,  # called before a new address is announced
         on_lost: Callable[[frozenset[str]], object] = lambda _names: None,
     ) -> None:
-        self._name, self._managed, self._open_leases, self._candidates = name, managed, open_leases, candidates
-        self._on_added, self._on_lost = on_added, on_lost
+        self._name = name
+        self._managed = managed
+        self._open_leases = open_leases
+        self._candidates = candidates
+        self._on_added = on_added
+        self._on_lost = on_lost
         self._arp: arp.ArpSocket | None = None
         self._beats: BeatSocket | None = None
         self._stepped_at = _now()
@@ -59,8 +63,11 @@ class Announcer:
         self._peers: set[str] = set()
         self._own: set[str] = set()
         self._lost: frozenset[str] = frozenset()
-        self._health, self._is_renewing = TaskHealth(), True
-        self._stopping, self._renewal_due, self._is_exiting = asyncio.Event(), Latch(), False
+        self._health = TaskHealth()
+        self._is_renewing = True
+        self._stopping = asyncio.Event()
+        self._renewal_due = Latch()
+        self._is_exiting = False
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=lambda: self._loop.run_until_complete(self._run()), name="announcer")
 
@@ -239,7 +246,8 @@ class Announcer:
             self._loop.add_reader(self._arp, self._receive, self._arp)
 
     def _receive(self, port: arp.ArpSocket) -> None:
-        now, contested = _now(), set()
+        now = _now()
+        contested = set()
         for packet in port.receive():
             if packet.is_demand:
                 self._election.on_demand(packet.target, now)

@@ -50,7 +50,8 @@ def _query(name: str, request: int) -> tuple[int, bytes]:
 
 def find_link(addresses: Sequence[str]) -> Link | None:
     """The connected Ethernet link whose subnet has these ascending addresses. Raises OSError."""
-    first, last = IPv4Address(addresses[0]), IPv4Address(addresses[-1])
+    first = IPv4Address(addresses[0])
+    last = IPv4Address(addresses[-1])
     for own in (each for each in list_addresses() if not each.is_virtual):
         subnet = IPv4Network((own.address, own.prefix), strict=False)
         if subnet.network_address < first and last < subnet.broadcast_address:
@@ -84,7 +85,8 @@ class ArpSocket:
 
     def send(self, sender: str, target: str, padding: bytes = b"") -> None:
         """Broadcast a request. It is a probe without a sender, and an announcement if the sender is the target."""
-        source, wanted = socket.inet_aton(sender), socket.inet_aton(target)
+        source = socket.inet_aton(sender)
+        wanted = socket.inet_aton(target)
         packet = PACKET.pack(PREAMBLE, REQUEST, self.link.hardware, source, bytes(6), wanted) + padding
         with suppress(OSError):  # A full queue or a link that went down is like a lost packet.
             self._socket.sendto(packet, (self.link.name, ETH_P_ARP, 0, 0, BROADCAST))

@@ -101,7 +101,8 @@ class Election:
     """One host's part in the election. beacon: a random text that identifies its beats."""
 
     def __init__(self, name: str, beacon: str) -> None:
-        self._name, self._beacon = name, beacon
+        self._name = name
+        self._beacon = beacon
         self.reasons: dict[str, str] = {}  # why this host last began or ceased to answer for each address
         self._stored = Record()
         self._candidates: Mapping[str, Sequence[str]] = {}
@@ -231,7 +232,8 @@ class Election:
     def _hold(self, address: str, now: float) -> None:
         self._leaving_until.pop(address, None)
         claim = self._claims[address]
-        claim.held_since, claim.rival = now, ""
+        claim.held_since = now
+        claim.rival = ""
         name = self._last_holders.pop(address, "")
         if name in self._peers and self._peers[name].record.holds(address):
             self.reasons[address] = f"it is taken over from {name}, whose Lease has expired"
@@ -254,7 +256,8 @@ class Election:
         if claim.held_since is None or now - claim.held_since > OVERLAP_SECONDS:
             if not claim.rival:
                 claim.announce_at = now
-            claim.rival, claim.rival_at = hardware, now
+            claim.rival = hardware
+            claim.rival_at = now
 
     def on_demand(self, address: str, now: float) -> None:
         """Let another host have the address, unless this one has a current Lease for it."""

@@ -41,7 +41,8 @@ class MasterLeases:
     """The Leases for the API's address. A master renews through its own server, which proves that it works."""
 
     def __init__(self, name: str, connection: Connection) -> None:
-        self._name, self._client = name, HttpClient(connection, user_agent=USER_AGENT)
+        self._name = name
+        self._client = HttpClient(connection, user_agent=USER_AGENT)
 
     async def renew(self, record: Record | None, names: Collection[str]) -> dict[str, Record]:
         """Returns the records of all masters."""
@@ -49,10 +50,11 @@ class MasterLeases:
             await self._store(record)
         listed = await self._client.list(LEASES, API_NAMESPACE, label_selector=API_LABEL)
         records = {each["metadata"]["name"].removeprefix(API_PREFIX): parse_record(each) for each in listed["items"]}
-        return {name: found for name, found in records.items() if found}
+        return {name: parsed for name, parsed in records.items() if parsed}
 
     async def _store(self, record: Record) -> None:
-        name, now = API_PREFIX + self._name, format_micro_time(time.time())
+        name = API_PREFIX + self._name
+        now = format_micro_time(time.time())
         body = {
             "apiVersion": LEASES.api_version,
             "kind": LEASES.kind,
@@ -83,7 +85,8 @@ class NodeLeases:
     async def renew(self, record: Record | None, names: Collection[str]) -> dict[str, Record]:
         masters = sorted(self._masters(), key=lambda each: each != self._preferred)
         attempts: dict[asyncio.Task[dict[str, Record]], str] = {}
-        turns, self._preferred = itertools.cycle(masters), ""
+        turns = itertools.cycle(masters)
+        self._preferred = ""
         try:
             while True:
                 master = next(turns)
@@ -120,7 +123,7 @@ class NodeLeases:
             patch = {"metadata": {"annotations": {ANNOTATION: record.encode()}}}
             await writer.patch(LEASES, self._name, patch, NODE_NAMESPACE)
         leases = await asyncio.gather(*map(read, names))
-        return {name: found for name, lease in zip(names, leases, strict=True) if (found := parse_record(lease))}
+        return {name: parsed for name, lease in zip(names, leases, strict=True) if (parsed := parse_record(lease))}
 
     async def close(self, keep: str = "") -> None:
         for master in self._clients.keys() - {keep}:

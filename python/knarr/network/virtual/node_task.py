@@ -23,7 +23,10 @@ class PoolMember:
     def __init__(
         self, name: str, config: VirtualConfig, proxy: Proxy, own_node: Callable[[], Mapping[str, Any]]
     ) -> None:
-        self._name, self._config, self._proxy, self._own_node = name, config, proxy, own_node
+        self._name = name
+        self._config = config
+        self._proxy = proxy
+        self._own_node = own_node
         self._candidates: Candidates = {}
 
     async def run(self) -> None:
@@ -65,7 +68,8 @@ class PoolMember:
 
     def _open_leases(self) -> NodeLeases:
         config = self._config
-        node, proxy = load_kubeconfig(config.node_kubeconfig), load_kubeconfig(config.proxy_kubeconfig)
+        node = load_kubeconfig(config.node_kubeconfig)
+        proxy = load_kubeconfig(config.proxy_kubeconfig)
         return NodeLeases(self._name, node, proxy, config.masters)
 
     def _set_lost(self, names: frozenset[str]) -> None:

@@ -69,7 +69,7 @@ class ContainerdModel:
             "Client": self._connect,
             "TrialPod": lambda *arguments, handler: SimpleNamespace(run=lambda: self._try_pod(arguments[2], handler)),
             "Process": SimpleNamespace(of=lambda pid: self.processes[pid]),
-            "Path": lambda path: directory / path[1:] if path.startswith(("/proc", "/run")) else Path(path),
+            "Path": lambda path: directory / path[1:] if path.startswith("/proc/") else Path(path),
             "find_by_arguments": self._find,
             "socket_dir": lambda *_: directory / "run",
             "boot_id": lambda: self.boot,
