@@ -17,7 +17,7 @@ class MemoryBucket:
         monkeypatch.setenv("AWS_ACCESS_KEY_ID", "id")
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "hidden")
 
-    def keys(self):
+    def names(self):
         return sorted(each["path"] for each in self.store.list().collect())
 
     def _connect(self, _name, config, **_):

@@ -59,7 +59,7 @@ def test_an_upload_pushes_out_only_its_own_unchanged_backups(config, bucket):
     bucket.store.put(key_of(replaced), b"now the administrator's")
     backups.create_backup(config)
     last = backups.create_backup(config)
-    assert bucket.keys() == sorted([key_of(replaced), key_of(last)])
+    assert bucket.names() == sorted([key_of(replaced), key_of(last)])
     assert backup_state.read(config) == backup_state.BackupState((last,))
     assert backups.cluster_id_in_name(last.path) == "0123456789"
 
@@ -69,7 +69,7 @@ def test_the_unverified_object_of_a_killed_upload_is_removed(config, bucket, con
     bucket.store.put(URL.key, content)
     backup_state.write(config, backup_state.BackupState(pending=Backup(str(URL), 5, 0)))
     backups.create_backup(config)
-    assert (URL.key not in bucket.keys()) == is_removed
+    assert (URL.key not in bucket.names()) == is_removed
 
 
 @pytest.mark.parametrize("is_taken", [False, True])
@@ -84,7 +84,7 @@ def test_a_failed_upload_keeps_the_old_backup_and_makes_one_in_the_data_director
     with pytest.raises(Refusal) as refusal:
         backups.create_backup(config)
     state = backup_state.read(config)
-    assert (state.backups, state.pending is None, bucket.keys()) == ((good,), is_taken, [key_of(good)])
+    assert (state.backups, state.pending is None, bucket.names()) == ((good,), is_taken, [key_of(good)])
     assert Path(refusal.value.hint.rpartition("Meanwhile there is ")[2]).is_file()
 
 
@@ -101,7 +101,7 @@ def test_nothing_is_uploaded_without_a_leader_or_with_exposed_keys(config, bucke
             save()
     with pytest.raises(Refusal, match="exposed"):
         backups.create_backup(replace(config, snapshot_dir=None))
-    assert bucket.keys() == []
+    assert bucket.names() == []
 
 
 @pytest.mark.parametrize("is_url", [False, True])
@@ -147,7 +147,7 @@ def test_an_upload_adapts_to_its_server(bucket, tmp_path, monkeypatch, errors, p
     assert (bucket.puts, bucket.store.get(URL.key).bytes()) == (puts, b"content")
     with pytest.raises(backup_s3.ObjectExists):
         backup_s3.Bucket("bucket", {}).upload(file, URL)
-    assert bucket.keys() == [URL.key] and "AWS_ACCESS_KEY_ID" in os.environ
+    assert bucket.names() == [URL.key] and "AWS_ACCESS_KEY_ID" in os.environ
 
 
 @pytest.mark.parametrize(
@@ -169,7 +169,7 @@ def test_an_upload_that_cannot_be_read_back_is_deleted(bucket, tmp_path, errors,
     bucket.alters_uploads = True
     with pytest.raises(Refusal) as refusal:
         backup_s3.Bucket("bucket", {}).upload(file, URL)
-    assert message in refusal.value.message and hint in refusal.value.hint and bucket.keys() == []
+    assert message in refusal.value.message and hint in refusal.value.hint and bucket.names() == []
 
 
 @pytest.mark.parametrize(

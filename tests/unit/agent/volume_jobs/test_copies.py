@@ -32,12 +32,15 @@ class Program:
 
     async def restic(self, arguments):
         self.arguments = arguments
+        self._create_files(arguments[-2].removeprefix("--target="))
+        return await self._work()
+
+    def _create_files(self, target):
         for name, size in self.files.items():
-            (path := Path(arguments[-2].removeprefix("--target="), name)).parent.mkdir(exist_ok=True)
+            (path := Path(target, name)).parent.mkdir(exist_ok=True)
             path.touch()
             os.truncate(path, size)
             os.utime(path, (5, 5))
-        return await self._work()
 
     async def rsync(self, arguments, on_line, variables):
         assert variables == {"RSYNC_PASSWORD": "t"}
@@ -202,6 +205,9 @@ async def test_the_sender_offers_only_its_directory_to_whoever_has_the_token(hos
         return channel
 
     async def daemon(arguments, stdin):
+        return check_settings(arguments, stdin)
+
+    def check_settings(arguments, stdin):
         lines = Path(arguments[-1].removeprefix("--config=")).read_text().splitlines()
         settings = dict(line.split(" = ") for line in lines if " = " in line)
         secrets = Path(settings["secrets file"])
