@@ -5,8 +5,10 @@ from __future__ import annotations
 import base64
 import copy
 import functools
+import importlib
 import json
 import os
+import pkgutil
 import tempfile
 import time
 from collections.abc import Iterator
@@ -15,6 +17,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
+import knarr.cluster
 import pytest
 from knarr import _core
 from knarr.apiserver.routes.join import KEYS, sign_certificates
@@ -40,6 +43,10 @@ FIRST, SECOND = Group("01"), Group("02", 1, 1_000)
 ETCD = {"store": "etcd://127.0.0.1:1", "store_cluster": "e7cd"}
 SEGMENT = "log-00000001.seg"
 REASONS = {401: "Unauthorized", 403: "Forbidden", 404: "NotFound", 409: "Conflict"}
+
+# A module that is first imported during a test would keep that test's fakes for good.
+for _module in pkgutil.walk_packages(knarr.cluster.__path__, "knarr.cluster."):
+    importlib.import_module(_module.name)
 
 
 def api_error(code, message="no", reason=""):

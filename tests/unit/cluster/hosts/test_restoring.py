@@ -42,6 +42,7 @@ from tests.unit.cluster.host_fakes import (
 )
 
 ID = "0123456789"
+REAL_STORE = _core.Store
 
 
 class Snapshot:
@@ -266,3 +267,13 @@ def test_a_move_to_another_disk_is_synced(tmp_path, monkeypatch):
     store_replacement.move_entries(tmp_path / "from", tmp_path / "to")
     assert synced[-3:] == [(tmp_path / name).stat().st_ino for name in ("to/file", "to", "from")]
     assert (tmp_path / "to/file").read_bytes() == b"data" and not (tmp_path / "from/file").exists()
+
+
+def test_the_objects_of_a_stopped_store_can_be_changed(tmp_path, monkeypatch):
+    monkeypatch.setattr(_core, "Store", REAL_STORE)
+    config = new_master(tmp_path)
+    with refused("objects cannot be used"), restored_store.open_objects(config, config.paths.store) as objects:
+        objects.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}})
+        objects.request("get", "", "v1", "nodes", "", "missing")
+    with restored_store.open_objects(config, config.paths.store) as objects:
+        assert [each["metadata"]["name"] for each in objects.list("", "v1", "nodes")] == ["n"]

@@ -63,7 +63,7 @@ def test_a_bug_in_the_check_of_a_signature_does_not_read_as_not_signed(tmp_path,
 
 def test_a_state_does_not_undo_keys_that_were_replaced_by_hand(tmp_path):
     pki = new_master(tmp_path).paths.pki
-    assert keyring.apply_local_state(pki, True) is None
+    assert keyring.apply_local_state(pki, True) is None and not rotation_state.is_switching_keys(pki)
     (pki / rotation_state.FILE).write_text(keyring.sign_state(pki, keyring.first_stage(pki, ["ca"], None)))
     (pki / "sa.key").write_bytes(master_files("theirs")["sa.key"])
     assert keyring.apply_local_state(pki, True) is None

@@ -107,7 +107,8 @@ def test_a_master_that_missed_a_rotation_stops_only_on_etcd(tmp_path, leader, ca
     follower.catch_up()
     publish(objects, rotation=last)
     stop = follow(follower, lambda: setattr(objects, "error", None), idle)
-    assert stop.was_set == bool(settings) and len(caplog.messages) == 2 - bool(settings)
+    assert stop.was_set == bool(settings)
+    assert caplog.messages.count("could not follow the rotation of the keys") == 2 - bool(settings)
     if settings:
         with refused("while this master was away", "knarr join --master"):
             follower.catch_up()
