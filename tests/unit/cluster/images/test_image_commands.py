@@ -8,6 +8,7 @@ import os
 import shutil
 import subprocess
 from contextlib import nullcontext
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
@@ -74,12 +75,16 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(images, "HttpClient", lambda _connection: nullcontext(made.client))
     monkeypatch.setattr(images, "store_of", lambda _config: made.store)
     monkeypatch.setattr(images, "node_config", Mock())
-    monkeypatch.setattr(images, "sys", SimpleNamespace(stdin=SimpleNamespace(buffer=io.BytesIO(b"archive"))))
+    made.stderr = io.StringIO()
+    streams = SimpleNamespace(stdin=SimpleNamespace(buffer=io.BytesIO(b"archive")), stderr=made.stderr)
+    for module in (images, image_builders):
+        monkeypatch.setattr(module, "sys", streams)
     return made
 
 
 def test_a_loaded_image_is_listed_until_it_is_removed(host, said):
     assert images.list_images(host.config) == [] and images.prune(host.config, dry_run=False) == []
+    host.stderr.isatty = lambda: True
     images.load(host.config, "-", (), said)
     assert host.archives == [b"archive"] and host.store.close.called
     assert said == [
@@ -99,7 +104,7 @@ def test_a_loaded_image_is_listed_until_it_is_removed(host, said):
 def test_an_image_for_some_nodes_does_not_wait_for_others(host, said):
     host.client.nodes.append(node("other"))
     images.load(host.config, "-", ["a"], said)
-    assert said[-1] == f"{NAME} is on its nodes" and images.list_images(host.config)[0][1:] == (1, 1)
+    assert said == [f"{NAME} is on its nodes"] and images.list_images(host.config)[0][1:] == (1, 1)
 
 
 def test_a_prune_removes_nothing_from_a_list_that_has_changed(host, said):
@@ -128,15 +133,22 @@ def test_a_host_that_cannot_load_says_why(host, tmp_path, said):
 @pytest.fixture
 def builders(host, tmp_path, monkeypatch):
     """`installed` has the programs on the PATH, and `engine` if Docker runs."""
-    made = SimpleNamespace(installed=set(), commands=[], status=0, docker=AsyncMock())
+    made = SimpleNamespace(installed=set(), commands=[], status=0, docker=AsyncMock(), cache_error=b"")
 
-    def run(command, **_options):
-        verb = next(word for word in command if word in ("build", "push", "images", "rmi"))
+    def run(command, text=False, **_options):
+        verb = next(word for word in command if word in ("build", "push", "images", "rmi", "tag"))
         made.commands.append(f"{command[0]} {verb}")
         if verb == "push":
             with open(command[-1].split(":")[1], "wb") as archive:
                 archive.write(b"buildah")
-        return subprocess.CompletedProcess(command, made.status, f"id1 {NAME}\nid0 <none>:<none>\n")
+        for option in (word for word in command if word.startswith("--iidfile=")):
+            Path(option.partition("=")[2]).write_text("sha256:1")
+        output = f"id1 {NAME}\nid0 <none>:<none>\n" if text else b"its output"
+        return subprocess.CompletedProcess(command, made.status, output)
+
+    def popen(command, **_options):
+        run(command)
+        return nullcontext(SimpleNamespace(stdout=[made.cache_error], returncode=int(bool(made.cache_error))))
 
     async def wait_for_engine(*_, **__):
         if "engine" not in made.installed:
@@ -149,7 +161,7 @@ def builders(host, tmp_path, monkeypatch):
     made.docker.export = export
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     for module in (image_builders, builder_copies):
-        monkeypatch.setattr(module, "subprocess", Overlay(subprocess, run=run))
+        monkeypatch.setattr(module, "subprocess", Overlay(subprocess, run=run, Popen=popen))
     monkeypatch.setattr(image_builders, "shutil", Overlay(shutil, which=lambda name: name in made.installed or None))
     monkeypatch.setattr(image_builders, "wait_for_engine", wait_for_engine)
     monkeypatch.setattr(image_builders, "Engine", Mock())
@@ -191,7 +203,34 @@ def test_a_build_that_cannot_work_loads_nothing(host, builders, tmp_path, said, 
     builders.installed, builders.status = installed, 1
     with refused(message):
         image_builders.build(host.config, Recipe(str(tmp_path)), name, (), said)
-    assert not host.archives
+    assert not host.archives and host.stderr.getvalue() == "its output" * (message == "buildah failed")
+
+
+@pytest.mark.parametrize(
+    ("installed", "cache_error", "builds"),
+    [({"engine", "docker"}, b"", 1), ({"buildah"}, b"", 1), ({"buildah"}, b"internal error: history lists 0", 2)],
+)
+def test_an_image_named_by_its_content_is_loaded_only_if_a_node_lacks_it(
+    host, builders, tmp_path, said, installed, cache_error, builds
+):
+    builders.installed = installed
+    builders.cache_error = cache_error
+    assert image_builders.build_by_content(host.config, Recipe(str(tmp_path)), "web", said) == "web:1"
+    assert [each.split()[1] for each in builders.commands[: builds + 1]] == [*["build"] * builds, "tag"]
+    assert ("without its cache" in said.text) == bool(cache_error) and not host.stderr.getvalue()
+    image_builders.build_by_content(host.config, Recipe(str(tmp_path)), "web", said)
+    del host.client.nodes[1:]
+    image_builders.build_by_content(host.config, Recipe(str(tmp_path)), "web", said)
+    assert len(host.archives) == 2
+
+
+def test_a_failed_build_by_content_shows_the_builders_output(host, builders, tmp_path, said):
+    builders.installed = {"buildah"}
+    builders.cache_error = b"no such file"
+    for name, message in (("Web", "is not a name for an image"), ("web", "buildah failed")):
+        with refused(message):
+            image_builders.build_by_content(host.config, Recipe(str(tmp_path)), name, said)
+    assert host.stderr.getvalue() == "no such file"
 
 
 def test_only_a_local_docker_that_runs_is_used(host, builders, said, monkeypatch):
