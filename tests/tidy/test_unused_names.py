@@ -24,7 +24,6 @@ PLAIN_DECORATORS = {
     "staticmethod",
 }
 USED_IMPLICITLY = {
-    *("connection_made", "connection_lost", "data_received"),  # called by asyncio
     "format_commands",  # called by click
     "format_epilog",  # called by click
     "readinto",  # called by io
