@@ -1,7 +1,7 @@
 """Goal: type checkers know the fields of objects and the results of methods, without a cost at run time.
 
 Method: mypy and pyright check one program for both clients. They must report exactly the lines marked as wrong.
-The same run of mypy checks the keys of the agent's Pod.
+The same run of mypy checks the keys of the agent's Pod, and of the document of `knarr status`.
 """
 
 from __future__ import annotations
@@ -29,17 +29,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, assert_type
 from knarr import Client
-from knarr.cluster.status.document import Status
 from knarr.sdk.client import Event
 from knarr.sdk.objects import Object
 from knarr.types import Deployment, HorizontalPodAutoscaler, Pod, ResourceClaim
 
 class CronTab(Object): ...
-
-def misspelt_status(report: Status) -> None:
-    report["node"]["reason"] = report["roles"]["agent"]["starting"]
-    report["node"]["raeson"] = ""  # wrong
-    print(report["dataDri"])  # wrong
 
 def untyped(event: Event, item: Object, pod: Pod) -> Object:
     item.anything = event.object.anything + item.other
@@ -113,12 +107,21 @@ def check(pod: v1.Pod) -> None:
     pod["status"]["phse"] = "Running"  # wrong
     pod["status"] = {"conditions": [{"type": "Ready", "reson": ""}]}  # wrong
 """
+STATUS_PROGRAM = """
+from knarr.cluster.status.document import Status
+
+def check_status(report: Status) -> None:
+    report["node"]["reason"] = report["roles"]["agent"].get("starting", "")
+    report["node"]["raeson"] = ""  # wrong
+    print(report["dataDri"])  # wrong
+    print(report["cluster"].get("qouta"))  # wrong
+"""
 PLUGIN = Path(__file__).parents[3] / "tools" / "mypy_keys.py"
 
 
 @pytest.mark.parametrize("checker", ["mypy", "pyright"])
 def test_a_type_checker_reports_exactly_the_mistakes(checker, tmp_path):
-    program = PROGRAM + AGENT_PROGRAM if checker == "mypy" else PROGRAM
+    program = PROGRAM + AGENT_PROGRAM + STATUS_PROGRAM if checker == "mypy" else PROGRAM
     (tmp_path / "program.py").write_text(program)
     (tmp_path / "mypy.ini").write_text(f"[mypy]\nplugins = {PLUGIN}\n")
     command = [sys.executable, "-m", "mypy", "--strict"]

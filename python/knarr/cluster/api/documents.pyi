@@ -1,10 +1,8 @@
 """The responses of knarr's own routes, as types. Only type checkers read this file: import it under TYPE_CHECKING."""
 
-from typing import Any, NotRequired
+from typing import Any, NotRequired, TypedDict
 
-from typing_extensions import TypedDict
-
-class Member(TypedDict, closed=True):
+class Member(TypedDict):
     id: int
     name: str
     address: str  # of its Raft port
@@ -13,7 +11,7 @@ class Member(TypedDict, closed=True):
     heard: bool
     lag: int | None  # Only the leader knows it.
 
-class Standing(TypedDict, closed=True):
+class Standing(TypedDict):
     """The state of the master that responds."""
 
     member: int
@@ -27,7 +25,7 @@ class Standing(TypedDict, closed=True):
     applied: NotRequired[int]  # only with the embedded store
     lostEntry: NotRequired[int | None]
 
-class EtcdMember(TypedDict, closed=True):
+class EtcdMember(TypedDict):
     address: str
     healthy: bool
     leads: bool
@@ -35,7 +33,7 @@ class EtcdMember(TypedDict, closed=True):
     bytes: int
     problem: str
 
-class Quota(TypedDict, closed=True):
+class Quota(TypedDict):
     used_bytes: int
     quota_bytes: int
     event_bytes: int
@@ -43,7 +41,7 @@ class Quota(TypedDict, closed=True):
     master: str
     is_set: bool
 
-class Members(TypedDict, total=False, closed=True):
+class Members(TypedDict, total=False):
     """GET /knarr/v1/members. Earlier releases lack `group` and `quota`."""
 
     cluster: str
@@ -55,13 +53,13 @@ class Members(TypedDict, total=False, closed=True):
     group: dict[str, Any] | None
     quota: Quota
 
-class MasterAddress(TypedDict, closed=True):
+class MasterAddress(TypedDict):
     """An item of GET /knarr/v1/masters."""
 
     name: str
     address: str
 
-class AuditBackend(TypedDict, closed=True):
+class AuditBackend(TypedDict):
     """An item of GET /knarr/v1/audit."""
 
     name: str
@@ -71,14 +69,14 @@ class AuditBackend(TypedDict, closed=True):
     waitingBytes: int
     error: str
 
-class LoginProvider(TypedDict, closed=True):
+class LoginProvider(TypedDict):
     """An item of GET /knarr/v1/login."""
 
     issuer: str
     keys: int
     error: str
 
-class Security(TypedDict, total=False, closed=True):
+class Security(TypedDict, total=False):
     """GET /knarr/v1/security."""
 
     fingerprints: dict[str, str]

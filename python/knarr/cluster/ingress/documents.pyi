@@ -1,10 +1,8 @@
 """The JSON documents of this package, as types. Only type checkers read this file: import it under TYPE_CHECKING."""
 
-from typing import Any
+from typing import Any, TypedDict
 
-from typing_extensions import TypedDict
-
-class IngressStatus(TypedDict, total=False, closed=True):
+class IngressStatus(TypedDict, total=False):
     """Empty if ingress is off. If its state cannot be read, it has only `problem` and `hint`."""
 
     addresses: list[str]
@@ -15,7 +13,7 @@ class IngressStatus(TypedDict, total=False, closed=True):
     problem: str
     hint: str
 
-class Order(TypedDict, closed=True):
+class Order(TypedDict):
     """The input of acme_client.py."""
 
     settings: dict[str, Any]  # the fields of IngressSettings

@@ -1,15 +1,13 @@
 """The file in which follower.py tells `knarr status` its outcome, as types. Import it under TYPE_CHECKING."""
 
-from typing import NotRequired
+from typing import NotRequired, TypedDict
 
-from typing_extensions import TypedDict
-
-class ManifestError(TypedDict, closed=True):
+class ManifestError(TypedDict):
     line: int  # 0 stands for the whole file.
     message: str
     deleted: NotRequired[bool]  # Only `knarr status` finds these.
 
-class FileState(TypedDict, closed=True):
+class FileState(TypedDict):
     stamp: str
     digest: str
     objects: int

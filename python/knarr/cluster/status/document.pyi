@@ -1,26 +1,22 @@
 """The document of `knarr status -o json`, as types. Its keys are public.
 
-Only type checkers read this file: import it under TYPE_CHECKING. The types are closed, so mypy knows that a misspelt
-key is never there, and reports the code behind `"kye" in part` or `part.get("kye")` as unreachable (pyproject.toml).
-It cannot see a misspelt key in `get` with a default, so avoid that form.
+Only type checkers read this file: import it under TYPE_CHECKING.
 """
 
-from typing import NotRequired
-
-from typing_extensions import TypedDict
+from typing import NotRequired, TypedDict
 
 from knarr.cluster.api.documents import AuditBackend, EtcdMember, LoginProvider, Member, Members
 from knarr.cluster.documents import EncryptionStatus
 from knarr.cluster.ingress.documents import IngressStatus
 from knarr.cluster.manifests.state import ManifestError
 
-class Problem(TypedDict, total=False, closed=True):
+class Problem(TypedDict, total=False):
     """It has both keys, or none."""
 
     message: str
     hint: str
 
-class Node(TypedDict, closed=True):
+class Node(TypedDict):
     name: str
     address: str
     ready: bool
@@ -32,7 +28,7 @@ class Node(TypedDict, closed=True):
     namespacesBeyondShare: NotRequired[str]
     largestClaims: NotRequired[str]
 
-class Role(TypedDict, closed=True):
+class Role(TypedDict):
     pid: int | None
     running: bool
     memoryBytes: int
@@ -42,38 +38,38 @@ class Role(TypedDict, closed=True):
     stopping: NotRequired[bool]
     starting: NotRequired[str]  # the last line of its log
 
-class Count(TypedDict, closed=True):
+class Count(TypedDict):
     total: int
     ready: NotRequired[int]
     completed: NotRequired[int]
 
-class Counts(TypedDict, total=False, closed=True):
+class Counts(TypedDict, total=False):
     nodes: Count
     pods: Count
 
-class Expiring(TypedDict, closed=True):
+class Expiring(TypedDict):
     message: str
     hint: str
     expires: str
     fails: bool
 
-class Master(TypedDict, closed=True):
+class Master(TypedDict):
     name: str
     address: str
     problem: str
 
-class Store(TypedDict, closed=True):
+class Store(TypedDict):
     url: str
     members: list[EtcdMember]
 
-class SecurityStatus(TypedDict, closed=True):
+class SecurityStatus(TypedDict):
     differences: dict[str, list[str]]  # the keys that differ, by master
     notCompared: list[str]
     manifestErrors: NotRequired[list[str]]
     changedFiles: NotRequired[list[str]]
     exposedFiles: NotRequired[list[str]]
 
-class Parts(TypedDict, closed=True):
+class Parts(TypedDict):
     disabled: list[str]
     conflicts: dict[str, str]
     tooOld: list[str]
@@ -84,30 +80,30 @@ class Parts(TypedDict, closed=True):
     awaitsCloud: NotRequired[bool]
     otherProviderID: NotRequired[str]
 
-class ManifestFile(TypedDict, closed=True):
+class ManifestFile(TypedDict):
     path: str
     pending: bool
     errors: list[ManifestError]
 
-class Manifests(TypedDict, total=False, closed=True):
+class Manifests(TypedDict, total=False):
     """Empty without a manifests directory."""
 
     directory: str
     exists: bool
     files: list[ManifestFile]
 
-class DeletedClaim(TypedDict, closed=True):
+class DeletedClaim(TypedDict):
     claim: str
     pod: str
     losesData: bool
     hint: str
 
-class BackupFile(TypedDict, closed=True):
+class BackupFile(TypedDict):
     file: str
     bytes: int
     ageSeconds: int
 
-class Backups(TypedDict, closed=True):
+class Backups(TypedDict):
     clusterId: str
     directory: str
     schedule: str
@@ -118,7 +114,7 @@ class Backups(TypedDict, closed=True):
     nextInSeconds: int | None
     problem: Problem | None
 
-class VolumeBackup(TypedDict, closed=True):
+class VolumeBackup(TypedDict):
     claim: str
     volume: str
     state: str
@@ -128,7 +124,7 @@ class VolumeBackup(TypedDict, closed=True):
     error: str
     hint: str
 
-class VolumeBackups(TypedDict, total=False, closed=True):
+class VolumeBackups(TypedDict, total=False):
     """Empty without local volumes. If they cannot be read, it has only `problem`."""
 
     masters: list[str]
@@ -137,7 +133,7 @@ class VolumeBackups(TypedDict, total=False, closed=True):
     volumes: list[VolumeBackup]
     problem: Problem | None
 
-class ForgottenVolume(TypedDict, closed=True):
+class ForgottenVolume(TypedDict):
     name: str
     node: str
     namespace: str
@@ -154,14 +150,13 @@ VirtualAddress = TypedDict(
         "waiting": NotRequired[str],
         "conflict": NotRequired[str],
     },
-    closed=True,
 )
 
-class PodRangeShortage(TypedDict, closed=True):
+class PodRangeShortage(TypedDict):
     taken: int
     capacity: int
 
-class OptionalKeys(TypedDict, total=False, closed=True):
+class OptionalKeys(TypedDict, total=False):
     """The keys of Status that it has only if there is something to report."""
 
     why: str
@@ -169,7 +164,7 @@ class OptionalKeys(TypedDict, total=False, closed=True):
     cause: Problem
     keyRotation: str
 
-class Status(TypedDict, closed=True):
+class Status(TypedDict):
     version: str
     dataDir: str
     server: str
