@@ -91,6 +91,23 @@ async def test_an_event_lasts_as_long_as_its_fault(api):
     assert not api.all(EVENTS)
 
 
+@pytest.mark.parametrize(("cost", "checks"), [(0, 7), (0.2, 2)])
+@in_virtual_time
+async def test_checks_pause_by_their_cost_and_run_only_after_a_change(api, monkeypatch, cost, checks):
+    checked = []
+    monkeypatch.setattr(monitor, "_timed_check", lambda facts: (checked.append(facts) or [], cost))
+    async with leading(api):
+        await asyncio.sleep(10)
+        checked.clear()
+        api.put(SERVICES, "web", "shop", metadata={"labels": {"read": "by-no-check"}})
+        await asyncio.sleep(10)
+        assert not checked
+        for number in range(30):
+            ingress(api, f"web{number}")
+            await asyncio.sleep(0.11)
+        assert len(checked) == checks
+
+
 @in_virtual_time
 async def test_a_kind_of_routes_is_watched_once_it_is_served(api):
     routes = GATEWAY_RESOURCES["TLSRoute"]
