@@ -22,7 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from knarr.kits.text.timestamps import format_nanoseconds, parse_time
+from knarr.kits.text.timestamps import format_nanoseconds, parse_nanoseconds, parse_time
 
 from ..volumes.disk_queue import DiskQueue
 
@@ -83,7 +83,7 @@ def _normalize_timestamp(stamp: bytes) -> str:
         head, _, fraction = text[:-1].partition(".")
         return f"{head}.{fraction.ljust(_FRACTION_DIGITS, '0')}Z"
     try:
-        return format_cri_time(parse_time(text[:26] + text[-6:]).timestamp())
+        return format_nanoseconds(parse_nanoseconds(text))
     except ValueError:
         return text
 
