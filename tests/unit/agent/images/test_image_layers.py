@@ -70,3 +70,27 @@ def test_a_layer_stays_in_its_directory(tmp_path: Path, entry: Entry) -> None:
 def test_an_unsupported_compression_is_named(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="compressed with zstd"):
         apply_layer(io.BytesIO(ZSTD_MAGIC), tmp_path, threading.Event())
+
+
+def test_a_layer_is_abandoned_when_no_pod_waits(tmp_path: Path) -> None:
+    with tarfile.open(fileobj=(layer := io.BytesIO()), mode="w") as tar:
+        tar.addfile(tarfile.TarInfo("a"))
+    (cancelled := threading.Event()).set()
+    with pytest.raises(InterruptedError):
+        apply_layer(layer, tmp_path, cancelled)
+    assert not os.listdir(tmp_path)
+
+
+def test_links_keep_their_targets_and_an_implied_directory_replaces_a_file(tmp_path: Path) -> None:
+    apply(tmp_path, (".", DIRTYPE, ""), "a/b", "a/kept", ("soft", SYMTYPE, "a/kept"), ("hard", LNKTYPE, "a/kept"))
+    apply(tmp_path, "a/b/c")
+    assert (tmp_path / "a/b/c").is_file() and os.readlink(tmp_path / "soft") == "a/kept"
+    assert (tmp_path / "hard").samefile(tmp_path / "a/kept")
+
+
+@pytest.mark.parametrize("name", ["a/.wh.", "a/.wh..", "a/.wh..."])
+def test_a_whiteout_of_its_own_directory_is_refused(tmp_path: Path, name: str) -> None:
+    apply(tmp_path / "root", "a/b")
+    with pytest.raises(OSError, match="invalid whiteout"):
+        apply(tmp_path / "root", name)
+    assert (tmp_path / "root/a/b").exists()

@@ -10,6 +10,7 @@ import pytest
 from knarr.agent.server.access import (
     ALLOWED_SECONDS,
     ANONYMOUS,
+    PROXY_USER,
     REFUSED_SECONDS,
     REVIEWS_MAX,
     Access,
@@ -114,3 +115,32 @@ async def test_a_flood_of_tokens_takes_few_of_the_nodes_requests() -> None:
     await asyncio.sleep(0)
     assert len(begun) == REVIEWS_MAX
     assert {denied.code for denied in await flood} == {401}
+
+
+@pytest.mark.parametrize(
+    ("user", "is_allowed"),
+    [
+        (UserInfo("admin", ("system:masters",)), True),
+        (UserInfo(PROXY_USER, ("system:masters",)), False),
+        (UserInfo("system:node:other", ("system:nodes",)), False),
+    ],
+)
+async def test_only_a_master_s_own_tasks_run_jobs_on_volumes(user, is_allowed):
+    reviews = Reviews()
+    assert (await Access(reviews, "n").check(user, {}, "POST", "//volumeJobs/backup") is None) is is_allowed
+    assert not reviews.asked
+
+
+@pytest.mark.parametrize("header", ["Basic good", "Bearer ", "good"])
+async def test_only_a_bearer_token_is_reviewed(header):
+    reviews = Reviews()
+    assert (await Access(reviews, "n").check(STRANGER, {"authorization": header}, "GET", "/metrics")).code == 401
+    assert not reviews.asked
+
+
+async def test_a_full_cache_drops_its_oldest_review(monkeypatch):
+    monkeypatch.setattr("knarr.agent.server.access.CACHED_REVIEWS_MAX", 2)
+    access = Access(reviews := Reviews(), "n", lambda: 0.0)
+    for name in "ababcba":
+        await access.check(UserInfo(name), {}, "GET", "/metrics")
+    assert [asked[0] for asked in reviews.asked] == list("abca")
