@@ -63,3 +63,18 @@ def test_a_tenant_gets_at_most_its_share_and_at_least_the_minimum() -> None:
     assert amounts.request("c", 1, 2)
     amounts.set("a", 1, 0)
     assert amounts.request("c", 1, 10)
+
+
+async def test_a_debt_that_grows_during_a_wait_is_waited_for_too(monkeypatch) -> None:
+    sleeps: list[float] = []
+    rate = FairRate(per_second=1, burst=0, clock=lambda: sum(sleeps))
+
+    async def sleep(seconds: float) -> None:
+        if not sleeps:
+            rate.charge(2, "a")
+        sleeps.append(seconds)
+
+    monkeypatch.setattr("knarr.kits.shares.asyncio.sleep", sleep)
+    rate.charge(3, "a")
+    await rate.wait("a")
+    assert sleeps == [3, 2]

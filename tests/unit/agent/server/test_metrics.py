@@ -4,6 +4,7 @@ that dashboards ask for; the hollow runtime under a clock of its own."""
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -14,6 +15,8 @@ from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.agent.server import metrics
 from knarr.agent.server.metrics import NodeUsage, PodUsage
 from knarr.kits import prometheus
+
+from tests.support.scrapes import Scrape
 
 SECOND = 1_000_000_000
 POD: dict[str, Any] = {
@@ -109,3 +112,53 @@ def test_the_nodes_summary_has_its_page_cache_and_its_current_cpu_usage() -> Non
         600,
         7,
     )
+
+
+def test_a_container_has_exactly_these_series_of_cadvisor():
+    scrape = Scrape(prometheus.render_text(metrics.cadvisor(NODE, [USAGE], {})))
+    own = {name: value for (name, labels), value in scrape.samples.items() if ("container", "c") in labels}
+    assert {name.removeprefix("container_"): value for name, value in own.items()} == {
+        "cpu_usage_seconds_total": 2,
+        "cpu_cfs_periods_total": 10,
+        "cpu_cfs_throttled_periods_total": 3,
+        "cpu_cfs_throttled_seconds_total": 1,
+        "memory_working_set_bytes": 300,
+        "memory_rss": 200,
+        "memory_usage_bytes": 400,
+        "memory_cache": 50,
+        "memory_swap": 8,
+        "fs_usage_bytes": 100,
+        "fs_reads_total": 1,
+        "fs_reads_bytes_total": 512,
+        "fs_writes_total": 2,
+        "fs_writes_bytes_total": 1024,
+        "start_time_seconds": 5,
+        "last_seen": 9,
+        "spec_memory_limit_bytes": 1024,
+        "spec_cpu_period": 100_000,
+        "spec_cpu_quota": 50_000,
+    }
+
+
+def test_what_was_not_measured_has_no_series():
+    bare = replace(USAGE, pod=POD | {"spec": {"containers": []}}, counters={"id": CgroupCounters()}, interfaces=())
+    names = {family.name for family in metrics.cadvisor(NODE, [bare], {})}
+    assert names.isdisjoint({"container_memory_swap", "container_spec_cpu_quota"})
+    assert metrics.summary(NODE, [bare])["pods"][0].keys().isdisjoint({"network", "volume"})
+    scrape = Scrape(prometheus.render_text(metrics.resource(NODE, [replace(USAGE, containers=())])))
+    assert scrape.values("pod_cpu_usage_seconds_total") == []
+
+
+def test_a_pod_s_usage_is_as_new_as_its_cgroup_or_its_newest_container():
+    containers = [(CONTAINER, ContainerStats("id", at, 1, 0, 0, 0)) for at in (3, 7)]
+    usage = PodUsage(POD, containers)
+    assert (usage.at, usage.cpu_ns) == (7, 2)
+    usage = replace(usage, cgroup_read_at=5, cgroup_cpu_ns=9)
+    assert (usage.at, usage.cpu_ns) == (5, 9)
+
+
+def test_a_claim_has_the_series_that_were_measured_once_for_all_its_pods():
+    entry = {"pvcRef": {"namespace": "ns", "name": "data"}, "usedBytes": 5}
+    scrape = Scrape(prometheus.render_text(metrics.volumes({"a": [entry, {"usedBytes": 1}], "b": [entry]})))
+    labels = frozenset({("namespace", "ns"), ("persistentvolumeclaim", "data")})
+    assert scrape.samples == {("kubelet_volume_stats_used_bytes", labels): 5}
