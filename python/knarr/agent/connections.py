@@ -36,7 +36,8 @@ class Connections:
         self.pods = _PodWatchClient(connection, resumed)
         self.requests = _FairClient(connection, resumed, share=64)
         self.objects = _FairClient(connection, resumed, share=8)
-        self.pods.transport, self.objects.transport = self.own.transport, self.requests.transport
+        self.pods.transport = self.own.transport
+        self.objects.transport = self.requests.transport
         self._proxy_kubeconfig = proxy_kubeconfig
         self._proxy: HttpClient | None = None
 

@@ -24,8 +24,10 @@ class Credentials:
     """The certificates of the node's server, and the tokens of its pods. workers: by uid."""
 
     def __init__(self, api: NodeApi, tokens: TokenCache, workers: Mapping[str, PodWorker]) -> None:
-        self._tokens, self._workers = tokens, workers
-        self.reload, self.revoke = api.reload, api.revoke
+        self._tokens = tokens
+        self._workers = workers
+        self.reload = api.reload
+        self.revoke = api.revoke
 
     def renew_tokens(self, key_id: str) -> None:
         """Begin to replace the tokens that another key has signed."""

@@ -14,11 +14,13 @@ class NodeRecorder(Recorder):
 
     def __init__(self, client: HttpClient, node_name: str, node: Callable[[], Mapping[str, Any]]) -> None:
         super().__init__(client, "kubelet", node_name)
-        self._node_name, self._node = node_name, node
+        self._node_name = node_name
+        self._node = node
 
     def pod(self, pod: Mapping[str, Any], kind: str, reason: str, message: str, container: str = "") -> None:
         """Record an Event about a pod or one of its containers. kind: Normal or Warning."""
-        metadata, spec = pod["metadata"], pod["spec"]
+        metadata = pod["metadata"]
+        spec = pod["spec"]
         involved = {
             "kind": "Pod",
             "apiVersion": "v1",

@@ -32,7 +32,8 @@ async def serve(
     loop.add_signal_handler(SHUTDOWN_SIGNAL, host_down.set if config.real else stop.set)
     async with Agent(config, connection) as agent:
         starting = asyncio.create_task(_start(agent, on_ready, companions))
-        stopping, down = asyncio.create_task(stop.wait()), asyncio.create_task(host_down.wait())
+        stopping = asyncio.create_task(stop.wait())
+        down = asyncio.create_task(host_down.wait())
         releasing = asyncio.create_task(_release_memory_regularly())
         displaced = asyncio.create_task(agent.node.displaced.wait())
         await asyncio.wait((starting, stopping, down, displaced), return_when=asyncio.FIRST_COMPLETED)

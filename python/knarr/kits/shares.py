@@ -32,7 +32,8 @@ class _TenantQueues(Generic[T]):
     """Picks the next item from the tenant with the fewest running items. Tied tenants take turns."""
 
     def __init__(self, size: int, share: int) -> None:
-        self._size, self._share = size, share
+        self._size = size
+        self._share = share
         self._running: Counter[str] = Counter()
         self._waiting: dict[str, deque[T]] = {}
 
@@ -158,7 +159,9 @@ class FairBudget:
     still gets `minimum`."""
 
     def __init__(self, size: int, share: int, minimum: int = 0) -> None:
-        self.size, self.share, self._minimum = size, share, minimum
+        self.size = size
+        self.share = share
+        self._minimum = minimum
         self._held: dict[tuple[str, Hashable], int] = {}
         self._used: Counter[str] = Counter()
         self._total = 0

@@ -26,11 +26,11 @@ def update_records(
     before: Mapping[str, ImageRecord], images: Iterable[Image], in_use: Collection[str], now: float
 ) -> dict[str, ImageRecord]:
     """Return the updated records. `in_use` has image ids."""
-    found = {}
+    updated = {}
     for image in images:
         detected, used = before.get(image.id, ImageRecord(now, 0.0))
-        found[image.id] = ImageRecord(detected, now if image.id in in_use else used)
-    return found
+        updated[image.id] = ImageRecord(detected, now if image.id in in_use else used)
+    return updated
 
 
 def bytes_to_free(disk: Observation) -> int:
@@ -69,11 +69,11 @@ def select_images(
     """The images to remove in order to free `wanted` bytes. keep: names of images that must stay, such as those that
     were loaded into the cluster and that no registry has."""
     unused = [i for i in images if records[i.id].used < now and not i.pinned and not set(keep).intersection(i.tags)]
-    found, freed = [], 0
+    chosen, freed = [], 0
     for image in sorted(unused, key=lambda image: (records[image.id].used, records[image.id].detected)):
         if freed >= wanted:
             break
         if now - records[image.id].detected >= AGE_SECONDS_MIN:
-            found.append(image)
+            chosen.append(image)
             freed += image.size
-    return found
+    return chosen

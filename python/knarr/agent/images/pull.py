@@ -38,7 +38,9 @@ class ImageError(Exception):
 
     def __init__(self, reason: str, message: str, retry_at: float) -> None:
         super().__init__(message)
-        self.reason, self.message, self.retry_at = reason, message, retry_at
+        self.reason = reason
+        self.message = message
+        self.retry_at = retry_at
 
 
 def with_default_tag(image: str) -> str:
@@ -93,7 +95,9 @@ class ImagePuller:
         registries: Registries | None = None,
         records: PullRecords | None = None,
     ) -> None:
-        self._runtime, self._clock, self._registries = runtime, clock, registries
+        self._runtime = runtime
+        self._clock = clock
+        self._registries = registries
         self._records = records
         self._pulls: dict[PullKey, _Pull] = {}
         self._slots = FairSlots(PULLS_MAX, NAMESPACE_PULLS_MAX)

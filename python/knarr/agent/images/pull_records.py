@@ -68,7 +68,9 @@ class PullRecords:
     """The records in a directory. loaded: returns the ids of the images that were loaded into the cluster."""
 
     def __init__(self, directory: Path, runtime: Runtime, loaded: Callable[[], Collection[str]]) -> None:
-        self._directory, self._runtime, self._loaded = directory, runtime, loaded
+        self._directory = directory
+        self._runtime = runtime
+        self._loaded = loaded
         self._writing = asyncio.Lock()
         self._records = {path.name.partition("-")[2]: _read_list(path) for path in directory.glob("pulled-*")}
         self._pulls = {
@@ -155,8 +157,8 @@ class PullRecords:
 
 def _read_list(path: Path) -> list[str]:
     with suppress(OSError):
-        if isinstance(found := read_state(path), list):
-            return [str(each) for each in found]
+        if isinstance(state := read_state(path), list):
+            return [str(each) for each in state]
     log.warning("a record of an image pull is damaged, so pods must pull the image again", extra={"path": path})
     return []
 

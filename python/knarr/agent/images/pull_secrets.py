@@ -79,7 +79,8 @@ def _parse_logins(entries: Sequence[tuple[str, Any, str]]) -> Iterator[tuple[str
     for server, entry, secret_uid in entries:
         try:
             fields = {name.lower(): value for name, value in entry.items() if value is not None}
-            username, password = fields.get("username") or "", fields.get("password") or ""
+            username = fields.get("username") or ""
+            password = fields.get("password") or ""
             if fields.get("auth"):
                 username, password = _decode_base64(fields["auth"]).split(":", 1)
         except (ValueError, TypeError, AttributeError):

@@ -56,8 +56,12 @@ class SpaceRequests:
         remove_garbage: Callable[[], Awaitable[object]],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._client, self._node, self._images = client, node, images
-        self._measure, self._remove_garbage, self._clock = measure, remove_garbage, clock
+        self._client = client
+        self._node = node
+        self._images = images
+        self._measure = measure
+        self._remove_garbage = remove_garbage
+        self._clock = clock
         self._tasks = TaskSet("image-space")
         self._attempt: asyncio.Task[None] | None = None
         self._short_at = self._ended_at = -math.inf
@@ -104,7 +108,8 @@ class SpaceRequests:
         disk = self._measure()
         size = max(bytes_above_low_mark(disk), math.ceil(disk.capacity * REQUEST_FRACTION_MIN))
         request = SpaceRequest(size, self._images.revision)
-        name, patch = self._node.node["metadata"]["name"], {"metadata": {"labels": {REQUEST_LABEL: request.text()}}}
+        name = self._node.node["metadata"]["name"]
+        patch = {"metadata": {"labels": {REQUEST_LABEL: request.text()}}}
         async with asyncio.timeout(RESPONSE_SECONDS):
             self._node.on_update(await self._client.patch(NODES, name, patch))
         await _wait_until(lambda: SpaceRequest.of(self._node.node) is None, RESPONSE_SECONDS)

@@ -96,8 +96,8 @@ class ContainerdStore:
     async def _cri_snapshotter(self) -> str:
         """Read the snapshotter from the CRI's image directory name. A wrong fallback only costs a second unpacking."""
         filesystem = await self._runtime.image_filesystem()
-        found = re.search(r"/io\.containerd\.snapshotter\.v1\.([^/]+)$", filesystem.mountpoint if filesystem else "")
-        return found[1] if found else "overlayfs"
+        match = re.search(r"/io\.containerd\.snapshotter\.v1\.([^/]+)$", filesystem.mountpoint if filesystem else "")
+        return match[1] if match else "overlayfs"
 
     async def tag(self, name: str, new_name: str) -> None:
         async with _runtime_call("containerd"):
@@ -134,19 +134,21 @@ class ContainerdStore:
 
     async def unpack(self, image_id: str, directory: Path) -> MountSource:
         """Make a read-only view of the image's snapshot. Nothing is copied."""
-        snapshots, key = self._client.snapshots, _view_key(directory)
+        snapshots = self._client.snapshots
+        key = _view_key(directory)
         async with _runtime_call("containerd"):
             if (name := (await self._runtime.info()).name) != "containerd":
                 raise AgentError(f"image volumes need containerd or Docker, and this node has {name}")
             snapshotter = await self._cri_snapshotter()
             try:
-                found = (await snapshots.mounts(snapshotter=snapshotter, key=key)).mounts
+                mounts = (await snapshots.mounts(snapshotter=snapshotter, key=key)).mounts
             except NotFound:
-                parent, labels = await self._top_snapshot(image_id), {"containerd.io/gc.root": "knarr"}
-                found = (await snapshots.view(snapshotter=snapshotter, key=key, parent=parent, labels=labels)).mounts
-        if len(found) != 1:
+                parent = await self._top_snapshot(image_id)
+                labels = {"containerd.io/gc.root": "knarr"}
+                mounts = (await snapshots.view(snapshotter=snapshotter, key=key, parent=parent, labels=labels)).mounts
+        if len(mounts) != 1:
             raise AgentError(f"image volumes do not work with the snapshotter {snapshotter}")
-        return MountSource(found[0].type, found[0].source, tuple(found[0].options))
+        return MountSource(mounts[0].type, mounts[0].source, tuple(mounts[0].options))
 
     async def _top_snapshot(self, image_id: str) -> str:
         try:
@@ -180,10 +182,10 @@ class DockerStore:
         """Parse the archive and send Docker only the images found in it, because Docker itself does not check
         their architecture."""
         async with _runtime_call("Docker", await _load_timeout_seconds(archive)):
-            with await asyncio.to_thread(read, archive) as found:
-                await self._engine.complete("/images/load", {"quiet": "1"}, _read_with_progress(found, progress))
+            with await asyncio.to_thread(read, archive) as parsed:
+                await self._engine.complete("/images/load", {"quiet": "1"}, _read_with_progress(parsed, progress))
             await self._engine.flush_images()
-            return {image.name: await self.image_id(image.name) for image in found.images}
+            return {image.name: await self.image_id(image.name) for image in parsed.images}
 
     async def tag(self, name: str, new_name: str) -> None:
         with _convert_errors("Docker"):
@@ -226,7 +228,8 @@ class DockerStore:
         root = directory / _ROOT
         if not root.exists():
             await self.image_id(image_id)  # raises ImageMissing
-            scratch, cancelled = await asyncio.to_thread(_new_scratch_directory, directory), threading.Event()
+            scratch = await asyncio.to_thread(_new_scratch_directory, directory)
+            cancelled = threading.Event()
             with tempfile.TemporaryFile(dir=scratch) as archive:
                 async for piece in self.export(image_id):
                     await asyncio.to_thread(archive.write, piece)

@@ -81,14 +81,14 @@ class Entry(NamedTuple):
 
 def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
     """Read the list. Entries that are not valid are left out."""
-    found = []
+    valid = []
     for key, text in sorted(((config_map or {}).get("data") or {}).items()):
         try:
             name, digest, size, nodes = Entry(**json.loads(text))
-            found.append(Entry(str(name), str(digest), int(size), tuple(nodes)))
+            valid.append(Entry(str(name), str(digest), int(size), tuple(nodes)))
         except (ValueError, TypeError) as error:
             log.warning("ignoring an invalid entry of the image list", extra={"key": key, "error": error})
-    return found
+    return valid
 
 
 def load_times(config_map: Mapping[str, Any]) -> dict[str, float]:
@@ -121,10 +121,10 @@ def _set_local_image(known: LocalImages, name: str, image: tuple[str, str] | Non
 
 
 def read_local_images(path: Path) -> LocalImages:
-    found = read_state(path) or {}
-    if isinstance(found, list):  # Earlier versions wrote only names.
-        return dict.fromkeys(found, ("", ""))
-    return {name: (digest, image_id) for name, (digest, image_id) in found.items()}
+    state = read_state(path) or {}
+    if isinstance(state, list):  # Earlier versions wrote only names.
+        return dict.fromkeys(state, ("", ""))
+    return {name: (digest, image_id) for name, (digest, image_id) in state.items()}
 
 
 def loaded_image_ids(config: AgentConfig) -> set[str]:
@@ -176,9 +176,14 @@ class LoadedImages:
         fetch: Fetch,
         report: Callable[[Mapping[str, str]], Awaitable[None]],
     ) -> None:
-        self._client, self._node, self._store = client, node, store
-        self._folder, self._state_file = folder, folder / STATE_FILE
-        self._peers, self._fetch, self._report = peers, fetch, report
+        self._client = client
+        self._node = node
+        self._store = store
+        self._folder = folder
+        self._state_file = folder / STATE_FILE
+        self._peers = peers
+        self._fetch = fetch
+        self._report = report
         self._entries: dict[str, Entry] = {}
         self._keys: Collection[str] = ()
         self._transfers = TransferReporter(client, node)
@@ -247,7 +252,8 @@ class LoadedImages:
         An image that was loaded on this node stays even if it is meant for other nodes, so that they can fetch it.
         """
         known = read_local_images(self._state_file)
-        wanted, revision = dict(self._entries), self._listed_revision
+        wanted = dict(self._entries)
+        revision = self._listed_revision
         self._transfers.retain(wanted)
         if not known and not wanted:
             return True
@@ -329,8 +335,8 @@ class LoadedImages:
         pairs the listed digest with Docker's id."""
         if entry.name not in present or present[entry.name] == entry.digest:
             return entry.name in present
-        found = await self._store.image_id(entry.name)
-        return found == entry.digest or known.get(entry.name) == (entry.digest, found)
+        image_id = await self._store.image_id(entry.name)
+        return image_id == entry.digest or known.get(entry.name) == (entry.digest, image_id)
 
     async def _fetch_or_tag(self, entry: Entry, aliases: Sequence[str], here: Collection[str]) -> None:
         """Fetch the image, or tag a local copy. aliases: all listed names with its digest; a peer may send any."""
@@ -381,7 +387,8 @@ class LoadedImages:
         """The archive of an image in the list, for another node. Raises LookupError if it is not here, ValueError if
         too many nodes are being served, RuntimeCallError if the runtime fails."""
         try:
-            present, known = await self._store.present(), read_local_images(self._state_file)
+            present = await self._store.present()
+            known = read_local_images(self._state_file)
             listed = [entry for entry in self._entries.values() if entry.digest == digest]
             names = [entry.name for entry in listed if await self._is_current(entry, present, known)]
         except AgentError as error:

@@ -50,14 +50,16 @@ class TransferReporter:
     """Publishes a node's transfers. Only one runs at a time, and `step` describes what it is doing."""
 
     def __init__(self, client: Client, node: str) -> None:
-        self._client, self._node = client, node
+        self._client = client
+        self._node = node
         self._errors: dict[str, str] = {}
         self._attempt: tuple[str, float] | None = None
         self.step = ""
 
     @contextlib.contextmanager
     def attempt(self, name: str) -> Iterator[None]:
-        self._attempt, self.step = (name, time.monotonic()), ""
+        self._attempt = (name, time.monotonic())
+        self.step = ""
         try:
             yield
         finally:

@@ -36,8 +36,8 @@ DIRECTORY = "image-volumes"
 
 def read_image_id(file: Path) -> str:
     """The id in a pod's file, or "" if the file is missing or damaged."""
-    found = read_or_empty(file)
-    return found if re.fullmatch(r"\w+:[0-9a-f]{64,}", found) else ""
+    text = read_or_empty(file)
+    return text if re.fullmatch(r"\w+:[0-9a-f]{64,}", text) else ""
 
 
 def _digest(image_id: str) -> str:
@@ -47,7 +47,8 @@ def _digest(image_id: str) -> str:
 
 class UnpackedImages:
     def __init__(self, config: AgentConfig) -> None:
-        self._config, self._directory = config, config.data_dir.resolve() / "agent" / DIRECTORY
+        self._config = config
+        self._directory = config.data_dir.resolve() / "agent" / DIRECTORY
         self._locks: WeakValueDictionary[Path, asyncio.Lock] = WeakValueDictionary()
         self._slots = slots(2)
 
@@ -80,11 +81,11 @@ class UnpackedImages:
         return directory.name in map(_digest, self._images_in_use())
 
     def _images_in_use(self) -> set[str]:
-        found = set()
+        ids = set()
         for pod in self._config.pods_dir.glob("*"):
             with suppress(FileNotFoundError):  # The pod is being removed.
-                found |= {path.read_text(errors="replace") for path in (pod / DIRECTORY).glob("[!.]*")}
-        return found
+                ids |= {path.read_text(errors="replace") for path in (pod / DIRECTORY).glob("[!.]*")}
+        return ids
 
     async def release_all(self) -> None:
         """Release all images, after the node's containers have been removed."""

@@ -16,6 +16,7 @@ from knarr.client import AlreadyExists, ApiError, Invalid, NotFound
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.client.resources import LEASES, NODES
+from knarr.conventions.conditions import condition_status
 from knarr.conventions.image_space import UNUSED_IMAGES
 from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS, PODS_CANNOT_START
 from knarr.kits.api_level import KUBERNETES
@@ -555,4 +556,4 @@ def _has_conditions(current: list[dict[str, Any]], wanted: list[dict[str, Any]])
 
 
 def _is_ready(status: Mapping[str, Any]) -> bool:
-    return any(c["type"] == "Ready" and c["status"] == "True" for c in status["conditions"])
+    return condition_status(status["conditions"], "Ready") == "True"

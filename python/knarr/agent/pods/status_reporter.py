@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from knarr.client import ApiError, Conflict, NotFound
 from knarr.client.protocol import Client, Preconditions
 from knarr.client.resources import PODS
+from knarr.conventions.conditions import condition_status
 from knarr.kits.tasks import Backoff, Latch
 
 from .observed import as_pod
@@ -95,7 +96,7 @@ def is_urgent(old: v1.PodStatus, new: v1.PodStatus) -> bool:
     """Whether somebody may be waiting for the change: it affects the phase, or whether the pod is ready."""
 
     def ready(status: v1.PodStatus) -> bool:
-        return any(c["type"] == "Ready" and c.get("status") == "True" for c in status.get("conditions") or ())
+        return condition_status(status.get("conditions"), "Ready") == "True"
 
     return old.get("phase", "Pending") != new.get("phase") or ready(old) != ready(new)
 

@@ -73,7 +73,9 @@ class Access:
     """Checks requests by creating reviews with the node's own client."""
 
     def __init__(self, client: Client, node: str, clock: Callable[[], float] = time.monotonic) -> None:
-        self._client, self._node, self._clock = client, node, clock
+        self._client = client
+        self._node = node
+        self._clock = clock
         self._cache: dict[Any, tuple[float, Any]] = {}
         self._reviews = asyncio.Semaphore(REVIEWS_MAX)
         self._caches_tokens_from = clock()
@@ -97,7 +99,8 @@ class Access:
             if known is None:
                 return Denial(401, "Unauthorized")
             user = known
-        verb, wanted = _VERBS.get(method, ""), subresources(path)
+        verb = _VERBS.get(method, "")
+        wanted = subresources(path)
         for subresource in wanted:
             try:
                 if await self._authorize(user, verb, subresource):

@@ -34,7 +34,8 @@ class Bridge:
     """Serves requests in the event loop that created it. The core invokes `call` on any thread."""
 
     def __init__(self, handlers: Handlers, access: Access) -> None:
-        self._handlers, self._access = handlers, access
+        self._handlers = handlers
+        self._access = access
         self._loop = asyncio.get_running_loop()
         self._tasks = TaskSet("node-server")
         self._streams = StreamShares()
@@ -47,7 +48,8 @@ class Bridge:
             self._tasks.spawn(self._serve(call), call.request.path)
 
     async def _serve(self, call: Any) -> None:
-        response, handling = None, asyncio.ensure_future(self._handle(call))
+        response = None
+        handling = asyncio.ensure_future(self._handle(call))
         try:
             while not (await asyncio.wait((handling,), timeout=CLIENT_CHECK_SECONDS))[0]:
                 if call.closed:
@@ -108,7 +110,9 @@ class NodeApi:
     """The HTTPS server of the node. It starts only if a port and certificates are configured."""
 
     def __init__(self, config: AgentConfig, handlers: Handlers, access: Access) -> None:
-        self._config, self._access, self._bridge = config, access, Bridge(handlers, access)
+        self._config = config
+        self._access = access
+        self._bridge = Bridge(handlers, access)
         self._servers: list[NodeServer] = []
         self._tasks = TaskSet("node-certificate")
 

@@ -134,16 +134,24 @@ class Handlers:
         list_volumes: Callable[[bool], Awaitable[Mapping[str, Any]]] | None = None,
         volume_jobs: Callable[[], Jobs] | None = None,
     ) -> None:
-        self._has_bin, self._list_volumes, self._volume_jobs = has_bin, list_volumes, volume_jobs
-        self._runtime, self._facts, self._pods = runtime, facts, pods
-        self._machine, self._own_metrics = machine, own_metrics
+        self._has_bin = has_bin
+        self._list_volumes = list_volumes
+        self._volume_jobs = volume_jobs
+        self._runtime = runtime
+        self._facts = facts
+        self._pods = pods
+        self._machine = machine
+        self._own_metrics = own_metrics
         self._volumes = volumes
         self._started = time.time()
         self._health_checks = 0
         self._readers: WeakValueDictionary[str, Readers] = WeakValueDictionary()  # by namespace
-        self.configz, self.cgroups = configz or {}, cgroups
+        self.configz = configz or {}
+        self.cgroups = cgroups
         self.sandbox_image = sandbox_image or "sandbox"  # A runtime that knarr did not start chooses its own.
-        self.read_node, self._load_pod, self.search_logs = read_node, load_pod, search_logs
+        self.read_node = read_node
+        self._load_pod = load_pod
+        self.search_logs = search_logs
         self.export = export_image
         self._pod_facts = pod_facts
 
@@ -281,11 +289,11 @@ class Handlers:
             metadata = view.pod["metadata"]
             return (metadata["namespace"], metadata["name"]) == (namespace, name) and uid in ("", metadata["uid"])
 
-        found = [view for view in self._pods() if matches(view)]
-        if not found:
+        named = [view for view in self._pods() if matches(view)]
+        if not named:
             raise LookupError("pod does not exist")
         # Take the newest pod: an older one with the same name may still be terminating.
-        return max(reversed(found), key=lambda view: str(view.pod["metadata"].get("creationTimestamp")))
+        return max(reversed(named), key=lambda view: str(view.pod["metadata"].get("creationTimestamp")))
 
     def _find_container(self, view: PodView, name: str, previous: bool = False) -> Container:
         if all(c["name"] != name for c in every_container(view.pod)):
@@ -297,21 +305,21 @@ class Handlers:
             status = _container_status(view.pod, name)
             terminated = (status.get("lastState") or {}).get("terminated") or {}
             last = terminated.get("containerID") or ""
-            found = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
+            candidates = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
             if terminated.get("reason") == RESTARTING_ALL["reason"]:  # This state has no id.
                 runs = (c for c in view.containers.values() if c.name == name)
-                found = [c for c in runs if restart_count(c) == status["restartCount"] - 1]
-            if not found:
+                candidates = [c for c in runs if restart_count(c) == status["restartCount"] - 1]
+            if not candidates:
                 raise ValueError(f"previous terminated {where} not found")
-            return found[0]
-        found = [c for c in view.containers.values() if c.name == name and c.state is not ContainerState.CREATED]
-        if not found:
+            return candidates[0]
+        candidates = [c for c in view.containers.values() if c.name == name and c.state is not ContainerState.CREATED]
+        if not candidates:
             state = _container_status(view.pod, name).get("state") or {}
             if "terminated" in state:
                 raise ValueError(f"{where} is terminated")
             reason = str((state.get("waiting") or {}).get("reason") or "ContainerCreating")
             raise ValueError(f"{where} is waiting to start: {WAITING_MESSAGES.get(reason, reason)}")
-        return max(found, key=lambda c: (c.attempt, c.created_at))
+        return max(candidates, key=lambda c: (c.attempt, c.created_at))
 
     def _stream_logs(self, view: PodView, name: str, query: Query) -> StreamResponse:
         flat = {k: v[-1] for k, v in query.items() if v}
@@ -338,7 +346,8 @@ class Handlers:
             return any((query.get(n) or [""])[-1] in ("1", "true") for n in names)
 
         tty = is_flag_set("tty")
-        stdin, stdout = is_flag_set("input", "stdin"), is_flag_set("output", "stdout")
+        stdin = is_flag_set("input", "stdin")
+        stdout = is_flag_set("output", "stdout")
         # Drop stderr with a TTY, because the CRI rejects that combination.
         stderr = is_flag_set("error", "stderr") and not tty
         if not (stdin or stdout or stderr):
@@ -364,30 +373,31 @@ class Handlers:
         return Upgrade(await self._runtime.port_forward_url(max(ready, key=lambda s: s.attempt).id, ports))
 
     def _probe_counts(self) -> dict[tuple[tuple[str, str], ...], int]:
-        found: dict[tuple[tuple[str, str], ...], int] = {}
+        counts: dict[tuple[tuple[str, str], ...], int] = {}
         for view in self._pods():
             metadata = view.pod["metadata"]
             where = (("namespace", metadata["namespace"]), ("pod", metadata["name"]), ("pod_uid", metadata["uid"]))
             for (container, kind, result), count in view.probe_counts.items():
-                found[("container", container), *where, ("probe_type", kind), ("result", result)] = count
-        return found
+                counts[("container", container), *where, ("probe_type", kind), ("result", result)] = count
+        return counts
 
     async def _pod_usages(self, details: bool = False) -> list[PodUsage]:
         """Measure all pods. `details` adds the counters of their containers' cgroups and of their networks."""
         by_id = {s.id: s for s in await self._runtime.stats()}
-        found = []
+        usages = []
         for view in self._pods():
             ready = max((s for s in view.sandboxes.values() if s.ready), key=lambda s: s.attempt, default=None)
             used = [(c, by_id[i]) for i, c in view.containers.items() if i in by_id]
             usage = PodUsage(view.pod, used, ready.id if ready else "", cgroup(view.pod, self._facts()))
-            found.append(replace(usage, sandbox_image=self.sandbox_image))
+            usages.append(replace(usage, sandbox_image=self.sandbox_image))
         if self.cgroups is None:
-            return found
-        return await asyncio.to_thread(_add_cgroup_counters, self.cgroups, found, details)
+            return usages
+        return await asyncio.to_thread(_add_cgroup_counters, self.cgroups, usages, details)
 
     def _node_usage(self, pods: Sequence[PodUsage]) -> NodeUsage:
         """Return the node's usage. A hollow node shares its machine, so it reports the sum of its pods."""
-        machine, facts = self._machine(), self._facts()
+        machine = self._machine()
+        facts = self._facts()
         return NodeUsage(
             name=facts.name,
             at=time.time_ns(),

@@ -102,8 +102,8 @@ def parse_line(line: bytes) -> tuple[bytes, bytes] | None:
 
 def _parse_docker_line(line: bytes) -> tuple[bytes, bytes] | None:
     try:
-        found = json.loads(line)
-        return found["time"].encode(), found["log"].encode()
+        record = json.loads(line)
+        return record["time"].encode(), record["log"].encode()
     except (ValueError, LookupError, TypeError, AttributeError):
         return None
 
@@ -117,7 +117,8 @@ def tail_offset(file: BinaryIO, lines: int, end: int | None = None) -> int:
         end = file.seek(0, os.SEEK_END)
     if lines == 0:
         return end
-    position, found = end, 0
+    position = end
+    newlines = 0
     while position > 0:
         start = max(position - BLOCK_BYTES, 0)
         file.seek(start)
@@ -126,8 +127,8 @@ def tail_offset(file: BinaryIO, lines: int, end: int | None = None) -> int:
         while (index := block.rfind(b"\n", 0, index)) >= 0:
             # The newline at the end of the last line does not begin another one.
             if start + index + 1 != end:
-                found += 1
-                if found == lines:
+                newlines += 1
+                if newlines == lines:
                     return start + index + 1
         position = start
     return 0
@@ -189,7 +190,8 @@ async def read(
     path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]], readers: Readers | None = None
 ) -> AsyncIterator[bytes]:
     """Stream a log. `running` tells whether its container may still write. Raises FileNotFoundError."""
-    lines, readers = _LineFilter(options), readers or Readers()
+    lines = _LineFilter(options)
+    readers = readers or Readers()
     file: BinaryIO = path.open("rb")
     readers.count += 1
     try:
@@ -216,7 +218,8 @@ async def read(
             replaced = _open_if_rotated(path, file)
             if replaced is not None:
                 file.close()
-                file, lines.rest = replaced, b""
+                file = replaced
+                lines.rest = b""
                 continue
             await asyncio.sleep(max(FOLLOW_SECONDS, readers.count / CHECKS_PER_SECOND_MAX))
     finally:

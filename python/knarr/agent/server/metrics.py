@@ -103,7 +103,8 @@ def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
         if pod.containers:
             pod_cpu.append(Sample(pod.labels, pod.cpu_ns / 1e9, pod.at))
             pod_memory.append(Sample(pod.labels, pod.working_set, pod.at))
-    spent, held = "Cumulative cpu time consumed by the {} in core-seconds", "Current working set of the {} in bytes"
+    spent = "Cumulative cpu time consumed by the {} in core-seconds"
+    held = "Current working set of the {} in bytes"
     return [
         Family("container_cpu_usage_seconds_total", "counter", spent.format("container"), cpu),
         Family("container_memory_working_set_bytes", "gauge", held.format("container"), memory),
@@ -125,12 +126,12 @@ def scrape_error(*, failed: bool) -> Family:
 
 def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, DiskIo]) -> list[Family]:
     """Build /metrics/cadvisor for the containers, pod networks and disks. `disks` is keyed by device path."""
-    found: dict[str, Family] = {}
+    families: dict[str, Family] = {}
 
     def add(name: str, type: Literal["counter", "gauge"], help: str, labels: Labels, value: float, at: int) -> None:
-        family = found.get(name)
+        family = families.get(name)
         if family is None:
-            family = found[name] = Family(name, type, help, [])
+            family = families[name] = Family(name, type, help, [])
         assert isinstance(family.samples, list)
         family.samples.append(Sample(labels, value, at))
 
@@ -165,7 +166,8 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
             if (cgroup := pod.counters.get(container.id)) is not None:
                 add("container_memory_usage_bytes", "gauge", "Memory in use with caches", labels, cgroup.memory, at)
                 add("container_memory_cache", "gauge", "Bytes of page cache memory", labels, cgroup.cache, at)
-                periods, cut = cgroup.periods, cgroup.throttled_periods
+                periods = cgroup.periods
+                cut = cgroup.throttled_periods
                 add("container_cpu_cfs_periods_total", "counter", "Elapsed enforcement periods", labels, periods, at)
                 add("container_cpu_cfs_throttled_periods_total", "counter", "Throttled periods", labels, cut, at)
                 lost = cgroup.throttled_ns / 1e9
@@ -191,7 +193,7 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
                     add(name, "counter", f"Cumulative count of {word.replace('_', ' ')}", labels, count, pod.at)
     for name, value in (("machine_cpu_cores", node.cpus), ("machine_memory_bytes", node.memory)):
         add(name, "gauge", "Of the machine", {}, value, 0)
-    return list(found.values())
+    return list(families.values())
 
 
 def probes(counts: Mapping[tuple[tuple[str, str], ...], int]) -> list[Family]:
@@ -204,7 +206,8 @@ def probes(counts: Mapping[tuple[tuple[str, str], ...], int]) -> list[Family]:
 def slis(checks: int) -> list[Family]:
     """Build /metrics/slis. `checks` counts the requests to /healthz, which always succeed."""
     labels = {"name": "ping", "type": "healthz"}
-    last, total = [Sample(labels, 1)] if checks else [], [Sample({**labels, "status": "success"}, checks)]
+    last = [Sample(labels, 1)] if checks else []
+    total = [Sample({**labels, "status": "success"}, checks)]
     return [
         Family("kubernetes_healthcheck", "gauge", "Whether a health check passed the last time", last),
         Family("kubernetes_healthchecks_total", "counter", "Health checks by result", total),
@@ -258,7 +261,8 @@ def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
 
 
 def _pod_summary(pod: PodUsage) -> dict[str, Any]:
-    metadata, at = pod.pod["metadata"], timestamp(pod.at)
+    metadata = pod.pod["metadata"]
+    at = timestamp(pod.at)
     entry: dict[str, Any] = {
         "podRef": {k: metadata[k] for k in ("name", "namespace", "uid")},
         "startTime": (pod.pod.get("status") or {}).get("startTime"),

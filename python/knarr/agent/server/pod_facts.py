@@ -38,7 +38,8 @@ Listener = tuple[str, str, int]
 
 class PodFacts:
     def __init__(self, shared: WorkerContext, pods: Callable[[], Sequence[PodView]]) -> None:
-        self._shared, self._pods = shared, pods
+        self._shared = shared
+        self._pods = pods
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def read(self, namespace: str) -> dict[str, Any]:
@@ -48,11 +49,13 @@ class PodFacts:
             return {view.pod["metadata"]["uid"]: await self._of_pod(view) for view in views}
 
     async def _of_pod(self, view: PodView) -> dict[str, Any]:
-        shared, metadata = self._shared, view.pod["metadata"]
+        shared = self._shared
+        metadata = view.pod["metadata"]
         specs = {each["name"]: each for each in every_container(view.pod)}
         running = [each for each in view.containers.values() if each.state is ContainerState.RUNNING]
         lookup = partial(self._find_object, metadata)
-        old_images, sources = set(), dict[str, bool]()
+        old_images = set()
+        sources = dict[str, bool]()
         for container in running:
             spec = specs.get(container.name, {})
             if spec and await self._has_old_image(container, spec["image"]):
@@ -79,7 +82,8 @@ class PodFacts:
         return own is None or own.id != current.id
 
     async def _listeners(self, view: PodView) -> list[Listener] | None:
-        cgroups, sandbox = self._shared.cgroups, next((each for each in view.sandboxes.values() if each.ready), None)
+        cgroups = self._shared.cgroups
+        sandbox = next((each for each in view.sandboxes.values() if each.ready), None)
         # Runtimes such as gVisor and Kata have their own network stack, whose sockets the host does not see.
         if cgroups is None or sandbox is None or view.pod["spec"].get("runtimeClassName"):
             return None
