@@ -57,13 +57,13 @@ V2 = {
     "pod/cri-c1.scope/memory.stat": "file 300\ninactive_file 200\n",
     "pod/cri-c1.scope/cpu.stat": "usage_usec 7\nnr_periods 4\nnr_throttled 3\nthrottled_usec 2\n",
     "pod/cri-c1.scope/io.stat": "8:0 rbytes=10 wbytes=20 rios=1 wios=2 8:16\n",
-    "pod/cri-c1.scope/cgroup.procs": f"{os.getpid()}\n",
+    "pod/cri-c1.scope/cgroup.procs": "77\n",
     "pod/crio-conmon-c1.scope/memory.current": "1",
 }
 V1 = {
     "memory/pod/cri-c1.scope/memory.usage_in_bytes": "900",
     "memory/pod/cri-c1.scope/memory.stat": "total_cache 300\ntotal_inactive_file 200\ntotal_swap 5\n",
-    "memory/pod/cri-c1.scope/cgroup.procs": f"{os.getpid()}\n",
+    "memory/pod/cri-c1.scope/cgroup.procs": "77\n",
     "cpu/pod/cri-c1.scope/cpu.stat": "nr_periods 4\nnr_throttled 3\nthrottled_time 2000\n",
     "cpuacct/pod/cri-c1.scope/cpuacct.usage": "7000",
     "blkio/pod/cri-c1.scope/blkio.throttle.io_serviced_recursive": "8:0 Read 1\n8:0 Write 2\nTotal 3\n",
@@ -77,10 +77,7 @@ def test_both_versions_of_cgroups_give_the_same_counters(tmp_path, files):
     groups = Cgroups(tmp_path, files is V2)
     assert groups.counters("/pod/c1") == CgroupCounters(900, 300, 4, 3, 2000, 5, (DiskIo("8:0", 1, 10, 2, 20),))
     assert (groups.working_set("/pod/cri-c1.scope"), groups.cpu_ns("/pod/cri-c1.scope")) == (700, 7000)
-    assert (
-        groups.members("/pod") == [os.getpid()]
-        and str(groups.network_directory("/pod/c1")) == f"/proc/{os.getpid()}/net"
-    )
+    assert groups.members("/pod") == [77] and str(groups.network_directory("/pod/c1")) == "/proc/77/net"
     assert (groups.counters("/pod/ended"), groups.interfaces("/pod/ended")) == (CgroupCounters(), [])
 
 

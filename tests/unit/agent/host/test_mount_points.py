@@ -276,3 +276,9 @@ def test_a_hidden_namespace_that_cannot_be_removed_is_an_error(monkeypatch):
     for problem in ("busy", "not unmounted within 60 s"):
         with pytest.raises(OSError, match=problem):
             netns.remove_hidden(path)
+
+
+def test_our_own_mounts_are_known_without_the_list_of_foreign_ones(kernel, root, config):
+    directories.make(config)
+    directories.FOREIGN_PATHS_FILE.unlink()
+    assert directories.make(config) == ""
