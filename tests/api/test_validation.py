@@ -1,45 +1,20 @@
 """Goal: knarr validates, defaults and warns as Kubernetes does. Method: the requests of mutations.py are sent to a
-server, and the outcomes compared with those recorded from kube-apiserver."""
+server, and the outcomes compared with those recorded from kube-apiserver, or with kept_differences.yaml."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 
 import pytest
+import yaml
 from knarr.testing.cluster import Cluster
 
 from tests.api.mutations import KINDS, Trial, prepare, recorded
 from tests.support.targets import Target
 
-#: Cases in which knarr differs, as patterns for `KIND VERB EXAMPLE: PLACE=VALUE`.
-#: docs/reference/differences.md names those that matter to users.
-DIFFERENT = (
-    # Both reject the object, with other or further causes.
-    r".*spec.ephemeralContainers=\[\{\}\]",
-    r'Pod create spec: spec.(runtimeClassName=""|overhead=)',
-    r'Pod create mounts: .*mountPath="/dev/disk"',
-    r"Pod create local volumes: spec.volumes.0.(gcePersistentDisk|cephfs|downwardAPI)=",
-    r'Pod update spec: spec.containers(=|.0="<removed>")',
-    r'Pod update gated.*(nodeSelector.zone|nodeSelectorTerms.0)="<removed>"',
-    r'Service create .*spec.clusterIP="127.0.0.1"',
-    r"Service (create|update) families: spec.ipFamilies.*IPv6",
-    r'Service update .*spec.(clusterIPs?|ipFamilies)(.0)?=\[?"other"',
-    r"Service update load balancer: spec.ports=\[",
-    r'PersistentVolume .*spec.capacity="<removed>"',
-    r"PersistentVolume update local: spec.\w+=\{\}",
-    r'PersistentVolumeClaim update bound: spec.resources.requests="<removed>"',
-    # Kubernetes checks the range of node ports too, but not in a dry run.
-    r"Service .* load balancer: spec.(healthCheckNodePort|ports.0.nodePort)=(-1|7|2147483647)$",
-    # knarr treats "" as absent in the one, and leaves null in the other.
-    r'Pod create spec: spec.preemptionPolicy=""',
-    r'Pod create probes: .*grpc(.service="<removed>"|=\{\})',
-    # An empty list is decoded like an omitted one, which keeps the stored statuses.
-    r'Pod status pod: then status.resourceClaimStatuses.0="<removed>"',
-    # Status updates get no warnings.
-    r'(Pod|Service) status .*(podIP|ingress.0.ip)="2001:DB8::1"',
-)
+KEPT = yaml.safe_load(Path(__file__).with_name("kept_differences.yaml").read_text())
 
 
 @pytest.fixture(scope="module")
@@ -57,13 +32,16 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
 def test_changed_fields_have_the_outcome_that_they_have_in_kubernetes(server: Target, kind: str) -> None:
     actual, expected = Trial(server, kind).run(), recorded()[kind]
     assert actual.keys() == expected.keys(), "the examples have changed: record the responses again"
+    kept = {case: lines for by_kind in KEPT.values() for case, lines in by_kind.get(kind, {}).items()}
+    assert [case for case, lines in kept.items() if lines == expected.get(case, lines)] == [], "these do not differ"
+    expected = expected | kept
     wrong = [
         "\n  ".join(
             [case, *(f"only knarr: {line}" for line in lines if line not in expected[case])]
-            + [f"only Kubernetes: {line}" for line in expected[case] if line not in lines]
+            + [f"only expected: {line}" for line in expected[case] if line not in lines]
         )
         for case, lines in actual.items()
-        if lines != expected[case] and not any(re.match(pattern, f"{kind} {case}") for pattern in DIFFERENT)
+        if lines != expected[case]
     ]
     assert not wrong, "\n".join(wrong)
 

@@ -95,7 +95,7 @@ def test_pages_that_the_code_names_exist() -> None:
 def test_pages_that_released_messages_name_lead_to_their_new_place() -> None:
     assert set((ROOT / "docs").glob("*.md")) == {ROOT / "docs" / "README.md", *MOVED}
     for page in MOVED:
-        _title, text = page.read_text().splitlines()
+        text = page.read_text().splitlines()[1]
         assert LINK.search(text), page.name
 
 

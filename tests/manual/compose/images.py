@@ -33,9 +33,11 @@ def _add_programs(tar: tarfile.TarFile, programs: Iterable[Path]) -> None:
 
 def _python(tar: tarfile.TarFile) -> None:
     driver = Path("/usr/lib/python3/dist-packages/psycopg2")
-    _add_programs(tar, [PYTHON, *driver.glob("*.so")])
+    library = Path("/usr/lib", PYTHON.resolve().name)
+    modules = [path for name in ("_decimal", "_contextvars") for path in library.glob(f"lib-dynload/{name}.*")]
+    _add_programs(tar, [PYTHON, *driver.glob("*.so"), *modules])
     tar.add(driver, filter=lambda entry: None if entry.name.endswith(".so") else entry)
-    for each in Path("/usr/lib", PYTHON.resolve().name).iterdir():
+    for each in library.iterdir():
         if not any(map(each.match, UNUSED)):
             tar.add(each)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests.peers.kubelet.cases.base import Case
-from tests.peers.kubelet.kept import is_kept
+from tests.peers.kubelet.kept import OTHER_OUTCOMES, is_kept
 
 RECORDING = Path(__file__).with_name("recorded.json.xz")
 
@@ -58,7 +58,18 @@ def comparable_status(status: dict[str, Any]) -> dict[str, Any]:
     return result
 
 
+def outcome(status: dict[str, Any]) -> tuple[str, str]:
+    """In the form of OTHER_OUTCOMES."""
+    state = next((each["state"] for each in status.get("containerStatuses", ())), {})
+    return status["phase"], state.get("waiting", {}).get("reason") or "".join(state)
+
+
 def compare_case(name: str, kubelet: dict[str, Any], knarr: dict[str, Any]) -> Iterator[Difference]:
+    if name in OTHER_OUTCOMES:
+        theirs, ours = (outcome(side["steps"][-1]["pod"]["status"]) for side in (kubelet, knarr))
+        if ours != OTHER_OUTCOMES[name] or ours == theirs:
+            yield Difference(f"outcome, which should be {OTHER_OUTCOMES[name]} only for knarr", theirs, ours)
+        return
     for expected, actual in zip(kubelet["steps"], knarr["steps"], strict=True):
         yield from differences(name, "", _comparable(expected), _comparable(actual))
         if "never reached" in expected:

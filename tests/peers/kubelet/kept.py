@@ -7,6 +7,7 @@ from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
+from knarr.agent.host.pid_shares import BURST
 from knarr.kits.text.quantity import milli_value, quantity, whole_value
 
 from tests.peers.kubelet.cases import all_cases
@@ -25,6 +26,10 @@ class Kept(NamedTuple):
 
 def _only_kubelet(_kubelet: Any, knarr: Any) -> bool:
     return knarr is None
+
+
+def _is_a_share(kubelet: Any, knarr: Any) -> bool:
+    return kubelet == "max" and str(knarr).isdigit() and int(knarr) >= BURST
 
 
 def _only_knarr(kubelet: Any, _knarr: Any) -> bool:
@@ -223,7 +228,7 @@ ACCIDENTS_OF_KUBELET = (
 
 # Users can notice these.
 VISIBLE = (
-    Kept("A pod has a part of its namespace's share of process ids.", "cgroup *pids.max"),
+    Kept("A pod has a part of its namespace's share of process ids.", "cgroup *pids.max", _is_a_share),
     Kept(
         "The downward API does not show kubelet's annotations of a pod's source.",
         "* files /v0 ..VERSION/all",
@@ -259,17 +264,18 @@ VISIBLE = (
         lambda kubelet, knarr: _host_ports(kubelet) == [each for each in knarr if each["container_port"] != 81],
         "network-ports",
     ),
-    Kept(
-        "A pod with runAsGroup and no runAsUser runs. kubelet gives its sandbox the group, which containerd rejects.",
-        "*",
-        cases="security-pod-group",
-    ),
-    Kept(
-        "A pod whose isolation the node cannot enforce waits. kubelet fails it, so that its owner creates more.",
-        "*",
-        cases="rejected-apparmor|rejected-strict-groups",
-    ),
 )
+
+#: For these cases the two sides have little in common, so knarr's own outcome is recorded: the pod's phase, and the
+#: state of its container or the reason why that waits.
+OTHER_OUTCOMES = {
+    # A pod with runAsGroup and no runAsUser runs. kubelet gives its sandbox the group, which containerd rejects.
+    "security-pod-group": ("Running", "running"),
+    # A pod whose isolation the node cannot enforce waits. kubelet fails it, so that its owner creates more.
+    "rejected-apparmor": ("Pending", "CreateContainerConfigError"),
+    "rejected-strict-groups": ("Pending", "CreateContainerConfigError"),
+}
+_USED: set[Kept] = set()
 
 
 def _matches(text: str, patterns: str) -> bool:
@@ -277,9 +283,15 @@ def _matches(text: str, patterns: str) -> bool:
 
 
 def is_kept(case: str, path: str, kubelet: Any, knarr: Any) -> bool:
-    applying = (
+    applying = {
         each
         for each in (*WITHOUT_EFFECT, *ACCIDENTS_OF_KUBELET, *VISIBLE)
-        if _matches(path, each.paths) and _matches(case, each.cases)
-    )
-    return any(each.when(kubelet, knarr) for each in applying)
+        if _matches(path, each.paths) and _matches(case, each.cases) and each.when(kubelet, knarr)
+    }
+    _USED.update(applying)
+    return bool(applying)
+
+
+def unused_reasons() -> list[str]:
+    """Of the differences that no comparison of this process has had. kubelet's accidents need not occur."""
+    return sorted({each.reason for each in (*WITHOUT_EFFECT, *VISIBLE)} - {each.reason for each in _USED})

@@ -15,6 +15,7 @@ from typing import Any
 from tests.peers.kubelet import node
 from tests.peers.kubelet.cases import all_cases
 from tests.peers.kubelet.compare import RECORDING, compare_case, digest, recorded
+from tests.peers.kubelet.kept import unused_reasons
 
 RESULTS = Path(__file__).parents[3] / ".cache" / "kubelet"
 SIDES = ("kubelet", "knarr")
@@ -69,7 +70,13 @@ def main() -> int:
     kubelet = recorded() if options.only == "knarr" else run_side("kubelet", names)
     if options.record:
         record(kubelet)
-    return 0 if options.only == "kubelet" else int(report(kubelet, run_side("knarr", names)) > 0)
+    if options.only == "kubelet":
+        return 0
+    different = report(kubelet, run_side("knarr", names))
+    outdated = unused_reasons() if len(names) == len(all_cases()) else []
+    for reason in outdated:
+        print(f"no case has this difference any more: {reason}")
+    return int(bool(different or outdated))
 
 
 if __name__ == "__main__":

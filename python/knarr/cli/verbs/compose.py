@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
@@ -11,7 +11,7 @@ import click
 
 from knarr.cli.colors import highlight
 from knarr.cli.confirmation import confirm_on_terminal
-from knarr.cli.global_flags import given_flags, open_session, session_flags
+from knarr.cli.global_flags import Decorated, given_flags, open_session, session_flags
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.color import Style, paint
 
@@ -38,6 +38,11 @@ _STYLES: Final[dict[str, Style]] = {"healthy": "green", "running": "green", "com
 _TIMEOUT: Final = click.option(
     "--timeout", type=click.IntRange(1), default=900, metavar="SECONDS", show_default=True, help="How long to wait."
 )
+
+
+def _always(*flags: str) -> Callable[[Decorated], Decorated]:
+    """Flags that users of Docker Compose type by habit."""
+    return click.option(*flags, is_flag=True, expose_value=False, help="Accepted, and always the case.")
 
 
 class _Commands(click.Group):
@@ -72,7 +77,7 @@ def command(context: click.Context, /, namespace: str, data_dir: str | None, **f
 
 @command.command()
 @_TIMEOUT
-@click.option("-d", "--detach", "--build", "--wait", "--remove-orphans", is_flag=True, expose_value=False, hidden=True)
+@_always("-d", "--detach", "--build", "--wait", "--remove-orphans")
 @click.pass_obj
 def up(given: tuple[Selection, str], timeout: int) -> None:
     """Build, start or update the project, and wait until it works.
@@ -135,7 +140,7 @@ def _explain(stored: Stored, failure: Failure) -> Refusal:
 @click.option("-v", "--volumes", is_flag=True, help="Also delete the project's volumes.")
 @click.option("--yes", is_flag=True, help="Do not ask before deleting volumes.")
 @_TIMEOUT
-@click.option("--remove-orphans", is_flag=True, expose_value=False, hidden=True)
+@_always("--remove-orphans")
 @click.pass_obj
 def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -> None:
     """Stop and remove the project's services. Its volumes stay.

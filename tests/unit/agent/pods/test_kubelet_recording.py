@@ -47,7 +47,7 @@ from tests.peers.kubelet.cases.base import (
     TIME,
 )
 from tests.peers.kubelet.compare import comparable_status, differences, digest, recorded
-from tests.peers.kubelet.kept import MEMORY_UNLIMITED
+from tests.peers.kubelet.kept import MEMORY_UNLIMITED, OTHER_OUTCOMES
 from tests.peers.kubelet.observe import comparable_request, files, with_constants
 
 API_SERVICE = {
@@ -376,7 +376,7 @@ def test_the_node_admits_and_rejects_the_pods_that_kubelet_does():
         pod = case["steps"][0]["pod"]
         rejection = admit(pod, {"metadata": {"name": NODE}, "status": {"allocatable": case["node"]["allocatable"]}}, ())
         actual = rejection and [rejection.reason, f"Pod was rejected: {rejection.message}"]
-        is_rejected = "containerStatuses" not in pod["status"]
+        is_rejected = "containerStatuses" not in pod["status"] and name not in OTHER_OUTCOMES
         expected = [pod["status"]["reason"], pod["status"]["message"]] if is_rejected else None
         found += (f"{name}: {each}" for each in differences(name, "admission", expected, actual))
     assert not found, "\n".join(found)
