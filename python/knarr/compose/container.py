@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any, Final
 
-from knarr import _core
+from knarr import values
 from knarr.compose.keys import Keys
 from knarr.compose.names import without_empty
 from knarr.compose.service import Service
@@ -26,7 +26,7 @@ _PULL_POLICIES: Final = {
 
 
 def seconds(duration: str) -> int:
-    return math.ceil(_core.duration_seconds(duration))
+    return math.ceil(values.duration_seconds(duration))
 
 
 def binary_quantity(count: str | int) -> str:
