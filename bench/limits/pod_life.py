@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.agent import AgentConfig
+from knarr.agent.config import CRASH_BACKOFF_MAX
 from knarr.agent.events import NodeRecorder
 from knarr.agent.images.pull import ImagePuller
 from knarr.agent.local_volumes import LocalVolumes
@@ -107,7 +108,7 @@ async def _live(life: Life, text: bytes, api: Any, directory: Path) -> None:
     shared = WorkerContext(
         runtime=runtime,
         client=api,
-        recorder=NodeRecorder(api, "n"),
+        recorder=NodeRecorder(api, "n", dict),
         images=ImagePuller(runtime),
         objects=ObjectCache(api, lambda _: worker.objects_changed(), pools),
         tokens=TokenCache(api),
@@ -126,6 +127,7 @@ async def _live(life: Life, text: bytes, api: Any, directory: Path) -> None:
         logs=LogCollector(AgentConfig(kubeconfig=directory, node_name="n", node_ip="", data_dir=directory)),
         pools=pools,
         mounts=False,
+        backoff_max=CRASH_BACKOFF_MAX,
     )
     worker = Worker(shared, json.loads(text))
     admit(worker.pod, {"metadata": {"name": "n"}, "status": {"allocatable": ALLOCATABLE}}, [worker.demands])
