@@ -452,3 +452,16 @@ async def test_a_container_that_mounts_its_own_hosts_file_keeps_it(node):
     node.monkeypatch.setattr(isolation, "enforce", lambda _pod, _container, spec, _support: spec)
     await node.run({"volumeMounts": [{"name": "v", "mountPath": path} for path in ("/data", "etc/hosts/")]})
     assert node.phase() == "Running" and not (node.root / "pods/p/etc-hosts").exists()
+
+
+@simulated
+async def test_a_restart_of_all_containers_includes_one_that_is_being_created(node):
+    async def pull(_uid, container, *_):
+        return await sleep(5 if container["name"] == "c1" else 0, ("sha256:a", None))
+
+    node.shared.images.ensure.side_effect = pull
+    rule = {"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}
+    await node.run({"restartPolicy": "Never", "restartPolicyRules": [rule]}, {}, restartPolicy="Never")
+    await node.exit("c0", 42)
+    await sleep(12)
+    assert {name: each.attempt for name, each in node.runtime.running().items()} == {"c0": 1, "c1": 1}

@@ -106,3 +106,7 @@ def test_references_are_all_found() -> None:
     )
     kinds = {"a": "Secret", "b": "ConfigMap", "c": "Secret", "d": "ConfigMap", "e": "Secret", "f": "Secret"}
     assert object_references(subject) == {(kind, name) for name, kind in kinds.items()}
+
+
+def test_without_a_subdomain_the_full_hostname_is_the_short_one() -> None:
+    assert sandbox_spec(make(setHostnameAsFQDN=True), facts(), 0).hostname == "p"
