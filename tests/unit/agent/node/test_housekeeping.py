@@ -185,3 +185,11 @@ async def test_a_pod_beyond_its_own_limit_or_a_deleted_claim_saves_the_others(sc
         scene.free = free
         await scene.round(seconds)
         assert scene.scans == scans
+
+
+@on_jumping_clock
+async def test_the_largest_user_is_named_if_no_pod_may_be_evicted(scene):
+    scene.add_pod("critical", 2_000_000_000)
+    scene.pods_pids = 900
+    scene.start()
+    assert (await scene.round(), scene.events) == (["update"], ["EvictionThresholdMet", "NoPodToEvict"])
