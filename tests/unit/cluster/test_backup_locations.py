@@ -208,3 +208,19 @@ def test_a_private_key_overwrites_nothing(tmp_path):
     with pytest.raises(Refusal, match="key exists"):
         snapshots.create_key(tmp_path / "key")
     assert recipient in (tmp_path / "key").read_text() and len(snapshot_file.read_identities(tmp_path / "key")) == 1
+
+
+def test_a_backup_checks_for_room_first_and_is_on_the_disk_before_it_gets_its_name(config, tmp_path, monkeypatch):
+    def sync(descriptor):
+        path = Path(os.readlink(f"/proc/self/fd/{descriptor}"))
+        if path == directory:
+            steps.append(f"sync {len(os.listdir(path))} names")
+        elif path.parent == directory:
+            steps.append(f"sync {path.suffix}")
+
+    steps = []
+    directory = tmp_path.resolve() / "backups"
+    monkeypatch.setattr(os, "fsync", sync)
+    monkeypatch.setattr(backup_settings, "require_space", lambda *arguments: steps.append(f"room for {arguments[2]}"))
+    backups.create_backup(replace(config, snapshot_dir=str(directory)))
+    assert steps == ["room for 1", "sync 1 names", "room for 5", "sync .part", "sync 2 names"]
