@@ -247,3 +247,9 @@ def test_only_addresses_that_were_given_again_count_as_attempts(changes, address
     unless_replaced(lambda *_: balanced, views, "n/s", START)
     balanced.executed(error)
     assert (views.memory["attempts"].get("n/s"), results) == (attempts, [error])
+
+
+def test_a_deleted_budget_is_forgotten():
+    views = varied_views(disruption.CONTROLLER, OBJECTS, {"budget": None})
+    views.memory["n/b"] = {"p": text(0)}
+    assert (planned(disruption.CONTROLLER, views, "n/b"), views.memory) == (Plan(), {})

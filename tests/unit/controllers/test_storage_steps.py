@@ -301,3 +301,19 @@ def test_a_node_is_woken_only_if_it_may_have_volumes(changes, expected):
     assert (
         attach_detach._may_have_volumes(varied_views(attach_detach.CONTROLLER, OBJECTS, changes), "/node") is expected
     )
+
+
+@pytest.mark.parametrize(("policy", "finalizers"), [("Delete", [FINALIZER]), ("Retain", None)])
+def test_only_a_volume_whose_folder_will_be_removed_begins_with_the_finalizer(policy, finalizers):
+    views = varied_views(local_path.CONTROLLER, OBJECTS, WAITING | {"class reclaimPolicy": policy})
+    [write] = planned(local_path.CONTROLLER, views, "n/c").writes
+    assert write.body["metadata"].get("finalizers") == finalizers
+
+
+@pytest.mark.parametrize(("node", "expected"), [("node", "create"), ("other", "FailedAttachVolume later")])
+def test_an_attachment_that_only_the_server_knows_blocks_other_nodes(node, expected):
+    views = varied_views(attach_detach.CONTROLLER, OBJECTS, DETACHED)
+    assert (
+        summary(planned(attach_detach.CONTROLLER, views, "/node", {"items": [{"spec": {"nodeName": node}}]}))
+        == expected
+    )

@@ -303,3 +303,20 @@ def test_the_next_steps_of_a_cron_job(changes, minutes, response, expected):
 def test_a_cron_job_waits_if_the_server_cannot_say_whether_its_job_exists():
     with pytest.raises(ApiError, match="denied"):
         steps(cronjob, ACTIVE, 61, Forbidden(403, "", "denied"))
+
+
+def test_only_revisions_that_no_pod_has_are_pruned():
+    no_history = {"it spec revisionHistoryLimit": 0}
+    old = {"old": at_rest(statefulset)["revision0"], "old metadata name": "old", "old metadata uid": "old"}
+    old |= {"old revision": 0, "old data": {"spec": {"template": {}}}}
+    assert steps(statefulset, no_history) == ""
+    assert steps(statefulset, no_history | old) == "delete revision"
+    assert "revision" not in steps(statefulset, no_history | old | OUTDATED)
+
+
+def test_a_large_job_pauses_between_its_reconciles(monkeypatch):
+    monkeypatch.setattr(job, "_SMALL_JOB_PODS", 1)
+    monkeypatch.setattr(job, "_PODS_PER_SECOND", 1)
+    views = varied_views(job.CONTROLLER, at_rest(job), {})
+    plans = [planned(job.CONTROLLER, views, "n/w", now=START + timedelta(seconds=each)) for each in (0, 0.5, 3)]
+    assert [plan.requeue_after for plan in plans] == [None, 1.5, None]
