@@ -117,7 +117,8 @@ def _cores_and_bytes(resources: Object | None) -> tuple[float, float]:
 
 
 def _percent(used: float | None, available: float) -> int | None:
-    return None if used is None or available <= 0 else round(100 * used / available)
+    """At most 100: a full node can measure a little more, and its usage includes what is reserved for the system."""
+    return None if used is None or available <= 0 else min(100, round(100 * used / available))
 
 
 class Overview:

@@ -107,6 +107,53 @@ def test_the_overview_shows_masters_nodes_usage_and_problems(page):
     expect(card(page, "Nodes").get_by_role("link", name="node-1")).to_be_visible()
 
 
+def test_a_phone_shows_the_problems_and_the_servers_address_on_its_first_screen(page):
+    page.set_viewport_size({"width": 390, "height": 700})
+    expect(card(page, "Problems").locator("strong").first).to_be_in_viewport()
+    assert page.locator(".server").evaluate("each => each.textContent && each.scrollWidth <= each.clientWidth")
+
+
+def test_a_full_node_reads_100_percent(page):
+    def respond(intercepted):
+        data = intercepted.fetch().json()
+        data["usage"].update(samples=[[1_800_000_000, 2.02, 1]], cores=2, error=None)
+        intercepted.fulfill(json=data)
+
+    page.route("**/data/overview*", respond)
+    expect(card(page, "CPU")).to_contain_text("2.02 of 2 cores (100%)")
+    page.unroute_all(behavior="wait")
+
+
+@pytest.mark.parametrize("has_clipboard_api", [True, False])
+def test_each_command_of_a_hint_can_be_copied(page, has_clipboard_api):
+    patch = """knarr patch pv a -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'"""
+    hints = {
+        "knarr why pod/a -n shop; failed pods stay": ["knarr why pod/a -n shop"],
+        "on a master of knarr: sudo knarr ingress enable (docs/guides/ingress.md)": ["sudo knarr ingress enable"],
+        "`knarr volume list` shows it; use `knarr volume restore`": ["knarr volume list", "knarr volume restore"],
+        "run knarr uncordon to-do, or add a node": ["knarr uncordon to-do"],
+        "run knarr status on a master": ["knarr status"],
+        f"keep it: {patch}": [patch],
+        "remove the cause; knarr tries again within an hour": [],
+    }
+    finding = {"severity": "error", "reason": "A", "title": "a", "evidence": [], "logs": [], "affected": []}
+    finding |= {"affectedCounts": {}, "object": {"kind": "Pod", "namespace": "shop", "name": "a"}}
+    findings = [finding | {"hint": hint} for hint in hints]
+    report = {"status": "unhealthy", "summary": "", "unchecked": [], "findings": findings}
+    page.route("**/data/problems*", lambda intercepted: intercepted.fulfill(json={"value": report}))
+    if not has_clipboard_api:
+        page.add_init_script("delete Navigator.prototype.clipboard")
+    page.reload()
+    commands = [command for each in hints.values() for command in each]
+    expect(page.locator(".command code")).to_have_text(commands)
+    button = page.locator(".command button").last
+    button.click()
+    expect(button).to_have_text("Copied")
+    page.get_by_label("All namespaces").focus()
+    page.keyboard.press("Control+V")
+    expect(page.get_by_label("All namespaces")).to_have_value(patch)
+
+
 def test_many_nodes_become_a_map_and_a_single_sample_has_a_time_axis(page):
     def respond(intercepted):
         data = intercepted.fetch().json()
@@ -362,6 +409,7 @@ class TestViews:
         page.get_by_role("link", name=f"{unready_pod}/server").click()
         expect(page.locator("main")).to_contain_text("does not exist any more")
         expect(page.locator(".line span")).to_have_text(["waiting for the database to accept connections"])
+        assert page.locator(".line span").bounding_box()["x"] - page.locator(".line").bounding_box()["x"] < 170
 
 
 def test_the_page_reports_an_outage_of_the_master_and_continues_after_its_restart(page, real, client):

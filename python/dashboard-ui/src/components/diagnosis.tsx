@@ -4,6 +4,7 @@ import { usePoll } from "../data";
 import { count, type Tone } from "../format";
 import type { Diagnosis, Finding, Polled } from "../types";
 import { Badge, Card, Loading, ObjectLink, Problem } from "./basics";
+import { Hint } from "./hint";
 
 const TONES: Record<Finding["severity"] | Diagnosis["status"], Tone> = {
   healthy: "good",
@@ -31,11 +32,7 @@ function FindingItem({ finding }: { finding: Finding }) {
         <p key={line}>{line}</p>
       ))}
       {finding.logs.length > 0 && <pre>{finding.logs.join("\n")}</pre>}
-      {finding.hint && (
-        <p>
-          <span class="muted">Hint:</span> {finding.hint}
-        </p>
-      )}
+      {finding.hint && <Hint text={finding.hint} />}
       <p class="links">
         <span class="muted">Affects:</span>
         {(listed.length ? listed : [finding.object]).map((each) => (
@@ -54,7 +51,7 @@ export function DiagnosisCard({ title, url, quiet }: { title: string; url: strin
   const failure = error ?? data?.error;
   if (quiet && !report?.findings.length) return null;
   return (
-    <Card title={title} aside={report && <Badge tone={TONES[report.status]}>{report.status}</Badge>}>
+    <Card title={title} class="diagnosis" aside={report && <Badge tone={TONES[report.status]}>{report.status}</Badge>}>
       <Problem failure={failure} />
       {!report && !failure && <Loading />}
       {report && <p class="muted">{report.summary}</p>}

@@ -55,16 +55,18 @@ function useLogs(url: string, follow: boolean, attempt: number): Logs | undefine
   return logs;
 }
 
+/** Without the date, if that is today. */
 function localTime(timestamp: string): string {
-  return timestamp && new Date(timestamp).toLocaleString("sv-SE"); // this locale writes ISO 8601
+  const today = new Date().toLocaleDateString("sv-SE"); // this locale writes ISO 8601
+  return timestamp && new Date(timestamp).toLocaleString("sv-SE").replace(`${today} `, "");
 }
 
-function Line({ line }: { line: LogLine }) {
+function Line({ line, ofOnePod }: { line: LogLine; ofOnePod?: boolean }) {
   return useMemo(
     () => (
       <div class="line">
         <time title={line.time}>{localTime(line.time)}</time>
-        {line.pod && (
+        {line.pod && !ofOnePod && (
           <a
             href={href("pods", {
               namespace: line.namespace,
@@ -87,12 +89,18 @@ function Line({ line }: { line: LogLine }) {
         <span>{printable(line.message)}</span>
       </div>
     ),
-    [line],
+    [line, ofOnePod],
   );
 }
 
-/** filter: text that a line must contain, in any case. */
-export function LogView(props: { url: string; follow: boolean; filter?: string; namespaced?: boolean }) {
+/** filter: text that a line must contain, in any case. ofOnePod: lines do not repeat the name of their pod. */
+export function LogView(props: {
+  url: string;
+  follow: boolean;
+  filter?: string;
+  namespaced?: boolean;
+  ofOnePod?: boolean;
+}) {
   const [attempt, setAttempt] = useState(0);
   const logs = useLogs(props.url, props.follow, attempt);
   const box = useRef<HTMLElement>(null);
@@ -127,7 +135,7 @@ export function LogView(props: { url: string; follow: boolean; filter?: string; 
         }}
       >
         {lines.map((line) => (
-          <Line key={line.id} line={line} />
+          <Line key={line.id} line={line} ofOnePod={props.ofOnePod} />
         ))}
         {!lines.length && !failure && (logs?.ended || props.follow ? <p class="empty">No lines.</p> : <Loading />)}
       </section>

@@ -76,6 +76,7 @@ function ContainerLogs({ params, details }: { params: Params; details: Details }
         }
         follow={follow === "true"}
         filter={params.filter}
+        ofOnePod
       />
     </>
   );

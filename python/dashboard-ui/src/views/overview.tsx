@@ -84,7 +84,7 @@ function Usage({ usage, column }: Overview & { column: 1 | 2 }) {
   const aside = last !== undefined && (
     <span>
       <strong>{format(last)}</strong> {share} {isCpu && "cores"}
-      {share && ` (${Math.round((100 * last) / available)}%)`}
+      {share && ` (${Math.min(100, Math.round((100 * last) / available))}%)`}
     </span>
   );
   return (
