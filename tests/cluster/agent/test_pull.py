@@ -82,6 +82,30 @@ async def test_a_registry_with_its_own_ca_and_logins_and_a_mirror(tmp_path: Path
 
 
 @pytest.mark.parametrize("runtime", ["cri", "docker"])
+async def test_the_file_of_k3s_with_a_wildcard_and_a_rewrite(tmp_path: Path, runtime: str) -> None:
+    ca, server = server_certificate(tmp_path)
+    sleep = {"command": ["sleep", "1000"], "imagePullPolicy": "IfNotPresent"}
+    with serve_archive(images(), certificate=server, aliases={"cache/box": "busybox"}) as (address, _):
+        mirror = {"endpoint": [f"https://{address}"]}
+        mirrors = {"*": mirror, "renamed.invalid": {**mirror, "rewrite": {"^team/(.*)": "cache/$1"}}}
+        config = {"auth": {"auth": base64.b64encode(LOGIN.encode()).decode()}, "tls": {"ca_file": str(ca)}}
+        data = tmp_path / "data"
+        data.mkdir()
+        (data / FILE).write_text(json.dumps({"mirrors": mirrors, "configs": {address: config}}))
+        async with TestNode(data, runtime) as node:
+            wanted = {"p": "any.invalid/busybox:1", "q": "renamed.invalid/team/box:1"}
+            for name, image in wanted.items():
+                node.run(name, {"image": image, **sleep})
+                await node.until_ready(name)
+                assert node.container(name)["image"] == image
+            if runtime == "cri":  # Docker asks no mirror for a digest.
+                digest = node.container("q")["imageID"]
+                assert digest.startswith("renamed.invalid/team/box@sha256:")
+                node.run("r", {"image": digest, **sleep, "imagePullPolicy": "Always"})
+                await node.until_ready("r")
+
+
+@pytest.mark.parametrize("runtime", ["cri", "docker"])
 async def test_only_pods_with_a_login_use_a_private_image(tmp_path: Path, runtime: str) -> None:
     ca, server = server_certificate(tmp_path)
     archive, secrets = Archive(), [{"name": "login"}]

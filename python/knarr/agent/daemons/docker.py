@@ -29,13 +29,15 @@ def create_docker_runtime(config: AgentConfig, registries: Registries | None = N
     """Create the runtime client without contacting the Engine. Raises AgentError if CNI plugins are missing."""
     folder = config.data_dir / "agent" / "docker"
     plugins = Plugins(cni_plugins.directory(config), cni.conf_dir(config), config.cni_dir / "results")
+    registries = registries or Registries.of(config)
     return DockerRuntime(
         Engine(config.docker_endpoint),
         plugins,
         config.sandbox_image,
         folder,
-        (registries or Registries.of(config)).mirrors,
+        registries.mirrors,
         Machine(oom_score_min(), config.log_max_bytes, config.log_max_files),
+        registries.mirrored_path,
     )
 
 

@@ -21,6 +21,7 @@ from ..runtime.pull_watch import PullStalled
 from .pull_records import PullRecords
 from .pull_secrets import SecretLogin, TooManyLogins, credentials, registry_of
 from .registries import Registries
+from .rewritten_pulls import RewrittenPulls
 
 log = logging.getLogger(__name__)
 
@@ -94,11 +95,13 @@ class ImagePuller:
         clock: Callable[[], float] = time.time,
         registries: Registries | None = None,
         records: PullRecords | None = None,
+        rewritten: RewrittenPulls | None = None,
     ) -> None:
         self._runtime = runtime
         self._clock = clock
         self._registries = registries
         self._records = records
+        self._rewritten = rewritten
         self._pulls: dict[PullKey, _Pull] = {}
         self._slots = FairSlots(PULLS_MAX, NAMESPACE_PULLS_MAX)
         self._failed: dict[tuple[str, str], _Failure] = {}
@@ -171,7 +174,7 @@ class ImagePuller:
         try:
             logins = credentials(reference, secrets)
             if self._registries is not None:
-                await asyncio.to_thread(self._registries.refresh)
+                await asyncio.to_thread(self._registries.refresh, registry_of(reference))
             used = await self._pull_shared(reference, logins, sandbox)
         except (RuntimeCallError, TooManyLogins, OSError) as error:
             # The back-off is per pod, because pods may have different pull secrets.
@@ -214,6 +217,8 @@ class ImagePuller:
     ) -> tuple[str, SecretLogin | None]:
         """Try the mirrors' logins, the pod's, and then the node's. Returns the image, and the pod's login if one has
         worked. Raises the error of the last login."""
+        if self._rewritten is not None and (pulled := await self._rewritten.pull(reference, sandbox)):
+            return pulled, None
         for login in self._registries.mirror_logins(registry_of(reference)) if self._registries is not None else ():
             try:
                 return await self._runtime.pull_image(reference, login, sandbox), None

@@ -10,6 +10,8 @@
     docker.io:
       mirrors: [https://registry.example.com:5000]     asked first, in this order
 
+It may also have k3s' format (k3s_registries.py).
+
 The file is read again when it or a file that it names has changed. containerd gets one `hosts.toml` for each registry
 (containerd's docs/hosts.md). For Docker, `DockerRuntime` asks the mirrors, and the certificates are copied to where
 Docker looks for them.
@@ -20,22 +22,23 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
-import os
 import re
 import threading
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 from knarr.files.own_files import FileError, LocatedFields, ValueBuilder, syntax_trees
-from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.text.image_references import server_url
 
 from ..config import AgentConfig
 from ..errors import AgentError
 from ..host.files import stamp
+from . import k3s_registries
+from .registry_entry import OTHERS, Registry, client_certificate_error, entry_of, path_error
+from .rewrites import rewrite_path
 
 log = logging.getLogger(__name__)
 
@@ -52,29 +55,9 @@ FIELDS: dict[str, Any] = {
     "password": str,
     "mirrors": list,
 }
+OTHERS_MAX = 256
+"""For how many registries without an entry containerd keeps the settings of `*`."""
 _TYPE_HINTS = {str: "put the text in quotes", bool: "write true or false, without quotes", list: "write a list"}
-
-
-@dataclass(frozen=True)
-class Registry:
-    """A registry's entry in the file."""
-
-    ca: str = ""  # a path
-    username: str = ""
-    password: str = ""
-    mirrors: tuple[str, ...] = ()  # URLs
-    cert: str = ""  # a path
-    key: str = ""  # a path
-    insecure_skip_verify: bool = False
-
-    @property
-    def files(self) -> dict[str, Path]:
-        """The files that the entry names, by field."""
-        return {field: Path(path) for field in DOCKER_FILES if (path := getattr(self, field))}
-
-    @property
-    def login(self) -> dict[str, str] | None:
-        return {"username": self.username, "password": self.password} if self.username else None
 
 
 def read(path: Path) -> dict[str, Registry]:
@@ -104,6 +87,8 @@ def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str
         raise FileError(roots[0].line, "the file must map the names of registries to their settings")
     if len(roots) > 1:
         warn(roots[1].line, "only the first YAML document counts")
+    if _has_k3s_format(document):
+        return k3s_registries.parse(roots[0], warn)
     for name, fields in document.items():
         line = document.lines[name]
         if not isinstance(fields, LocatedFields):
@@ -111,7 +96,7 @@ def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str
         for field, value in fields.items():
             if problem := _field_error(field, value):
                 raise FileError(fields.lines[field], f"{name}: {problem}")
-        if problem := _client_certificate_error(fields.get("cert", ""), fields.get("key", "")):
+        if problem := client_certificate_error(fields.get("cert", ""), fields.get("key", "")):
             raise FileError(fields.lines.get("cert", line), f"{name}: {problem}")
         if fields.get("ca") and fields.get("insecure_skip_verify"):
             warn(line, f"{name}: ca is not used together with insecure_skip_verify")
@@ -119,9 +104,18 @@ def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str
             warn(line, f"{name} matches no registry; write the host without a path")
         if "://" in name:
             warn(line, f"{name} matches no registry; write the host without a scheme")
+        if name == OTHERS:
+            warn(line, f"{name} matches no registry; it is a wildcard only in k3s' format")
         if fields.get("password") and not fields.get("username"):
             warn(line, f"{name}: a password needs a username")
+    document.pop(OTHERS, None)
     return {name: Registry(**{**each, "mirrors": tuple(each.get("mirrors", ()))}) for name, each in document.items()}
+
+
+def _has_k3s_format(document: LocatedFields) -> bool:
+    """In knarr's format, a host may be called `mirrors` too, but then it has knarr's fields."""
+    sections = [value for name, value in document.items() if name in k3s_registries.SECTIONS]
+    return any(not isinstance(each, dict) or each.keys() - FIELDS.keys() for each in sections)
 
 
 def _field_error(field: str, value: Any) -> str:
@@ -132,29 +126,7 @@ def _field_error(field: str, value: Any) -> str:
     for mirror in value if field == "mirrors" else ():
         if _scheme(str(mirror)) not in ("http", "https"):
             return f"mirror {mirror} is not a URL such as https://HOST:PORT"
-    if field in ("cert", "key") and value and not os.path.isabs(value):
-        return f"{field}: write the absolute path of a file"  # The value may be the key itself, so it is not shown.
-    if field in DOCKER_FILES and value and not os.path.isfile(value):
-        return f"{field}: there is no file {value}"
-    return ""
-
-
-def _client_certificate_error(cert: str, key: str) -> str:
-    if not cert or not key:
-        return "cert and key must be given together; they may name the same file" if cert or key else ""
-    from cryptography import x509
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.serialization import load_pem_private_key
-
-    try:
-        public_key = x509.load_pem_x509_certificate(Path(cert).read_bytes()).public_key()
-    except (ValueError, UnsupportedAlgorithm):
-        return f"cert: {cert} has no certificate in PEM format"
-    try:
-        private_key = load_pem_private_key(Path(key).read_bytes(), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
-        return f"key: {key} has no private key in PEM format without a passphrase"
-    return "" if private_key.public_key() == public_key else f"key: {key} does not belong to {cert}"
+    return path_error(field, value, may_be_relative=field == "ca") if field in DOCKER_FILES and value else ""
 
 
 def unsupported(known: Mapping[str, Registry], runtime: str) -> str:
@@ -167,7 +139,25 @@ def unsupported(known: Mapping[str, Registry], runtime: str) -> str:
         if runtime == "cri" and (each.cert or each.insecure_skip_verify):
             field = "cert" if each.cert else "insecure_skip_verify"
             return f"{FILE}: {name}: {field} has no effect with --cri; move it to that runtime's own configuration"
+        if each.is_k3s and (problem := _unsupported_k3s_setting(name, each, runtime)):
+            return f"{FILE}: {name}: {problem}"
     return ""
+
+
+def _unsupported_k3s_setting(name: str, registry: Registry, runtime: str) -> str:
+    if runtime == "cri" and (registry.mirrors or registry.ca):
+        field = "endpoint" if registry.mirrors else "ca_file"
+        return f"{field} has no effect with --cri; move it to that runtime's own configuration"
+    if runtime == "docker" and name == OTHERS and registry.files:
+        return "tls has no effect with Docker; put it under the name of each registry"
+    if runtime == "docker" and (odd := [each for each in registry.mirrors if not _docker_can_use(each, registry)]):
+        return f"endpoint {odd[0]} has no effect with Docker, which needs a path that begins with /v2/"
+    return ""
+
+
+def _docker_can_use(mirror: str, registry: Registry) -> bool:
+    path = urlsplit(mirror).path
+    return not registry.is_k3s or not path or path.startswith("/v2/")
 
 
 def _scheme(url: str) -> str:
@@ -180,18 +170,35 @@ def _scheme(url: str) -> str:
 def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
     """containerd's configuration of a registry. Without mirrors, it lists the registry itself, because containerd 1.6
     refuses a file without hosts. It has no logins, because containerd also sends a host's headers to other hosts."""
-    registry, server = known[name], server_url(name)
+    registry, server = entry_of(name, known), server_url(name)
     # Without `server`, containerd reaches the registry as it does without this file: localhost by plain HTTP.
     lines = [f"server = {json.dumps(server)}", *tls] if (tls := _tls_lines(registry)) else []
-    endpoints = {root: mirror for mirror in registry.mirrors or (server,) for root in _api_roots(mirror)}
+    mirrors = _direct_mirrors(registry) or (server,)
+    endpoints = {root: each for each in mirrors for root in ([each] if registry.is_k3s else _api_roots(each))}
     for root, mirror in endpoints.items():
-        url, host = urlsplit(mirror), json.dumps(root)
-        lines += [f"[host.{host}]", '  capabilities = ["pull", "resolve"]']
-        if _repository_prefix(mirror):  # otherwise containerd appends /v2 to the path
-            lines.append("  override_path = true")
-        own = registry if mirror == server else known.get(url.netloc, Registry())
-        lines += [f"  {line}" for line in _tls_lines(own)]
+        own = registry if mirror == server else entry_of(urlsplit(mirror).netloc, known)
+        lines += [f"[host.{json.dumps(root)}]", *(f"  {line}" for line in _host_lines(root, own))]
     return "\n".join(lines) + "\n"
+
+
+def _alias_toml(mirror: str, known: Mapping[str, Registry]) -> str:
+    """containerd's configuration of the made-up registry that stands for one mirror."""
+    lines = _host_lines(mirror, entry_of(urlsplit(mirror).netloc, known))
+    return "\n".join([f"server = {json.dumps(mirror)}", *lines, f"[host.{json.dumps(mirror)}]", *lines]) + "\n"
+
+
+def _alias_of(mirror: str) -> str:
+    return f"mirror-{short_id(mirror)}.invalid"
+
+
+def _host_lines(root: str, registry: Registry) -> list[str]:
+    exact = ["override_path = true"] if urlsplit(root).path else []  # otherwise containerd appends /v2 to the path
+    return ['capabilities = ["pull", "resolve"]', *exact, *_tls_lines(registry)]
+
+
+def _direct_mirrors(registry: Registry) -> tuple[str, ...]:
+    """The mirrors that containerd asks by itself. It cannot rewrite, so those with rules are reached by aliases."""
+    return () if registry.rewrites else registry.mirrors
 
 
 def _tls_lines(registry: Registry) -> list[str]:
@@ -201,8 +208,8 @@ def _tls_lines(registry: Registry) -> list[str]:
 
 
 def _mirrors_with_logins(name: str, known: Mapping[str, Registry]) -> list[str]:
-    hosts = dict.fromkeys(urlsplit(mirror).netloc for mirror in known.get(name, Registry()).mirrors)
-    return [host for host in hosts if host != name and known.get(host, Registry()).username]
+    hosts = dict.fromkeys(urlsplit(mirror).netloc for mirror in _direct_mirrors(entry_of(name, known)))
+    return [host for host in hosts if host != name and entry_of(host, known).login]
 
 
 def _api_roots(mirror: str) -> list[str]:
@@ -230,6 +237,7 @@ class Registries:
         self._stamps: dict[Path, str] = {}
         self._loading = threading.Lock()
         self._registries: dict[str, Registry] = {}
+        self._others: list[str] = []  # the registries of the latest pulls
 
     @staticmethod
     def of(config: AgentConfig) -> Registries:
@@ -238,9 +246,17 @@ class Registries:
         hosts_dir = config.data_dir / "agent" / "containerd" / "certs.d" if own else None
         return Registries(config.data_dir / FILE, hosts_dir, config.runtime == "docker")
 
-    def load(self) -> None:
-        """Read the file if it has changed, and write what the runtime needs. Raises AgentError."""
+    def load(self, registry: str = "") -> None:
+        """Read the file if it has changed, and write what the runtime needs. Raises AgentError.
+
+        registry: that of the next pull. Not every containerd has a default for registries, so each gets a copy of `*`.
+        """
         with self._loading:
+            if registry not in self._others and k3s_registries.HOST.fullmatch(registry):
+                self._others = [*self._others, registry][-OTHERS_MAX:]
+                if OTHERS in self._registries and self._hosts_dir is not None:
+                    self._stamps = {}
+                    self._write_runtime_files()  # now, because the file may have a mistake
             if self._stamps and all(stamp(path) == known for path, known in self._stamps.items()):
                 return
             stamps = {self._path: stamp(self._path)}
@@ -253,10 +269,15 @@ class Registries:
         known = {name: each for name, each in self._registries.items() if "/" not in name}
         wanted: dict[Path, bytes] = {}
         if self._hosts_dir is not None:
-            names = [name for name, each in known.items() if _tls_lines(each) or each.mirrors]
-            wanted = {self._hosts_dir / name / "hosts.toml": hosts_toml(name, known).encode() for name in names}
+            entries = {name: entry_of(name, known) for name in (*known, *self._others) if name != OTHERS}
+            names = [name for name, each in entries.items() if _tls_lines(each) or _direct_mirrors(each)]
+            texts = {name: hosts_toml(name, known) for name in names}
+            aliased = [mirror for each in known.values() if each.rewrites for mirror in each.mirrors]
+            texts |= {_alias_of(mirror): _alias_toml(mirror, known) for mirror in aliased}
+            wanted = {self._hosts_dir / name / "hosts.toml": text.encode() for name, text in texts.items()}
             _remove_files(set(self._hosts_dir.glob("*/hosts.toml")) - wanted.keys())
         elif self._docker:
+            known.pop(OTHERS, None)
             for name, each in known.items():
                 for field, source in each.files.items():
                     wanted[DOCKER_CERTIFICATES / name / DOCKER_FILES[field]] = source.read_bytes()
@@ -266,10 +287,10 @@ class Registries:
             write_atomic(path, data, 0o644 if path.name == DOCKER_FILES["ca"] else 0o600)
         return list(wanted)
 
-    def refresh(self) -> str:
+    def refresh(self, registry: str = "") -> str:
         """Like `load`, but an invalid file keeps the previous settings. Returns what is not in effect, or ""."""
         try:
-            self.load()
+            self.load(registry)
         except AgentError as error:
             return error.message
         except OSError as error:
@@ -283,12 +304,32 @@ class Registries:
         return [{**(self.login(host) or {}), "server_address": f"https://{host}"} for host in hosts]
 
     def login(self, registry: str) -> dict[str, str] | None:
-        return self._registries.get(registry, Registry()).login
+        login = entry_of(registry, self._registries).login
+        if self._docker and login and "identity_token" in login:
+            return {"identitytoken": login["identity_token"]}
+        return login
 
     def mirrors(self, registry: str) -> list[tuple[str, dict[str, str] | None]]:
-        """Return each mirror's address without a scheme, and its login."""
-        urls = [urlsplit(mirror) for mirror in self._registries.get(registry, Registry()).mirrors]
+        """For Docker: each mirror's address without a scheme, and its login."""
+        entry = entry_of(registry, self._registries)
+        urls = [urlsplit(mirror) for mirror in entry.mirrors if _docker_can_use(mirror, entry)]
         return [(f"{url.netloc}{_repository_prefix(url.geturl())}", self.login(url.netloc)) for url in urls]
+
+    def mirrored_path(self, name: str) -> str:
+        """What mirrors are asked for, given an image's full name: `library/web:1` for `docker.io/library/web:1`."""
+        registry, _, path = name.partition("/")
+        return rewrite_path(path, entry_of(registry, self._registries).rewrites)
+
+    def aliases(self, name: str) -> list[tuple[str, dict[str, str] | None]]:
+        """For knarr's containerd: an image's name at each mirror that has rules, and that mirror's login."""
+        entry = entry_of(name.partition("/")[0], self._registries)
+        aliases = []
+        for mirror in entry.mirrors if entry.rewrites and self._hosts_dir is not None else ():
+            host = urlsplit(mirror).netloc
+            login = self.login(host)
+            bound = {**login, "server_address": f"https://{host}"} if login else None
+            aliases.append((f"{_alias_of(mirror)}/{self.mirrored_path(name)}", bound))
+        return aliases
 
 
 def remove_docker_certificates() -> None:

@@ -18,6 +18,7 @@ from ..host.freezer import Freezer
 from ..host.pid_shares import PidShares
 from ..images.pull import ImagePuller
 from ..images.pull_records import PullRecords
+from ..images.rewritten_pulls import RewrittenPulls
 from ..node.machine import unreserved_resources
 from ..node.orphans import OrphanRemover
 from ..node.pressure import check_admission
@@ -81,7 +82,12 @@ async def build_pods(
         facts=runtime.facts,
         host=Host((config.node_ip,), runtime.info.name),
         pleg=Pleg(runtime.runtime, instance_id(config), lambda: table.workers, orphans.remove_if_unknown),
-        images=ImagePuller(runtime.runtime, registries=base.registries, records=pull_records),
+        images=ImagePuller(
+            runtime.runtime,
+            registries=base.registries,
+            records=pull_records,
+            rewritten=RewrittenPulls.of(base.config, runtime.runtime, base.registries),
+        ),
         csi=volumes.csi,
         local_volumes=volumes.local_volumes,
         unpacked_images=volumes.unpacked_images,

@@ -66,13 +66,22 @@ class DockerRuntime:
     pause: the image of sandboxes, which must be present.
     folder: keeps the state that Docker has no field for.
     mirrors: returns a registry's mirrors with their logins.
+    mirrored_path: returns what mirrors are asked for, given an image's full name.
     """
 
     def __init__(
-        self, engine: Engine, plugins: Plugins, pause: str, folder: Path, mirrors: Mirrors, machine: Machine
+        self,
+        engine: Engine,
+        plugins: Plugins,
+        pause: str,
+        folder: Path,
+        mirrors: Mirrors,
+        machine: Machine,
+        mirrored_path: Callable[[str], str] = lambda name: name.partition("/")[2],
     ) -> None:
         self._engine, self._plugins, self._pause = engine, plugins, pause
         self._mirrors, self._machine = mirrors, machine
+        self._mirrored_path = mirrored_path
         self._pulled_ids_file = folder / "pulled.json"
         self._pulls = Pulls(engine)
         self._streams = StreamingServer()
@@ -422,20 +431,20 @@ class DockerRuntime:
 
     async def _pull_from_mirror(self, reference: str) -> bool:
         """Pull by the mirror's name, then retag: Docker itself only mirrors docker.io. Returns whether it worked."""
-        registry, _, path = full_name(reference).partition("/")
+        name = full_name(reference)
         if "@" in reference:  # Docker cannot give an image a name with a digest
             return False
-        for mirror, login in self._mirrors(registry):
-            if mirror == registry:  # Such an entry only tells containerd to use plain HTTP.
+        for mirror, login in self._mirrors(name.partition("/")[0]):
+            mirrored = f"{mirror}/{self._mirrored_path(name)}"
+            if mirrored == name:  # Such an entry only tells containerd to use plain HTTP.
                 continue
-            mirrored = f"{mirror}/{path}"
             was_present = await self.image(mirrored) is not None
             try:
                 await self._pulls.run(mirrored, login)
             except RuntimeCallError as error:
                 log.info("not pulled from a mirror", extra={"image": mirrored, "error": error})
                 continue
-            await self._engine.tag(mirrored, full_name(reference))
+            await self._engine.tag(mirrored, name)
             if not was_present:
                 await self._call_ignoring_gone("DELETE", f"/images/{quote_image_name(mirrored)}")
             return True

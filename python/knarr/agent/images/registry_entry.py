@@ -1,0 +1,72 @@
+"""What a node knows about one registry, whichever format its registries.yaml has."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from .rewrites import Rewrite
+
+FILE_FIELDS = ("ca", "key", "cert")
+OTHERS = "*"
+"""The name of the entry for all registries that have none. It never has a login."""
+
+
+@dataclass(frozen=True)
+class Registry:
+    """A registry's entry in the file."""
+
+    ca: str = ""  # a path
+    username: str = ""
+    password: str = ""
+    mirrors: tuple[str, ...] = ()  # URLs
+    cert: str = ""  # a path
+    key: str = ""  # a path
+    insecure_skip_verify: bool = False
+    identity_token: str = ""
+    rewrites: tuple[Rewrite, ...] = ()  # of the repositories that its mirrors are asked for
+    is_k3s: bool = False  # Then a mirror's path replaces /v2.
+
+    @property
+    def files(self) -> dict[str, Path]:
+        """The files that the entry names, by field."""
+        return {field: Path(path) for field in FILE_FIELDS if (path := getattr(self, field))}
+
+    @property
+    def login(self) -> dict[str, str] | None:
+        if self.username:
+            return {"username": self.username, "password": self.password}
+        return {"identity_token": self.identity_token} if self.identity_token else None
+
+
+def entry_of(name: str, known: Mapping[str, Registry]) -> Registry:
+    return known.get(name) or known.get(OTHERS) or Registry()
+
+
+def path_error(field: str, path: str, may_be_relative: bool = False) -> str:
+    if not may_be_relative and not os.path.isabs(path):
+        return f"{field}: write the absolute path of a file"  # The value may be the key itself, so it is not shown.
+    return "" if os.path.isfile(path) else f"{field}: there is no file {path}"
+
+
+def client_certificate_error(cert: str, key: str, suffix: str = "") -> str:
+    """suffix: what follows `cert` and `key` in the names of the fields."""
+    if not cert or not key:
+        return (
+            f"cert{suffix} and key{suffix} must be given together; they may name the same file" if cert or key else ""
+        )
+    from cryptography import x509
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+    try:
+        public_key = x509.load_pem_x509_certificate(Path(cert).read_bytes()).public_key()
+    except (ValueError, UnsupportedAlgorithm):
+        return f"cert{suffix}: {cert} has no certificate in PEM format"
+    try:
+        private_key = load_pem_private_key(Path(key).read_bytes(), None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        return f"key{suffix}: {key} has no private key in PEM format without a passphrase"
+    return "" if private_key.public_key() == public_key else f"key{suffix}: {key} does not belong to {cert}"

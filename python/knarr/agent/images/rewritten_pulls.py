@@ -1,0 +1,84 @@
+"""Pulls from mirrors that have an image under another repository name. containerd cannot rename a repository, so
+the image is pulled under an alias, and then gets the name that the pod asked for."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
+
+from knarr.containerd import full_name
+
+from ..config import AgentConfig
+from ..errors import AgentError
+from ..runtime import ImagePullError, Runtime, RuntimeCallError, SandboxSpec
+from ..runtime.image_names import repository_of
+from ..runtime.pull_watch import PullStalled
+from .registries import Registries
+
+if TYPE_CHECKING:
+    from .store import ImageStore
+
+log = logging.getLogger(__name__)
+
+NAME_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0)
+"""The delays between looks for a new name, which the CRI learns from an event of containerd."""
+
+
+class RewrittenPulls:
+    def __init__(self, runtime: Runtime, registries: Registries, open_store: Callable[[], ImageStore]) -> None:
+        self._runtime = runtime
+        self._registries = registries
+        self._open_store = open_store
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    @staticmethod
+    def of(config: AgentConfig, runtime: Runtime, registries: Registries) -> RewrittenPulls:
+        def open_store() -> ImageStore:
+            from .store import store_of  # Few nodes need containerd's client for this.
+
+            return store_of(config)
+
+        return RewrittenPulls(runtime, registries, open_store)
+
+    async def pull(self, reference: str, sandbox: SandboxSpec) -> str | None:
+        """Return the image's id, or None if no such mirror has it. Raises RuntimeCallError."""
+        name = full_name(reference)
+        for alias, login in self._registries.aliases(name):
+            # The pull of another tag of this image would remove the alias's digest.
+            async with self._locks.setdefault(repository_of(alias), asyncio.Lock()):
+                try:
+                    await self._runtime.pull_image(alias, login, sandbox)
+                except PullStalled:
+                    raise
+                except RuntimeCallError as error:
+                    log.info("not pulled from a mirror", extra={"image": reference, "error": error})
+                    continue
+                return await self._rename(alias, name)
+        return None
+
+    async def _rename(self, alias: str, name: str) -> str:
+        image = await self._runtime.image(alias)
+        if image is None:
+            raise ImagePullError(f"a mirror has sent {name}, but the runtime does not have it")
+        old, new = repository_of(alias), repository_of(name)
+        digests = [each for each in image.digests if repository_of(each) == old]
+        pulled = digests if "@" in alias else [alias, *digests]
+        try:
+            store = self._open_store()
+            try:
+                for each in pulled:
+                    await store.tag(each, new + each.removeprefix(old))
+                    await store.remove(each)
+            finally:
+                await store.close()
+        except AgentError as error:
+            raise ImagePullError(error.message) from None
+        for seconds in NAME_SECONDS:
+            await asyncio.sleep(seconds)
+            renamed = await self._runtime.image(name)
+            if renamed is not None and renamed.id == image.id:
+                return image.id
+        raise ImagePullError(f"a mirror has sent {name}, but the runtime does not list it")
