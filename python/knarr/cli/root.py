@@ -111,6 +111,20 @@ class Verbs(click.Group):
             return super().invoke(ctx)
         except KeyboardInterrupt:
             raise Refusal("interrupted", "run the command again to continue") from None
+        except (click.NoSuchOption, click.BadOptionUsage) as error:
+            raise _with_k3s_hint(error) from None
+
+
+def _with_k3s_hint(error: click.NoSuchOption | click.BadOptionUsage) -> click.UsageError:
+    """If a command that takes a host's settings got a flag of k3s, say what to use instead."""
+    from knarr.cluster.settings import k3s_settings
+
+    if error.option_name == "--docker" and isinstance(error, click.BadOptionUsage):
+        return click.UsageError(f"{error.message}\nhint: {k3s_settings.DOCKER_HINT}", error.ctx)
+    takes_settings = error.ctx is not None and any(each.name == "cluster_cidr" for each in error.ctx.command.params)
+    if takes_settings and (hint := k3s_settings.hint_for(error.option_name.lstrip("-"), "--")):
+        return click.UsageError(f"No such option: {error.option_name}, which is a flag of k3s\nhint: {hint}", error.ctx)
+    return error
 
 
 def _lacks_linux(name: str) -> bool:

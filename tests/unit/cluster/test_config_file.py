@@ -99,7 +99,7 @@ def test_relative_paths_start_at_the_file(machine: Machine) -> None:
     ("line", "message"),
     [
         ("maxPods: 5", "nearest valid key is max-pods"),
-        ("node-label: [a=b]", "nearest valid key is labels"),
+        ("node-labels: [a=b]", "nearest valid key is labels"),
         ("port: 7000", "port is already set in line 1"),
         ("detach: true", "cannot be set in a file"),
         ("max-pods: true", "must be a whole number"),

@@ -17,7 +17,7 @@ from typing import Any
 
 from knarr.client.local_cluster import HOST_CONFIG
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import declarations, log_config
+from knarr.cluster.settings import declarations, k3s_settings, log_config
 from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.settings.setting import OFF, Setting, split_items
 from knarr.codec import YamlNode
@@ -29,17 +29,9 @@ BYTES_MAX = 1 << 20
 KEYS = {each.key: each for each in (declarations.DATA_DIR, *declarations.JOIN, *declarations.HOST)}
 SECTION = "logs"
 COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
-# The names of some settings in k3s and kubelet. For these, the most similar key would be a wrong suggestion.
+# The names of some settings in other programs. For these, the most similar key would be a wrong suggestion.
 FOREIGN_KEYS = {
-    "node-label": "labels",
     "node-labels": "labels",
-    "node-taint": "taints",
-    "disable-agent": "control-plane-only",
-    "https-listen-port": "port",
-    "container-runtime-endpoint": "cri",
-    "datastore-endpoint": "store",
-    "etcd-disable-snapshots": "snapshot-schedule-cron",
-    "flannel-backend": "pod-routing",
     "logs.enabled": "logs-collect",
     "logs.retention": "logs-max-age",
 }
@@ -65,7 +57,10 @@ def default_path() -> str | None:
 def read(path: str, only: Setting | None = None) -> ConfigFile:
     """Read a file. With `only`, all other settings are skipped, even invalid ones. Raises Refusal."""
     found = ConfigFile(path)
-    for key_node, node in read_entries(path):
+    entries = read_entries(path)
+    if only is None:
+        refuse_k3s_keys(path, [key for key, _ in entries])
+    for key_node, node in entries:
         with locate_errors(path, key_node):
             key = scalar_text("a key", key_node)
             if only is not None and nearest_key(key) != only.key:
@@ -76,6 +71,14 @@ def read(path: str, only: Setting | None = None) -> ConfigFile:
         for inner_key, inner in section or ():
             add_entry(found, f"{SECTION}.", inner_key, inner)
     return found
+
+
+def refuse_k3s_keys(path: str, keys: list[YamlNode]) -> None:
+    """Name all of them at once, because a file from k3s has many."""
+    hints = [(key, hint) for key in keys if (hint := k3s_settings.hint_for(key.text))]
+    if hints:
+        messages = [f"{path}, line {key.line}: unknown key {key.text!r}, which is a setting of k3s" for key, _ in hints]
+        raise Refusal("\n".join(messages), "\n".join(hint for _, hint in hints))
 
 
 @contextmanager

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.k3s_settings import PART_HINTS
 from knarr.cluster.settings.node_settings import duration_seconds, is_quantity
 from knarr.kits.crypto import age_keys
 
@@ -178,7 +179,8 @@ def parse_network(flag: str, text: str) -> ipaddress.IPv4Network | ipaddress.IPv
 def check_parts(names: tuple[str, ...]) -> None:
     for name in names:
         if name not in PARTS:
-            raise Refusal(f"--disable {name!r} is not a built-in part", f"use some of {', '.join(PARTS)}; or only none")
+            hint = PART_HINTS.get(name, f"use some of {', '.join(PARTS)}; or only none")
+            raise Refusal(f"--disable {name!r} is not a built-in part", hint)
 
 
 def check_issuers(urls: tuple[str, ...]) -> None:

@@ -14,6 +14,7 @@ from knarr.cluster.settings import (
     audit,
     backup_settings,
     declarations,
+    k3s_settings,
     log_config,
     node_settings,
     security,
@@ -35,7 +36,8 @@ def validate(config: Config) -> Config:
         if endpoint is None:
             continue
         if not re.fullmatch(r"(unix://)?/.+", endpoint):
-            raise Refusal(f"--{runtime} {endpoint!r} is not an endpoint", "use unix:///path/to/socket")
+            hint = k3s_settings.DOCKER_HINT if runtime == "docker" else "use unix:///path/to/socket"
+            raise Refusal(f"--{runtime} {endpoint!r} is not an endpoint", hint)
         if config.runtime != runtime:
             combined = f"--{runtime} {endpoint} and --runtime {config.runtime} cannot be combined"
             raise Refusal(combined, "use only one of them")
