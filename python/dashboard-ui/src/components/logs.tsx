@@ -61,12 +61,14 @@ function localTime(timestamp: string): string {
   return timestamp && new Date(timestamp).toLocaleString("sv-SE").replace(`${today} `, "");
 }
 
-function Line({ line, ofOnePod }: { line: LogLine; ofOnePod?: boolean }) {
+/** source: how much of its origin a line names. */
+function Line({ line, source }: { line: LogLine; source: "pod" | "container" | "none" }) {
   return useMemo(
     () => (
       <div class="line">
         <time title={line.time}>{localTime(line.time)}</time>
-        {line.pod && !ofOnePod && (
+        {source === "container" && <b class="muted">{line.container}</b>}
+        {line.pod && source === "pod" && (
           <a
             href={href("pods", {
               namespace: line.namespace,
@@ -89,7 +91,7 @@ function Line({ line, ofOnePod }: { line: LogLine; ofOnePod?: boolean }) {
         <span>{printable(line.message)}</span>
       </div>
     ),
-    [line, ofOnePod],
+    [line, source],
   );
 }
 
@@ -108,6 +110,8 @@ export function LogView(props: {
   const filter = props.filter?.toLowerCase() ?? "";
   const lines = logs?.lines.filter((line) => line.message.toLowerCase().includes(filter)) ?? [];
   const failure = logs?.error;
+  const hasOneContainer = lines.every((line) => line.container === lines[0]?.container);
+  const source = !props.ofOnePod ? "pod" : hasOneContainer ? "none" : "container";
   useLayoutEffect(() => {
     if (atEnd.current) box.current?.scrollTo({ top: box.current.scrollHeight });
   });
@@ -135,7 +139,7 @@ export function LogView(props: {
         }}
       >
         {lines.map((line) => (
-          <Line key={line.id} line={line} ofOnePod={props.ofOnePod} />
+          <Line key={line.id} line={line} source={source} />
         ))}
         {!lines.length && !failure && (logs?.ended || props.follow ? <p class="empty">No lines.</p> : <Loading />)}
       </section>

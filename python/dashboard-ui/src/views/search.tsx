@@ -33,7 +33,7 @@ export function LogSearch({ params, scope }: { params: Params; scope?: Params })
           </Toggle>
         )}
       </div>
-      <LogView url={url} follow={follow === "true"} namespaced={!scope && !system} />
+      <LogView url={url} follow={follow === "true"} namespaced={!scope && !system} ofOnePod={!!scope?.pod} />
     </>
   );
 }

@@ -65,7 +65,7 @@ class RewrittenPulls:
             raise ImagePullError(f"a mirror has sent {name}, but the runtime does not have it")
         old, new = repository_of(alias), repository_of(name)
         digests = [each for each in image.digests if repository_of(each) == old]
-        pulled = digests if "@" in alias else [alias, *digests]
+        pulled = digests if "@" in alias else [*digests, alias]  # The name that is awaited below comes last.
         try:
             store = self._open_store()
             try:
