@@ -14,7 +14,7 @@ from knarr.compose.names import name_of, without_empty
 from knarr.compose.restarts import COMPLETED, HEALTHY, STARTED, Restarts, read_restarts
 from knarr.compose.service import Service
 from knarr.compose.variables import Variables
-from knarr.conventions.volume_filling import FILL_VOLUMES
+from knarr.conventions.docker_habits import FILL_VOLUMES, USER_NAME
 from knarr.kits.objects import Object
 
 #: Without a health check, a container counts as working once it has run for this long.
@@ -170,7 +170,11 @@ def _template(service: Service, main: Object, mounts: Mounts, has_host_network: 
         **pod.placement_fields(keys, service.context.target.node if mounts.needs_this_machine else ""),
         **security.pod_security(keys, has_host_network),
     }
-    annotations = pod.pod_annotations(keys) | without_empty(**{FILL_VOLUMES: ",".join(mounts.filled)})
+    user = security.user_name(keys)
+    if user and not service.context.target.is_known:
+        keys.warn("user", f"only knarr runs it as {user}; for other clusters, write that user's number")
+    requests = {FILL_VOLUMES: ",".join(mounts.filled), USER_NAME: user}
+    annotations = pod.pod_annotations(keys) | without_empty(**requests)
     labels = service.labels | networks.network_labels(service)
     return {"metadata": without_empty(labels=labels, annotations=annotations), "spec": spec}
 

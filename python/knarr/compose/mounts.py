@@ -80,6 +80,7 @@ class Mounts:
 
     def _add_volume(self, owner: Service, volume: Keys, target: str, is_read_only: bool) -> None:
         options = volume.section("volume")
+        volume.section("bind").get("selinux")  # With `:z`. A claim gets the pod's label.
         part = options.get("subpath")
         named = volume.get("source")
         if not named and self._replicas > 1:

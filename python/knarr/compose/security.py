@@ -24,8 +24,17 @@ _OPTIONS: Final[dict[tuple[str, str], Object]] = {
 }
 
 
+def user_name(keys: Keys) -> str:
+    """The service's user, if only the image knows its number."""
+    user = str(keys.get("user", "")).partition(":")[0]
+    return "" if user.isdecimal() or user in _IDS else user
+
+
 def container_security(keys: Keys) -> Object:
     user, _, group = str(keys.get("user", "")).partition(":")
+    if user_name(keys):
+        group = "" if group == user else group  # A user gets its own group anyway.
+        user = ""
     capabilities = without_empty(add=_capabilities(keys, "cap_add"), drop=_capabilities(keys, "cap_drop"))
     context = without_empty(
         runAsUser=_number(keys, "user", user) if user else None,

@@ -9,17 +9,15 @@ import argparse
 import os
 import subprocess
 import sys
-from pathlib import Path
 
-# knarr-sim is itself a test, and Python's tests check knarr-kinds and knarr-machinery.
-LEFT_OUT = {"knarr-sim", "knarr-kinds", "knarr-machinery"}
-PURE_CRATES = sorted({path.parent.name for path in Path("rust").glob("*/clippy.toml")} - LEFT_OUT)
+# The other pure crates take minutes to build or to test without optimization, for each change.
+CRATES = [f"knarr-{name}" for name in ("authz", "dns", "pod", "raft", "replica", "store", "stream", "view", "watch")]
 MISSED, TIMED_OUT = 2, 3  # exit codes of a run that worked
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(usage=__doc__)
-    parser.add_argument("crates", nargs="*", default=PURE_CRATES)
+    parser.add_argument("crates", nargs="*", default=CRATES)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--count", type=int, default=50)
     arguments = parser.parse_args()
@@ -30,7 +28,7 @@ def main() -> None:
     # It works in a copy of the tree. Unoptimized code needs a larger stack.
     environment = {name: value for name, value in os.environ.items() if name != "CARGO_TARGET_DIR"}
     environment |= {"CARGO_PROFILE_DEV_DEBUG": "0", "RUST_MIN_STACK": str(64 << 20), "PROPTEST_RNG_SEED": "1"}
-    flags = ["--gitignore=true", "--output=.cache", "--baseline=run", "--timeout=300", "--caught", "--unviable"]
+    flags = ["--gitignore=true", "--output=.cache", "--timeout-multiplier=2", "--caught", "--unviable"]
     code = subprocess.run([*command, *sample, *flags, "--cargo-arg=--tests"], env=environment).returncode
     sys.exit(0 if code in (MISSED, TIMED_OUT) else code)
 

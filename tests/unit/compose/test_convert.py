@@ -100,7 +100,7 @@ def test_a_key_becomes_a_field_of_the_pod(keys, expected):
         ({"volumes": [bind("/var/run/docker.sock")]}, "volumes[/data]: /var/run/docker.sock would not show"),
         ({"volumes": [{"type": "bind", "source": "/no/such", "target": "/a"}]}, "/no/such does not exist"),
         ({"volumes": [volume("a_b"), volume("a-b", "/b")]}, "would have the same name as that of a_b"),
-        ({"user": "postgres"}, "services.web.user: postgres must be a number"),
+        ({"user": "a:staff"}, "services.web.user: staff must be a number"),
         ({"network_mode": "service:vpn"}, "network_mode: service:vpn is not supported"),
         ({"devices": [{"source": "/dev/kvm", "target": "/dev/kvm"}]}, "devices: /dev/kvm needs a device plugin"),
         ({"sysctls": {"net.ipv4.ip_forward": "1"}}, "sysctls: net.ipv4.ip_forward is not among"),
@@ -152,6 +152,12 @@ def test_a_project_that_cannot_work_there_is_refused(services, target, message):
 def test_a_key_without_effect_gets_a_warning(keys, warning):
     (only,) = application({"web": keys}).warnings
     assert only.startswith(warning)
+
+
+def test_a_named_user_is_left_to_the_node():
+    converted = component({"user": "postgres:postgres"})
+    assert converted.template["metadata"]["annotations"] == {"knarr.dev/user-name": "postgres"}
+    assert "securityContext" not in converted.container
 
 
 def test_other_programs_extensions_and_switches_that_are_off_need_no_word():
@@ -258,7 +264,7 @@ def test_a_path_that_every_node_has_pins_nothing():
 
 def test_volumes_become_claims_that_are_filled_unless_the_file_says_no():
     mounts = [
-        volume("a_b"),
+        volume("a_b", bind={"selinux": "z"}),
         volume("plain", "/p", volume={"nocopy": True}),
         volume(None, "/cache"),
         volume("old", "/o"),

@@ -6,6 +6,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 
+from knarr.conventions.docker_habits import USER_NAME
+
 from ..runtime import Image, Namespaces, Security, SELinuxLabel
 from .env import ConfigError
 from .observed import log_name
@@ -123,6 +125,8 @@ def container_security(pod: v1.Pod, container: v1.Container, image: Image | None
     own = container.get("securityContext") or {}
     run_as_user = _own_or_shared(own.get("runAsUser"), shared.get("runAsUser"))
     privileged = bool(own.get("privileged"))
+    if image is not None and (name := (pod["metadata"].get("annotations") or {}).get(USER_NAME)):
+        image = replace(image, uid=None, username=name)
     user = run_as_user
     username = ""
     if user is None and image is not None:

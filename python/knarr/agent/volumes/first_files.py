@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
-from knarr.conventions.volume_filling import FILL_VOLUMES
+from knarr.conventions.docker_habits import FILL_VOLUMES
 from knarr.kits.system.paths import write_atomic
 
 from ..errors import AgentError

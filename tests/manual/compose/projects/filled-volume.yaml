@@ -5,18 +5,20 @@
       RUN mkdir -p /srv/data/deep /srv/plain && echo seed >/srv/data/deep/file && ln -s deep/file /srv/data/link \
        && ln /srv/data/deep/file /srv/data/hard && touch /srv/plain/hidden && ln -s /srv/data /data \
        && chown -R 1234:5678 /srv/data && chmod 750 /srv/data && chmod 604 /srv/data/hard
-      USER 1234
+      RUN echo 'owner:x:1234:5678::/:/bin/sh' >>/etc/passwd
     compose.yaml: |
       services:
         app:
           build: .
           restart: always
+          user: owner
           command: [sh, -c, "trap exit TERM; sleep 9999 & wait"]
           volumes:
             - data:/data
             - {type: volume, source: plain, target: /srv/plain, volume: {nocopy: true}}
       volumes: {data: , plain: }
 - up: works
+- {in: app, run: id -u; id -g, prints: "1234\n5678"}
 - in: app
   run: cd /data && stat -c '%n %u:%g %a' . deep/file && stat -c %h hard && cat link && ls -A . /srv/plain | xargs
   prints: ". 1234:5678 750\ndeep/file 1234:5678 604\n2\nseed\n.: deep hard link /srv/plain:"

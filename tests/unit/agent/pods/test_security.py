@@ -31,6 +31,19 @@ def test_run_as_non_root(pod_context: dict[str, Any], own: dict[str, Any], image
         container_security(subject, subject["spec"]["containers"][0], image)
 
 
+def test_an_annotation_replaces_the_images_user_but_escapes_no_rule() -> None:
+    def security(context):
+        subject = make({"securityContext": context})
+        subject["metadata"]["annotations"] = {"knarr.dev/user-name": "root"}
+        made = container_security(subject, subject["spec"]["containers"][0], Image("i", uid=5))
+        return made.user, made.username
+
+    assert security({}) == (None, "root")
+    assert security({"runAsUser": 7}) == (7, "")
+    with pytest.raises(ConfigError, match="non-numeric user"):
+        security({"runAsNonRoot": True})
+
+
 def test_security_contexts_are_merged() -> None:
     own = {"capabilities": {"add": ["NET_ADMIN"]}, "allowPrivilegeEscalation": False, "runAsUser": 7}
     shared = {"runAsUser": 5, "runAsGroup": 6, "fsGroup": 9, "supplementalGroups": [8]}
