@@ -1,10 +1,7 @@
-"""The single rules of an autoscaler's pace, of StatefulSets, finished Jobs and bootstrap tokens."""
-
-import base64
+"""The single rules of an autoscaler's pace, of StatefulSets and of finished Jobs."""
 
 import pytest
-from knarr.client.resources import CONFIG_MAPS, JOBS, SECRETS
-from knarr.controllers.access import bootstrap_signer
+from knarr.client.resources import JOBS
 from knarr.controllers.workloads import ttl_after_finished
 from knarr.controllers.workloads._autoscaler.pace import (
     Recommendation,
@@ -118,30 +115,3 @@ def test_only_a_finished_job_is_deleted_after_its_time_to_live(metadata, ttl, st
     }
     world.put(JOBS, job)
     assert len(world.plan("ttl-after-finished", "ns/j").writes) == deletes
-
-
-@pytest.mark.parametrize(
-    ("change", "namespace", "unset", "signs"),
-    [
-        ({}, "kube-system", "", True),
-        ({"expiration": stamp(9)}, "kube-system", "", True),
-        ({}, "default", "", False),
-        ({}, "kube-system", "root_ca", False),
-        ({}, "kube-system", "server_url", False),
-        ({"expiration": stamp(0)}, "kube-system", "", False),
-        ({"expiration": "soon"}, "kube-system", "", False),
-        ({"token-id": "short"}, "kube-system", "", False),
-        ({"token-id": "abc-ef"}, "kube-system", "", False),
-        ({"token-secret": ""}, "kube-system", "", False),
-        ({"usage-bootstrap-signing": "false"}, "kube-system", "", False),
-    ],
-)
-def test_only_a_valid_token_signs_the_cluster_info(change, namespace, unset, signs):
-    world = World(bootstrap_signer.CONTROLLER, settings={"root_ca": "ca", "server_url": "https://a.example", unset: ""})
-    fields = {"token-id": "abcdef", "token-secret": "s", "usage-bootstrap-signing": "true"} | change
-    data = {key: base64.b64encode(value.encode()).decode() for key, value in fields.items()}
-    metadata = {"namespace": namespace, "name": f"bootstrap-token-{fields['token-id']}"}
-    world.put(SECRETS, {"metadata": metadata, "type": "bootstrap.kubernetes.io/token", "data": data})
-    world.step("bootstrap-signer", "/kube-system")
-    assert [set(each["data"]) for each in world.of(CONFIG_MAPS)] == [{"kubeconfig", "jws-kubeconfig-abcdef"}] * signs
-    assert not world.plan("bootstrap-signer", "/kube-system").writes

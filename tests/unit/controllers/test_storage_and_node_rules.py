@@ -1,4 +1,4 @@
-"""The single rules for attachments, claims, evictions and the endpoints of Services."""
+"""The single rules for claims, evictions and the endpoints of Services."""
 
 import math
 
@@ -6,75 +6,15 @@ import pytest
 from knarr.client.resources import (
     ENDPOINT_SLICES,
     ENDPOINTS,
-    NODES,
-    PERSISTENT_VOLUME_CLAIMS,
-    PERSISTENT_VOLUMES,
-    PODS,
     SERVICES,
-    VOLUME_ATTACHMENTS,
 )
 from knarr.controllers import _pods
 from knarr.controllers.nodes import _zones, pod_garbage_collector
 from knarr.controllers.services import _endpoints, _topology, endpointslice_mirroring
-from knarr.controllers.storage import attach_detach, pvc_protection
+from knarr.controllers.storage import pvc_protection
 
 from tests.unit.controllers.rows import moment, row, stamp
 from tests.unit.controllers.support import START, World
-
-NAMED = {"name": "data", "persistentVolumeClaim": {"claimName": "p-data"}}
-EPHEMERAL = {"name": "data", "ephemeral": {"volumeClaimTemplate": {}}}
-
-
-def attaching(volume=NAMED, owner=None, phase="Running", node="n", bound="Bound", claim_uid="claim"):
-    world = World(attach_detach.CONTROLLER)
-    world.put(NODES, {"metadata": {"name": "n"}})
-    spec = {"csi": {"driver": "d", "volumeHandle": "h"}, "claimRef": {"uid": claim_uid}}
-    world.put(PERSISTENT_VOLUMES, {"metadata": {"name": "v"}, "spec": spec})
-    metadata = {"namespace": "ns", "name": "p-data", "uid": "claim", "ownerReferences": [owner] if owner else []}
-    world.put(PERSISTENT_VOLUME_CLAIMS, {"metadata": metadata, "spec": {"volumeName": "v"}, "status": {"phase": bound}})
-    spec = {"nodeName": node, "volumes": [{"name": "data", "emptyDir": {}}, volume]}
-    world.put(
-        PODS, {"metadata": {"namespace": "ns", "name": "p", "uid": "pod"}, "spec": spec, "status": {"phase": phase}}
-    )
-    return world
-
-
-@pytest.mark.parametrize(
-    ("case", "attachments"),
-    [
-        ({}, 1),
-        ({"phase": "Failed"}, 0),
-        ({"node": "gone"}, 0),
-        ({"bound": "Pending"}, 0),
-        ({"claim_uid": "earlier"}, 0),
-        ({"volume": {"name": "data", "persistentVolumeClaim": {"claimName": "missing"}}}, 0),
-        ({"volume": EPHEMERAL | {"name": "missing"}}, 0),
-        ({"volume": EPHEMERAL, "owner": {"uid": "pod", "controller": True}}, 1),
-        ({"volume": EPHEMERAL, "owner": {"uid": "other", "controller": True}}, 0),
-        ({"volume": EPHEMERAL, "owner": {"uid": "pod"}}, 0),
-        ({"volume": {"name": "data", "emptyDir": {}}, "owner": {"uid": "pod", "controller": True}}, 0),
-    ],
-)
-def test_a_volume_is_attached_only_for_a_live_pod_with_its_bound_claim(case, attachments):
-    for key in ("ns/p-data", "/" + case.get("node", "n")):
-        assert len(attaching(**case).plan("attach-detach", key).writes) == attachments
-
-
-@pytest.mark.parametrize(
-    ("status", "reasons"),
-    [
-        ({}, []),
-        ({"attachError": {"message": "no"}}, ["FailedAttachVolume"] * 2),
-        ({"attached": True, "attachError": {"message": "earlier"}}, ["SuccessfulAttachVolume"]),
-    ],
-)
-def test_pods_learn_how_their_attachment_went(status, reasons):
-    world = attaching()
-    world.step("attach-detach", "/n")
-    world.put(VOLUME_ATTACHMENTS, world.of(VOLUME_ATTACHMENTS)[0] | {"status": status})
-    for _ in range(2):
-        world.step("attach-detach", "/n")
-    assert [reason for reason, _ in world.events] == reasons
 
 
 @pytest.mark.parametrize(

@@ -11,16 +11,8 @@ from knarr.controllers.workloads._deployment import rollout, status
 from knarr.controllers.workloads._job import backoff, pods, policy
 from knarr.kits.text.timestamps import format_time
 
+from tests.unit.controllers.rows import row, stamp
 from tests.unit.controllers.support import START
-
-
-def row(kind, name="a", **fields):
-    return kind(**dict.fromkeys(kind._fields) | {"namespace": "n", "name": name, "uid": name} | fields)
-
-
-def at(seconds):
-    return format_time(START + timedelta(seconds=seconds))
-
 
 COUNTS = {"replicas": 3, "updatedReplicas": 1, "readyReplicas": 2, "availableReplicas": 2, "observedGeneration": 2}
 DONE = COUNTS | {"updatedReplicas": 3, "availableReplicas": 3}
@@ -32,7 +24,7 @@ def deployment(deadline=60, **spec):
 
 
 def progressing(reason, state="True", since=0):
-    times = {"lastUpdateTime": at(since), "lastTransitionTime": at(since)}
+    times = {"lastUpdateTime": stamp(since), "lastTransitionTime": stamp(since)}
     return [{"type": "Progressing", "status": state, "reason": reason, **times}] if reason else []
 
 
@@ -42,9 +34,9 @@ UPDATED, COMPLETE, LATE = "ReplicaSetUpdated", "NewReplicaSetAvailable", "Progre
 @pytest.mark.parametrize(
     ("deadline", "before", "counts", "now", "after", "recheck"),
     [
-        (60, progressing(UPDATED), {}, 10, [(UPDATED, at(0), at(0))], 51),
+        (60, progressing(UPDATED), {}, 10, [(UPDATED, stamp(0), stamp(0))], 51),
         *(
-            (60, progressing(UPDATED), counts, 10, [(UPDATED, at(10), at(0))], 61)
+            (60, progressing(UPDATED), counts, 10, [(UPDATED, stamp(10), stamp(0))], 61)
             for counts in (
                 {"updatedReplicas": 2, "replicas": 4},
                 {"replicas": 2},
@@ -52,18 +44,18 @@ UPDATED, COMPLETE, LATE = "ReplicaSetUpdated", "NewReplicaSetAvailable", "Progre
                 {"availableReplicas": 3},
             )
         ),
-        (60, progressing(LATE, "False"), {"readyReplicas": 3}, 10, [(UPDATED, at(10), at(10))], 61),
-        (60, [], {"readyReplicas": 3}, 10, [(UPDATED, at(10), at(10))], 61),
+        (60, progressing(LATE, "False"), {"readyReplicas": 3}, 10, [(UPDATED, stamp(10), stamp(10))], 61),
+        (60, [], {"readyReplicas": 3}, 10, [(UPDATED, stamp(10), stamp(10))], 61),
         (60, [], {}, 99, [], None),
-        (60, progressing(UPDATED), {}, 60, [(LATE, at(60), at(60))], None),
-        (60, progressing(LATE, "False"), {}, 10, [(LATE, at(0), at(0))], None),
-        (60, progressing(COMPLETE), {}, 99, [(COMPLETE, at(0), at(0))], None),
-        (60, progressing(COMPLETE), {"updatedReplicas": 3}, 99, [(COMPLETE, at(0), at(0))], None),
-        (60, progressing(COMPLETE), {"updatedReplicas": 2}, 99, [(UPDATED, at(99), at(0))], 61),
-        (60, progressing(UPDATED), DONE, 10, [(COMPLETE, at(10), at(0))], None),
-        (60, [], DONE, 10, [(COMPLETE, at(10), at(10))], None),
+        (60, progressing(UPDATED), {}, 60, [(LATE, stamp(60), stamp(60))], None),
+        (60, progressing(LATE, "False"), {}, 10, [(LATE, stamp(0), stamp(0))], None),
+        (60, progressing(COMPLETE), {}, 99, [(COMPLETE, stamp(0), stamp(0))], None),
+        (60, progressing(COMPLETE), {"updatedReplicas": 3}, 99, [(COMPLETE, stamp(0), stamp(0))], None),
+        (60, progressing(COMPLETE), {"updatedReplicas": 2}, 99, [(UPDATED, stamp(99), stamp(0))], 61),
+        (60, progressing(UPDATED), DONE, 10, [(COMPLETE, stamp(10), stamp(0))], None),
+        (60, [], DONE, 10, [(COMPLETE, stamp(10), stamp(10))], None),
         *(
-            (60, progressing(UPDATED), DONE | {field: value}, 10, [(UPDATED, at(10), at(0))], 61)
+            (60, progressing(UPDATED), DONE | {field: value}, 10, [(UPDATED, stamp(10), stamp(0))], 61)
             for field, value in (
                 ("replicas", 4),
                 ("updatedReplicas", 2),
@@ -162,7 +154,7 @@ def test_only_old_sets_that_are_surely_empty_are_pruned(limit, pruned):
         replica_set("c", 1, replicas_given=0),
         replica_set("d", 0, generation=2),
         replica_set("e", 0),
-        replica_set("f", 0, deleted=at(0)),
+        replica_set("f", 0, deleted=stamp(0)),
     ]
     assert [each.name for each in rollout.sets_to_prune(deployment(revisionHistoryLimit=limit), old)] == pruned
 
@@ -183,10 +175,15 @@ def test_a_set_gets_the_deployments_annotations_and_a_history(current, exists, e
 
 @pytest.mark.parametrize(
     ("generation", "label", "created", "expected"),
-    [("1", "1", at(9), True), ("1", "2", at(9), False), ("1", "1", at(1), False), (None, None, at(9), False)],
+    [
+        ("1", "1", stamp(9), True),
+        ("1", "2", stamp(9), False),
+        ("1", "1", stamp(1), False),
+        (None, None, stamp(9), False),
+    ],
 )
 def test_a_daemons_generation_stands_for_its_template(generation, label, created, expected):
-    owner = row(daemon_rows.DaemonSet, annotations={daemon_rows.GENERATION: generation}, created=at(5))
+    owner = row(daemon_rows.DaemonSet, annotations={daemon_rows.GENERATION: generation}, created=stamp(5))
     pod = row(daemon_rows.Pod, labels={daemon_rows.POD_GENERATION: label}, created=created)
     assert has_current_template(owner, pod, "hash") is expected
 
@@ -198,7 +195,7 @@ ENDED = {"state": {"terminated": {}}}
     ("fields", "containers", "seconds"),
     [
         ({}, [ENDED], 5),
-        ({"init_ended_at": at(6)}, [ENDED], 6),
+        ({"init_ended_at": stamp(6)}, [ENDED], 6),
         ({}, [ENDED, {"state": {"running": {}}}], 4),
         ({"phase": "Running"}, [], 4),
         ({"ended_at": None}, [], 4),
@@ -207,9 +204,9 @@ ENDED = {"state": {"terminated": {}}}
     ],
 )
 def test_when_a_jobs_pod_has_ended(fields, containers, seconds):
-    times = {"ended_at": at(5), "ready_since": at(4), "deleted": at(33), "grace": 30, "created": at(1)}
+    times = {"ended_at": stamp(5), "ready_since": stamp(4), "deleted": stamp(33), "grace": 30, "created": stamp(1)}
     pod = row(pods.PodDetail, **{"phase": "Failed", "ready": "False"} | times | fields)
-    assert format_time(backoff.ended_at(pod, row(pods.PodFailure, containers=containers))) == at(seconds)
+    assert format_time(backoff.ended_at(pod, row(pods.PodFailure, containers=containers))) == stamp(seconds)
 
 
 def test_a_jobs_back_off_counts_each_failure_since_the_last_success_once():
@@ -222,7 +219,7 @@ def test_a_jobs_back_off_counts_each_failure_since_the_last_success_once():
 
     streak = backoff.FailureStreak()
     running = [pod(7, "Running"), pod(8, "Running", False)]
-    assert wait_after(pod(2), pod(1, is_tracked=False), pod(3, is_tracked=False, deleted=at(3)), *running) == 2 + 20
+    assert wait_after(pod(2), pod(1, is_tracked=False), pod(3, is_tracked=False, deleted=stamp(3)), *running) == 2 + 20
     assert wait_after(pod(2), pod(4, is_tracked=False)) == 2 + 20
     assert wait_after(pod(10, "Succeeded"), pod(11), pod(12, "Succeeded"), pod(13)) == 13 + 10
     assert wait_after(pod(14, "Succeeded")) == 0

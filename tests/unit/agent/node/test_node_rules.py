@@ -1,12 +1,16 @@
 """The single rules for a node's shares of its disks, its pressure, its resources and what it reports."""
 
 from collections import Counter
+from types import SimpleNamespace as Fake
 
 import pytest
-from knarr.agent.node import conflicts, disk_shares, image_status, machine, pressure
+from knarr.agent.local_volumes import Record
+from knarr.agent.node import conflicts, disk_shares, image_status, machine, pressure, status, volume_report
+from knarr.agent.node.disk_accounting import DiskAccounting
 from knarr.agent.node.disk_shares import BEYOND_SHARE, CLEANUP_ANNOTATION, DiskShares, Forecast, Shortage
 from knarr.agent.node.pressure import NamespaceUsage, Observation, PodDiskUsage
 from knarr.agent.runtime import Image
+from knarr.conventions.volume_reports import UNCONFIRMED_PREFIX
 
 SIGNAL = "nodefs.available"
 DISK = Observation(50, 1000)
@@ -161,3 +165,64 @@ def test_a_node_reports_a_loaded_image_in_its_list_or_its_annotation():
         False,
         False,
     ]
+
+
+@pytest.mark.parametrize("kind", ["MemoryPressure", "DiskPressure", "PIDPressure"])
+def test_each_pressure_sets_only_its_own_condition(kind):
+    assert [each["type"] for each in status.conditions([kind], "") if each["status"] == "True"] == [kind, "Ready"]
+
+
+@pytest.mark.parametrize(
+    ("change", "heartbeat", "times"),
+    [
+        ({}, False, ("old", "old")),
+        ({}, True, ("old", "new")),
+        ({"reason": "other"}, False, ("old", "new")),
+        ({"message": "other"}, False, ("old", "new")),
+        ({"status": "False"}, False, ("new", "new")),
+    ],
+)
+def test_the_times_of_a_condition_move_only_for_a_reason(change, heartbeat, times):
+    ready = {"type": "Ready", "status": "True", "reason": "r", "message": "m"}
+    (after,) = status.with_timestamps(
+        [ready | change], status.with_timestamps([ready], [], "old", False), "new", heartbeat
+    )
+    assert (after["lastTransitionTime"], after["lastHeartbeatTime"]) == times
+
+
+@pytest.mark.parametrize(
+    ("is_reused", "listed", "is_marked", "is_unknown"),
+    [
+        ("", "", True, False),
+        ("true", "v", False, True),
+        ("true", "v,v@uid", False, False),
+        ("true", "v,v@uid", True, True),
+    ],
+)
+def test_a_second_claim_is_unknown_until_it_is_listed_and_confirmed(is_reused, listed, is_marked, is_unknown):
+    annotations = {volume_report.ANNOTATION: listed} | ({UNCONFIRMED_PREFIX + "v": "a/b"} if is_marked else {})
+    assert volume_report.has_unknown_claim(annotations, "v", Record(claim_uid="uid", is_reused=is_reused)) == is_unknown
+    assert not volume_report.has_unknown_claim(annotations, "v", None)
+
+
+async def test_a_namespace_pays_for_its_share_of_images_and_for_its_volumes_even_in_the_bin(tmp_path):
+    records = {"own": Record(claim="a/data", size="30"), "missing": Record(claim="a/missing"), "unclaimed": None}
+    entries = [
+        Fake(path=tmp_path, record={"size": "99"}, claim="b/old", is_whole=is_whole) for is_whole in (True, False)
+    ]
+    volumes = Fake(
+        names=records.keys,
+        record=records.get,
+        expected=lambda name: tmp_path / name if name == "missing" else tmp_path,
+        bin=Fake(entries=entries.copy),
+    )
+    disk = DiskAccounting(tmp_path, None, lambda: None, volumes, Fake(measure=lambda _: Fake(bytes=50, files=2)), None)
+    disk.record_users(Fake(namespace=name, image_ids=lambda: ["shared", "digest"]) for name in "ab")
+    disk.record_images([Image("shared", size=8), Image("loaded", ("other", "kept"), ("digest",), 500)], ["kept"])
+    space, inodes = (await disk.usage_by_signal([SIGNAL, "nodefs.inodesFree"], [], {})).values()
+    assert (space.used, space.persistent, space.requested) == (
+        {"a": 54, "b": 54},
+        {"a": 50, "b": 50},
+        {"a": 30, "b": 50},
+    )
+    assert (+space.claims, inodes.used, +inodes.requested) == ({"a/data": 50}, {"a": 2, "b": 2}, {})
