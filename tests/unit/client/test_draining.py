@@ -11,7 +11,7 @@ from knarr.client import drain
 from knarr.client.drain import DrainOptions
 from knarr.client.errors import Forbidden, NotFound, TooManyRequests
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 MISSING = NotFound(404, "NotFound", "missing")
 DENIED = Forbidden(403, "Forbidden", "denied", {"causes": [{"reason": "Other"}]})
@@ -159,13 +159,13 @@ REMOVALS = {
 
 
 @pytest.mark.parametrize("case", REMOVALS)
-@skipping_time(drain)
+@on_jumping_clock
 async def test_what_a_drain_says_and_when(case):
     server, item, options, expected = REMOVALS[case]
     assert await transcript(server, [item], **options) == expected
 
 
-@skipping_time(drain)
+@on_jumping_clock
 async def test_the_requests_carry_the_options():
     server, path = Server(), "/api/v1/namespaces/n/pods/p"
     await transcript(server, [pod()], grace_period=0)

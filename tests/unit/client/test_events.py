@@ -10,7 +10,7 @@ from knarr.client.errors import Forbidden, NotFound
 from knarr.client.events import Correlator, Event, Recorder
 from knarr.client.http import Written
 
-from tests.support.skipping_loop import skipping_time
+from tests.support.jumping_clock import on_jumping_clock
 
 
 def event(name="p", namespace="n", message="m", reason="Why"):
@@ -94,7 +94,7 @@ async def test_the_busiest_namespace_loses_its_newest_event_when_too_many_wait(m
     assert (server.counts(), recorder.dropped) == (sent, 1)
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_the_recorder_sends_once_for_each_burst():
     server = Server()
     recorder = Recorder(server, "c")

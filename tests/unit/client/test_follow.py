@@ -13,7 +13,7 @@ from knarr.client.follow import Follower
 from knarr.client.looping import AsyncioWire, completion_queue
 from knarr.client.resources import PODS
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 
 async def cancel(task):
@@ -52,7 +52,7 @@ async def test_a_cancelled_call_is_cancelled_in_the_core():
     assert method.call_args.args[0][0] is completion_queue(asyncio.get_running_loop())
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_each_wire_sleeps_in_its_own_way(monkeypatch):
     slept = []
     monkeypatch.setattr(wire, "time", SimpleNamespace(sleep=slept.append))

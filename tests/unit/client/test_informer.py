@@ -16,7 +16,7 @@ from knarr.client.informer import Informer, ObjectSink, VersionSink
 from knarr.client.large_events import LARGE_BYTES
 from knarr.client.resources import PODS
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 FORBIDDEN = Forbidden(403, "Forbidden", "no")
 DOWN = ConnectionFailed("down")
@@ -97,7 +97,7 @@ async def follow(server, sink=None, **options):
 
 @pytest.mark.parametrize("consistent", [False, True])
 @pytest.mark.parametrize("error", [EXPIRED, TOO_LARGE], ids=["expired", "restored"])
-@skipping_time(informer)
+@on_jumping_clock
 async def test_only_the_first_list_may_be_old_and_a_new_one_removes_what_is_gone(consistent, error):
     lists = [page(5, pod("a", 1), token="more"), page(5, pod("b", 2)), page(9, pod("b", 2))]
     server, sink = Server(lists, [[error]]), ObjectSink()
@@ -109,7 +109,7 @@ async def test_only_the_first_list_may_be_old_and_a_new_one_removes_what_is_gone
     assert subject.synced.is_set() and subject.failures == 0
 
 
-@skipping_time(informer)
+@on_jumping_clock
 async def test_a_list_that_failed_halfway_does_not_keep_its_objects():
     class Breaking(Server):
         async def request(self, *arguments, params, accept):
@@ -122,7 +122,7 @@ async def test_a_list_that_failed_halfway_does_not_keep_its_objects():
     assert list(sink.objects) == [("n", "b")]
 
 
-@skipping_time(informer)
+@on_jumping_clock
 async def test_a_watch_resumes_after_its_last_whole_event():
     bookmark = event("BOOKMARK", {"metadata": {"resourceVersion": "8"}})
     added, torn = event("ADDED", pod("a", 7)), event("ADDED", pod("b", 9))[:20]
@@ -135,7 +135,7 @@ async def test_a_watch_resumes_after_its_last_whole_event():
 
 
 @pytest.mark.parametrize(("list_accept", "expected"), [("", "object"), ("list", "list")])
-@skipping_time(informer)
+@on_jumping_clock
 async def test_lists_may_have_their_own_media_type(list_accept, expected):
     server = Server()
     await follow(server, accept="object", list_accept=list_accept)
@@ -157,7 +157,7 @@ async def test_lists_may_have_their_own_media_type(list_accept, expected):
     ],
     ids=["down", "urgent", "urgent 503", "urgent 403", "429", "worked", "short", "not short", "short, then working"],
 )
-@skipping_time(informer)
+@on_jumping_clock
 async def test_the_pauses_between_watches(watches, urgent, pauses):
     server = Server(watches=watches)
     await follow(server, urgent=urgent)
@@ -171,7 +171,7 @@ def health(monkeypatch):
     return reported
 
 
-@skipping_time(informer)
+@on_jumping_clock
 async def test_failures_are_reported_after_twenty_seconds_until_a_watch_lasts(health):
     changes = []
     subject = create(Server(watches=[[FORBIDDEN]] * 6), on_error_change=lambda: changes.append(subject.error))
@@ -181,7 +181,7 @@ async def test_failures_are_reported_after_twenty_seconds_until_a_watch_lasts(he
     assert (changes, subject.failures) == ([FORBIDDEN, None], 6)
 
 
-@skipping_time(informer)
+@on_jumping_clock
 async def test_short_series_of_failures_do_not_add_up(health):
     changes = []
     await follow(Server(watches=[[DOWN], [60, DOWN], [60, DOWN]]), on_error_change=lambda: changes.append(1))
@@ -286,14 +286,14 @@ def large(kind, name, revision):
 
 
 @pytest.mark.parametrize(("paced", "expected"), [(True, ["2"]), (False, ["1", "2"])])
-@skipping_time(informer)
+@on_jumping_clock
 async def test_a_paced_informer_skips_outdated_large_events(paced, expected):
     sink, seen = recording_sink()
     await follow(Server(watches=[[large("ADDED", "a", 1) + large("MODIFIED", "a", 2)]]), sink, paced=paced)
     assert [revision for _, revision, _ in seen] == expected
 
 
-@skipping_time(informer)
+@on_jumping_clock
 async def test_large_events_wait_while_their_informer_is_stopped_and_end_with_a_new_list():
     sink, seen = recording_sink()
 
@@ -321,7 +321,7 @@ async def test_large_events_wait_while_their_informer_is_stopped_and_end_with_a_
     assert list(sink.objects) == [("n", "c")]
 
 
-@skipping_time(informer)
+@on_jumping_clock
 async def test_a_large_event_that_fails_does_not_stop_the_others_and_one_without_a_namespace_never_waits():
     sink = ObjectSink(lambda _kind, item, _before: item["metadata"]["name"] == "a" and 1 / 0)
     sink.enable_pacing()

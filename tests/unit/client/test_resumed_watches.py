@@ -11,7 +11,7 @@ from knarr.client.errors import ConnectionFailed, Expired, NotFound
 from knarr.client.protocol import WatchEvent
 from knarr.client.resources import PODS
 
-from tests.support.skipping_loop import START, elapsed, skipping_time
+from tests.support.jumping_clock import UPTIME, elapsed, on_jumping_clock
 
 DOWN = ConnectionFailed("down")
 
@@ -51,15 +51,15 @@ class Server:
             yield step
 
 
-@skipping_time(watch)
+@on_jumping_clock
 async def test_a_broken_watch_resumes_after_the_last_event_or_bookmark_until_the_deadline():
     server = Server([change("ADDED", 2), DOWN], [change("BOOKMARK", 3)])
-    changes = [each async for each in watch.watch_changes(server, PODS, "", "1", deadline=START + 10)]
+    changes = [each async for each in watch.watch_changes(server, PODS, "", "1", deadline=UPTIME + 10)]
     assert (changes, elapsed()) == ([change("ADDED", 2)], 10)
     assert server.requests == [("1", 10), ("2", 9.5), ("3", 9.5)]
 
 
-@skipping_time(watch)
+@on_jumping_clock
 async def test_a_watch_gives_up_half_a_minute_after_its_last_event():
     server = Server(*[[DOWN]] * 40, [change("BOOKMARK", 2), DOWN], *[[DOWN]] * 100)
     with pytest.raises(ConnectionFailed):
@@ -67,7 +67,7 @@ async def test_a_watch_gives_up_half_a_minute_after_its_last_event():
     assert (elapsed(), server.requests[-1]) == (20 + 30.5, ("2", None))
 
 
-@skipping_time(watch)
+@on_jumping_clock
 async def test_an_expired_watch_names_its_revision():
     with pytest.raises(Expired, match="changes of pods since 1 are no longer available"):
         await anext(watch.watch_changes(Server([Expired(410, "", "")]), PODS, "", "1"))
@@ -81,7 +81,7 @@ async def test_an_expired_watch_names_its_revision():
         ([[Expired(410, "", "")]], [pod(2)], [None, pod(2) | {"apiVersion": "v1", "kind": "Pod"}]),
     ],
 )
-@skipping_time(watch)
+@on_jumping_clock
 async def test_a_missing_object_is_watched_until_the_time_is_up(watches, listed, expected):
     states = watch.watch_object(Server(*watches, listed=listed), PODS, "n", "a", 5)
     assert ([each async for each in states], elapsed()) == (expected, 5)
@@ -95,7 +95,7 @@ async def test_a_missing_object_is_watched_until_the_time_is_up(watches, listed,
         (Server, ([], 5)),
     ],
 )
-@skipping_time(watch, workloads)
+@on_jumping_clock
 async def test_a_workloads_pods_are_sorted_or_awaited(server, expected):
     pods = await workloads.selected_pods(server(), "n", "a=b", lambda each: each["metadata"]["resourceVersion"], 5)
     assert (pods, elapsed()) == expected

@@ -1,4 +1,4 @@
-"""An API server in memory, behind the interface of HttpClient, and an event loop whose time is virtual.
+"""An API server in memory, behind the interface of HttpClient.
 
 The server stores objects, and has discovery, selectors, pages, patches and watches. It validates and defaults nothing.
 """
@@ -9,8 +9,6 @@ import copy
 import functools
 import json
 import re
-import selectors
-from types import SimpleNamespace
 from urllib.parse import parse_qsl, unquote
 
 from knarr.client import resources
@@ -19,7 +17,6 @@ from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.protocol import Resource
 
 PATH = re.compile(r"/(?:api|apis/([^/]+))/([^/]+)(?:/namespaces/([^/]+)(?=/))?(?:/([^/]+))?(?:/([^/]+))?(?:/status)?")
-VIRTUAL_SECONDS_MAX = 200_000
 
 
 def api_error(code, message="refused", reason="", **details):
@@ -218,44 +215,3 @@ class MemoryApi(HttpClient):
                 await changed.wait()
         finally:
             self.watches.remove(changed)
-
-
-class _SkippingSelector(selectors.SelectSelector):
-    now = 1000.0
-
-    def select(self, timeout=None):
-        assert timeout is not None and self.now < VIRTUAL_SECONDS_MAX, "it would wait forever"
-        self.now += timeout
-        return []
-
-
-class _VirtualLoop(asyncio.SelectorEventLoop):
-    def __init__(self):
-        self._skipping = _SkippingSelector()
-        super().__init__(self._skipping)
-
-    def time(self):
-        return self._skipping.now
-
-    def run_in_executor(self, _executor, function, *arguments):
-        done = self.create_future()
-        done.set_result(function(*arguments))
-        return done
-
-
-def run_virtually(work):
-    """Run a coroutine. Whenever all tasks wait, the loop's clock jumps to the next timer. It starts no threads."""
-    with asyncio.Runner(loop_factory=_VirtualLoop) as runner:
-        return runner.run(work)
-
-
-def in_virtual_time(test):
-    return functools.wraps(test)(lambda **fixtures: run_virtually(test(**fixtures)))
-
-
-def loop_time():
-    return asyncio.get_running_loop().time()
-
-
-LOOP_TIME = SimpleNamespace(monotonic=loop_time, time=loop_time, thread_time=lambda: 0.0)
-"""Replaces the module `time` in the code under test."""

@@ -12,10 +12,9 @@ import pytest
 from knarr.client.errors import AlreadyExists, Conflict, ConnectionFailed, Forbidden, NotFound
 from knarr.controllers.runtime import lease
 from knarr.controllers.runtime.lease import Election, LostLease, run_as_leader
-from knarr.operators import election
 from knarr.operators.election import ElectionWithSubstitute
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 
 class Client:
@@ -53,7 +52,7 @@ def holders(leases):
 
 
 @pytest.mark.parametrize(("end", "taken_at"), [("crash", 16), ("release", 0), ("change", 22)])
-@skipping_time(lease)
+@on_jumping_clock
 async def test_a_lease_is_taken_over_once_it_is_free_or_unchanged_for_its_duration(end, taken_at):
     leases = {}
     first, second = (Election(Client(leases), "lock", name) for name in "ab")
@@ -79,7 +78,7 @@ async def test_a_lease_is_taken_over_once_it_is_free_or_unchanged_for_its_durati
         (Forbidden(403, "", "denied"), "roles(..., lease='lock')"),
     ],
 )
-@skipping_time(lease)
+@on_jumping_clock
 async def test_a_holder_stops_ten_seconds_after_its_last_renewal(error, said):
     client = Client({})
     holder = Election(client, "lock", "a")
@@ -102,7 +101,7 @@ async def test_a_holder_stops_ten_seconds_after_its_last_renewal(error, said):
         ("work", OSError, ["acquire", "hold", "work", "release"]),
     ],
 )
-@skipping_time()
+@on_jumping_clock
 async def test_the_work_has_ended_before_the_lease_is_released(ending, error, steps):
     ended, stop = [], asyncio.Event()
 
@@ -141,7 +140,7 @@ def candidate(leases, identity, forbidden="", name="lock"):
     return ElectionWithSubstitute(Client(leases, forbidden), name, identity, "account")
 
 
-@skipping_time(lease, election)
+@on_jumping_clock
 async def test_a_forbidden_lease_gets_a_substitute_that_is_free_only_after_its_duration(caplog):
     leases = {}
     first = candidate(leases, "a", "lock")
@@ -155,7 +154,7 @@ async def test_a_forbidden_lease_gets_a_substitute_that_is_free_only_after_its_d
     assert holders(leases) == {"account": ""}
 
 
-@skipping_time(lease, election)
+@on_jumping_clock
 async def test_a_candidate_that_loses_access_to_the_substitute_waits_until_its_holder_has_stopped():
     leases = {}
     await candidate(leases, "a", "lock").acquire()
@@ -168,7 +167,7 @@ async def test_a_candidate_that_loses_access_to_the_substitute_waits_until_its_h
     assert await second._try_acquire_or_renew() and second._client.reads == ["lock"]
 
 
-@skipping_time(lease, election)
+@on_jumping_clock
 async def test_a_holder_of_both_goes_on_without_the_substitute():
     leases = {}
     await candidate(leases, "a", "lock")._try_acquire_or_renew()
@@ -180,7 +179,7 @@ async def test_a_holder_of_both_goes_on_without_the_substitute():
     assert holders(leases) == {"account": "b", "lock": ""}
 
 
-@skipping_time(lease, election)
+@on_jumping_clock
 async def test_a_holder_stops_at_once_when_a_substitute_appears():
     leases = {}
     holder = candidate(leases, "a")

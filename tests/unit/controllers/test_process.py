@@ -13,7 +13,7 @@ from knarr._core import View
 from knarr.client.errors import AlreadyExists, ConnectionFailed, Forbidden, NotFound
 from knarr.client.kubeconfig import Connection
 from knarr.client.resources import NAMESPACES, PODS
-from knarr.controllers.runtime import credentials, main, sources
+from knarr.controllers.runtime import credentials, main
 from knarr.controllers.runtime.credentials import Credentials
 from knarr.controllers.runtime.declare import META_PATHS
 from knarr.controllers.runtime.metrics import Metrics, Responder, serve_socket
@@ -21,7 +21,7 @@ from knarr.controllers.runtime.plan import Write
 from knarr.controllers.runtime.sources import CatalogSources, Source
 from knarr.controllers.runtime.steps import write_to_step
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 MISSING = NotFound(404, "NotFound", "missing")
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -60,7 +60,7 @@ def informer(monkeypatch):
 
 
 @pytest.mark.parametrize("existing", [(), ("kube-system",), ("kube-system", "a")])
-@skipping_time()
+@on_jumping_clock
 async def test_an_account_gets_one_client_and_is_created_if_it_is_missing(informer, existing):
     server = Accounts(*existing)
     subject = Credentials(Connection(("s",), headers=(("Impersonate-User", "admin"),)), server)
@@ -74,7 +74,7 @@ async def test_an_account_gets_one_client_and_is_created_if_it_is_missing(inform
     assert await Credentials(Connection(("s",)), server, own_accounts=False).client("a") is server
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_a_token_is_renewed_before_it_expires_and_at_once_after_its_account_was_deleted(informer):
     server = Accounts("kube-system")
     subject = Credentials(Connection(("s",)), server)
@@ -103,7 +103,7 @@ async def test_a_token_is_renewed_before_it_expires_and_at_once_after_its_accoun
         ("/metrics", "", 200, 'workqueue_queue_duration_seconds_count{name="c"} 0'),
     ],
 )
-@skipping_time()
+@on_jumping_clock
 async def test_each_path_has_its_response(path, cause, status, text):
     metrics, writer = Metrics(), Mock(drain=AsyncMock())
     metrics.queue("c")
@@ -161,7 +161,7 @@ def test_a_write_becomes_one_request(write, expected):
 
 
 @pytest.mark.parametrize("last", [b"", Forbidden(403, "", "")])
-@skipping_time()
+@on_jumping_clock
 async def test_a_deferred_kind_is_watched_once_the_server_has_it(last):
     source = Source(Mock(request=AsyncMock(side_effect=[MISSING, MISSING, last])), PODS, View(list(META_PATHS)))
     source.informer = AsyncMock()
@@ -202,7 +202,7 @@ class Kinds:
         return self.watches.setdefault(source.resource.plural, Mock(source=source))
 
 
-@skipping_time(sources)
+@on_jumping_clock
 async def test_the_catalog_follows_the_servers_kinds():
     all_verbs = "list watch delete deletecollection"
     server = Kinds(a=all_verbs, b="list watch delete", events=all_verbs, fixed="list watch", posted="create")

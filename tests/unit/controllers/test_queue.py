@@ -6,12 +6,12 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
-from knarr.controllers.runtime import backlog, queue
+from knarr.controllers.runtime import backlog
 from knarr.controllers.runtime.backlog import Backlog, work_off
 from knarr.controllers.runtime.metrics import QueueMetrics
 from knarr.controllers.runtime.queue import WorkQueue
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 
 def filled(*keys, busy=99, metrics=None):
@@ -28,7 +28,7 @@ async def available(subject):
     return [worker.result() for worker in workers if not worker.cancel()]
 
 
-@skipping_time(queue)
+@on_jumping_clock
 async def test_namespaces_take_turns_and_each_key_comes_once():
     waits = []
     metrics = QueueMetrics(waits.append)
@@ -46,7 +46,7 @@ async def test_namespaces_take_turns_and_each_key_comes_once():
     assert subject.idle()
 
 
-@skipping_time(queue)
+@on_jumping_clock
 async def test_spare_workers_serve_only_other_namespaces():
     subject = filled("a1", "a2", "a3", "a4", busy=2)
     assert await available(subject) == ["a1", "a2"]
@@ -61,7 +61,7 @@ async def test_spare_workers_serve_only_other_namespaces():
     assert await worker == "a3"
 
 
-@skipping_time(queue)
+@on_jumping_clock
 async def test_one_free_place_wakes_as_many_workers_as_can_work():
     subject = filled("a1", busy=2)
     await subject.take()
@@ -75,7 +75,7 @@ async def test_one_free_place_wakes_as_many_workers_as_can_work():
     assert await asyncio.gather(*workers) == ["a2", "a3"]
 
 
-@skipping_time(queue)
+@on_jumping_clock
 async def test_the_earliest_timer_wins_and_closing_cancels_it():
     subject = filled()
     for seconds in (5, 3, 4):
@@ -92,7 +92,7 @@ async def test_the_earliest_timer_wins_and_closing_cancels_it():
     assert len(subject) == 0
 
 
-@skipping_time(queue)
+@on_jumping_clock
 async def test_the_back_off_doubles_up_to_a_minute_until_a_success():
     subject = filled()
     delays = [subject.retry("a") for _ in range(1100)]
@@ -102,7 +102,7 @@ async def test_the_back_off_doubles_up_to_a_minute_until_a_success():
     assert subject.retry("a") == 0.005
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_backlogs_are_released_in_turns_with_pauses_that_grow_with_the_cpu_time(monkeypatch):
     cpu = iter([0, 0, 0.01, 1])
     monkeypatch.setattr(backlog, "time", SimpleNamespace(thread_time=lambda: next(cpu)))

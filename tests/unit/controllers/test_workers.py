@@ -21,7 +21,7 @@ from knarr.controllers.runtime.plan import Delegation, Event, PermanentError, Pl
 from knarr.controllers.runtime.sources import Source
 from knarr.controllers.runtime.wakes import Itself
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 DENIED, INVALID, CONFLICT = Forbidden(403, "", "denied"), Invalid(422, "", "invalid"), Conflict(409, "", "newer")
 CREATE = Write("create", SECRETS, "n", "s", {})
@@ -117,7 +117,7 @@ class Bench(Hooks):
         ([OSError("a"), Plan(requeue_after=1), OSError("b")], [0, 0.005, 1.005, 1.01], ["OSError: a", "OSError: b"]),
     ],
 )
-@skipping_time(runner)
+@on_jumping_clock
 async def test_an_exception_becomes_an_event_and_is_retried_unless_it_is_permanent(results, times, messages):
     bench = await Bench(*results).run()
     assert (bench.times(), bench.events) == (times, [("Pod", "ReconcileFailed", each) for each in messages])
@@ -125,7 +125,7 @@ async def test_an_exception_becomes_an_event_and_is_retried_unless_it_is_permane
     assert bench.connect.call_count == 1
 
 
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_permanent_error_resets_the_back_off():
     bench = Bench(OSError(), PermanentError(), OSError())
     async with bench.running():
@@ -134,7 +134,7 @@ async def test_a_permanent_error_resets_the_back_off():
     assert bench.times() == [0, 0.005, 1, 1.005]
 
 
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_key_without_an_object_or_without_a_client_gets_no_event():
     assert (await Bench(Plan(), OSError(), initial=("n/gone",)).run()).events == []
     bench = Bench(OSError(), Plan([CREATE]))
@@ -153,7 +153,7 @@ async def test_a_key_without_an_object_or_without_a_client_gets_no_event():
         (CONFLICT, 1, Event({"kind": "Pod", "name": "p"}, "Own", "m"), set()),
     ],
 )
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_write_that_stays_rejected_gets_an_event(error, attempts, on_failure, reasons):
     plan = Plan([replace(CREATE, on_failure=on_failure)] * 2)
     bench = await Bench(*[plan] * attempts, outcomes=[error, None] * attempts).run()
@@ -161,7 +161,7 @@ async def test_a_write_that_stays_rejected_gets_an_event(error, attempts, on_fai
     assert {reason for _, reason, _ in bench.events} == reasons
 
 
-@skipping_time(runner)
+@on_jumping_clock
 async def test_events_name_the_outcome_and_the_plan_learns_its_first_failure():
     event, results = Event({"kind": "Pod", "name": "p"}, "A", "{name}: {error}"), []
     write = replace(CREATE, on_success=replace(event, message="made {name}"), on_failure=event)
@@ -178,7 +178,7 @@ async def test_events_name_the_outcome_and_the_plan_learns_its_first_failure():
     assert results == [DENIED, None]
 
 
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_failed_plan_returns_at_its_deadline_but_not_within_a_second():
     bench = Bench(Plan([CREATE], requeue_after=0), outcomes=[DENIED])
     bench.runner.queue._failures["n/p"] = 20
@@ -203,7 +203,7 @@ async def test_a_failed_plan_returns_at_its_deadline_but_not_within_a_second():
         (Write("delete", SECRETS, "n", "p", uid="p"), "", {"name": "q"}, 1),
     ],
 )
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_key_waits_until_its_view_shows_its_writes(write, namespace, arrival, again_at):
     outcomes = [Written("q", "q", 9), Written("r", "r", 3)]
     bench = Bench(Plan([write] * 2, requeue_after=1), outcomes=outcomes, namespace=namespace)
@@ -216,7 +216,7 @@ async def test_a_key_waits_until_its_view_shows_its_writes(write, namespace, arr
 
 
 @pytest.mark.parametrize(("writes", "again_at"), [([], 0.025), ([STATUS], 0.025), ([STATUS, CREATE], 0.001)])
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_change_right_after_a_plan_without_real_writes_waits_a_moment(writes, again_at):
     bench = Bench(Plan(writes))
     async with bench.running():
@@ -234,13 +234,13 @@ async def test_a_change_right_after_a_plan_without_real_writes_waits_a_moment(wr
         ([CREATE], [(0, 1), (0.01, 1)]),
     ],
 )
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_second_status_waits_unless_later_writes_depend_on_it(second, sent):
     bench = Bench(Plan([STATUS], requeue_after=0.01), Plan(list(second)), Plan(list(second)))
     assert (await bench.run()).sent == sent
 
 
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_plan_may_queue_other_keys_and_a_filter_may_skip_them():
     def only_if(_views, key):
         return {"n/p": True, "n/skipped": False}[key]
@@ -255,7 +255,7 @@ async def test_a_plan_may_queue_other_keys_and_a_filter_may_skip_them():
     assert sorted(key for _, key in bench.reconciled) == ["n/broken", "n/delegated", "n/p"]
 
 
-@skipping_time(runner)
+@on_jumping_clock
 async def test_nothing_is_decided_or_written_without_the_lease():
     def lose_lease(_views):
         bench.holds_lease = False
@@ -270,7 +270,7 @@ async def test_nothing_is_decided_or_written_without_the_lease():
     assert (bench.times(), bench.sent) == ([1], [(2, 1)])
 
 
-@skipping_time(runner)
+@on_jumping_clock
 async def test_workers_start_when_all_kinds_are_listed():
     bench = Bench()
     async with bench.running():
@@ -281,7 +281,7 @@ async def test_workers_start_when_all_kinds_are_listed():
 
 
 @pytest.mark.parametrize(("workers", "waits", "throttled"), [(1, 1, 0), (2, 2, 1)])
-@skipping_time(runner)
+@on_jumping_clock
 async def test_questions_are_answered_and_each_step_is_charged_to_the_namespace(workers, waits, throttled):
     answers = []
 
@@ -303,7 +303,7 @@ async def test_questions_are_answered_and_each_step_is_charged_to_the_namespace(
     assert (shares.wait.call_count, shares.execute.call_count, len(bench.sent)) == (waits, throttled, 1 - throttled)
 
 
-@skipping_time(runner)
+@on_jumping_clock
 async def test_a_controller_with_one_worker_has_one_key_at_a_time_despite_spare_workers():
     def slow(_views):
         return asyncio.sleep(1, Plan())

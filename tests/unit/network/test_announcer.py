@@ -24,8 +24,8 @@ from knarr.network.virtual.leases import HEDGE_SECONDS, MasterLeases, NodeLeases
 from knarr.network.virtual.pool import SUBNET_ANNOTATION, VirtualConfig
 from knarr.network.virtual.record import NODE_NAMESPACE, Record, parse_record
 
+from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.network.fakes.api import node
-from tests.unit.network.fakes.clock import in_virtual_time, running, settle
 from tests.unit.network.fakes.host import FakeHost, Replaced, current_host
 
 ADDRESS = "192.0.2.100"
@@ -139,7 +139,7 @@ async def holders_during(host, seconds):
     return seen
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_free_address_is_probed_taken_announced_and_given_up_at_the_end(host, api, clients, caplog):
     caplog.set_level(logging.INFO)
     added = []
@@ -158,7 +158,7 @@ async def test_a_free_address_is_probed_taken_announced_and_given_up_at_the_end(
     assert "Lease" not in caplog.text
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_idle_hosts_write_nothing_and_a_planned_stop_leaves_no_gap(host, api, clients):
     first = start(host, "a")
     await asyncio.sleep(2.25)
@@ -177,7 +177,7 @@ async def test_idle_hosts_write_nothing_and_a_planned_stop_leaves_no_gap(host, a
 
 
 @pytest.mark.parametrize("fault", ["down", 100])
-@in_virtual_time
+@on_jumping_clock
 async def test_a_holder_without_the_api_answers_until_its_successor_does(host, api, clients, caplog, fault):
     caplog.set_level(logging.INFO)
     start(host, "a")
@@ -196,7 +196,7 @@ async def test_a_holder_without_the_api_answers_until_its_successor_does(host, a
     assert caplog.text.count("could not renew") == caplog.text.count("virtual addresses again") == 1
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_an_outage_of_the_api_moves_nothing_but_a_holder_that_hears_nobody_lets_go(host, api, clients):
     start(host, "a")
     await asyncio.sleep(2)
@@ -208,7 +208,7 @@ async def test_an_outage_of_the_api_moves_nothing_but_a_holder_that_hears_nobody
     assert await holders_during(host, 5) == [[1], []]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_an_address_that_another_machine_uses_is_reported_and_not_taken(host, api, clients):
     other = second_host(host)
     other.ip(f"address add {ADDRESS}/24 dev eth0")
@@ -220,7 +220,7 @@ async def test_an_address_that_another_machine_uses_is_reported_and_not_taken(ho
     assert not records(api)["a"].conflicts
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_address_follows_the_link_and_yields_to_the_hosts_own(host, api, clients, caplog):
     caplog.set_level(logging.INFO)
     added = []
@@ -244,7 +244,7 @@ async def test_the_address_follows_the_link_and_yields_to_the_hosts_own(host, ap
     assert reasons == ["the link is down, or has another address", "it is now one of the host's own addresses"]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_address_of_a_service_without_another_candidate_outlives_a_restart(host, api, clients):
     for _ in range(2):
         made = start(host, "a", candidates=lambda: {ADDRESS: ["a"]})
@@ -257,7 +257,7 @@ async def test_the_address_of_a_service_without_another_candidate_outlives_a_res
     assert not holders(host)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_stop_does_not_wait_for_an_api_that_hangs(host, api, clients):
     made = start(host, "a")
     await asyncio.sleep(2)
@@ -267,7 +267,7 @@ async def test_a_stop_does_not_wait_for_an_api_that_hangs(host, api, clients):
     assert not holders(host) and not clients.open
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_failure_shows_as_the_problem(host, api, clients):
     host.netlink_error = 1
     made = start(host, "a")
@@ -317,7 +317,7 @@ def node_leases(api, *names):
     return NodeLeases("a", Connection("node"), Connection("proxy"), lambda: ["m1", "m2", "m3"])
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_node_writes_its_own_lease_and_reads_the_others_as_the_proxy(api, clients):
     store = node_leases(api, "a", "b")
     assert await store.renew(Record("1"), ["a", "b", "missing"]) == {"a": Record("1")}
@@ -335,7 +335,7 @@ async def test_a_node_writes_its_own_lease_and_reads_the_others_as_the_proxy(api
         ({"m1": 0.9, "m2": "down", "m3": "down"}, "m1 m2 m3", 4),
     ],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_a_silent_or_failing_master_is_passed_over_and_the_one_that_answered_is_kept(
     api, clients, faults, asked, hedges
 ):
@@ -351,7 +351,7 @@ async def test_a_silent_or_failing_master_is_passed_over_and_the_one_that_answer
     assert clients.asked == [(kept, "proxy", "get")]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_renewal_fails_once_all_masters_have(api, clients):
     clients.faults["proxy"] = "down"
     with pytest.raises(ApiError, match="m3 is down"):
@@ -359,12 +359,12 @@ async def test_a_renewal_fails_once_all_masters_have(api, clients):
     assert not clients.open
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_stopping_master_creates_no_lease(api, clients):
     assert await MasterLeases("a", Connection()).renew(Record(stopped=True), []) == {}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_node_reports_its_subnet_and_holds_an_address_while_it_is_a_candidate(host, api, clients):
     lost, health = [], TaskHealth()
     node_leases(api, "a", "b")
@@ -382,7 +382,7 @@ async def test_a_node_reports_its_subnet_and_holds_an_address_while_it_is_a_cand
             await asyncio.sleep(1)
 
     clients.faults["node"] = "down"
-    async with running(supervise("pool", member.run, health=health)):
+    async with settled(supervise("pool", member.run, health=health)):
         assert health.failures["pool"].reason.startswith("could not report the subnet of the pool")
         clients.faults.clear()
         await rounds(11)
@@ -414,7 +414,7 @@ async def test_a_node_reports_its_subnet_and_holds_an_address_while_it_is_a_cand
     assert records(api)["a"].stopped
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_an_adopted_address_is_released_as_soon_as_another_host_answers(host, api, clients):
     add_virtual(host.links["eth0"].index, ADDRESS, RESTART_SECONDS)
     second_host(host).ip(f"address add {ADDRESS}/24 dev eth0")

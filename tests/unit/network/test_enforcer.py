@@ -14,8 +14,8 @@ from knarr.network.policy.peer_watches import LIST_SECONDS_MAX, UNUSED_SECONDS_M
 from knarr.network.policy.port_guard import UNSUPPORTED
 from knarr.network.reconcile import CHECK_SECONDS
 
+from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.network.fakes.api import namespace, pod, policy
-from tests.unit.network.fakes.clock import in_virtual_time, running, settle
 
 TABLE, GUARD = "ip knarr-policies", "bridge knarr-policies"
 DB = {"app": "db"}
@@ -54,14 +54,14 @@ def stall_peers(api):
     return resumed
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_tables_and_watches_exist_only_while_there_are_policies(host, api):
     start_db(host, api)
     host.start_pod(pod("open", "10.244.0.8")[1])
     api.put(pod("web", "10.244.1.5", "other", app="web"))
     host.nft.execute(f"table {TABLE}\ntable {GUARD}")
     enforcer = new_enforcer(host, api)
-    async with running(enforcer.run()):
+    async with settled(enforcer.run()):
         assert not host.nft.tables and not api.watched("pods") and not enforcer.has_policies
         api.put(policy("db", DB, FROM_WEB))
         await settle()
@@ -88,13 +88,13 @@ async def test_tables_and_watches_exist_only_while_there_are_policies(host, api)
     assert not api.watched("pods")
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_peers_namespaces_labels_and_ranges_are_followed(host, api):
     start_db(host, api)
     team = {"namespaceSelector": {"matchLabels": {"team": "a"}}}
     api.put(policy("db", DB, FROM_WEB, team), namespace("shop"), pod("shop/cart", "10.244.1.6", "other"))
     enforcer = new_enforcer(host, api)
-    async with running(enforcer.run()):
+    async with settled(enforcer.run()):
         steps = [
             (lambda: api.put(pod("web", "10.244.1.5", "other", app="web")), {"10.244.1.5"}),
             (lambda: api.put(namespace("shop", labels={"team": "a"})), {"10.244.1.5", "10.244.1.6"}),
@@ -117,11 +117,11 @@ async def test_peers_namespaces_labels_and_ranges_are_followed(host, api):
         assert not isolated(host) and "10.244.0.0/15" in host.nft.tables[TABLE].text
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_pod_is_relabeled_before_the_api_has_its_address_and_is_isolated_until_it_is_deleted(host, api):
     api.put(policy("db", DB), pod("db", "", app="new"), pod("gone", "10.244.0.9", **DB))
     host.start_pod(pod("db", "10.244.0.7", app="new")[1])
-    async with running(new_enforcer(host, api).run()):
+    async with settled(new_enforcer(host, api).run()):
         assert isolated(host) == {"10.244.0.9"}
         api.put(pod("db", "", **DB))
         await settle()
@@ -131,10 +131,10 @@ async def test_a_pod_is_relabeled_before_the_api_has_its_address_and_is_isolated
         assert isolated(host) == {"10.244.0.7"}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_new_pod_waits_for_a_policy_that_the_watch_has_not_delivered(host, api):
     enforcer = new_enforcer(host, api)
-    async with running(enforcer.run()):
+    async with settled(enforcer.run()):
         api.stalled.add("networkpolicies")
         api.put(policy("db", DB))
         start_db(host, api)
@@ -159,7 +159,7 @@ async def test_a_new_pod_waits_for_a_policy_that_the_watch_has_not_delivered(hos
 
 
 @pytest.mark.parametrize("obstacle", ["networkpolicies", "namespaces", "pods", "pods that they name", "kernel"])
-@in_virtual_time
+@on_jumping_clock
 async def test_a_pod_that_cannot_be_secured_is_told_why_and_the_old_table_stays(host, api, obstacle):
     start_db(host, api)
     api.put(policy("db", DB, FROM_WEB))
@@ -172,17 +172,17 @@ async def test_a_pod_that_cannot_be_secured_is_told_why_and_the_old_table_stays(
     elif " " in obstacle:
         stall_peers(api)
     enforcer = new_enforcer(host, api)
-    async with running(enforcer.run()):
+    async with settled(enforcer.run()):
         with pytest.raises(NetworkError, match=expected):
             await enforcer.secure_pod("uid-db")
     assert host.nft.scripts == [f"table {TABLE}"]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_new_rules_wait_a_moment_for_their_peers_and_old_watches_stay_meanwhile(host, api):
     start_db(host, api)
     api.put(policy("db", DB, FROM_WEB), pod("job", "10.244.1.6", "other", app="job"))
-    async with running(new_enforcer(host, api).run()):
+    async with settled(new_enforcer(host, api).run()):
         resumed = stall_peers(api)
         api.put(policy("db", DB, {"podSelector": {"matchLabels": {"app": "job"}}}))
         await asyncio.sleep(LIST_SECONDS_MAX - 1)
@@ -199,11 +199,11 @@ async def test_new_rules_wait_a_moment_for_their_peers_and_old_watches_stay_mean
 @pytest.mark.parametrize(
     ("resource", "code", "is_lost"), [("pods", 403, True), ("namespaces", 401, True), ("pods", 503, False)]
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_the_peers_of_a_rejected_watch_lose_access_until_it_works(host, api, resource, code, is_lost):
     start_db(host, api)
     api.put(policy("db", DB, FROM_WEB), pod("web", "10.244.1.5", "other", app="web"))
-    async with running(new_enforcer(host, api).run()):
+    async with settled(new_enforcer(host, api).run()):
         api.fail(resource, code)
         await asyncio.sleep(25)
         assert peers(host) == {"10.244.1.5"}
@@ -214,14 +214,14 @@ async def test_the_peers_of_a_rejected_watch_lose_access_until_it_works(host, ap
         assert peers(host) == {"10.244.1.5"}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_watches_that_deliver_the_same_pod_are_replaced_by_one_for_a_while(host, api, monkeypatch):
     monkeypatch.setattr(peer_watches, "WIDENED_SECONDS", WIDENED_SECONDS / 30)
     start_db(host, api)
     labels = dict.fromkeys("abcde", "1")
     selectors = [{"podSelector": {"matchLabels": {key: "1"}}} for key in labels]
     api.put(policy("db", DB, *selectors), pod("web", "10.244.1.5", "other", **labels))
-    async with running(new_enforcer(host, api).run()):
+    async with settled(new_enforcer(host, api).run()):
         await asyncio.sleep(2 * CHECK_SECONDS)
         assert api.watched("pods") == [("", ""), ("default", "")] and peers(host) == {"10.244.1.5"}
         api.put(pod("web", "10.244.1.5", "other", a="1"))
@@ -229,12 +229,12 @@ async def test_watches_that_deliver_the_same_pod_are_replaced_by_one_for_a_while
         assert ("default", "a=1") in api.watched("pods")
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_watch_of_peers_that_crashes_is_started_again(host, api):
     start_db(host, api)
     api.put(policy("db", DB, FROM_WEB), pod("web", "10.244.1.5", "other", app="web"))
     health = TaskHealth()
-    async with running(supervise("policies", new_enforcer(host, api).run, health=health)):
+    async with settled(supervise("policies", new_enforcer(host, api).run, health=health)):
         (queue,) = [queue for queue, (*_, params) in api._watches.items() if "labelSelector" in params]
         queue.put_nowait({"type": "MODIFIED"})
         await settle()
@@ -244,11 +244,11 @@ async def test_a_watch_of_peers_that_crashes_is_started_again(host, api):
 
 
 @pytest.mark.parametrize("own_network", [True, False])
-@in_virtual_time
+@on_jumping_clock
 async def test_a_sandbox_on_our_bridge_needs_its_cni_result(host, api, own_network):
     start_db(host, api, result=False)
     enforcer = new_enforcer(host, api, own_network=lambda: own_network)
-    async with running(asyncio.gather(enforcer.secure_pod("uid-db"), enforcer.run())):
+    async with settled(asyncio.gather(enforcer.secure_pod("uid-db"), enforcer.run())):
         api.put(policy("db", DB))
         await settle()
         (outcome,) = await asyncio.gather(enforcer.secure_pod("uid-db"), return_exceptions=True)
@@ -258,20 +258,20 @@ async def test_a_sandbox_on_our_bridge_needs_its_cni_result(host, api, own_netwo
 @pytest.mark.parametrize(
     ("enabled", "own_network", "enforces"), [(True, True, True), (True, False, False), (False, True, False)]
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_policies_are_left_to_a_network_that_enforces_them(host, api, enabled, own_network, enforces):
     host.add_link("cali1234")
     start_db(host, api, bridge="")
     api.put(policy("db", DB))
     enforcer = new_enforcer(host, api, enabled=enabled, own_network=lambda: own_network)
-    async with running(enforcer.run()):
+    async with settled(enforcer.run()):
         await enforcer.secure_pod("uid-db", new=True)
         assert (TABLE in host.nft.tables) == enforces and enforcer.has_policies
         gap = "NetworkPolicies are not enforced in default: its pods' network bypasses the host"
         assert enforcer.describe_gap() == (gap if enforces else "")
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_disabled_enforcer_delays_no_pod(host, api):
     start_db(host, api)
     api.fail("networkpolicies", 403)
@@ -279,13 +279,13 @@ async def test_a_disabled_enforcer_delays_no_pod(host, api):
 
 
 @pytest.mark.parametrize(("refused", "is_weak"), [("table bridge", True), ("add element bridge", False)])
-@in_virtual_time
+@on_jumping_clock
 async def test_only_a_kernel_without_bridge_tables_gets_policies_without_the_guard(host, api, refused, is_weak):
     host.nft.refuse = lambda script: "not supported" * (refused in script)
     start_db(host, api)
     api.put(policy("db", DB))
     enforcer = new_enforcer(host, api)
-    async with running(enforcer.run()):
+    async with settled(enforcer.run()):
         (outcome,) = await asyncio.gather(enforcer.secure_pod("uid-db"), return_exceptions=True)
         assert (outcome is None, enforcer.describe_weakness()) == (is_weak, UNSUPPORTED * is_weak)
         assert GUARD not in host.nft.tables
@@ -294,13 +294,13 @@ async def test_only_a_kernel_without_bridge_tables_gets_policies_without_the_gua
         assert enforcer.describe_weakness() == ""
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_policy_that_does_not_fit_gets_an_event_and_a_namespace_in_debt_continues_later(host, api, monkeypatch):
     monkeypatch.setattr(policy_state, "NAMESPACE_RULES_MAX", 1)
     monkeypatch.setattr(policy_state, "RULE_CPU_SECONDS", 2.1)
     start_db(host, api)
     api.put(policy("first", DB, FROM_WEB))
-    async with running(new_enforcer(host, api).run()):
+    async with settled(new_enforcer(host, api).run()):
         api.put(policy("second", DB, FROM_WEB))
         await settle()
         assert not api.messages
@@ -310,42 +310,42 @@ async def test_a_policy_that_does_not_fit_gets_an_event_and_a_namespace_in_debt_
         ]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_without_policies_a_pod_starts_at_once(host, api):
     start_db(host, api)
     enforcer = new_enforcer(host, api)
-    async with running(enforcer.run()), asyncio.timeout(0.001):
+    async with settled(enforcer.run()), asyncio.timeout(0.001):
         assert await enforcer.secure_pod("uid-db", new=True) is None
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_first_rules_wait_for_the_nodes_own_pods(host, api):
     start_db(host, api)
     api.put(policy("db", DB))
     api.stalled.add("pods")
-    async with running(new_enforcer(host, api, own_network=lambda: False).run()):
+    async with settled(new_enforcer(host, api, own_network=lambda: False).run()):
         assert not host.nft.tables
         api.stalled.clear()
         await settle()
         assert isolated(host) == {"10.244.0.7"}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_while_its_own_watch_fails_the_node_trusts_the_agents_labels_and_no_local_peer(host, api):
     start_db(host, api)
     api.put(pod("db", "10.244.0.7"), pod("web", "10.244.0.9", app="web"), policy("db", DB, FROM_WEB))
-    async with running(new_enforcer(host, api).run()):
+    async with settled(new_enforcer(host, api).run()):
         assert not isolated(host)
         api.fail("pods", 403)
         await asyncio.sleep(175)
         assert (isolated(host), peers(host)) == ({"10.244.0.7"}, set())
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_unused_watches_end_early_when_there_are_too_many(host, api, monkeypatch):
     monkeypatch.setattr(peer_watches, "SCOPES_MAX", 1)
     start_db(host, api)
-    async with running(new_enforcer(host, api).run()):
+    async with settled(new_enforcer(host, api).run()):
         for app in "abc":
             api.put(policy("db", DB, {"podSelector": {"matchLabels": {"app": app}}}))
             await settle()

@@ -18,8 +18,8 @@ from knarr.network.reconcile import CHECK_SECONDS
 from knarr.network.remove import remove_network
 from knarr.network.virtual.pool import VirtualConfig
 
+from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.network.fakes.api import endpoints, namespace, node, pod, policy, service
-from tests.unit.network.fakes.clock import in_virtual_time, running, settle
 from tests.unit.network.fakes.host import Flow
 
 DNS = "10.96.0.10"
@@ -56,7 +56,7 @@ async def started(host, api, **settings):
         host_ports=lambda: state.host_ports,
         report=state.reports.__setitem__,
     )
-    async with running(supervise("network", state.network.run, health=state.health)):
+    async with settled(supervise("network", state.network.run, health=state.health)):
         yield state
         assert not state.health.failures
 
@@ -86,7 +86,7 @@ ROUTES = {"pod-routes", "pod-reachability"}
         ({"disabled": frozenset({"service-proxy"})}, NAMES | BRIDGE | ROUTES, {"ip knarr-dns", "inet knarr0"}),
     ],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_the_settings_decide_what_runs(host, api, monkeypatch, settings, tasks, tables):
     names = []
     monkeypatch.setattr(node_module, "supervise", lambda name, *a, **k: names.append(name) or supervise(name, *a, **k))
@@ -103,7 +103,7 @@ async def test_the_settings_decide_what_runs(host, api, monkeypatch, settings, t
         assert tasks < NAMES or not hasattr(host, "dns") or bool(host.dns.namespaces) == ("ip knarr-dns" in tables)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_an_idle_node_runs_no_program_and_removal_leaves_nothing(host, api):
     host.iptables_version = "iptables v1.8.9 (nf_tables)"
     host.filter_rules = ["-P FORWARD DROP", "-N DOCKER-USER"]
@@ -127,7 +127,7 @@ async def test_an_idle_node_runs_no_program_and_removal_leaves_nothing(host, api
 @pytest.mark.parametrize(
     ("late", "waiting"), [("namespaces", "inet knarr0"), ("nodes", "ip knarr"), ("services", "ip knarr-dns")]
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_a_task_waits_for_the_list_without_which_it_would_do_harm(host, api, late, waiting):
     api.stalled.add(late)
     async with started(host, api) as state:
@@ -137,7 +137,7 @@ async def test_a_task_waits_for_the_list_without_which_it_would_do_harm(host, ap
         assert waiting in host.nft.tables
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_an_added_pod_range_reaches_every_part_at_once(host, api):
     host.iptables_version = "iptables v1.8.9 (nf_tables)"
     host.filter_rules = ["-P FORWARD DROP"]
@@ -158,7 +158,7 @@ async def test_an_added_pod_range_reaches_every_part_at_once(host, api):
     assert "larger than a /8" in warning and "is not written as 10.1.0.0/16" in warning
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_dns_gets_the_services_the_namespaces_and_its_clients(host, api):
     unready = {"addresses": ["10.244.0.8"], "conditions": {"ready": False}}
     api.put(namespace("shop"), service("web", "10.96.0.5"), endpoints("web", "10.244.0.7", unready))
@@ -183,7 +183,7 @@ async def test_dns_gets_the_services_the_namespaces_and_its_clients(host, api):
         assert host.dns.records.keys() == {"web", "db"} and not host.dns.namespaces
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_dns_link_is_restored_with_its_claim(host, api):
     host.add_link("knarr-dns", alias="node /data", flags=set())
     host.used_ports.update(LISTEN_PORTS[:-1])
@@ -196,7 +196,7 @@ async def test_the_dns_link_is_restored_with_its_claim(host, api):
             assert (link.alias, link.flags, host.addresses("knarr-dns")) == ("node /data", {"UP"}, {DNS})
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_dns_leaves_its_address_to_the_pods_of_kube_dns_while_they_are_ready(host, api):
     api.put(service("kube-system/kube-dns", DNS, DNS_PORTS))
     builtin = {"endpointslice.kubernetes.io/managed-by": "dns.knarr.dev"}
@@ -222,7 +222,7 @@ async def test_dns_leaves_its_address_to_the_pods_of_kube_dns_while_they_are_rea
         assert "ip knarr-dns" in host.nft.tables and host.addresses("knarr-dns") == {DNS}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_beside_kube_proxy_dns_listens_on_the_spare_address(host, api):
     async with started(host, api) as state:
         host.nft.execute(KUBE_PROXY)
@@ -237,7 +237,7 @@ async def test_beside_kube_proxy_dns_listens_on_the_spare_address(host, api):
         assert host.addresses("knarr-dns") == {DNS} and not problems(state)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_parts_that_are_off_and_have_no_replacement_are_reported(host, api):
     api.put(policy("all", {}))
     async with started(host, api, disabled=frozenset({"service-proxy", "network-policy"})) as state:
@@ -246,7 +246,7 @@ async def test_parts_that_are_off_and_have_no_replacement_are_reported(host, api
         assert "ip knarr-policies" not in host.nft.tables and SPARE_ADDRESS in host.addresses()
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_policies_are_enforced_beside_calico_while_pods_are_on_the_bridge(host, api):
     install_network(host, "calico")
     host.add_link("cali1")
@@ -261,7 +261,7 @@ async def test_policies_are_enforced_beside_calico_while_pods_are_on_the_bridge(
         assert not {"ip knarr-policies", "inet knarr0"} & host.nft.tables.keys()
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_starting_pod_gets_its_policies_its_limits_and_its_host_ports_at_once(host, api):
     host.add_link("cali1")  # left over, so it enforces nothing
     host.set_connection_usage(0, 1 << 20)
@@ -280,7 +280,7 @@ async def test_a_starting_pod_gets_its_policies_its_limits_and_its_host_ports_at
         assert "bypasses the host" in state.health.failures.pop("unenforced-policies").reason
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_bridge_the_host_ports_and_masquerading_are_restored(host, api):
     host.start_pod(pod("web", "10.244.0.7")[1], ports=[8080])
     host.start_pod(pod("former", "10.244.9.7")[1])
@@ -306,7 +306,7 @@ async def test_the_bridge_the_host_ports_and_masquerading_are_restored(host, api
         assert f"{{ {DNS}, 10.244.5.0 }}" in host.nft.tables["ip knarr-dns"].text
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_only_a_host_without_a_default_route_gets_routes_to_the_services(host, api):
     api.put((SERVICE_CIDRS, {"metadata": {"name": "main"}, "spec": {"cidrs": ["10.96.0.0/16", "fd00::/112"]}}))
     host.set_route("0.0.0.0/0", ("192.0.2.254", 2, 3))
@@ -324,7 +324,7 @@ async def test_only_a_host_without_a_default_route_gets_routes_to_the_services(h
 
 
 @pytest.mark.parametrize("pool", [(), ("192.0.2.101",)])
-@in_virtual_time
+@on_jumping_clock
 async def test_virtual_addresses_are_guarded_and_those_of_another_pool_removed(host, api, monkeypatch, pool):
     members = []
     monkeypatch.setattr("knarr.network.virtual.node_task.PoolMember.run", lambda _: asyncio.sleep(0, members.append(1)))

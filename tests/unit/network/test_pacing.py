@@ -12,8 +12,8 @@ from knarr.network.copy_limits import CopyLimit, deny_all, service_fields
 from knarr.network.pacing import TURN_SECONDS, Pacer, ResumeTimer, run_cooperatively
 from knarr.network.watches import REJECTED_SECONDS_MAX, TOO_LARGE, Watch
 
+from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.network.fakes.api import service
-from tests.unit.network.fakes.clock import in_virtual_time, running, settle
 
 
 def new_pacer():
@@ -21,7 +21,7 @@ def new_pacer():
     return Pacer(time.monotonic, time.monotonic)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_namespace_pays_for_its_blocks_and_steps_but_not_for_the_time_between():
     pacer = new_pacer()
     with pacer.charging("a"):
@@ -31,7 +31,7 @@ async def test_a_namespace_pays_for_its_blocks_and_steps_but_not_for_the_time_be
     assert pacer.charged_seconds == 7 and pacer.delay("a") and not pacer.delay("b")
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_timer_fires_once_for_the_first_namespace_that_may_continue():
     pacer, fired, began = new_pacer(), [], time.monotonic()
     timer = ResumeTimer(pacer, lambda: fired.append(round(time.monotonic() - began)))
@@ -43,7 +43,7 @@ async def test_the_timer_fires_once_for_the_first_namespace_that_may_continue():
     assert fired == [2]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_long_computation_lets_other_tasks_run_after_each_turn():
     order = []
 
@@ -76,10 +76,10 @@ class Consumer:
         return bool(item["spec"]["ports"])
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_each_new_problem_gets_one_event_and_only_changes_wake_the_task(api):
     consumer = Consumer(api)
-    async with running(consumer.watch.informer.run()):
+    async with settled(consumer.watch.informer.run()):
         for address, ports, wakes in (("a", "1234", True), ("b", "1235", True), ("a", "", False), ("", "", True)):
             api.put(service("web", address, ports))
             await settle()
@@ -95,12 +95,12 @@ async def test_each_new_problem_gets_one_event_and_only_changes_wake_the_task(ap
     assert api.events[0].regarding == reference
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_an_object_beyond_its_namespaces_share_is_dropped_and_frees_its_room(api, monkeypatch):
     monkeypatch.setattr(copy_limits, "NAMESPACE_BYTES_MAX", 1000)
     monkeypatch.setattr(copy_limits, "NAMESPACE_BYTES_MIN", 0)
     consumer = Consumer(api, limit=CopyLimit(service_fields))
-    async with running(consumer.watch.informer.run()):
+    async with settled(consumer.watch.informer.run()):
         api.put(service("a", "x" * 600, ()), service("a", "x" * 1200, ()), service("b", "x" * 600, ()))
         api.remove(SERVICES, "b", "default")
         await settle()
@@ -113,11 +113,11 @@ def test_a_policy_without_its_rules_keeps_only_a_small_selector(size, is_kept):
     assert deny_all({"spec": {"podSelector": selector}})["spec"]["podSelector"] == (selector if is_kept else {})
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_namespace_in_debt_gets_its_objects_later_with_deletions_last(api):
     pacer, key = new_pacer(), ("default", "new")
     consumer = Consumer(api, seconds=0.5, pacer=pacer)
-    async with running(consumer.watch.informer.run()):
+    async with settled(consumer.watch.informer.run()):
         api.put(service("new", "a", ()))
         await settle()
         assert pacer.charged_seconds == 0.5 and consumer.watch.has_handled(key, "1")
@@ -132,17 +132,17 @@ async def test_a_namespace_in_debt_gets_its_objects_later_with_deletions_last(ap
         assert consumer.calls[3:] == [("default", "old")]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_first_list_is_handled_whole_despite_debts(api):
     api.put(service("a", "a", ()), service("b", "a", ()))
     (pacer := new_pacer()).charge("default", 100)
     consumer = Consumer(api, pacer=pacer)
-    async with running(consumer.watch.informer.run()):
+    async with settled(consumer.watch.informer.run()):
         await consumer.watch.wait_listed()
         assert consumer.calls == ["a", "b"]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_watch_is_lost_after_repeated_rejections_for_some_time_and_until_it_works(api):
     watch = Consumer(api).watch
     steps = [(403, 1, 0, False), (403, 2, 1, False), (503, 3, 60, False), (403, 4, 0, False), (403, 4, 60, False)]

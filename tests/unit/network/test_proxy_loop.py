@@ -17,8 +17,8 @@ from knarr.network.service_proxy.health import DELETION_TAINT, PROXY_PORT, STATU
 from knarr.network.service_proxy.host_scanner import RESOLVE_SECONDS, HostScanner
 from knarr.network.service_proxy.proxy import SCAN_SECONDS, ZONE_LABEL, Proxy
 
+from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.network.fakes.api import endpoints, node, pod, service
-from tests.unit.network.fakes.clock import in_virtual_time, running, settle
 from tests.unit.network.fakes.host import Flow
 
 TABLE = "ip knarr"
@@ -38,10 +38,10 @@ def frontends(host):
     return set(host.nft.elements(TABLE, "services")) | set(host.nft.elements(TABLE, "node_ports"))
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_services_and_endpoints_reach_the_kernel_as_changes(host, api):
     api.put(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
-    async with running(new_proxy(api).run()):
+    async with settled(new_proxy(api).run()):
         assert host.nft.elements(TABLE, "services") == {WEB: "goto of_1"}
         api.put(endpoints("web", "10.244.0.7", "10.244.1.9"))
         await settle()
@@ -58,13 +58,13 @@ async def test_services_and_endpoints_reach_the_kernel_as_changes(host, api):
 
 
 @pytest.mark.parametrize("late", ["services", "endpointslices"])
-@in_virtual_time
+@on_jumping_clock
 async def test_the_previous_table_stays_until_both_lists_are_complete(host, api, late):
     api.put(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
     api.stalled.add(late)
     proxy = new_proxy(api)
     proxy.pacer.charge("default", 1000)  # The first round ignores this debt.
-    async with running(proxy.run()):
+    async with settled(proxy.run()):
         assert not host.nft.scripts and not proxy.synced.is_set()
         api.stalled.clear()
         await settle()
@@ -72,10 +72,10 @@ async def test_the_previous_table_stays_until_both_lists_are_complete(host, api,
         assert frontends(host) == {WEB, "tcp . 30080"} and len(host.nft.scripts) == 1
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_table_that_another_program_changed_is_loaded_again(host, api):
     api.put(service("web", "10.96.0.5", sessionAffinity="ClientIP"), endpoints("web", "10.244.0.7"))
-    async with running(new_proxy(api).run()):
+    async with settled(new_proxy(api).run()):
         host.nft.execute("table ip other")
         await asyncio.sleep(CHECK_SECONDS)
         assert host.nft.loads(TABLE) == 1
@@ -87,10 +87,10 @@ async def test_a_table_that_another_program_changed_is_loaded_again(host, api):
         assert host.nft.loads(TABLE) == 3
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_refused_change_is_reported_and_then_loaded_with_the_whole_table(host, api):
     health = TaskHealth()
-    async with running(supervise("proxy", new_proxy(api).run, health=health)):
+    async with settled(supervise("proxy", new_proxy(api).run, health=health)):
         for address in ("10.244.0.7", "10.244.0.8"):
             host.nft.refuse = lambda _: "out of memory"
             api.put(service("web", "10.96.0.5"), endpoints("web", address))
@@ -104,7 +104,7 @@ async def test_a_refused_change_is_reported_and_then_loaded_with_the_whole_table
         assert host.nft.loads(TABLE) == 3
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_health_ports_follow_endpoints_the_node_and_failures(host, api, monkeypatch):
     monkeypatch.setattr("knarr.network.service_proxy.health.stretch", lambda seconds: seconds)
     own = {}
@@ -112,7 +112,7 @@ async def test_health_ports_follow_endpoints_the_node_and_failures(host, api, mo
     local = {"addresses": ["10.244.0.7"], "nodeName": "here"}
     unready = {"addresses": ["10.244.0.8"], "nodeName": "here", "conditions": {"ready": False}}
     api.put(service("web", "10.96.0.5", NODE_PORT, **spec), endpoints("web", local, unready, "10.244.1.9"))
-    async with running(new_proxy(api, own_node=lambda: own).run()):
+    async with settled(new_proxy(api, own_node=lambda: own).run()):
         status, body = await host.get(32000)
         assert (status, json.loads(body)["localEndpoints"]) == (200, 1)
         assert {port: address for port, (_, address) in host.servers.items() if address} == {STATUS_PORT: "127.0.0.1"}
@@ -141,10 +141,10 @@ async def test_health_ports_follow_endpoints_the_node_and_failures(host, api, mo
         assert host.servers.keys() == {PROXY_PORT, STATUS_PORT}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_used_health_port_is_logged_once_for_each_time_that_it_is_taken(host, api, caplog):
     host.used_ports.add(PROXY_PORT)
-    async with running(new_proxy(api).run()):
+    async with settled(new_proxy(api).run()):
         await asyncio.sleep(2 * CHECK_SECONDS)
         assert caplog.text.count("could not open a health check port") == 1
         host.used_ports.clear()
@@ -152,10 +152,10 @@ async def test_a_used_health_port_is_logged_once_for_each_time_that_it_is_taken(
         assert (await host.get(PROXY_PORT))[0] == 200
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_periodic_scan_gives_a_node_port_to_a_program_and_back(host, api):
     api.put(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
-    async with running(new_proxy(api).run()):
+    async with settled(new_proxy(api).run()):
         host.tcp_listeners.append(("0.0.0.0", 30080))
         api.put(endpoints("web", "10.244.0.8"))
         await settle()
@@ -168,9 +168,9 @@ async def test_the_periodic_scan_gives_a_node_port_to_a_program_and_back(host, a
         assert "tcp . 30080" in frontends(host)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_new_node_port_is_checked_against_a_new_scan(host, api):
-    async with running(new_proxy(api).run()):
+    async with settled(new_proxy(api).run()):
         host.tcp_listeners.append(("::", 30080))
         api.put(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
         await settle()
@@ -179,12 +179,12 @@ async def test_a_new_node_port_is_checked_against_a_new_scan(host, api):
 
 
 @pytest.mark.parametrize("own_network", [True, False])
-@in_virtual_time
+@on_jumping_clock
 async def test_a_host_port_does_not_take_the_port_of_a_program(host, api, own_network):
     host_ports = {}
     host.tcp_listeners.append(("192.0.2.1", 22))
     proxy = new_proxy(api, scanner=HostScanner(host_ports=lambda: host_ports, own_network=own_network))
-    async with running(proxy.run()):
+    async with settled(proxy.run()):
         host_ports = {Socket("192.0.2.1", "tcp", 22): pod("ssh", "10.244.0.7")[1]}
         proxy.rescan()
         await settle()
@@ -194,7 +194,7 @@ async def test_a_host_port_does_not_take_the_port_of_a_program(host, api, own_ne
     assert api.messages == ([problem] if own_network else [])
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_no_service_takes_the_port_of_a_server_that_is_given_by_name(host, api):
     names = {}
     asked = []
@@ -209,7 +209,7 @@ async def test_no_service_takes_the_port_of_a_server_that_is_given_by_name(host,
     addresses = ["198.51.100.1", "198.51.100.2", "198.51.100.3"]
     api.put(service("web", "10.96.0.5", externalIPs=addresses), endpoints("web", "10.244.0.7"))
     servers = [("etcd", 80), ("198.51.100.2", 80), ("2001:db8::1", 80), ("", 6443)]
-    async with running(new_proxy(api, scanner=HostScanner(servers=servers)).run()):
+    async with settled(new_proxy(api, scanner=HostScanner(servers=servers)).run()):
         assert frontends(host) == {WEB, "198.51.100.1 . tcp . 80", "198.51.100.3 . tcp . 80"}
         names["etcd"] = "198.51.100.1"
         await asyncio.sleep(RESOLVE_SECONDS + CHECK_SECONDS)
@@ -217,13 +217,13 @@ async def test_no_service_takes_the_port_of_a_server_that_is_given_by_name(host,
     assert asked == ["etcd", "etcd"]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_nodes_zone_and_the_pods_ranges_change_existing_services(host, api):
     labels = {}
     hinted = [{"addresses": [f"10.244.0.{n}"], "hints": {"forZones": [{"name": f"z{n}"}]}} for n in (1, 2)]
     api.put(service("web", "10.96.0.5", externalIPs=["10.245.0.9"]), endpoints("web", *hinted))
     proxy = new_proxy(api, own_node=lambda: {"metadata": {"labels": labels}})
-    async with running(proxy.run()):
+    async with settled(proxy.run()):
         assert len(targets(host)) == 4
         labels[ZONE_LABEL] = "z2"
         await asyncio.sleep(CHECK_SECONDS)
@@ -234,7 +234,7 @@ async def test_the_nodes_zone_and_the_pods_ranges_change_existing_services(host,
     assert api.messages == [("web", "the external address 10.245.0.9 is in the range of the pods and is ignored")]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_balancer_keeps_its_port_only_on_nodes_that_are_not_excluded(host, api):
     labels = {}
     status = {"conditions": [new_record(None, [("TCP", 80)], [], datetime(2026, 1, 1, tzinfo=UTC))]}
@@ -242,18 +242,18 @@ async def test_a_balancer_keeps_its_port_only_on_nodes_that_are_not_excluded(hos
     api.put(service("web", "10.96.0.5", externalIPs=["192.0.2.1"]), endpoints("web", "10.244.0.7"))
     proxy = new_proxy(api, own_node=lambda: {"metadata": {"labels": labels}})
     proxy.set_node("here", node("here", "192.0.2.1", "")[1])
-    async with running(proxy.run()):
+    async with settled(proxy.run()):
         assert frontends(host) == {WEB}
         labels[EXCLUDED_LABEL] = ""
         await asyncio.sleep(CHECK_SECONDS)
         assert frontends(host) == {WEB, "192.0.2.1 . tcp . 80"}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_addresses_of_other_nodes_and_of_masters_are_left_to_them(host, api):
     api.put(service("web", "10.96.0.5", externalIPs=["192.0.2.2"]), endpoints("web", "10.244.0.7"))
     proxy = new_proxy(api)
-    async with running(proxy.run()):
+    async with settled(proxy.run()):
         proxy.set_node("other", node("other", "192.0.2.2", "")[1])
         await settle()
         assert frontends(host) == {WEB}
@@ -266,23 +266,23 @@ async def test_the_addresses_of_other_nodes_and_of_masters_are_left_to_them(host
 
 
 @pytest.mark.parametrize("enabled", [True, False])
-@in_virtual_time
+@on_jumping_clock
 async def test_a_namespace_in_debt_continues_as_soon_as_it_may(host, api, enabled):
     rounds = []
     proxy = new_proxy(api, enabled=enabled, on_synced=lambda: rounds.append(bool(proxy.state.dirty)))
-    async with running(proxy.run()):
+    async with settled(proxy.run()):
         proxy.pacer.charge("default", 2.1)
         api.put(service("web", "10.96.0.5", NODE_PORT))
         await asyncio.sleep(2)
     assert rounds[:2] == [False, True] and rounds[-1] is False and len(rounds) < 5
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_disabled_proxy_removes_its_table_and_opens_no_port(host, api):
     host.nft.execute(f"table {TABLE}")
     api.put(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
     proxy = new_proxy(api, enabled=False)
-    async with running(proxy.run()):
+    async with settled(proxy.run()):
         assert not host.nft.tables and not host.servers and proxy.synced.is_set()
         assert not proxy.state.desired.whole().maps
         await asyncio.sleep(CHECK_SECONDS)
@@ -294,7 +294,7 @@ async def test_a_disabled_proxy_removes_its_table_and_opens_no_port(host, api):
         assert not host.nft.tables
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_only_udp_flows_to_removed_endpoints_are_deleted(host, api):
     ports = [{"port": 53, "protocol": "UDP", "nodePort": 30053}]
     backend = [{"port": 53, "protocol": "UDP"}]
@@ -311,7 +311,7 @@ async def test_only_udp_flows_to_removed_endpoints_are_deleted(host, api):
         Flow((client, 7), ("192.0.2.1", 30053), gone),
         Flow((client, 8), ("192.0.2.1", 30053), ("192.0.2.1", 30053), status=0),
     ]
-    async with running(new_proxy(api).run()):
+    async with settled(new_proxy(api).run()):
         host.flows = [*others, *working, *stale]
         api.put(endpoints("dns", "10.244.0.7", ports=backend))
         await settle()
@@ -325,17 +325,17 @@ async def test_only_udp_flows_to_removed_endpoints_are_deleted(host, api):
         assert working[0] in host.flows, "the address is no Service's any more"
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_another_task_can_share_the_watch_of_services(host, api):
     seen = []
     api.put(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
     proxy = new_proxy(api)
     informer = proxy.share_services(lambda key, _: seen.append(key))
-    async with running(asyncio.gather(proxy.run(), informer.run())):
+    async with settled(asyncio.gather(proxy.run(), informer.run())):
         assert (seen, frontends(host), api.watched("services")) == ([("default", "web")], {WEB}, [("", "")])
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_time_until_a_change_is_in_the_rules_is_measured(host, api, monkeypatch):
     observed, now = [], [100.0]
     monkeypatch.setattr(metrics, "time", type("Clock", (), {"time": lambda: now[0]}))
@@ -344,7 +344,7 @@ async def test_the_time_until_a_change_is_in_the_rules_is_measured(host, api, mo
     )
     resource, item = endpoints("web", "10.244.0.7")
     item["metadata"]["annotations"] = {metrics.TRIGGER_TIME: "1970-01-01T00:02:00Z"}
-    async with running(new_proxy(api).run()):
+    async with settled(new_proxy(api).run()):
         now[0] = 123.0
         for _ in range(2):
             api.put((resource, item))

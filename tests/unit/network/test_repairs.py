@@ -20,8 +20,8 @@ from knarr.network.pod_routes.link_monitor import LinkMonitor
 from knarr.network.replacements import Survey
 from knarr.network.service_proxy.service_routes import add_routes
 
+from tests.support.jumping_clock import on_jumping_clock
 from tests.unit.network.fakes.api import pod
-from tests.unit.network.fakes.clock import in_virtual_time
 
 CLUSTER = "10.244.0.0/16"
 MATCHES = firewall.accepted_matches(CLUSTER, "knarr0", "10.96.0.10", "")
@@ -93,7 +93,7 @@ def test_attachments_come_from_either_runtime_and_are_read_once(host):
     assert len(local.attachments()) == 3
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_flushed_host_ports_are_restored_and_go_with_their_pods(host):
     (host.directory / "portmap").touch(0o755)
     ports = HostPorts("knarr0", [str(host.directory)])
@@ -117,7 +117,7 @@ async def test_flushed_host_ports_are_restored_and_go_with_their_pods(host):
     ("failing", "problem"),
     [("nat", "iptables: Permission"), ("portmap", "portmap failed: no chain"), ("", "portmap is not in")],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_host_ports_that_cannot_be_restored_are_an_error(host, failing, problem):
     (host.directory / "portmap").touch(0o755 if failing else 0o644)
     host.failing = failing
@@ -414,7 +414,7 @@ def test_only_an_earlier_file_without_our_bridge_replaces_our_network(tmp_path, 
     assert cni_files.replacement(tmp_path, "knarr0") == name * replaces
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_namespace_is_claimed_by_one_node_and_cleared_of_what_belongs_to_none(host):
     clusters, cleared = {"/a"}, []
 
@@ -447,7 +447,7 @@ async def test_a_namespace_is_claimed_by_one_node_and_cleared_of_what_belongs_to
         assert claim.read_owner_mark() == OwnerMark("b", "/b") and len(cleared) == 2
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_lock_waits_for_an_agent_that_is_ending(host):
     loop = asyncio.get_running_loop()
     began = loop.time()

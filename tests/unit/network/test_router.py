@@ -18,8 +18,8 @@ from knarr.network.pod_routes.reachability import PERIOD_SECONDS, ROUNDS, Fault,
 from knarr.network.pod_routes.routes import ROUTES, TUNNEL, parse_peer
 from knarr.network.pod_routes.routing import RESYNC_SECONDS, Router
 
+from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.network.fakes.api import node
-from tests.unit.network.fakes.clock import in_virtual_time, running, settle
 from tests.unit.network.fakes.sockets import message, neighbour_message, route_message
 
 CLUSTER = "10.244.0.0/16"
@@ -129,7 +129,7 @@ def test_damage_is_repaired_in_the_next_round(host, damage):
     assert (host.links[TUNNEL].index != tunnel) == damage.startswith("tunnel")
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_silently_removed_route_returns_with_the_periodic_comparison(host):
     router = settled_router(HERE | NEAR)
     host.routes.clear()
@@ -248,7 +248,7 @@ def test_a_node_whose_address_is_no_hosts_gets_no_route(host, address):
     assert router.apply({"odd": None}, CLUSTER) == {}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_loop_follows_nodes_and_ranges_and_loses_no_change_to_an_error(host, api):
     seen = []
     host.set_route("10.244.1.0/24", ("192.0.2.2", 2, 107))
@@ -256,7 +256,7 @@ async def test_the_loop_follows_nodes_and_ranges_and_loses_no_change_to_an_error
     routes = PodRoutes(
         api, api.events.append, "here", CLUSTER, False, lambda name, item: seen.append((name, bool(item)))
     )
-    async with running(asyncio.gather(routes.nodes.informer.run(), routes.run())):
+    async with settled(asyncio.gather(routes.nodes.informer.run(), routes.run())):
         why = "there is no route to this node's pods: 10.245.0.0/24 is not a part of the cluster's pod range"
         assert api.messages == [("near", f"{why} {CLUSTER}")] and "namespace" not in api.events[0].regarding
         routes.set_cluster_cidr("10.244.0.0/15")
@@ -285,7 +285,7 @@ REFUSED, LOST, UNREACHABLE = errno.ECONNREFUSED, errno.ETIMEDOUT, errno.ENETUNRE
         (0, UNREACHABLE, LOST, Answers(False)),
     ],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_probes_tell_what_passes(host, ping_bytes, gateway, address, expected):
     host.ping_bytes[TARGET.gateway] = ping_bytes
     host.connections = {TARGET.gateway: gateway, TARGET.address: address}
@@ -295,7 +295,7 @@ async def test_probes_tell_what_passes(host, ping_bytes, gateway, address, expec
     assert not host.sockets
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_lasting_loss_is_reported_until_packets_pass_and_a_failed_round_changes_nothing(host, api):
     async def plan():
         return Plan("10.244.0.1", [TARGET])
@@ -303,7 +303,7 @@ async def test_a_lasting_loss_is_reported_until_packets_pass_and_a_failed_round_
     reports = []
     api.put(node("near", "192.0.2.2", "10.244.1.0/24"))
     host.connections[TARGET.address] = 0
-    async with running(Reachability(api, plan, reports.append).run()):
+    async with settled(Reachability(api, plan, reports.append).run()):
         await asyncio.sleep((ROUNDS + 1) * PERIOD_SECONDS)
         host.unbindable.add("10.244.0.1")
         host.ping_bytes[TARGET.gateway] = 1500

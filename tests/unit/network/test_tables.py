@@ -14,8 +14,8 @@ from knarr.network.linux.conntrack import Connection
 from knarr.network.nft import Nft, NftError, PolicyTable, ServiceTable, check_nftables_support
 from knarr.network.policy.policies import AllowRule, PolicyChain, Port
 
+from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.network.fakes.api import pod
-from tests.unit.network.fakes.clock import in_virtual_time, running, settle
 from tests.unit.network.fakes.host import Flow
 
 TABLE, CONNECTIONS = "ip knarr", "inet knarr-connections"
@@ -38,7 +38,7 @@ def test_the_check_of_support_changes_nothing_and_names_the_obstacle(host, monke
 
 
 @pytest.mark.parametrize("limit", ["SPARE_NAMES_MIN", "SPARE_NAMES_MAX", "SPARE_CHARACTERS_MAX"])
-@in_virtual_time
+@on_jumping_clock
 async def test_unused_chains_and_sets_are_deleted_in_bulk_without_a_reload(host, monkeypatch, limit):
     monkeypatch.setattr(nft_module, limit, 3500 if "CHARACTERS" in limit else 9)
     table, desired = ServiceTable(Nft(), CLUSTER), DesiredState()
@@ -55,7 +55,7 @@ async def test_unused_chains_and_sets_are_deleted_in_bulk_without_a_reload(host,
     assert (host.nft.loads(TABLE), host.releases) == (1, 1)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_large_change_goes_in_batches_but_a_load_in_one_transaction(host, monkeypatch):
     monkeypatch.setattr(nft_module, "ELEMENTS_PER_TRANSACTION", 200)
     table, desired = ServiceTable(Nft(), CLUSTER), DesiredState()
@@ -122,10 +122,10 @@ def flood(host, client, server, status=0x6):
     host.set_connection_usage(3600, 4096)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_rates_fall_only_while_the_table_is_busy_and_most_for_who_fills_it(host, api):
     limiter = shares(host, api)
-    async with running(limiter.run()):
+    async with settled(limiter.run()):
         assert not rates(host, "pods"), "nothing is tracked yet"
         host.set_connection_usage(100, 4096)
         await asyncio.sleep(2 * POLL_SECONDS)
@@ -149,7 +149,7 @@ async def test_rates_fall_only_while_the_table_is_busy_and_most_for_who_fills_it
 
 
 @pytest.mark.parametrize(("server", "events"), [("10.244.0.8", 1), ("192.0.2.1", 0)])
-@in_virtual_time
+@on_jumping_clock
 async def test_a_flooding_client_is_stopped_before_the_others_of_its_server(host, api, caplog, server, events):
     host.nft.refuse = lambda script: "not supported" * ("ct timeout" in script)
     flood(host, "198.51.100.1", server, status=0)
@@ -174,7 +174,7 @@ def test_a_full_table_leaves_a_minimum_to_namespaces_that_have_less(account, rem
     assert usage.remaining_share(account) == remaining
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_new_consumer_of_a_loaded_table_gets_it_whole_and_new_chains_count_as_a_change(host, caplog):
     table = ServiceTable(Nft(), CLUSTER)
     for count in (2, 1):

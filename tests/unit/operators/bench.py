@@ -1,4 +1,4 @@
-"""An operator's real runner and views, on a server in memory. Use it with `skipping_time(*TIMED)`."""
+"""An operator's real runner and views, on a server in memory. Use it with `@on_jumping_clock`."""
 
 from __future__ import annotations
 
@@ -17,9 +17,8 @@ from knarr.controllers.runtime.declare import bind_views, subscribe, view_requir
 from knarr.controllers.runtime.sources import Source
 from knarr.operators import running
 
-from tests.support.skipping_loop import elapsed
+from tests.support.jumping_clock import elapsed
 
-TIMED = (runner, running)
 LATENCY = 0.001
 
 

@@ -13,8 +13,8 @@ from knarr.client.resources import CONFIG_MAPS, NODES, SECRETS
 from knarr.operators import Controller, Plan, ReferencedBy, Resource, Row, Watch, given, with_condition
 
 from tests.support.doc_examples import blocks
-from tests.support.skipping_loop import skipping_time
-from tests.unit.operators.bench import TIMED, operating
+from tests.support.jumping_clock import on_jumping_clock
+from tests.unit.operators.bench import operating
 
 APPS = Resource("example.com", "v1", "apps", "App")
 GLOBAL_APPS = Resource("example.com", "v1", "globalapps", "GlobalApp", namespaced=False)
@@ -39,7 +39,7 @@ def referring(referrer, named, path, reconcile=lambda *_: Plan()):
     ("referrer", "named", "woken"),
     [(APPS, CONFIG_MAPS, ["a/one"]), (APPS, NODES, ["a/one", "b/one"]), (GLOBAL_APPS, CONFIG_MAPS, ["/one"])],
 )
-@skipping_time(*TIMED)
+@on_jumping_clock
 async def test_a_change_wakes_only_the_objects_that_name_it(referrer, named, woken):
     keys = []
     async with operating(
@@ -90,7 +90,7 @@ def test_a_wrong_part_of_a_condition_is_named(slip, message):
         slip()
 
 
-@skipping_time(*TIMED)
+@on_jumping_clock
 async def test_the_guides_operator_keeps_one_password_and_one_copy(monkeypatch):
     [code] = (each for each in blocks("operators.md", "python") if "ReferencedBy" in each)
     example = types.ModuleType("needs")

@@ -13,9 +13,9 @@ from knarr.client.resources import CONFIG_MAPS, SECRETS, SERVICE_ACCOUNTS
 from knarr.operators import Every, Plan, Resource, Row, Watch, Write, controller, own, rewrites, set_status
 from knarr.testing.operator import OperatorError
 
+from tests.support.jumping_clock import on_jumping_clock
 from tests.support.polling import DEADLINE_SECONDS
-from tests.support.skipping_loop import skipping_time
-from tests.unit.operators.bench import TIMED, operating
+from tests.unit.operators.bench import operating
 
 LIMIT = 10
 MANY = 3 * LIMIT
@@ -80,7 +80,7 @@ ENDLESS = {
 
 
 @pytest.mark.parametrize("case", ENDLESS)
-@skipping_time(*TIMED)
+@on_jumping_clock
 async def test_endless_writes_are_reported_and_slow_down_to_one_a_minute(case):
     plan, named = ENDLESS[case]
     async with operating(operator(plan)) as server:
@@ -95,7 +95,7 @@ async def test_endless_writes_are_reported_and_slow_down_to_one_a_minute(case):
     assert times[-1] - times[-2] == pytest.approx(60, abs=0.5)
 
 
-@skipping_time(*TIMED)
+@on_jumping_clock
 async def test_a_slowed_key_answers_a_change_by_others_at_once_and_other_keys_are_not_slowed():
     async with operating(operator(password)) as server:
         server.put(WEBS, "shop")
@@ -134,7 +134,7 @@ CONVERGING = {
 
 
 @pytest.mark.parametrize("case", CONVERGING)
-@skipping_time(*TIMED)
+@on_jumping_clock
 async def test_an_operator_that_converges_is_left_alone(case):
     plan, writes = CONVERGING[case]
     async with operating(operator(plan)) as server:
@@ -170,7 +170,7 @@ WOKEN_BY_OTHERS = {
 
 
 @pytest.mark.parametrize("case", WOKEN_BY_OTHERS)
-@skipping_time(*TIMED)
+@on_jumping_clock
 async def test_an_operator_that_others_wake_answers_each_change(case):
     plan, change = WOKEN_BY_OTHERS[case]
     async with operating(operator(plan, watches=[Watch(CONFIG_MAPS, Map, (Every(Web),))])) as server:
@@ -206,7 +206,7 @@ def test_endless_writes_fail_a_test():
 
 
 @pytest.mark.parametrize(("case", "expected"), [("password", True), ("counter", False)])
-@skipping_time(*TIMED)
+@on_jumping_clock
 async def test_a_series_without_new_input_is_suspicious_long_before_its_limit(case, expected):
     async with operating(operator(ENDLESS[case][0])) as server:
         server.put(WEBS, "shop")

@@ -18,7 +18,7 @@ from knarr.controllers.runtime.lease import Election
 from knarr.operators import Controller, Itself, Plan, Resource, Row, Watch, Write, Writes, running
 from knarr.operators.election import ElectionWithSubstitute
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 WEBS = Resource("example.com", "v1", "webs", "Web")
 
@@ -90,7 +90,7 @@ def operator(controller=C, server=None, namespace=""):
         ({"writes": (Writes(replace(WEBS, plural="boats", kind="Boat"), "get"),)}, ""),
     ],
 )
-@skipping_time()
+@on_jumping_clock
 async def test_a_declaration_that_cannot_work_is_reported(changes, report):
     subject = operator(replace(C, **changes))
     await subject._compare_until_served()
@@ -98,7 +98,7 @@ async def test_a_declaration_that_cannot_work_is_reported(changes, report):
     assert subject.compared.is_set() and elapsed() == 0
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_a_kind_that_is_installed_later_is_compared_then():
     server = Server(webs_from=100)
     subject = operator(replace(C, watches=(Watch(WEBS, Web, (Itself(),)),)), server)
@@ -107,7 +107,7 @@ async def test_a_kind_that_is_installed_later_is_compared_then():
     assert len(subject.reports) == 1
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_a_bug_in_the_comparison_is_a_failure_and_ends_it():
     subject = operator(server=Server(error=KeyError("bug")))
     subject.on_failure = Mock()
@@ -131,7 +131,7 @@ async def test_a_bug_in_the_comparison_is_a_failure_and_ends_it():
         (Write("patch", WEBS, "a", "b", {"spec": {}}, "status"), "ignores the spec"),
     ],
 )
-@skipping_time()
+@on_jumping_clock
 async def test_a_write_that_the_server_would_ignore_is_reported(write, report):
     subject = operator()
     await subject._compare_until_served()
@@ -156,7 +156,7 @@ def test_only_a_lease_that_the_roles_may_lack_has_a_substitute(account, namespac
     assert type(subject.create_election(None, "lock", "me")) is expected
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_an_operator_is_ready_if_it_works_or_could_take_over():
     server = Server()
     subject = operator(replace(C, watches=(*C.watches, Watch(PODS, Row, deferred=True))), server)
@@ -176,7 +176,7 @@ async def test_an_operator_is_ready_if_it_works_or_could_take_over():
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])
-@skipping_time()
+@on_jumping_clock
 async def test_it_works_without_a_comparison_unless_it_is_stopped_and_leaves_nothing_behind(monkeypatch, is_stopped):
     serve, start_server, stop = AsyncMock(), AsyncMock(return_value=Mock()), asyncio.Event()
     monkeypatch.setattr(running, "serve", serve)

@@ -18,8 +18,8 @@ from knarr.agent.runtime import RuntimeCallError
 from knarr.kits.deadline import Deadline
 from knarr.kits.tasks import TaskHealth, supervise
 
+from tests.support.jumping_clock import on_jumping_clock, settle, settled
 from tests.unit.agent.daemons.containerd_model import ContainerdModel
-from tests.unit.network.fakes.clock import in_virtual_time, running, settle
 
 OWN = "data/agent/containerd"
 CRI = 'plugins."io.containerd.grpc.v1.cri".containerd'
@@ -46,7 +46,7 @@ def drop_in(model, **texts):
         model.write(f"data/containerd.d/{name}.toml", text=text)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_containerd_is_adopted_until_its_program_changes_and_leaves_no_files_when_it_stops(model):
     pid_file = model.directory / OWN / "containerd.pid"
     await started(model)
@@ -64,7 +64,7 @@ async def test_containerd_is_adopted_until_its_program_changes_and_leaves_no_fil
 
 
 @pytest.mark.parametrize("program", ["runc", "containerd"])
-@in_virtual_time
+@on_jumping_clock
 async def test_a_missing_program_prevents_a_start_but_not_an_adoption(model, program):
     await started(model)
     (model.directory / "bin" / program).unlink()
@@ -80,7 +80,7 @@ async def test_a_missing_program_prevents_a_start_but_not_an_adoption(model, pro
         await started(model)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_containerd_does_not_start_without_the_runtime_of_running_containers(model):
     model.write("bin/crun")
     drop_in(model, default=f'[{CRI}]\ndefault_runtime_name = "crun"')
@@ -96,10 +96,10 @@ async def test_containerd_does_not_start_without_the_runtime_of_running_containe
     assert model.daemon is not None
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_containerd_is_restarted_after_it_ends_but_not_after_a_stop(model):
     made, health = await started(model), TaskHealth()
-    async with running(supervise("agent", made.supervise, health=health)) as task:
+    async with settled(supervise("agent", made.supervise, health=health)) as task:
         model.write("bin/containerd", text="newer")
         await made.start()
         await settle()
@@ -117,7 +117,7 @@ async def test_containerd_is_restarted_after_it_ends_but_not_after_a_stop(model)
 
 
 @pytest.mark.parametrize("survivor", ["", "containerd", "shim", "mount", "same boot"])
-@in_virtual_time
+@on_jumping_clock
 async def test_state_and_cgroup_driver_change_only_when_no_pod_can_be_running(model, survivor):
     first = await started(model)
     model.write(f"{OWN}/state/task", "systemd/unit")
@@ -151,7 +151,7 @@ async def test_state_and_cgroup_driver_change_only_when_no_pod_can_be_running(mo
         ),
     ],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_a_wrong_drop_in_keeps_its_accepted_text_and_the_others_apply(model, text, problem, shows_at_once):
     drop_in(model, a="before = 1")
     made = await started(model)
@@ -167,7 +167,7 @@ async def test_a_wrong_drop_in_keeps_its_accepted_text_and_the_others_apply(mode
     assert "before" not in model.daemon.config and not made.configuration.problems
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_an_accepted_drop_in_is_dropped_once_it_stops_working(model):
     model.write("youki")
     drop_in(model, a=f'[{CRI}.runtimes.runc.options]\nBinaryName = "{model.directory}/youki"', b="unknown = 1")
@@ -180,7 +180,7 @@ async def test_an_accepted_drop_in_is_dropped_once_it_stops_working(model):
 
 
 @pytest.mark.parametrize("failure", ["the cgroups are broken", "no space left on device"])
-@in_virtual_time
+@on_jumping_clock
 async def test_a_drop_in_is_not_blamed_if_no_pod_starts_anyway(model, failure):
     model.pod_failure = failure
     kata = f'[{CRI}]\ndefault_runtime_name = "vm"\n[{CRI}.runtimes.vm]\nruntime_type = "io.containerd.vm.v2"'
@@ -198,7 +198,7 @@ async def test_a_drop_in_is_not_blamed_if_no_pod_starts_anyway(model, failure):
         ("load_failure", "disk full", "cannot import .*: disk full", 0),
     ],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_a_containerd_that_cannot_serve_is_stopped(model, fault, text, problem, seconds):
     setattr(model, fault, text)
     began = time.monotonic()
@@ -207,7 +207,7 @@ async def test_a_containerd_that_cannot_serve_is_stopped(model, fault, text, pro
     assert model.daemon is None and 0 <= time.monotonic() - began - seconds <= 1
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_wait_for_a_runtime_ends_soon_after_it_answers_or_dies(model):
     await started(model)
     model.cri_failure = "starting"
@@ -243,7 +243,7 @@ def test_oom_scores_are_lowered_only_with_the_capability_in_the_hosts_namespace(
     assert not containerd.may_lower_oom_score()
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_stray_shim_goes_with_its_files_unless_it_has_a_container(model, monkeypatch):
     names = ("stray", "sandbox", "container", "parent", "../odd", "stuck")
     shims = {name: model.add_shim(name) for name in names}
@@ -275,7 +275,7 @@ async def test_a_stray_shim_goes_with_its_files_unless_it_has_a_container(model,
     assert [each.name for each in unmounted] == ["stray", "stray"] and (model.directory / tasks / "odd").exists()
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_only_a_command_that_is_blocked_on_an_abandoned_pipe_is_killed(tmp_path, monkeypatch):
     io = tmp_path / "state/io.containerd.grpc.v1.cri/containers/main/io/1"
     io.mkdir(parents=True)
@@ -335,7 +335,7 @@ def engine(model, monkeypatch):
         (["too old"], "install a newer"),
     ],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_docker_is_waited_for_and_gets_the_sandbox_image_once(engine, failures, problem):
     engine.failures = list(failures)
     with pytest.raises(AgentError, match=problem) if problem else nullcontext():

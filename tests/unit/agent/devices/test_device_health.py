@@ -12,7 +12,7 @@ from knarr.agent.devices.errors import AllocationFailed, DeviceError
 from knarr.agent.devices.manager import DeviceManager
 from knarr.agent.devices.plugin_client import PluginClient
 
-from tests.support.skipping_loop import skipping_time
+from tests.support.jumping_clock import on_jumping_clock
 
 GPU = "example.com/gpu"
 INFO = {"name": GPU, "endpoint": "unix:///plugin.sock", "supported_versions": ["v1beta1"]}
@@ -57,7 +57,7 @@ class Node:
         return {each["resourceID"]: each["health"] for each in resource["resources"]}
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_the_status_follows_a_devices_health_until_it_is_released(monkeypatch):
     node = Node(monkeypatch)
     serving = node.discover()
@@ -78,7 +78,7 @@ async def test_the_status_follows_a_devices_health_until_it_is_released(monkeypa
     assert node.health("p") == {"a": "Unknown"} and not node.manager.of_container("p", "c")
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_a_discovered_plugin_is_told_why_it_is_rejected(monkeypatch):
     node = Node(monkeypatch)
     await node.discover(supported_versions=["v9"])
@@ -86,7 +86,7 @@ async def test_a_discovered_plugin_is_told_why_it_is_rejected(monkeypatch):
     assert '"v9" is not supported' in call.args[2]["error"]
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_a_pod_waits_for_devices_that_will_come_and_fails_otherwise(monkeypatch):
     async def outcome():
         with pytest.raises(DeviceError) as caught:

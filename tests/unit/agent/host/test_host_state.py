@@ -37,7 +37,7 @@ from knarr.kits.system.process import Process
 from knarr.network.cni_files import OWN_FILE, TEARDOWN_FILE
 from knarr.network.linux.netlink import encode_attribute
 
-from tests.unit.network.fakes.clock import in_virtual_time, running
+from tests.support.jumping_clock import on_jumping_clock, settled
 from tests.unit.network.fakes.host import Replaced
 
 
@@ -114,7 +114,7 @@ def test_only_a_limit_that_cannot_be_written_is_an_error(tmp_path, name, memory,
     assert (tmp_path / "pod/pids.max").read_text() == "max"
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_all_groups_of_a_node_go_and_their_processes_are_killed_before_systemd_stops_them(tmp_path, monkeypatch):
     steps = []
     pids = {"knarr-1/kubepods/pod": 11, "knarr-1-trial": 12, "knarr1.slice/pod.slice": 13, "knarr1_trial.slice": 14}
@@ -154,7 +154,7 @@ def test_slices_are_stopped_only_under_systemd_and_its_errors_are_named(tmp_path
 
 
 @pytest.mark.parametrize("unified", [True, False])
-@in_virtual_time
+@on_jumping_clock
 async def test_pods_are_frozen_inside_the_block_and_thawed_whatever_happens(tmp_path, monkeypatch, unified):
     guard = []
 
@@ -181,13 +181,13 @@ async def test_pods_are_frozen_inside_the_block_and_thawed_whatever_happens(tmp_
     assert (control.read_text(), (made.root / "n/other" / made.control).read_text()) == (made.thawed, made.frozen)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_process_limits_follow_new_pods_at_once_and_usage_periodically(tmp_path):
     write(tmp_path, {"cgroup.controllers": "pids"})
     pods = {}
     shares = PidShares(Cgroups.detect(tmp_path), lambda: 8000, 7500, lambda: pods)
     limit = tmp_path / "a/pids.max"
-    async with running(shares.run()):
+    async with settled(shares.run()):
         pods = {"/a": "shop"}
         await shares.configure_pod("/a", Limits())
         assert int(limit.read_text()) == BURST

@@ -18,8 +18,8 @@ from knarr.agent.host.mounts import MS_NODEV, MS_RDONLY, MountSource
 from knarr.kits.system.paths import short_socket_path
 from knarr.kits.tasks import TaskHealth, supervise
 
+from tests.support.jumping_clock import on_jumping_clock, settled
 from tests.unit.agent.host.mount_model import MountModel
-from tests.unit.network.fakes.clock import in_virtual_time, running
 
 TARGETS = ["var/log/pods", "var/lib/kubelet/pods", "etc/cni/net.d", "opt/cni/bin"]
 
@@ -179,11 +179,11 @@ def test_a_kubelet_directory_that_the_host_has_mounted_stays_mounted(kernel, roo
     assert mounts.mount_points(root) == [str(directories.KUBELET)]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_lost_path_is_reported_until_it_is_back(kernel, root, config):
     directories.make(config)
     health = TaskHealth()
-    async with running(supervise("paths", lambda: directories.report_lost_paths(config), health=health)):
+    async with settled(supervise("paths", lambda: directories.report_lost_paths(config), health=health)):
         for path, lose in ((directories.PODS, mounts.unmount), (directories.KUBELET / "plugins", os.rmdir)):
             lose(str(path))
             await asyncio.sleep(directories.CHECK_SECONDS)

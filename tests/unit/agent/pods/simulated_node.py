@@ -1,4 +1,4 @@
-"""The pod manager and its workers in skipping time. The runtime is hollow; the API, volumes and cgroups are fakes."""
+"""The pod manager and its workers in virtual time. The runtime is hollow; the API, volumes and cgroups are fakes."""
 
 import asyncio
 import copy
@@ -31,7 +31,7 @@ from knarr.client import NotFound
 from knarr.kits.tasks import TaskHealth, TaskSet
 
 from tests.cluster.agent.fake_api import _merge
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 BROKEN = RuntimeCallError("broken")
 GONE = RuntimeCallError("gone", not_found=True)
@@ -44,10 +44,6 @@ def now():
 
 
 CLOCK = SimpleNamespace(time=now, monotonic=now, time_ns=lambda: int(now() * 1e9))
-
-
-async def run_inline(_executor, function, *arguments):
-    return function(*arguments)
 
 
 class Runtime:
@@ -296,10 +292,8 @@ class Node:
 def simulated(test):
     """Runs a test in skipping time, with a Node as its first argument. No task of the node may fail unnoticed."""
 
-    @skipping_time()
+    @on_jumping_clock
     async def run(tmp_path, monkeypatch, **arguments):
-        loop = asyncio.get_running_loop()
-        loop.run_in_executor = lambda *call: loop.create_task(run_inline(*call))
         node = Node(tmp_path, monkeypatch)
         node.start()
         try:

@@ -14,7 +14,7 @@ from knarr.agent.pods.referenced_objects import CLAIM_PROTECTION, check_node_aff
 from knarr.agent.volumes import VolumeError
 from knarr.client import ApiError, Conflict, NotFound
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 METADATA = {"name": "p", "namespace": "ns", "uid": "u"}
 BUSY, MISSING, REPLACED = ApiError(503, "Busy", "busy"), NotFound(404, "NotFound", "no"), Conflict(409, "Conflict", "")
@@ -50,7 +50,7 @@ async def reporting(client):
     task.cancel()
 
 
-@skipping_time(status_reporter)
+@on_jumping_clock
 async def test_a_failed_write_is_repeated_with_the_newest_status():
     client = Client(BUSY, BUSY, {}, BUSY)
     async with reporting(client) as reporter:
@@ -65,7 +65,7 @@ async def test_a_failed_write_is_repeated_with_the_newest_status():
     assert [patch for _, patch in client.calls[1:4]] == [RUNNING, RUNNING | {"podIP": "a"}, {"podIP": "b"}]
 
 
-@skipping_time(status_reporter)
+@on_jumping_clock
 async def test_a_flush_does_not_wait_for_a_newer_status():
     client = Client()
     async with reporting(client) as reporter:
@@ -76,7 +76,7 @@ async def test_a_flush_does_not_wait_for_a_newer_status():
 
 
 @pytest.mark.parametrize("error", [MISSING, REPLACED])
-@skipping_time(status_reporter)
+@on_jumping_clock
 async def test_nothing_more_is_sent_about_a_pod_that_is_gone(error):
     client = Client(error, BUSY, BUSY, error)
     async with reporting(client) as reporter:
@@ -88,7 +88,7 @@ async def test_nothing_more_is_sent_about_a_pod_that_is_gone(error):
 
 
 @pytest.mark.parametrize(("stored", "writes"), [({"phase": "Running", "podIP": "x"}, 2), ({"phase": "Failed"}, 1)])
-@skipping_time(status_reporter)
+@on_jumping_clock
 async def test_a_change_during_a_write_is_taken_back_unless_it_ends_the_pod(stored, writes):
     client = Client({"metadata": {"resourceVersion": "5"}, "status": stored})
     async with reporting(client) as reporter:

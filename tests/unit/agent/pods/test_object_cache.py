@@ -12,7 +12,7 @@ from knarr.agent.pods.env import ConfigError, LinkedServices
 from knarr.agent.pods.referenced_objects import ObjectCache, ObjectsOfKind, TokenCache
 from knarr.kits.shares import FairBudget
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 ROOT_CA = "kube-root-ca.crt"
 LARGE = 10_000
@@ -61,7 +61,7 @@ class Objects:
         return ""
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_pods_share_a_watch_which_ends_with_the_last_of_them(monkeypatch):
     objects = Objects(monkeypatch, watches=2)
     await objects.use("p", "a", "Not a name")
@@ -79,7 +79,7 @@ async def test_pods_share_a_watch_which_ends_with_the_last_of_them(monkeypatch):
     assert not objects.watching and objects.client.close.called
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_an_object_that_does_not_fit_is_read_again_only_when_there_is_room(monkeypatch):
     objects = Objects(monkeypatch, memory=2 * LARGE, a=LARGE, b=LARGE, **{ROOT_CA: 3 * LARGE})
     await objects.use("p", "a")
@@ -95,7 +95,7 @@ async def test_an_object_that_does_not_fit_is_read_again_only_when_there_is_room
     assert not objects.problem("q", ROOT_CA)
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_one_pods_limit_does_not_keep_an_object_from_another(monkeypatch):
     monkeypatch.setattr(referenced_objects, "POD_BYTES_MAX", 2 * LARGE)
     objects = Objects(monkeypatch, a=LARGE, b=LARGE)
@@ -106,7 +106,7 @@ async def test_one_pods_limit_does_not_keep_an_object_from_another(monkeypatch):
     assert not objects.problem("q", "b")
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_an_object_that_cannot_be_read_is_named(monkeypatch):
     objects = Objects(monkeypatch)
     with pytest.raises(TimeoutError, match='could not read ConfigMap "slow" from the API within 30 s'):

@@ -16,7 +16,7 @@ from knarr.agent.pods.probing import hooks, probe_requests, probes
 from knarr.agent.pods.probing.probe_requests import ProbeResult
 from knarr.agent.runtime import ExecResult, RuntimeCallError
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 OK, FAILED = ProbeResult(True), ProbeResult(False, "no")
 CUT = ProbeResult(False, "cut", answered=True, is_incomplete=True)
@@ -49,7 +49,7 @@ async def probing(monkeypatch, results, seconds=0, **specs):
         await seen.probes.close()
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_liveness_waits_for_the_startup_probe_and_ends_with_its_verdict(monkeypatch):
     results = [FAILED, OK, FAILED, OK, FAILED, FAILED]
     specs = {"startup": {"initialDelaySeconds": 5}, "liveness": {"failureThreshold": 2}}
@@ -62,7 +62,7 @@ async def test_liveness_waits_for_the_startup_probe_and_ends_with_its_verdict(mo
     assert seen.pools.probe_rate.wait.await_count == seen.pools.probe_rate.charge.call_count == 6
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_only_an_unready_container_is_asked_sooner(monkeypatch):
     results = [*[FAILED] * 4, OK, FAILED, FAILED, FAILED]
     async with probing(monkeypatch, results, readiness={"periodSeconds": 2, "failureThreshold": 2}) as seen:
@@ -72,7 +72,7 @@ async def test_only_an_unready_container_is_asked_sooner(monkeypatch):
 
 
 @pytest.mark.parametrize(("seconds", "times"), [(4, [0, 10, 20]), (12, [0, 12, 24])])
-@skipping_time()
+@on_jumping_clock
 async def test_a_slow_probe_does_not_shift_the_schedule(monkeypatch, seconds, times):
     async with probing(monkeypatch, [], seconds, liveness={}) as seen:
         await sleep(25)
@@ -88,7 +88,7 @@ async def test_a_slow_probe_does_not_shift_the_schedule(monkeypatch, seconds, ti
         ("readiness", ProbeResult(True, "moved", warning=True), "warning: moved", ProbeState()),
     ],
 )
-@skipping_time()
+@on_jumping_clock
 async def test_a_probe_without_a_verdict_restarts_nothing(monkeypatch, kind, result, message, state):
     async with probing(monkeypatch, [result] * 3, **{kind: {"failureThreshold": 1}}) as seen:
         await sleep(0.1)
@@ -96,7 +96,7 @@ async def test_a_probe_without_a_verdict_restarts_nothing(monkeypatch, kind, res
 
 
 @pytest.mark.parametrize(("pause_seconds", "times"), [(1, [0, 10]), (12, [0])])
-@skipping_time()
+@on_jumping_clock
 async def test_a_probe_that_overlaps_a_pause_has_no_result(monkeypatch, pause_seconds, times):
     async with probing(monkeypatch, [FAILED], 3, liveness={"failureThreshold": 1}) as seen:
         await sleep(1)
@@ -152,7 +152,7 @@ async def test_a_tcp_probe_tries_each_address_of_its_host(monkeypatch):
     assert (await probe_requests.tcp_connect("db", 1, 3600)).text == "dial tcp db:1: lookup db: no such host"
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_a_tcp_probe_ends_at_its_timeout(monkeypatch):
     monkeypatch.setattr(probe_requests, "connect", lambda *_: asyncio.Future())
     assert (await probe_requests.tcp_connect("::1", 80, 2)).text == "dial tcp [::1]:80: i/o timeout"

@@ -13,7 +13,7 @@ from knarr.agent.runtime.docker.plugins import Plugins
 from knarr.agent.runtime.docker.unified import apply_unified
 from knarr.agent.runtime.pull_watch import Progress
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 POD = SandboxSpec("p", "ns", "u", 0, ports=(PortMapping("UDP", 53, 5353),))
 RESULT = {"ips": [{"address": "10.1.0.2/24"}]}
@@ -99,7 +99,7 @@ async def test_what_is_missing_for_a_network_is_named(tmp_path):
         (0, None, 999, "Docker did not start the command in time", 120),
     ],
 )
-@skipping_time()
+@on_jumping_clock
 async def test_only_a_command_that_still_runs_is_killed(monkeypatch, pid, is_alive, output_seconds, message, seconds):
     process = Mock(alive=lambda: is_alive)
     monkeypatch.setattr(exec_timeout, "Process", Mock(of=lambda _: None if is_alive is None else process))

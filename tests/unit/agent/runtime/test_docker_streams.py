@@ -9,7 +9,7 @@ import pytest
 from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.runtime.docker import engine, streams
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 FLOOD = [b"x"] * (3 * streams.BUFFERED_BLOCKS_MAX)
 
@@ -52,7 +52,7 @@ class Client:
         self._reader.feed_eof()
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_a_server_gets_the_last_data_of_a_client_that_has_left():
     async def connect(_port):
         await sleep(5)
@@ -74,7 +74,7 @@ async def test_a_server_gets_the_last_data_of_a_client_that_has_left():
 
 
 @pytest.mark.parametrize("fault", ["refused", "broken pipe", "reset by the client"])
-@skipping_time()
+@on_jumping_clock
 async def test_a_forwarded_connection_that_fails_does_not_block_its_session(fault):
     async def connect(_port):
         await sleep(5)
@@ -100,7 +100,7 @@ async def test_a_forwarded_connection_that_fails_does_not_block_its_session(faul
     assert to_server.close.called == (fault != "refused")
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_a_command_that_reads_no_input_does_not_block_its_session():
     client = Client()
     output, to_process = reader(), writer()
@@ -118,7 +118,7 @@ async def test_a_command_that_reads_no_input_does_not_block_its_session():
     assert to_process.close.called
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_no_command_starts_for_a_client_that_leaves_early():
     client = Client()
     await client.open("error")
@@ -135,7 +135,7 @@ async def test_no_command_starts_for_a_client_that_leaves_early():
         (b"HTTP/1.1 500 X\r\n\r\n", "status 500", 0),
     ],
 )
-@skipping_time()
+@on_jumping_clock
 async def test_a_failed_upgrade_closes_its_connection(monkeypatch, response, message, seconds):
     to_docker = writer()
     monkeypatch.setattr(asyncio, "open_unix_connection", AsyncMock(return_value=(reader(response), to_docker)))

@@ -10,14 +10,14 @@ from knarr.agent.runtime import ContainerSpec, Limits, RuntimeCallError, Sandbox
 from knarr.agent.runtime.gate import CallGate
 from knarr.agent.runtime.hollow import CPU, EXIT_AFTER, EXIT_CODE, MEMORY, HollowRuntime
 
-from tests.support.skipping_loop import elapsed, skipping_time
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 POD = SandboxSpec("p", "ns", "u", 0)
 CONTAINER = ContainerSpec("c", 0, "image")
 
 
 @pytest.mark.parametrize(("start_seconds", "drained_at"), [(3, 3), (60, 10)])
-@skipping_time()
+@on_jumping_clock
 async def test_a_restart_waits_for_starts_and_other_calls_wait_for_it(monkeypatch, start_seconds, drained_at):
     monkeypatch.setattr("knarr.kits.patience.slowdown", lambda: 1)
     gate = CallGate()
@@ -142,7 +142,7 @@ def test_slowness_and_shortages_do_not_prove_a_broken_node():
     assert [trial.is_inconclusive(each) for each in failures] == [True, True, False]
 
 
-@skipping_time()
+@on_jumping_clock
 async def test_hollow_containers_exit_as_their_role_and_their_pod_say():
     runtime = HollowRuntime()
     pod = replace(POD, annotations={EXIT_CODE: "3", EXIT_AFTER: "5"})

@@ -18,7 +18,8 @@ from knarr.cluster.api.peers import Peer
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
-from tests.unit.cluster.memory_api import MemoryApi, api_error, in_virtual_time
+from tests.support.jumping_clock import on_jumping_clock
+from tests.unit.cluster.memory_api import MemoryApi, api_error
 
 ADDRESSES = [f"192.0.2.{number}:6443" for number in (1, 2, 3)]
 
@@ -114,7 +115,7 @@ def test_the_forwarder_knows_the_masters_and_the_latest_group_before_it_serves(m
         ("master", None, [("a", 0, 0), ("b", 1, 5)], None),
     ],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_a_node_records_the_latest_group(node, role, saved, seen, recorded):
     if saved:
         group_record.write(node, GroupRecord(saved))
@@ -125,7 +126,7 @@ async def test_a_node_records_the_latest_group(node, role, saved, seen, recorded
     assert (record and record.group.id) == recorded and not list(groups) and asyncio.get_running_loop().time() > began
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_masters_follow_their_endpoint_slice(node, monkeypatch):
     async def publish(ready, members=""):
         endpoints = [{"addresses": [f"192.0.2.{each}"], "conditions": {"ready": each in ready}} for each in "123"]

@@ -10,6 +10,7 @@ from knarr.cluster.ingress import objects
 from knarr.cluster.ingress.settings import GATEWAY_KINDS, GATEWAYS, MANAGER, NAME, NAMESPACE, IngressSettings
 from knarr.kits.crypto.certificates import make_key, pem_of, pem_of_key
 
+from tests.support.jumping_clock import EPOCH
 from tests.unit.cluster.memory_api import condition
 
 GROUP = GATEWAYS.group
@@ -64,7 +65,7 @@ def ingress(api, name, namespace="shop", class_name=NAME, service="web", status=
     api.put(INGRESSES, name, namespace, spec=spec, status=status, metadata=metadata or {})
 
 
-def key_pair(hosts, start=1000, lifetime=90 * 3600):
+def key_pair(hosts, start=EPOCH, lifetime=90 * 3600):
     """The data of a Secret, with a certificate that is valid from this Unix time."""
     key = make_key()
     name = x509.Name.from_rfc4514_string("CN=test")

@@ -31,9 +31,10 @@ from knarr.cluster.manifests.reader import Manifest
 from knarr.cluster.refusal import Refusal
 from knarr.network.balancer_status import RECORD_CONDITION
 
+from tests.support.jumping_clock import run_on_jumping_clock
 from tests.unit.cluster.ingress import samples
 from tests.unit.cluster.ingress.samples import ADDRESS, GATEWAY_RESOURCES, crd, ingress, put
-from tests.unit.cluster.memory_api import api_error, condition, run_virtually
+from tests.unit.cluster.memory_api import api_error, condition
 
 PLAIN = "--no-gateway-api"
 DEFAULT = {"annotations": {health.DEFAULT_CLASS: "true"}}
@@ -81,7 +82,7 @@ def master(api, monkeypatch):
     monkeypatch.setattr(verb, "load", lambda _: master.config)
     monkeypatch.setattr(install, "HttpClient", lambda *_, **__: api)
     monkeypatch.setattr(install.admin_client, "admin_connection", lambda _: None)
-    monkeypatch.setattr(install, "asyncio", SimpleNamespace(run=run_virtually))
+    monkeypatch.setattr(install, "asyncio", SimpleNamespace(run=run_on_jumping_clock))
     monkeypatch.setattr(objects, "base_objects", lambda: json.loads(BASE_OBJECTS))
     monkeypatch.setattr(gateway_crds, "download", lambda: [Manifest(crd(kind)) for kind in GATEWAY_RESOURCES])
     monkeypatch.setattr(acme_client, "register", lambda *account: master.registered.append(account))

@@ -2,6 +2,7 @@
 its limits. Method: its whole loop runs in virtual time, against an API in memory and a fake order."""
 
 import asyncio
+import time
 from contextlib import asynccontextmanager
 from itertools import pairwise
 from types import SimpleNamespace
@@ -13,8 +14,9 @@ from knarr.cluster.ingress.settings import FAILURES, GATEWAYS, NAME, NAMESPACE, 
 from knarr.cluster.refusal import Refusal
 from knarr.diagnosis.route_faults import Fault
 
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 from tests.unit.cluster.ingress.samples import GATEWAY_RESOURCES, ingress, install, key_pair, put
-from tests.unit.cluster.memory_api import api_error, condition, in_virtual_time, loop_time
+from tests.unit.cluster.memory_api import api_error, condition
 
 HOUR = 3600
 ASKING = {"annotations": {"kubernetes.io/tls-acme": "true"}}
@@ -24,11 +26,11 @@ ASKING = {"annotations": {"kubernetes.io/tls-acme": "true"}}
 def acme(monkeypatch):
     async def run_order(_settings, account, hosts):
         assert account == "account"
-        server.orders.append((round(loop_time()), *hosts))
+        server.orders.append((round(elapsed()), *hosts))
         await asyncio.sleep(server.seconds)
         if server.error:
             raise Refusal(server.error)
-        return key_pair(hosts, int(loop_time()), server.lifetime)
+        return key_pair(hosts, int(time.time()), server.lifetime)
 
     server = SimpleNamespace(orders=[], error="", events=[], seconds=0, lifetime=90 * HOUR)
     recorder = SimpleNamespace(record=server.events.append, run=lambda: asyncio.Event().wait())
@@ -68,7 +70,7 @@ def set_ready(api, status):
     api.put(PODS, "traefik-1", NAMESPACE, status={"conditions": [condition("Ready", status)]})
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_an_event_lasts_as_long_as_its_fault(api):
     async with leading(api):
         ingress(api, "good")
@@ -92,7 +94,7 @@ async def test_an_event_lasts_as_long_as_its_fault(api):
 
 
 @pytest.mark.parametrize(("cost", "checks"), [(0, 7), (0.2, 2)])
-@in_virtual_time
+@on_jumping_clock
 async def test_checks_pause_by_their_cost_and_run_only_after_a_change(api, monkeypatch, cost, checks):
     checked = []
     monkeypatch.setattr(monitor, "_timed_check", lambda facts: (checked.append(facts) or [], cost))
@@ -108,7 +110,7 @@ async def test_checks_pause_by_their_cost_and_run_only_after_a_change(api, monke
         assert len(checked) == checks
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_kind_of_routes_is_watched_once_it_is_served(api):
     routes = GATEWAY_RESOURCES["TLSRoute"]
     api.put(routes, "lost", "shop", spec={"parentRefs": [{"name": "none"}]})
@@ -121,7 +123,7 @@ async def test_a_kind_of_routes_is_watched_once_it_is_served(api):
         assert await reasons(api) == [("lost", "MissingGateway"), ("main", "UnknownClass")]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_namespace_that_refuses_events_or_has_many_delays_no_other(api, monkeypatch):
     def faults(namespace, count):
         route = {"namespace": namespace, "name": "web", "uid": "1"}
@@ -147,7 +149,7 @@ async def test_a_namespace_that_refuses_events_or_has_many_delays_no_other(api, 
     await asyncio.wait([tasks])
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_certificate_is_issued_replaced_and_renewed(api, acme):
     acme.lifetime = 2700
     async with leading(api, acme_email="a@b"):
@@ -173,7 +175,7 @@ async def test_a_certificate_is_issued_replaced_and_renewed(api, acme):
         assert len(acme.orders) == 5
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_failed_orders_back_off_and_are_reported(api, acme):
     acme.error = "no answer"
     async with leading(api, acme_email="a@b"):
@@ -193,7 +195,7 @@ async def test_failed_orders_back_off_and_are_reported(api, acme):
         assert api.writes.count(f"PATCH {CONFIG_MAPS.path(NAMESPACE, FAILURES)}") == 4
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_loss_of_traefik_is_no_failure_of_an_order(api, acme):
     acme.error = "no answer"
     acme.seconds = 20
@@ -210,7 +212,7 @@ async def test_the_loss_of_traefik_is_no_failure_of_an_order(api, acme):
         assert len(acme.events) == 5
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_no_order_is_wasted(api, acme):
     def refuse(_method, item, query):
         if item.get("kind") == "Secret" and ("dryRun" in query) == (item["metadata"]["name"] == "quota"):
@@ -237,7 +239,7 @@ async def test_no_order_is_wasted(api, acme):
         assert len(acme.events) == 2
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_limits_of_a_namespace(api, acme, monkeypatch):
     monkeypatch.setattr(issuer, "ORDERS_PER_HOUR", 2)
     monkeypatch.setattr(issuer, "LOCAL_RETRY_SECONDS", 600)
@@ -253,7 +255,7 @@ async def test_the_limits_of_a_namespace(api, acme, monkeypatch):
         assert ["".join(host[0] for host in order[1:]) for order in acme.orders] == ["ae", "b", "c"]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_only_what_traefik_serves_gets_a_certificate(api, acme):
     def listeners(host):
         references = [{"name": host}, {"name": "x", "namespace": "other"}, {"name": "y", "kind": "ConfigMap"}]

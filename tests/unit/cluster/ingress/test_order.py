@@ -14,7 +14,7 @@ from knarr.cluster.ingress.settings import IngressSettings
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import make_key, pem_of_key
 
-from tests.unit.cluster.memory_api import in_virtual_time
+from tests.support.jumping_clock import on_jumping_clock
 
 
 def challenge(kind, status, **rest):
@@ -89,7 +89,7 @@ def test_an_error_without_a_text_is_named_by_its_class(server):
     ("seconds", "code", "error", "said"),
     [(1, 0, b"", ""), (1, 1, b"warning\nno DNS\n", "^no DNS$"), (1, -9, b"", "was killed"), (999, 0, b"", "in 180 s")],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_the_process_of_an_order(monkeypatch, seconds, code, error, said):
     class Child:
         returncode = None

@@ -21,8 +21,9 @@ from knarr.cluster.refusal import Refusal
 from knarr.kits.tasks import Latch
 from knarr.network.virtual.pool import CONDITION, PREFERRED_ANNOTATION
 
+from tests.support.jumping_clock import on_jumping_clock
 from tests.unit.cluster.ingress.samples import GATEWAY_RESOURCES, install, put
-from tests.unit.cluster.memory_api import condition, in_virtual_time
+from tests.unit.cluster.memory_api import condition
 
 DELETED = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
 
@@ -41,7 +42,7 @@ DELETED = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
         (SERVICES, {"status": None}, "Traefik's Service has no address"),
     ],
 )
-@in_virtual_time
+@on_jumping_clock
 async def test_the_first_problem_is_named(api, resource, change, problem):
     settings = install(api, gateway_api=True)
     api.put(NODES, "down")
@@ -51,7 +52,7 @@ async def test_the_first_problem_is_named(api, resource, change, problem):
     assert state["problem"] == problem and bool(state["hint"]) == bool(problem) and not state["warnings"]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_state_of_traefiks_pods(api):
     settings = install(api)
     waiting = {"containerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull"}}}]}
@@ -65,7 +66,7 @@ async def test_the_state_of_traefiks_pods(api):
     assert state["readyNodes"] == 1 and state["problem"].endswith("--node-selector (ErrImagePull on n2)")
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_what_the_options_need(api):
     async def inspect(**options):
         return await health.inspect(api, IngressSettings(**{"is_previous_minor": False} | options))
@@ -85,7 +86,7 @@ async def test_what_the_options_need(api):
     assert state["addresses"] == ["a"] * 17 and not state["problem"] and not state["warnings"]
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_settings_that_are_damaged_or_gone(api):
     assert await health.inspect_leftovers(api) == {}
     install(api)
@@ -99,7 +100,7 @@ async def test_settings_that_are_damaged_or_gone(api):
     assert await health.inspect_leftovers(api) == {}
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_a_deleted_namespace_comes_back_with_its_address(api):
     install(api, gateway_api=True)
     api.remove(PODS, "traefik-1", NAMESPACE)
@@ -129,7 +130,7 @@ async def test_a_deleted_namespace_comes_back_with_its_address(api):
     assert "knarr.dev/account" not in str(daemon_set)
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_what_others_have_taken_over_or_is_switched_off_is_left_alone(api):
     install(api, gateway_api=True)
     await repair.reconcile(api)
@@ -144,7 +145,7 @@ async def test_what_others_have_taken_over_or_is_switched_off_is_left_alone(api)
     assert api.find(INGRESS_CLASSES, NAME)["spec"]["controller"] == "traefik.io/ingress-controller"
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_loop_repairs_until_the_settings_change(api):
     install(api)
     changed = Latch()

@@ -9,10 +9,11 @@ import os
 import pytest
 from knarr.client.resources import CONFIG_MAPS, SECRETS
 from knarr.client.wire import finish
-from knarr.cluster.manifests import apply, directory, follower, records
+from knarr.cluster.manifests import directory, records
 from knarr.cluster.manifests.follower import DirectoryFollower
 
-from tests.unit.cluster.memory_api import LOOP_TIME, MemoryApi, api_error, in_virtual_time, run_virtually
+from tests.support.jumping_clock import on_jumping_clock, run_on_jumping_clock
+from tests.unit.cluster.memory_api import MemoryApi, api_error
 
 CRD = """{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: cats.example.com},
   spec: {group: example.com, scope: Namespaced, names: {plural: cats, kind: Cat},
@@ -52,7 +53,7 @@ class Master:
                 self.now += 2
                 await self.follower.poll(self.now)
 
-        run_virtually(polls())
+        run_on_jumping_clock(polls())
         errors = ((name, each) for name, file in self.state.items() for each in file["errors"])
         return [f"{name}:{each['line']}: {each['message']}" for name, each in errors]
 
@@ -63,8 +64,6 @@ class Master:
 
 @pytest.fixture(autouse=True)
 def _surroundings(monkeypatch):
-    for module in (apply, follower):
-        monkeypatch.setattr(module, "time", LOOP_TIME)
     monkeypatch.setattr(directory, "open_for_writing", lambda _: set())
     before = os.umask(0o022)
     yield
@@ -103,7 +102,7 @@ def test_a_file_is_applied_once_it_rests_and_then_only_when_it_changes(master, a
     assert master.poll() == [] and master.state == {} and value(api) == "2"
 
 
-@in_virtual_time
+@on_jumping_clock
 async def test_the_loop_polls(master, api):
     task = asyncio.create_task(master.follower.run())
     master.write("a.yaml", config_map(1))
