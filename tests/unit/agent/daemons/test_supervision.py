@@ -340,7 +340,7 @@ async def test_docker_is_waited_for_and_gets_the_sandbox_image_once(engine, fail
     engine.failures = list(failures)
     with pytest.raises(AgentError, match=problem) if problem else nullcontext():
         for _ in range(2):
-            await (await docker.start(engine.config, SimpleNamespace(mirrors=None))).close()
+            await (await docker.start(engine.config, SimpleNamespace(mirrors=None, mirrored_path=None))).close()
     assert engine.images == ([] if problem else [engine.config.sandbox_image])
 
 
