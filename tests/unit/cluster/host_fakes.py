@@ -37,6 +37,8 @@ from knarr.errors import StatusError
 from knarr.kits.crypto.certificates import make_key, pem_of_key, requested_key
 from knarr.kits.deadline import Deadline
 
+from tests.support.memory_api import merged
+
 OWN_IP, NODE_IP = "192.0.2.1", "192.0.2.9"
 A, B, C = (f"192.0.2.{number}:6443" for number in (1, 2, 3))  # The masters a, b and c.
 FIRST, SECOND = Group("01"), Group("02", 1, 1_000)
@@ -169,14 +171,6 @@ def as_stored(item):
     if "stringData" in item:
         item["data"] = (item.get("data") or {}) | encoded(item.pop("stringData"))
     return item
-
-
-def merged(target, patch):
-    if not isinstance(patch, dict):
-        return patch
-    target = target if isinstance(target, dict) else {}
-    changed = target | {key: merged(target.get(key), value) for key, value in patch.items()}
-    return {key: value for key, value in changed.items() if value is not None}
 
 
 class Objects:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.network.fakes.api import FakeApi
+from tests.unit.network.fakes.api import NetworkApi
 from tests.unit.network.fakes.host import FakeHost, current_host, install
 
 
@@ -18,4 +18,4 @@ def host(tmp_path, monkeypatch):
 
 @pytest.fixture
 def api():
-    return FakeApi()
+    return NetworkApi()

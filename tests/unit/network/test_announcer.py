@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 from knarr.client import ApiError
-from knarr.client.resources import LEASES
+from knarr.client.resources import LEASES, NODES
 from knarr.kits.tasks import Latch, TaskHealth, supervise
 from knarr.network.linux.addresses import add_virtual
 from knarr.network.reconcile import CHECK_SECONDS
@@ -123,7 +123,7 @@ def sent_arp(host):
 
 
 def records(api):
-    return {name[-1]: parse_record(lease) for (_, name), lease in api.objects["leases"].items()}
+    return {lease["metadata"]["name"][-1]: parse_record(lease) for lease in api.all(LEASES)}
 
 
 def logged(caplog):
@@ -165,9 +165,9 @@ async def test_idle_hosts_write_nothing_and_a_planned_stop_leaves_no_gap(host, a
     other, lost = second_host(host), []
     start(other, "b", on_lost=lost.append)
     await asyncio.sleep(3)
-    writes, requests = api.writes, len(clients.asked)
+    writes, requests = len(api.changes), len(clients.asked)
     assert await holders_during(host, 5) == [[1]]
-    assert api.writes == writes and len(clients.asked) - requests <= 21 and not lost
+    assert len(api.changes) == writes and len(clients.asked) - requests <= 21 and not lost
     assert records(api)["b"].standby == {ADDRESS}
     first.stop(is_exiting=False)
     seen = await holders_during(host, 1)
@@ -313,7 +313,7 @@ def test_only_well_formed_frames_of_other_hosts_count(host):
 
 
 def node_leases(api, *names):
-    api.put(*((LEASES, {"metadata": {"namespace": NODE_NAMESPACE, "name": name}}) for name in names))
+    api.add(*((LEASES, {"metadata": {"namespace": NODE_NAMESPACE, "name": name}}) for name in names))
     return NodeLeases("a", Connection("node"), Connection("proxy"), lambda: ["m1", "m2", "m3"])
 
 
@@ -368,13 +368,13 @@ async def test_a_stopping_master_creates_no_lease(api, clients):
 async def test_a_node_reports_its_subnet_and_holds_an_address_while_it_is_a_candidate(host, api, clients):
     lost, health = [], TaskHealth()
     node_leases(api, "a", "b")
-    api.put(node("a", "192.0.2.1", ""))
+    api.add(node("a", "192.0.2.1", ""))
     stopped = {"metadata": {"annotations": {"knarr.dev/virtual-addresses": Record(stopped=True).encode()}}}
     await api.patch(LEASES, "b", stopped, NODE_NAMESPACE)
     state = SimpleNamespace(candidacies={}, set_lost_nodes=lost.append)
     proxy = SimpleNamespace(applied=Latch(), changed=Latch(), state=state)
     config = VirtualConfig("", 0, (ADDRESS,), "node", "proxy", lambda: ["m1"])
-    member = node_task.PoolMember("a", config, proxy, lambda: api.objects["nodes"]["", "a"])
+    member = node_task.PoolMember("a", config, proxy, lambda: api.find(NODES, "a"))
 
     async def rounds(seconds):
         for _ in range(seconds):
@@ -386,7 +386,7 @@ async def test_a_node_reports_its_subnet_and_holds_an_address_while_it_is_a_cand
         assert health.failures["pool"].reason.startswith("could not report the subnet of the pool")
         clients.faults.clear()
         await rounds(11)
-        assert api.objects["nodes"]["", "a"]["metadata"]["annotations"] == {SUBNET_ANNOTATION: "192.0.2.0/24"}
+        assert api.find(NODES, "a")["metadata"]["annotations"] == {SUBNET_ANNOTATION: "192.0.2.0/24"}
         assert len(clients.asked) == 2 and not health.failures
         state.candidacies["default", "web"] = ADDRESS, ("a", "b")
         await asyncio.sleep(3)
@@ -409,7 +409,7 @@ async def test_a_node_reports_its_subnet_and_holds_an_address_while_it_is_a_cand
         await rounds(1)
         host.ip("link set eth0 down")
         await asyncio.sleep(CHECK_SECONDS)
-        assert not api.objects["nodes"]["", "a"]["metadata"]["annotations"]
+        assert not api.find(NODES, "a")["metadata"]["annotations"]
     await settle()
     assert records(api)["a"].stopped
 

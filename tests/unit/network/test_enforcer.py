@@ -28,7 +28,7 @@ def new_enforcer(host, api, **options):
 
 
 def start_db(host, api, **options):
-    api.put(namespace("default"), described := pod("db", "10.244.0.7", **DB))
+    api.add(namespace("default"), described := pod("db", "10.244.0.7", **DB))
     host.start_pod(described[1], **options)
 
 
@@ -48,7 +48,7 @@ def stall_peers(api):
     async def stalling(method, path, params, **options):
         if "labelSelector" in params:
             await resumed.wait()
-        return await request(method, path, params, **options)
+        return await request(method, path, params=params, **options)
 
     api.request = stalling
     return resumed
@@ -58,12 +58,12 @@ def stall_peers(api):
 async def test_tables_and_watches_exist_only_while_there_are_policies(host, api):
     start_db(host, api)
     host.start_pod(pod("open", "10.244.0.8")[1])
-    api.put(pod("web", "10.244.1.5", "other", app="web"))
+    api.add(pod("web", "10.244.1.5", "other", app="web"))
     host.nft.execute(f"table {TABLE}\ntable {GUARD}")
     enforcer = new_enforcer(host, api)
     async with settled(enforcer.run()):
         assert not host.nft.tables and not api.watched("pods") and not enforcer.has_policies
-        api.put(policy("db", DB, FROM_WEB))
+        api.add(policy("db", DB, FROM_WEB))
         await settle()
         assert (isolated(host), peers(host)) == ({"10.244.0.7"}, {"10.244.1.5"})
         assert api.watched("pods") == [("", ""), ("default", "app=web")]
@@ -81,7 +81,7 @@ async def test_tables_and_watches_exist_only_while_there_are_policies(host, api)
         await asyncio.sleep(UNUSED_SECONDS_MAX + CHECK_SECONDS)
         assert api.watched("pods") == [("", "")]
         api.remove(PODS, "web", "default")
-        api.put(policy("db", DB, FROM_WEB))
+        api.add(policy("db", DB, FROM_WEB))
         await settle()
         assert (isolated(host), peers(host)) == ({"10.244.0.7"}, set())
     await settle()
@@ -92,20 +92,20 @@ async def test_tables_and_watches_exist_only_while_there_are_policies(host, api)
 async def test_peers_namespaces_labels_and_ranges_are_followed(host, api):
     start_db(host, api)
     team = {"namespaceSelector": {"matchLabels": {"team": "a"}}}
-    api.put(policy("db", DB, FROM_WEB, team), namespace("shop"), pod("shop/cart", "10.244.1.6", "other"))
+    api.add(policy("db", DB, FROM_WEB, team), namespace("shop"), pod("shop/cart", "10.244.1.6", "other"))
     enforcer = new_enforcer(host, api)
     async with settled(enforcer.run()):
         steps = [
-            (lambda: api.put(pod("web", "10.244.1.5", "other", app="web")), {"10.244.1.5"}),
-            (lambda: api.put(namespace("shop", labels={"team": "a"})), {"10.244.1.5", "10.244.1.6"}),
-            (lambda: api.put(pod("web", "10.244.1.5", "other", app="old")), {"10.244.1.6"}),
+            (lambda: api.add(pod("web", "10.244.1.5", "other", app="web")), {"10.244.1.5"}),
+            (lambda: api.add(namespace("shop", labels={"team": "a"})), {"10.244.1.5", "10.244.1.6"}),
+            (lambda: api.add(pod("web", "10.244.1.5", "other", app="old")), {"10.244.1.6"}),
             (lambda: api.remove(NAMESPACES, "shop"), set()),
         ]
         for change, expected in steps:
             change()
             await settle()
             assert peers(host) == expected
-        api.put(pod("db", "10.244.0.7", app="free"))
+        api.add(pod("db", "10.244.0.7", app="free"))
         await settle()
         assert not isolated(host), "the agent's copy of the pod still has the old labels"
         api.remove(PODS, "db", "default")
@@ -119,11 +119,11 @@ async def test_peers_namespaces_labels_and_ranges_are_followed(host, api):
 
 @on_jumping_clock
 async def test_a_pod_is_relabeled_before_the_api_has_its_address_and_is_isolated_until_it_is_deleted(host, api):
-    api.put(policy("db", DB), pod("db", "", app="new"), pod("gone", "10.244.0.9", **DB))
+    api.add(policy("db", DB), pod("db", "", app="new"), pod("gone", "10.244.0.9", **DB))
     host.start_pod(pod("db", "10.244.0.7", app="new")[1])
     async with settled(new_enforcer(host, api).run()):
         assert isolated(host) == {"10.244.0.9"}
-        api.put(pod("db", "", **DB))
+        api.add(pod("db", "", **DB))
         await settle()
         assert isolated(host) == {"10.244.0.7", "10.244.0.9"}
         api.remove(PODS, "gone", "default")
@@ -136,7 +136,7 @@ async def test_a_new_pod_waits_for_a_policy_that_the_watch_has_not_delivered(hos
     enforcer = new_enforcer(host, api)
     async with settled(enforcer.run()):
         api.stalled.add("networkpolicies")
-        api.put(policy("db", DB))
+        api.add(policy("db", DB))
         start_db(host, api)
         await enforcer.secure_pod("uid-db")  # A restart does not ask the API.
         await enforcer.secure_pod("uid-of-a-pod-in-the-host-network", new=True)
@@ -150,7 +150,7 @@ async def test_a_new_pod_waits_for_a_policy_that_the_watch_has_not_delivered(hos
             await enforcer.secure_pod("uid-second", new=True)
         assert isolated(host) == {"10.244.0.7", "10.244.0.8"}
         api.stalled.add("networkpolicies")
-        api.put(policy("db", DB, FROM_WEB))
+        api.add(policy("db", DB, FROM_WEB))
         with pytest.raises(NetworkError, match="the node has not received the policy db"):
             await enforcer.secure_pod("uid-db", new=True)
         api.fail("networkpolicies", 500)
@@ -162,7 +162,7 @@ async def test_a_new_pod_waits_for_a_policy_that_the_watch_has_not_delivered(hos
 @on_jumping_clock
 async def test_a_pod_that_cannot_be_secured_is_told_why_and_the_old_table_stays(host, api, obstacle):
     start_db(host, api)
-    api.put(policy("db", DB, FROM_WEB))
+    api.add(policy("db", DB, FROM_WEB))
     api.stalled.add(obstacle)
     host.nft.execute(f"table {TABLE}")
     expected = f"the API server has not listed the {obstacle}$"
@@ -181,10 +181,10 @@ async def test_a_pod_that_cannot_be_secured_is_told_why_and_the_old_table_stays(
 @on_jumping_clock
 async def test_new_rules_wait_a_moment_for_their_peers_and_old_watches_stay_meanwhile(host, api):
     start_db(host, api)
-    api.put(policy("db", DB, FROM_WEB), pod("job", "10.244.1.6", "other", app="job"))
+    api.add(policy("db", DB, FROM_WEB), pod("job", "10.244.1.6", "other", app="job"))
     async with settled(new_enforcer(host, api).run()):
         resumed = stall_peers(api)
-        api.put(policy("db", DB, {"podSelector": {"matchLabels": {"app": "job"}}}))
+        api.add(policy("db", DB, {"podSelector": {"matchLabels": {"app": "job"}}}))
         await asyncio.sleep(LIST_SECONDS_MAX - 1)
         assert len(host.nft.scripts) == 2
         await asyncio.sleep(2)
@@ -202,7 +202,7 @@ async def test_new_rules_wait_a_moment_for_their_peers_and_old_watches_stay_mean
 @on_jumping_clock
 async def test_the_peers_of_a_rejected_watch_lose_access_until_it_works(host, api, resource, code, is_lost):
     start_db(host, api)
-    api.put(policy("db", DB, FROM_WEB), pod("web", "10.244.1.5", "other", app="web"))
+    api.add(policy("db", DB, FROM_WEB), pod("web", "10.244.1.5", "other", app="web"))
     async with settled(new_enforcer(host, api).run()):
         api.fail(resource, code)
         await asyncio.sleep(25)
@@ -220,11 +220,11 @@ async def test_watches_that_deliver_the_same_pod_are_replaced_by_one_for_a_while
     start_db(host, api)
     labels = dict.fromkeys("abcde", "1")
     selectors = [{"podSelector": {"matchLabels": {key: "1"}}} for key in labels]
-    api.put(policy("db", DB, *selectors), pod("web", "10.244.1.5", "other", **labels))
+    api.add(policy("db", DB, *selectors), pod("web", "10.244.1.5", "other", **labels))
     async with settled(new_enforcer(host, api).run()):
         await asyncio.sleep(2 * CHECK_SECONDS)
         assert api.watched("pods") == [("", ""), ("default", "")] and peers(host) == {"10.244.1.5"}
-        api.put(pod("web", "10.244.1.5", "other", a="1"))
+        api.add(pod("web", "10.244.1.5", "other", a="1"))
         await asyncio.sleep(20)
         assert ("default", "a=1") in api.watched("pods")
 
@@ -232,11 +232,11 @@ async def test_watches_that_deliver_the_same_pod_are_replaced_by_one_for_a_while
 @on_jumping_clock
 async def test_a_watch_of_peers_that_crashes_is_started_again(host, api):
     start_db(host, api)
-    api.put(policy("db", DB, FROM_WEB), pod("web", "10.244.1.5", "other", app="web"))
+    api.add(policy("db", DB, FROM_WEB), pod("web", "10.244.1.5", "other", app="web"))
     health = TaskHealth()
     async with settled(supervise("policies", new_enforcer(host, api).run, health=health)):
-        (queue,) = [queue for queue, (*_, params) in api._watches.items() if "labelSelector" in params]
-        queue.put_nowait({"type": "MODIFIED"})
+        (watch,) = [each for each in api.watches if "labelSelector" in each.query]
+        watch.events.put_nowait({"type": "MODIFIED"})
         await settle()
         assert health.failures["policies"].reason == "KeyError: 'object'"
         await asyncio.sleep(1)
@@ -249,7 +249,7 @@ async def test_a_sandbox_on_our_bridge_needs_its_cni_result(host, api, own_netwo
     start_db(host, api, result=False)
     enforcer = new_enforcer(host, api, own_network=lambda: own_network)
     async with settled(asyncio.gather(enforcer.secure_pod("uid-db"), enforcer.run())):
-        api.put(policy("db", DB))
+        api.add(policy("db", DB))
         await settle()
         (outcome,) = await asyncio.gather(enforcer.secure_pod("uid-db"), return_exceptions=True)
     assert ("the runtime has no CNI result" in str(outcome)) if own_network else outcome is None
@@ -262,7 +262,7 @@ async def test_a_sandbox_on_our_bridge_needs_its_cni_result(host, api, own_netwo
 async def test_policies_are_left_to_a_network_that_enforces_them(host, api, enabled, own_network, enforces):
     host.add_link("cali1234")
     start_db(host, api, bridge="")
-    api.put(policy("db", DB))
+    api.add(policy("db", DB))
     enforcer = new_enforcer(host, api, enabled=enabled, own_network=lambda: own_network)
     async with settled(enforcer.run()):
         await enforcer.secure_pod("uid-db", new=True)
@@ -283,7 +283,7 @@ async def test_a_disabled_enforcer_delays_no_pod(host, api):
 async def test_only_a_kernel_without_bridge_tables_gets_policies_without_the_guard(host, api, refused, is_weak):
     host.nft.refuse = lambda script: "not supported" * (refused in script)
     start_db(host, api)
-    api.put(policy("db", DB))
+    api.add(policy("db", DB))
     enforcer = new_enforcer(host, api)
     async with settled(enforcer.run()):
         (outcome,) = await asyncio.gather(enforcer.secure_pod("uid-db"), return_exceptions=True)
@@ -299,9 +299,9 @@ async def test_a_policy_that_does_not_fit_gets_an_event_and_a_namespace_in_debt_
     monkeypatch.setattr(policy_state, "NAMESPACE_RULES_MAX", 1)
     monkeypatch.setattr(policy_state, "RULE_CPU_SECONDS", 2.1)
     start_db(host, api)
-    api.put(policy("first", DB, FROM_WEB))
+    api.add(policy("first", DB, FROM_WEB))
     async with settled(new_enforcer(host, api).run()):
-        api.put(policy("second", DB, FROM_WEB))
+        api.add(policy("second", DB, FROM_WEB))
         await settle()
         assert not api.messages
         await asyncio.sleep(2)
@@ -321,7 +321,7 @@ async def test_without_policies_a_pod_starts_at_once(host, api):
 @on_jumping_clock
 async def test_the_first_rules_wait_for_the_nodes_own_pods(host, api):
     start_db(host, api)
-    api.put(policy("db", DB))
+    api.add(policy("db", DB))
     api.stalled.add("pods")
     async with settled(new_enforcer(host, api, own_network=lambda: False).run()):
         assert not host.nft.tables
@@ -333,7 +333,7 @@ async def test_the_first_rules_wait_for_the_nodes_own_pods(host, api):
 @on_jumping_clock
 async def test_while_its_own_watch_fails_the_node_trusts_the_agents_labels_and_no_local_peer(host, api):
     start_db(host, api)
-    api.put(pod("db", "10.244.0.7"), pod("web", "10.244.0.9", app="web"), policy("db", DB, FROM_WEB))
+    api.add(pod("db", "10.244.0.7"), pod("web", "10.244.0.9", app="web"), policy("db", DB, FROM_WEB))
     async with settled(new_enforcer(host, api).run()):
         assert not isolated(host)
         api.fail("pods", 403)
@@ -347,6 +347,6 @@ async def test_unused_watches_end_early_when_there_are_too_many(host, api, monke
     start_db(host, api)
     async with settled(new_enforcer(host, api).run()):
         for app in "abc":
-            api.put(policy("db", DB, {"podSelector": {"matchLabels": {"app": app}}}))
+            api.add(policy("db", DB, {"podSelector": {"matchLabels": {"app": app}}}))
             await settle()
         assert [labels for _, labels in api.watched("pods")] == ["", "app=b", "app=c"]

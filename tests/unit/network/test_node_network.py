@@ -33,7 +33,7 @@ async def started(host, api, **settings):
     (host.directory / "resolv.conf").write_text(f"nameserver {DNS}\nnameserver 192.0.2.53\n")
     (host.directory / "portmap").touch(0o755)
     own = node("here", "192.0.2.1", "10.244.0.0/24")
-    api.put(own, node("near", "192.0.2.2", "10.244.1.0/24"))
+    api.add(own, node("near", "192.0.2.2", "10.244.1.0/24"))
     defaults = {"own_network": True, "dns_address": DNS, "api_address": "10.96.0.1", "pod_routing": "auto"}
     config = NetworkConfig(
         node_name="here",
@@ -91,7 +91,7 @@ async def test_the_settings_decide_what_runs(host, api, monkeypatch, settings, t
     names = []
     monkeypatch.setattr(node_module, "supervise", lambda name, *a, **k: names.append(name) or supervise(name, *a, **k))
     host.filter_rules = ["-P INPUT DROP"]
-    api.put(namespace("kube-system"), namespace("shop"))
+    api.add(namespace("kube-system"), namespace("shop"))
     async with started(host, api, **settings) as state:
         assert set(names) == ALWAYS | tasks
         assert host.nft.tables.keys() == tables | {"inet knarr-connections"}
@@ -108,7 +108,7 @@ async def test_an_idle_node_runs_no_program_and_removal_leaves_nothing(host, api
     host.iptables_version = "iptables v1.8.9 (nf_tables)"
     host.filter_rules = ["-P FORWARD DROP", "-N DOCKER-USER"]
     host.start_pod(pod("web", "10.244.0.7")[1])
-    api.put(policy("all", {}))
+    api.add(policy("all", {}))
     async with started(host, api, pod_routing="vxlan") as state:
         assert host.gateways()["10.244.1.0/24"] == ("10.244.1.0", "knarr-vxlan")
         await asyncio.sleep(2 * CHECK_SECONDS)
@@ -141,14 +141,14 @@ async def test_a_task_waits_for_the_list_without_which_it_would_do_harm(host, ap
 async def test_an_added_pod_range_reaches_every_part_at_once(host, api):
     host.iptables_version = "iptables v1.8.9 (nf_tables)"
     host.filter_rules = ["-P FORWARD DROP"]
-    api.put(node("new", "192.0.2.3", "10.245.0.0/24"), policy("all", {}))
+    api.add(node("new", "192.0.2.3", "10.245.0.0/24"), policy("all", {}))
     async with started(host, api) as state:
-        api.put(
+        api.add(
             namespace(
                 "kube-system", annotations={"knarr.dev/pod-ranges": "10.245.0.0/16,10.0.0.0/7,10.1.0.0/255.255.0.0"}
             )
         )
-        api.put(namespace("tenant", annotations={"knarr.dev/pod-ranges": "10.250.0.0/16"}))
+        api.add(namespace("tenant", annotations={"knarr.dev/pod-ranges": "10.250.0.0/16"}))
         await settle()
         assert state.network.cluster_cidr == "10.244.0.0/15" and "10.245.0.0/24" in host.routes
         for table in ("ip knarr", "ip knarr-policies", "inet knarr0"):
@@ -161,9 +161,9 @@ async def test_an_added_pod_range_reaches_every_part_at_once(host, api):
 @on_jumping_clock
 async def test_dns_gets_the_services_the_namespaces_and_its_clients(host, api):
     unready = {"addresses": ["10.244.0.8"], "conditions": {"ready": False}}
-    api.put(namespace("shop"), service("web", "10.96.0.5"), endpoints("web", "10.244.0.7", unready))
-    api.put(service("db", "None", publishNotReadyAddresses=True), endpoints("db", unready))
-    api.put(service("mail", "", type="ExternalName", externalName="example.org"))
+    api.add(namespace("shop"), service("web", "10.96.0.5"), endpoints("web", "10.244.0.7", unready))
+    api.add(service("db", "None", publishNotReadyAddresses=True), endpoints("db", unready))
+    api.add(service("mail", "", type="ExternalName", externalName="example.org"))
     host.start_pod(pod("shop/web", "10.244.0.7")[1])
     host.used_ports.add(LISTEN_PORTS[0])
     host.flows = [Flow(("10.244.0.7", 1), (DNS, 53), (DNS, 53))]
@@ -198,9 +198,9 @@ async def test_the_dns_link_is_restored_with_its_claim(host, api):
 
 @on_jumping_clock
 async def test_dns_leaves_its_address_to_the_pods_of_kube_dns_while_they_are_ready(host, api):
-    api.put(service("kube-system/kube-dns", DNS, DNS_PORTS))
+    api.add(service("kube-system/kube-dns", DNS, DNS_PORTS))
     builtin = {"endpointslice.kubernetes.io/managed-by": "dns.knarr.dev"}
-    api.put(endpoints("kube-system/kube-dns", "10.244.0.0", ports=DNS_PORTS, labels=builtin))
+    api.add(endpoints("kube-system/kube-dns", "10.244.0.0", ports=DNS_PORTS, labels=builtin))
     async with started(host, api) as state:
         assert not host.nft.elements("ip knarr", "addresses")
         others = [
@@ -208,7 +208,7 @@ async def test_dns_leaves_its_address_to_the_pods_of_kube_dns_while_they_are_rea
             Flow(("10.244.0.7", 2), (DNS, 53), ("10.244.0.9", 53)),
         ]
         host.flows = [*others, Flow(("10.244.0.7", 3), (DNS, 53), (DNS, LISTEN_PORTS[0]))]
-        api.put(endpoints("kube-system/kube-dns", "10.244.0.9", ports=DNS_PORTS))
+        api.add(endpoints("kube-system/kube-dns", "10.244.0.9", ports=DNS_PORTS))
         await settle()
         assert "ip knarr-dns" not in host.nft.tables and not host.addresses("knarr-dns") and host.flows == others
         assert list(host.nft.elements("ip knarr", "endpoints").values()) == ["10.244.0.9 . 53"]
@@ -239,7 +239,7 @@ async def test_beside_kube_proxy_dns_listens_on_the_spare_address(host, api):
 
 @on_jumping_clock
 async def test_parts_that_are_off_and_have_no_replacement_are_reported(host, api):
-    api.put(policy("all", {}))
+    api.add(policy("all", {}))
     async with started(host, api, disabled=frozenset({"service-proxy", "network-policy"})) as state:
         await asyncio.sleep(CHECK_SECONDS)
         assert problems(state).keys() == {"service-proxy", "network-policy"}
@@ -251,7 +251,7 @@ async def test_policies_are_enforced_beside_calico_while_pods_are_on_the_bridge(
     install_network(host, "calico")
     host.add_link("cali1")
     host.start_pod(pod("web", "10.244.0.7")[1])
-    api.put(policy("all", {}))
+    api.add(policy("all", {}))
     async with started(host, api, disabled=frozenset({"pod-network"})) as state:
         assert {"ip knarr-policies", "inet knarr0"} <= host.nft.tables.keys()
         assert problems(state) == {"network-policy": "Calico enforces NetworkPolicies"}
@@ -266,7 +266,7 @@ async def test_a_starting_pod_gets_its_policies_its_limits_and_its_host_ports_at
     host.add_link("cali1")  # left over, so it enforces nothing
     host.set_connection_usage(0, 1 << 20)
     host.tcp_listeners.append(("192.0.2.1", 22))
-    api.put(policy("all", {}))
+    api.add(policy("all", {}))
     async with started(host, api) as state:
         host.start_pod(item := pod("web", "10.244.0.7")[1], bridge="")
         await state.network.secure_pod("uid-web", new=True)
@@ -308,7 +308,7 @@ async def test_the_bridge_the_host_ports_and_masquerading_are_restored(host, api
 
 @on_jumping_clock
 async def test_only_a_host_without_a_default_route_gets_routes_to_the_services(host, api):
-    api.put((SERVICE_CIDRS, {"metadata": {"name": "main"}, "spec": {"cidrs": ["10.96.0.0/16", "fd00::/112"]}}))
+    api.add((SERVICE_CIDRS, {"metadata": {"name": "main"}, "spec": {"cidrs": ["10.96.0.0/16", "fd00::/112"]}}))
     host.set_route("0.0.0.0/0", ("192.0.2.254", 2, 3))
     async with started(host, api):
         assert not api.watched("servicecidrs")

@@ -81,7 +81,7 @@ async def test_each_new_problem_gets_one_event_and_only_changes_wake_the_task(ap
     consumer = Consumer(api)
     async with settled(consumer.watch.informer.run()):
         for address, ports, wakes in (("a", "1234", True), ("b", "1235", True), ("a", "", False), ("", "", True)):
-            api.put(service("web", address, ports))
+            api.add(service("web", address, ports))
             await settle()
             assert await consumer.changed.wait(0) == wakes
         for _ in range(2):
@@ -101,7 +101,7 @@ async def test_an_object_beyond_its_namespaces_share_is_dropped_and_frees_its_ro
     monkeypatch.setattr(copy_limits, "NAMESPACE_BYTES_MIN", 0)
     consumer = Consumer(api, limit=CopyLimit(service_fields))
     async with settled(consumer.watch.informer.run()):
-        api.put(service("a", "x" * 600, ()), service("a", "x" * 1200, ()), service("b", "x" * 600, ()))
+        api.add(service("a", "x" * 600, ()), service("a", "x" * 1200, ()), service("b", "x" * 600, ()))
         api.remove(SERVICES, "b", "default")
         await settle()
     assert consumer.calls == ["a", ("default", "a"), "b", ("default", "b")] and api.messages == [("a", TOO_LARGE)]
@@ -118,11 +118,11 @@ async def test_a_namespace_in_debt_gets_its_objects_later_with_deletions_last(ap
     pacer, key = new_pacer(), ("default", "new")
     consumer = Consumer(api, seconds=0.5, pacer=pacer)
     async with settled(consumer.watch.informer.run()):
-        api.put(service("new", "a", ()))
+        api.add(service("new", "a", ()))
         await settle()
         assert pacer.charged_seconds == 0.5 and consumer.watch.has_handled(key, "1")
         pacer.charge("default", 2)
-        api.put(service("old", "a", ()), service("new", "b", ()), service("other/free", "a", ()))
+        api.add(service("old", "a", ()), service("new", "b", ()), service("other/free", "a", ()))
         api.remove(SERVICES, "old", "default")
         await settle()
         assert consumer.calls == ["new", "free"] and not consumer.watch.has_handled(key, "1")
@@ -134,7 +134,7 @@ async def test_a_namespace_in_debt_gets_its_objects_later_with_deletions_last(ap
 
 @on_jumping_clock
 async def test_the_first_list_is_handled_whole_despite_debts(api):
-    api.put(service("a", "a", ()), service("b", "a", ()))
+    api.add(service("a", "a", ()), service("b", "a", ()))
     (pacer := new_pacer()).charge("default", 100)
     consumer = Consumer(api, pacer=pacer)
     async with settled(consumer.watch.informer.run()):

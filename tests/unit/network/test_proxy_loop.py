@@ -40,10 +40,10 @@ def frontends(host):
 
 @on_jumping_clock
 async def test_services_and_endpoints_reach_the_kernel_as_changes(host, api):
-    api.put(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
+    api.add(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
     async with settled(new_proxy(api).run()):
         assert host.nft.elements(TABLE, "services") == {WEB: "goto of_1"}
-        api.put(endpoints("web", "10.244.0.7", "10.244.1.9"))
+        api.add(endpoints("web", "10.244.0.7", "10.244.1.9"))
         await settle()
         assert targets(host) == ["10.244.0.7 . 8080", "10.244.1.9 . 8080"]
         assert host.nft.elements(TABLE, "hairpin").keys() == {"10.244.0.7 . 10.244.0.7", "10.244.1.9 . 10.244.1.9"}
@@ -60,7 +60,7 @@ async def test_services_and_endpoints_reach_the_kernel_as_changes(host, api):
 @pytest.mark.parametrize("late", ["services", "endpointslices"])
 @on_jumping_clock
 async def test_the_previous_table_stays_until_both_lists_are_complete(host, api, late):
-    api.put(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
+    api.add(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
     api.stalled.add(late)
     proxy = new_proxy(api)
     proxy.pacer.charge("default", 1000)  # The first round ignores this debt.
@@ -74,7 +74,7 @@ async def test_the_previous_table_stays_until_both_lists_are_complete(host, api,
 
 @on_jumping_clock
 async def test_a_table_that_another_program_changed_is_loaded_again(host, api):
-    api.put(service("web", "10.96.0.5", sessionAffinity="ClientIP"), endpoints("web", "10.244.0.7"))
+    api.add(service("web", "10.96.0.5", sessionAffinity="ClientIP"), endpoints("web", "10.244.0.7"))
     async with settled(new_proxy(api).run()):
         host.nft.execute("table ip other")
         await asyncio.sleep(CHECK_SECONDS)
@@ -93,7 +93,7 @@ async def test_a_refused_change_is_reported_and_then_loaded_with_the_whole_table
     async with settled(supervise("proxy", new_proxy(api).run, health=health)):
         for address in ("10.244.0.7", "10.244.0.8"):
             host.nft.refuse = lambda _: "out of memory"
-            api.put(service("web", "10.96.0.5"), endpoints("web", address))
+            api.add(service("web", "10.96.0.5"), endpoints("web", address))
             await asyncio.sleep(0.5)
             assert not health.failures
             await asyncio.sleep(0.5)
@@ -111,7 +111,7 @@ async def test_health_ports_follow_endpoints_the_node_and_failures(host, api, mo
     spec = {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 32000}
     local = {"addresses": ["10.244.0.7"], "nodeName": "here"}
     unready = {"addresses": ["10.244.0.8"], "nodeName": "here", "conditions": {"ready": False}}
-    api.put(service("web", "10.96.0.5", NODE_PORT, **spec), endpoints("web", local, unready, "10.244.1.9"))
+    api.add(service("web", "10.96.0.5", NODE_PORT, **spec), endpoints("web", local, unready, "10.244.1.9"))
     async with settled(new_proxy(api, own_node=lambda: own).run()):
         status, body = await host.get(32000)
         assert (status, json.loads(body)["localEndpoints"]) == (200, 1)
@@ -129,7 +129,7 @@ async def test_health_ports_follow_endpoints_the_node_and_failures(host, api, mo
             assert [(await host.get(PROXY_PORT, path))[0] for path in ("/healthz", "/livez")] == [503, 200]
         own = {}
         host.nft.refuse = lambda _: "no"
-        api.put(endpoints("web", "10.244.1.9"))
+        api.add(endpoints("web", "10.244.1.9"))
         for seconds, status in ((50, 200), (20, 503)):
             await asyncio.sleep(seconds)
             assert [(await host.get(port))[0] for port in (PROXY_PORT, 32000)] == [status, status]
@@ -154,10 +154,10 @@ async def test_a_used_health_port_is_logged_once_for_each_time_that_it_is_taken(
 
 @on_jumping_clock
 async def test_the_periodic_scan_gives_a_node_port_to_a_program_and_back(host, api):
-    api.put(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
+    api.add(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
     async with settled(new_proxy(api).run()):
         host.tcp_listeners.append(("0.0.0.0", 30080))
-        api.put(endpoints("web", "10.244.0.8"))
+        api.add(endpoints("web", "10.244.0.8"))
         await settle()
         assert "tcp . 30080" in frontends(host), "a round within a second of the last scan does not scan"
         await asyncio.sleep(SCAN_SECONDS + 2 * CHECK_SECONDS)
@@ -172,7 +172,7 @@ async def test_the_periodic_scan_gives_a_node_port_to_a_program_and_back(host, a
 async def test_a_new_node_port_is_checked_against_a_new_scan(host, api):
     async with settled(new_proxy(api).run()):
         host.tcp_listeners.append(("::", 30080))
-        api.put(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
+        api.add(service("web", "10.96.0.5", NODE_PORT), endpoints("web", "10.244.0.7"))
         await settle()
         assert frontends(host) == {WEB}
         assert not any("30080" in script for script in host.nft.scripts)
@@ -207,7 +207,7 @@ async def test_no_service_takes_the_port_of_a_server_that_is_given_by_name(host,
 
     asyncio.get_running_loop().getaddrinfo = resolve
     addresses = ["198.51.100.1", "198.51.100.2", "198.51.100.3"]
-    api.put(service("web", "10.96.0.5", externalIPs=addresses), endpoints("web", "10.244.0.7"))
+    api.add(service("web", "10.96.0.5", externalIPs=addresses), endpoints("web", "10.244.0.7"))
     servers = [("etcd", 80), ("198.51.100.2", 80), ("2001:db8::1", 80), ("", 6443)]
     async with settled(new_proxy(api, scanner=HostScanner(servers=servers)).run()):
         assert frontends(host) == {WEB, "198.51.100.1 . tcp . 80", "198.51.100.3 . tcp . 80"}
@@ -221,7 +221,7 @@ async def test_no_service_takes_the_port_of_a_server_that_is_given_by_name(host,
 async def test_the_nodes_zone_and_the_pods_ranges_change_existing_services(host, api):
     labels = {}
     hinted = [{"addresses": [f"10.244.0.{n}"], "hints": {"forZones": [{"name": f"z{n}"}]}} for n in (1, 2)]
-    api.put(service("web", "10.96.0.5", externalIPs=["10.245.0.9"]), endpoints("web", *hinted))
+    api.add(service("web", "10.96.0.5", externalIPs=["10.245.0.9"]), endpoints("web", *hinted))
     proxy = new_proxy(api, own_node=lambda: {"metadata": {"labels": labels}})
     async with settled(proxy.run()):
         assert len(targets(host)) == 4
@@ -238,8 +238,8 @@ async def test_the_nodes_zone_and_the_pods_ranges_change_existing_services(host,
 async def test_a_balancer_keeps_its_port_only_on_nodes_that_are_not_excluded(host, api):
     labels = {}
     status = {"conditions": [new_record(None, [("TCP", 80)], [], datetime(2026, 1, 1, tzinfo=UTC))]}
-    api.put(service("balancer", "10.96.0.6", status=status, type="LoadBalancer"))
-    api.put(service("web", "10.96.0.5", externalIPs=["192.0.2.1"]), endpoints("web", "10.244.0.7"))
+    api.add(service("balancer", "10.96.0.6", status=status, type="LoadBalancer"))
+    api.add(service("web", "10.96.0.5", externalIPs=["192.0.2.1"]), endpoints("web", "10.244.0.7"))
     proxy = new_proxy(api, own_node=lambda: {"metadata": {"labels": labels}})
     proxy.set_node("here", node("here", "192.0.2.1", "")[1])
     async with settled(proxy.run()):
@@ -251,7 +251,7 @@ async def test_a_balancer_keeps_its_port_only_on_nodes_that_are_not_excluded(hos
 
 @on_jumping_clock
 async def test_the_addresses_of_other_nodes_and_of_masters_are_left_to_them(host, api):
-    api.put(service("web", "10.96.0.5", externalIPs=["192.0.2.2"]), endpoints("web", "10.244.0.7"))
+    api.add(service("web", "10.96.0.5", externalIPs=["192.0.2.2"]), endpoints("web", "10.244.0.7"))
     proxy = new_proxy(api)
     async with settled(proxy.run()):
         proxy.set_node("other", node("other", "192.0.2.2", "")[1])
@@ -260,7 +260,7 @@ async def test_the_addresses_of_other_nodes_and_of_masters_are_left_to_them(host
         proxy.set_node("other", None)
         await settle()
         assert frontends(host) == {WEB, "192.0.2.2 . tcp . 80"}
-        api.put(endpoints("kubernetes", "192.0.2.2"))
+        api.add(endpoints("kubernetes", "192.0.2.2"))
         await settle()
         assert frontends(host) == {WEB}
 
@@ -272,7 +272,7 @@ async def test_a_namespace_in_debt_continues_as_soon_as_it_may(host, api, enable
     proxy = new_proxy(api, enabled=enabled, on_synced=lambda: rounds.append(bool(proxy.state.dirty)))
     async with settled(proxy.run()):
         proxy.pacer.charge("default", 2.1)
-        api.put(service("web", "10.96.0.5", NODE_PORT))
+        api.add(service("web", "10.96.0.5", NODE_PORT))
         await asyncio.sleep(2)
     assert rounds[:2] == [False, True] and rounds[-1] is False and len(rounds) < 5
 
@@ -280,7 +280,7 @@ async def test_a_namespace_in_debt_continues_as_soon_as_it_may(host, api, enable
 @on_jumping_clock
 async def test_a_disabled_proxy_removes_its_table_and_opens_no_port(host, api):
     host.nft.execute(f"table {TABLE}")
-    api.put(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
+    api.add(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
     proxy = new_proxy(api, enabled=False)
     async with settled(proxy.run()):
         assert not host.nft.tables and not host.servers and proxy.synced.is_set()
@@ -298,7 +298,7 @@ async def test_a_disabled_proxy_removes_its_table_and_opens_no_port(host, api):
 async def test_only_udp_flows_to_removed_endpoints_are_deleted(host, api):
     ports = [{"port": 53, "protocol": "UDP", "nodePort": 30053}]
     backend = [{"port": 53, "protocol": "UDP"}]
-    api.put(service("dns", "10.96.0.5", ports), endpoints("dns", "10.244.0.7", "10.244.0.8", ports=backend))
+    api.add(service("dns", "10.96.0.5", ports), endpoints("dns", "10.244.0.7", "10.244.0.8", ports=backend))
     client, kept, gone = "10.244.0.9", ("10.244.0.7", 53), ("10.244.0.8", 53)
     others = [
         Flow((client, 1), ("10.96.0.5", 53), gone, protocol=6),
@@ -313,14 +313,14 @@ async def test_only_udp_flows_to_removed_endpoints_are_deleted(host, api):
     ]
     async with settled(new_proxy(api).run()):
         host.flows = [*others, *working, *stale]
-        api.put(endpoints("dns", "10.244.0.7", ports=backend))
+        api.add(endpoints("dns", "10.244.0.7", ports=backend))
         await settle()
         assert host.flows == [*others, *working]
         api.remove(ENDPOINT_SLICES, "dns", "default")
         await settle()
         assert host.flows == others
         host.flows += working
-        api.put(service("new", "10.96.0.9", ports[:1]), endpoints("new", "10.244.0.7", ports=backend))
+        api.add(service("new", "10.96.0.9", ports[:1]), endpoints("new", "10.244.0.7", ports=backend))
         await settle()
         assert working[0] in host.flows, "the address is no Service's any more"
 
@@ -328,7 +328,7 @@ async def test_only_udp_flows_to_removed_endpoints_are_deleted(host, api):
 @on_jumping_clock
 async def test_another_task_can_share_the_watch_of_services(host, api):
     seen = []
-    api.put(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
+    api.add(service("web", "10.96.0.5"), endpoints("web", "10.244.0.7"))
     proxy = new_proxy(api)
     informer = proxy.share_services(lambda key, _: seen.append(key))
     async with settled(asyncio.gather(proxy.run(), informer.run())):
@@ -347,11 +347,11 @@ async def test_the_time_until_a_change_is_in_the_rules_is_measured(host, api, mo
     async with settled(new_proxy(api).run()):
         now[0] = 123.0
         for _ in range(2):
-            api.put((resource, item))
+            api.add((resource, item))
             await settle()
             api.remove(resource, "web", "default")
             await settle()
-        api.put((resource, item))
+        api.add((resource, item))
         api.remove(resource, "web", "default")
         await settle()
     assert observed == [3.0, 3.0]

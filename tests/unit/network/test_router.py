@@ -252,7 +252,7 @@ def test_a_node_whose_address_is_no_hosts_gets_no_route(host, address):
 async def test_the_loop_follows_nodes_and_ranges_and_loses_no_change_to_an_error(host, api):
     seen = []
     host.set_route("10.244.1.0/24", ("192.0.2.2", 2, 107))
-    api.put(node("here", "192.0.2.1", "10.244.0.0/24"), node("near", "192.0.2.2", "10.245.0.0/24"))
+    api.add(node("here", "192.0.2.1", "10.244.0.0/24"), node("near", "192.0.2.2", "10.245.0.0/24"))
     routes = PodRoutes(
         api, api.events.append, "here", CLUSTER, False, lambda name, item: seen.append((name, bool(item)))
     )
@@ -301,7 +301,7 @@ async def test_a_lasting_loss_is_reported_until_packets_pass_and_a_failed_round_
         return Plan("10.244.0.1", [TARGET])
 
     reports = []
-    api.put(node("near", "192.0.2.2", "10.244.1.0/24"))
+    api.add(node("near", "192.0.2.2", "10.244.1.0/24"))
     host.connections[TARGET.address] = 0
     async with settled(Reachability(api, plan, reports.append).run()):
         await asyncio.sleep((ROUNDS + 1) * PERIOD_SECONDS)

@@ -24,12 +24,12 @@ async def test_the_lease_is_created_adopted_and_renewed(tmp_path, monkeypatch):
     heartbeat._progress_at = math.inf
 
     async def verbs_in(seconds):
-        api.writes.clear()
+        api.changes.clear()
         await asyncio.sleep(seconds)
-        return [write.split()[0] for write in api.writes]
+        return [write.split()[0] for write in api.changes]
 
     async with running(heartbeat._keep_renewing(SimpleNamespace(connection=None, transport=None))):
-        assert api.writes == ["create leases n"]
+        assert api.changes == ["create leases n"]
         assert await verbs_in(25) == ["update"] * 2
         joined = {"ownerReferences": None, "managedFields": [], "annotations": {lease.HOLDER_ADDRESS: "old"}}
         api.change(LEASES, "n", {"metadata": joined}, lease.LEASE_NAMESPACE)

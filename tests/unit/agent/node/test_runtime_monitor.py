@@ -26,7 +26,7 @@ class Scene:
     def __init__(self, directory, monkeypatch):
         self.steps = Steps()
         self.api = MemoryApi()
-        self.node = self.api.put(
+        self.node = self.api.store(
             NODES, {"metadata": {"name": "n", "labels": {f"{LABEL_PREFIX}gone": "true", "other": "x"}}}
         )
         self.health = TaskHealth()
@@ -127,7 +127,7 @@ async def test_a_handler_is_tried_again_only_for_a_reason(scene):
     scene.active = {"crun": RUNC, "gvisor": {"runtime_type": "runsc"}, "pinned": {"runtime_type": "kata"}}
     async with running(scene.monitor.run()):
         await expect([], 1, "true", 705)
-        assert (scene.labels(), len(scene.api.writes)) == ({"other": "x", "crun": "true", "gvisor": "true"}, 1)
+        assert (scene.labels(), len(scene.api.changes)) == ({"other": "x", "crun": "true", "gvisor": "true"}, 1)
         for trials, count, works in ((["once"], 2, "true"), (["timed out"], 1, "true"), (["broken"] * 2, 2, "false")):
             scene.program += 1
             await expect(trials, count, works)

@@ -69,9 +69,9 @@ class Scene:
         self.status.on_update(self.api.change(NODES, "n", patch))
 
     async def writes_in(self, seconds):
-        self.api.writes.clear()
+        self.api.changes.clear()
         await asyncio.sleep(seconds)
-        return len(self.api.writes)
+        return len(self.api.changes)
 
 
 @pytest.fixture
@@ -80,7 +80,6 @@ def scene(tmp_path, monkeypatch):
     monkeypatch.setattr(status, "measure", lambda *_: Machine(2, 1 << 32, 1 << 31, 1 << 36, 1 << 35, 10, 1000))
     monkeypatch.setattr(status, "read_or_empty", lambda path: 'PRETTY_NAME="Debian"\n\n' if "release" in path else "id")
     monkeypatch.setattr(status, "is_in_user_namespace", lambda: False)
-    monkeypatch.setattr(status, "Informer", scene.api.informer)
     monkeypatch.setattr(time, "time_ns", lambda: int(time.time() * 1e9))
     return scene
 
@@ -106,7 +105,7 @@ async def test_a_steady_node_is_written_every_five_minutes_and_a_change_at_once(
     await node.register()
     await node.report_first_status()
     first = scene.condition()
-    assert (scene.api.writes, scene.node["spec"]["taints"], scene.condition("TasksFailing")) == (
+    assert (scene.api.changes, scene.node["spec"]["taints"], scene.condition("TasksFailing")) == (
         ["create nodes n"],
         [],
         None,
@@ -198,11 +197,11 @@ async def test_only_a_critical_failure_makes_the_node_not_ready(scene):
         scene.cni_problem = ""
         assert await after("pod-start", None) == ("KubeletReady", "all background tasks are running")
     node.health.set(status.STATUS_TASK, TaskFailure("cannot measure", True))
-    scene.api.writes.clear()
+    scene.api.changes.clear()
     checks = scene.checks
     async with running(node.run_status()):
         assert (scene.condition()["message"], scene.checks) == ("node-status: cannot measure", checks + 1)
-        assert scene.api.writes == ["patch nodes n"]
+        assert scene.api.changes == ["patch nodes n"]
     node.health.failures = {"pod-start": TaskFailure("broken", True)}
     node.shutting_down = True
     await node.report_problem()
@@ -216,10 +215,10 @@ async def test_an_existing_node_is_patched_only_where_it_differs(scene, stale):
     await scene.start().register()
     metadata = scene.node["metadata"]
     scene.edit({"metadata": stale})
-    scene.api.writes.clear()
+    scene.api.changes.clear()
     scene.api.errors["get nodes"] = [NotFound(404, "", "a lagging master")]
     await scene.start().register()
-    assert scene.api.writes == ["create nodes n", *["patch nodes n"] * bool(stale)]
+    assert scene.api.changes == ["create nodes n", *["patch nodes n"] * bool(stale)]
     assert (
         scene.node["metadata"]["labels"] == metadata["labels"]
         and status.VOLUMES_ANNOTATION in scene.node["metadata"]["annotations"]
@@ -257,15 +256,15 @@ async def test_a_clone_gives_way_while_a_moved_host_takes_its_node_back(
     await node.register()
     scene.edit({"status": {"addresses": [{"type": "InternalIP", "address": "10.0.0.9"}]}})
     metadata = {"name": "n", "namespace": LEASE_NAMESPACE, "annotations": {HOLDER_ADDRESS: holder}}
-    scene.api.put(LEASES, {"metadata": metadata, "spec": {"renewTime": "1"}})
-    scene.api.writes.clear()
+    scene.api.store(LEASES, {"metadata": metadata, "spec": {"renewTime": "1"}})
+    scene.api.changes.clear()
     node = scene.start() if is_starting else node
     async with running(node.register() if is_starting else node.run_status()) as task:
         await asyncio.sleep(11)
         assert task.done() == (holder == "10.0.0.1" and is_starting)
         scene.api.change(LEASES, "n", {"spec": {"renewTime": "2" if is_renewed else "1"}}, LEASE_NAMESPACE)
         await asyncio.sleep(30)
-        assert (node.displaced.is_set(), task.done(), scene.api.writes) == (is_displaced, not is_displaced, [])
+        assert (node.displaced.is_set(), task.done(), scene.api.changes) == (is_displaced, not is_displaced, [])
     assert not is_displaced or "another host runs as n, at 10.0.0.9" in node.displacement.message
 
 
@@ -289,7 +288,7 @@ async def test_the_watch_passes_changes_on_and_a_deleted_node_is_not_created_aga
         assert (node.heartbeat._node_uid(), len(seen)) == ("", 2)
         await asyncio.sleep(60)
     assert scene.node is None
-    scene.api.put(NODES, old)
+    scene.api.store(NODES, old)
     await node.read()
     assert node.heartbeat._node_uid()
 

@@ -19,7 +19,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
 from tests.support.jumping_clock import on_jumping_clock
-from tests.unit.cluster.memory_api import MemoryApi, api_error
+from tests.support.memory_api import MemoryApi, api_error
 
 ADDRESSES = [f"192.0.2.{number}:6443" for number in (1, 2, 3)]
 

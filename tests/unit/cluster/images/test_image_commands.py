@@ -18,7 +18,8 @@ from knarr.agent.images.sync import LIST, Entry, entries
 from knarr.cluster import builder_copies, image_builders, images
 from knarr.cluster.image_builders import Recipe
 
-from tests.unit.cluster.host_fakes import Overlay, api_error, merged, new_master, new_node, page, refused, write_files
+from tests.support.memory_api import merged
+from tests.unit.cluster.host_fakes import Overlay, api_error, new_master, new_node, page, refused, write_files
 
 NAME = "docker.io/library/web:1"
 WEB = Entry(NAME, "sha256:1", 7)

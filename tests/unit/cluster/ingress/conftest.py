@@ -6,7 +6,7 @@ import pytest
 from knarr.cluster.ingress import trial
 from knarr.kits.deadline import Deadline
 
-from tests.unit.cluster.memory_api import MemoryApi
+from tests.support.memory_api import MemoryApi
 
 
 @pytest.fixture

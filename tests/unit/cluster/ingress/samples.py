@@ -11,7 +11,7 @@ from knarr.cluster.ingress.settings import GATEWAY_KINDS, GATEWAYS, MANAGER, NAM
 from knarr.kits.crypto.certificates import make_key, pem_of, pem_of_key
 
 from tests.support.jumping_clock import EPOCH
-from tests.unit.cluster.memory_api import condition
+from tests.support.memory_api import condition
 
 GROUP = GATEWAYS.group
 ADDRESS = {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}

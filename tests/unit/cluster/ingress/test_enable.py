@@ -32,9 +32,9 @@ from knarr.cluster.refusal import Refusal
 from knarr.network.balancer_status import RECORD_CONDITION
 
 from tests.support.jumping_clock import run_on_jumping_clock
+from tests.support.memory_api import api_error, condition
 from tests.unit.cluster.ingress import samples
 from tests.unit.cluster.ingress.samples import ADDRESS, GATEWAY_RESOURCES, crd, ingress, put
-from tests.unit.cluster.memory_api import api_error, condition
 
 PLAIN = "--no-gateway-api"
 DEFAULT = {"annotations": {health.DEFAULT_CLASS: "true"}}

@@ -15,8 +15,8 @@ from knarr.cluster.refusal import Refusal
 from knarr.diagnosis.route_faults import Fault
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock
+from tests.support.memory_api import api_error, condition
 from tests.unit.cluster.ingress.samples import GATEWAY_RESOURCES, ingress, install, key_pair, put
-from tests.unit.cluster.memory_api import api_error, condition
 
 HOUR = 3600
 ASKING = {"annotations": {"kubernetes.io/tls-acme": "true"}}

@@ -22,8 +22,8 @@ from knarr.kits.tasks import Latch
 from knarr.network.virtual.pool import CONDITION, PREFERRED_ANNOTATION
 
 from tests.support.jumping_clock import on_jumping_clock
+from tests.support.memory_api import condition
 from tests.unit.cluster.ingress.samples import GATEWAY_RESOURCES, install, put
-from tests.unit.cluster.memory_api import condition
 
 DELETED = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
 

@@ -9,7 +9,7 @@ from knarr.cluster.manifests import directory
 from knarr.cluster.manifests.reader import read_each_manifest, read_manifests
 from knarr.files.own_files import FileError
 
-from tests.unit.cluster.memory_api import api_error
+from tests.support.memory_api import api_error
 
 HEAD = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n"
 JSON = '{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}}\n'

@@ -13,7 +13,7 @@ from knarr.cluster.manifests import directory, records
 from knarr.cluster.manifests.follower import DirectoryFollower
 
 from tests.support.jumping_clock import on_jumping_clock, run_on_jumping_clock
-from tests.unit.cluster.memory_api import MemoryApi, api_error
+from tests.support.memory_api import MemoryApi, api_error
 
 CRD = """{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: cats.example.com},
   spec: {group: example.com, scope: Namespaced, names: {plural: cats, kind: Cat},

@@ -22,12 +22,12 @@ from knarr.cluster.settings import synced
 from knarr.errors import StatusError
 from knarr.kits.crypto.pem import key_id, pem_blocks
 
+from tests.support.memory_api import merged
 from tests.unit.cluster.host_fakes import (
     ETCD,
     Objects,
     Overlay,
     encoded,
-    merged,
     new_master,
     new_node,
     refused,

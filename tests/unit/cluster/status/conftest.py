@@ -23,7 +23,7 @@ from knarr.kits.build_stamp import BUILD
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
 
-from tests.unit.cluster.memory_api import MemoryApi, condition
+from tests.support.memory_api import MemoryApi, condition
 
 
 class Host:

@@ -19,7 +19,7 @@ from knarr.conventions.image_space import UNUSED_IMAGES
 from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS
 from knarr.kits.build_stamp import BUILD
 
-from tests.unit.cluster.memory_api import api_error, condition
+from tests.support.memory_api import api_error, condition
 
 SHUTDOWN = api_error(503, "[-]shutdown failed")
 KEYS = """version dataDir server node role kubeconfig ready roles counts certificates expiring members masters cluster

@@ -31,7 +31,7 @@ from knarr.network.balancer_status import CONFLICT_CONDITION
 from knarr.network.virtual import pool, record
 from knarr.network.virtual.record import Record
 
-from tests.unit.cluster.memory_api import api_error, condition
+from tests.support.memory_api import api_error, condition
 
 API_SERVICES = Resource("apiregistration.k8s.io", "v1", "apiservices", "APIService", namespaced=False)
 ADDRESS = "192.0.2.200"

@@ -7,7 +7,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.status import address_status, ingress_status, master_status, readiness
 from knarr.cluster.supervision import failures
 
-from tests.unit.cluster.memory_api import api_error, condition
+from tests.support.memory_api import api_error, condition
 
 SERVING = {"addresses": ["192.0.2.200"], "readyNodes": 1, "warnings": ["a\x1b"], "routeFaults": ["b"], "problem": ""}
 

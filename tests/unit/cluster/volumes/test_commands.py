@@ -236,7 +236,7 @@ async def test_a_volume_that_was_bound_again_meanwhile_is_not_deleted_with_its_d
     await binding.remove_unclaimed_volume(world.api, "pvc-data", world.api.find(NODES, "a"))
     world.api.change(PERSISTENT_VOLUMES, "pvc-data", {"status": {"phase": "Released"}})
     await binding.remove_unclaimed_volume(world.api, "pvc-data", world.api.find(NODES, "b"))
-    assert world.api.writes == []
+    assert world.api.changes == []
 
 
 @on_jumping_clock

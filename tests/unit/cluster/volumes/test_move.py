@@ -197,7 +197,7 @@ async def test_pods_that_do_not_use_the_volume_yet_or_any_more_are_no_obstacle(w
         world.add_pod(name, has_controller=False, is_running=False)
         world.api.change(objects.PODS, name, patch, "shop")
     assert (await world.run("move", node="b")).phase == "done"
-    assert world.pods() == ["unscheduled", "other", "there", "ended"]
+    assert world.pods() == ["ended", "other", "there", "unscheduled"]
     assert "delete pods going" not in world.steps
 
 
@@ -205,7 +205,7 @@ async def test_pods_that_do_not_use_the_volume_yet_or_any_more_are_no_obstacle(w
 async def test_a_bare_pod_that_starts_during_the_copy_is_not_deleted(world):
     world.at("end of the first pass", lambda: world.add_pod("bare", has_controller=False))
     assert_undone(world, await world.run("move", node="b"), "pod bare uses the claim, and has no controller")
-    assert world.pods() == ["db", "bare"]
+    assert world.pods() == ["bare", "db"]
 
 
 @on_jumping_clock
@@ -251,6 +251,6 @@ async def test_the_copy_is_held_in_the_bin_and_the_progress_is_saved(world):
 @on_jumping_clock
 async def test_the_node_of_a_volume_is_found_by_its_label(world):
     node = world.api.find(NODES, "a")
-    world.api.put(NODES, node | {"metadata": {"name": "renamed", "labels": {objects.HOSTNAME: "a"}}})
+    world.api.store(NODES, node | {"metadata": {"name": "renamed", "labels": {objects.HOSTNAME: "a"}}})
     world.api.change(NODES, "a", {"metadata": {"labels": {objects.HOSTNAME: "other"}}})
     assert objects.name_of(await objects.node_of(world.api, world.volume())) == "renamed"

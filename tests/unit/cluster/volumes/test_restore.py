@@ -177,7 +177,7 @@ async def test_a_waiting_claim_gets_a_volume_with_the_settings_of_its_class(worl
     world.add_claim(node=None)
     world.add_pod(node=None, is_running=False)
     settings = {"provisioner": binding.NAME, "parameters": {"bin": "false"}, "mountOptions": ["noexec"]}
-    world.api.put(STORAGE_CLASSES, {"metadata": {"name": "local-path"}, **settings})
+    world.api.store(STORAGE_CLASSES, {"metadata": {"name": "local-path"}, **settings})
     await world.restore()
     volume = world.volume()
     assert (world.data(), world.pods()) == (("a", FIRST), ["db"])
@@ -364,7 +364,7 @@ async def test_a_directory_on_two_nodes_needs_the_name_of_one(world):
 async def test_a_claim_that_cannot_get_a_directory_is_refused_at_once(world, resource, name, patch, error):
     world.delete_claim()
     world.add_claim(node=None)
-    world.api.put(STORAGE_CLASSES, {"metadata": {"name": "local-path"}, "provisioner": binding.NAME})
+    world.api.store(STORAGE_CLASSES, {"metadata": {"name": "local-path"}, "provisioner": binding.NAME})
     world.api.change(resource, name[0], patch, *name[1:])
     assert error in (await world.restore()).error
     assert set(world.steps) == {"patch configmaps"}

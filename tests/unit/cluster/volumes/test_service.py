@@ -50,8 +50,6 @@ class Runners:
 def runners(world, monkeypatch):
     monkeypatch.setenv(service.notify.FD_VARIABLE, "3")
     monkeypatch.setattr(service, "run_program", Runners(world))
-    for module in (service, scheduler):
-        monkeypatch.setattr(module, "Informer", world.api.informer)
     world.config = replace(world.config, volume_backup_schedule_cron="*/20 * * * *")
     return service.run_program
 
@@ -79,7 +77,7 @@ async def create(world, claim, state=None):
 
 def register(world, **addresses):
     data = {name: json.dumps({"address": address}) for name, address in addresses.items()}
-    world.api.put(CONFIG_MAPS, {"metadata": {"namespace": tasks.NAMESPACE, "name": masters.CONFIG_MAP}, "data": data})
+    world.api.store(CONFIG_MAPS, {"metadata": {"namespace": tasks.NAMESPACE, "name": masters.CONFIG_MAP}, "data": data})
 
 
 @on_jumping_clock
@@ -90,7 +88,7 @@ async def test_backups_follow_the_schedule_once_and_end_with_it(world, runners):
     world.api.change(
         PERSISTENT_VOLUME_CLAIMS, "cache", {"metadata": {"annotations": {objects.BACKUP: "false"}}}, "shop"
     )
-    world.api.put(PERSISTENT_VOLUMES, {"metadata": {"name": "nfs"}, "spec": {}})
+    world.api.store(PERSISTENT_VOLUMES, {"metadata": {"name": "nfs"}, "spec": {}})
     async with serving(world):
         await asyncio.sleep(2)
         assert (due(world), due(world, "shop/cache")) == ("2027-01-15T08:10:00Z", "excluded")
@@ -98,14 +96,14 @@ async def test_backups_follow_the_schedule_once_and_end_with_it(world, runners):
         assert times(world) == times(world, LOGS) == ["08:10", "08:20"]
         assert (times(world, "shop/cache"), len(runners.started), due(world)) == ([], 2, "2027-01-15T08:40:00Z")
         assert await tasks.list_tasks(world.api) == []
-        assert len([each for each in world.api.writes if each.endswith("pvc-cache")]) == 1
+        assert len([each for each in world.api.changes if each.endswith("pvc-cache")]) == 1
         shutil.rmtree(world.root / "backups" / LOGS)
         await asyncio.sleep(120)
         assert "its backups are gone from" in world.result(LOGS).error and world.result().error == ""
     async with serving(world, volume_backup_dir=None):
         await asyncio.sleep(1)
     assert (due(world), world.result(LOGS).error, bool(world.result(LOGS).id)) == (None, "", True)
-    assert "patch persistentvolumes nfs" not in world.api.writes
+    assert "patch persistentvolumes nfs" not in world.api.changes
 
 
 @on_jumping_clock
@@ -143,7 +141,7 @@ async def test_an_idle_master_without_backups_asks_nothing_until_there_is_a_task
         await asyncio.sleep(10)
         world.api.errors["get configmaps"] = [ServiceUnavailable(503, "", "asked")]
         await asyncio.sleep(1000)
-        assert world.api.errors.pop("get configmaps") and world.api.writes == []
+        assert world.api.errors.pop("get configmaps") and world.api.changes == []
         await create(world, CLAIM)
         assert len(runners.started) == 1
         await asyncio.sleep(3500)
@@ -216,7 +214,7 @@ async def test_a_claim_waits_until_the_runner_of_its_ended_task_has_exited(world
 @on_jumping_clock
 async def test_the_first_serving_master_with_backups_acts_or_else_the_leader(world, listed, serving_ips, term, acts):
     subsets = [{"addresses": [{"ip": ip} for ip in serving_ips]}]
-    world.api.put(ENDPOINTS, {"metadata": {"namespace": "default", "name": "kubernetes"}, "subsets": subsets})
+    world.api.store(ENDPOINTS, {"metadata": {"namespace": "default", "name": "kubernetes"}, "subsets": subsets})
     world.api.term = term
     assert await masters.is_acting(world.api, world.config, listed) == acts
 
@@ -228,7 +226,7 @@ async def test_a_master_replaces_its_own_entry_and_that_of_its_predecessor(world
     assert await masters.register(world.api, off) == ({"other": "10.0.0.2"}, False)
     for _ in range(2):
         assert await masters.register(world.api, world.config) == ({"other": "10.0.0.2", "master": "127.0.0.1"}, False)
-    assert (set(world.api.all(CONFIG_MAPS)[0]["data"]), len(world.api.writes)) == ({"other", "master"}, 2)
+    assert (set(world.api.all(CONFIG_MAPS)[0]["data"]), len(world.api.changes)) == ({"other", "master"}, 2)
 
 
 def hourly(instant):

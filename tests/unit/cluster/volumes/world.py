@@ -32,7 +32,7 @@ from knarr.conventions.volume_backups import PROVISIONED_BY, BackupResult
 from knarr.kits import restic
 from knarr.kits.text.timestamps import format_time
 
-from tests.support.memory_api import MemoryApi
+from tests.support.memory_api import READS, MemoryApi
 
 CLAIM = "shop/data"
 CLUSTER = "0123456789"
@@ -59,7 +59,7 @@ class Api(MemoryApi):
     async def before(self, verb, resource, name):
         if self._world.is_runner_dead:
             raise Killed
-        if verb not in ("get", "list"):
+        if verb not in READS:
             await self._world.step(f"{verb} {resource.plural} {'' if resource is CONFIG_MAPS else name}".strip())
         await super().before(verb, resource, name)
 
@@ -77,9 +77,11 @@ class Api(MemoryApi):
             asyncio.get_running_loop().call_later(STOP_SECONDS, self._world.stop_pod, item)
         return item
 
-    async def request(self, _method, path, params, **_):
+    async def request(self, method, path, params, **options):
         if path.endswith("/leadership"):
             return json.dumps({"term": self.term})
+        if "/proxy/" not in path:
+            return await super().request(method, path, params=params, **options)
         name = path.split("/")[4]
         if error := self._world.hosts[name].error:
             raise error
@@ -134,7 +136,7 @@ class World:
         self.outcome = {"consistency": "unchanged", "frozen_seconds": 0.0, "problem": ""}
         self._senders = {}  # by token
         self._replace_edges(monkeypatch)
-        self.api.put(NAMESPACES, {"metadata": {"name": "shop"}})
+        self.api.store(NAMESPACES, {"metadata": {"name": "shop"}})
         self.add_node("a")
         self.add_node("b")
 
@@ -173,7 +175,7 @@ class World:
         metadata["annotations"] = {binding.VOLUMES_DIRECTORY: str(volumes.default)}
         status = {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]}
         status["daemonEndpoints"] = {"kubeletEndpoint": {"Port": 1}}
-        self.api.put(NODES, {"metadata": metadata, "spec": {}, "status": status})
+        self.api.store(NODES, {"metadata": metadata, "spec": {}, "status": status})
         self.set_ready(name, True)
 
     def set_ready(self, name, is_ready):
@@ -187,7 +189,7 @@ class World:
         name = name or f"pvc-{short}"
         spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "2Gi"}}}
         spec |= {"storageClassName": "local-path"} | ({"volumeName": name} if node else {})
-        stored = self.api.put(
+        stored = self.api.store(
             PERSISTENT_VOLUME_CLAIMS, {"metadata": {"namespace": namespace, "name": short}, "spec": spec}
         )
         if node:
@@ -200,7 +202,7 @@ class World:
             }
             volume = {"metadata": {"name": name, "annotations": dict([PROVISIONED_BY])}, "spec": volume_spec}
             placed = binding.placed_on(volume, self.api.find(NODES, node))
-            self.api.put(PERSISTENT_VOLUMES, placed | {"status": {"phase": "Bound"}})
+            self.api.store(PERSISTENT_VOLUMES, placed | {"status": {"phase": "Bound"}})
             volumes = self.hosts[node].volumes
             (volumes.open(volumes.default / name, Record.of(volume_spec), False) / "file").write_text(content)
 
@@ -225,7 +227,7 @@ class World:
         owners = [{"kind": "StatefulSet", "name": "db", "uid": "1", "controller": True}] if has_controller else []
         metadata = {"namespace": "shop", "name": name, "ownerReferences": owners, "finalizers": ["grace-period"]}
         spec |= {"volumes": volumes, "containers": []} | ({"nodeName": node} if node else {})
-        pod = self.api.put(PODS, {"metadata": metadata, "spec": spec, "status": {"phase": "Running"}})
+        pod = self.api.store(PODS, {"metadata": metadata, "spec": spec, "status": {"phase": "Running"}})
         if is_running:
             names = [objects.name_of(self.volume(each)) for each in claims]
             self.workers[pod["metadata"]["uid"]] = SimpleNamespace(
