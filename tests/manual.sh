@@ -76,9 +76,13 @@ test_backups() {
 }
 
 test_compose() {
-    use_containers
+    use_traefik
     docker_packages
+    install_packages pebble=pebble openssl=openssl curl=curl
     install_packages buildah=buildah pg_ctlcluster=postgresql /usr/lib/python3/dist-packages/psycopg2=python3-psycopg2
+    get_programs docker-compose
+    sh tests/programs/get.sh docker-compose 2.26.1 >/dev/null
+    [ -z "${COMPOSE_FILES:-}" ] || get_programs etcd kube-apiserver kube-controller-manager kube-scheduler
     offline $PYTEST "$@"
 }
 
