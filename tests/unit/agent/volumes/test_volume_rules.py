@@ -2,6 +2,7 @@
 the kernel's mounts."""
 
 import os
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace as Fake
 from unittest.mock import AsyncMock
@@ -10,8 +11,9 @@ import pytest
 from knarr.agent.errors import AgentError
 from knarr.agent.host import mounts
 from knarr.agent.pods.env import ConfigError, Sources
-from knarr.agent.volumes import Context, PodVolumes, VolumeError, filling, pod_paths, teardown
+from knarr.agent.volumes import Context, PodVolumes, VolumeError, filling, nested, pod_paths, projected, teardown
 from knarr.agent.volumes.csi import records
+from knarr.agent.volumes.trust_bundles import TrustBundles
 from knarr.conventions.docker_habits import FILL_VOLUMES
 
 CLAIM = {"persistentVolumeClaim": {"claimName": "c"}}
@@ -297,3 +299,48 @@ def test_the_link_to_a_device_follows_its_new_name(tmp_path):
     for name in ("a", "a", "b"):
         pod_paths.link_device(tmp_path / name, tmp_path / "devices/link")
         assert os.readlink(tmp_path / "devices/link") == str(tmp_path / name)
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner", "reserved"),
+    [
+        ({}, {"name": "directory"}, {"v": {("a", "b")}}),
+        ({}, {"name": "host"}, {"v": {("a",)}}),
+        ({}, {"name": "directory", "subPath": "x"}, {"v": {("a",)}}),
+        ({}, {"name": "directory", "subPathExpr": "x"}, {"v": {("a",)}}),
+        ({"subPath": "x"}, {"name": "directory"}, {}),
+    ],
+)
+def test_a_nested_mount_that_may_be_a_file_reserves_only_its_parent(outer, inner, reserved):
+    container = {"volumeMounts": [{"name": "v", "mountPath": "/v"} | outer, {"mountPath": "/v/a/b"} | inner]}
+    volumes = [{"name": "host", "hostPath": {}}, {"name": "directory", "emptyDir": {}}]
+    assert nested.nested_mount_directories({"spec": {"containers": [container], "volumes": volumes}}) == reserved
+
+
+@pytest.mark.parametrize(("shared", "own", "user"), [(1, [None, 1], 1), (1, [0, 0], 0), (1, [None, 2], None)])
+def test_a_token_belongs_to_a_user_only_if_all_containers_run_as_that_one(shared, own, user):
+    containers = [{"securityContext": {"runAsUser": each}} for each in own]
+    assert projected.common_user({"spec": {"securityContext": {"runAsUser": shared}, "containers": containers}}) == user
+
+
+def test_an_image_with_too_deep_directories_fills_nothing(tmp_path, monkeypatch):
+    monkeypatch.setattr(filling, "_DEPTH_MAX", 2)
+    monkeypatch.setattr(filling, "sync", lambda _: 0)
+    (tmp_path / "image/a/b").mkdir(parents=True)
+    (tmp_path / "volume").mkdir()
+    with pytest.raises(OSError, match="nested too deeply"):
+        filling.fill(tmp_path / "volume", tmp_path / "image", "/")
+    assert filling.needs_filling(tmp_path / "volume")
+
+
+async def test_a_changed_trust_bundle_refreshes_the_pods_that_name_it_or_its_signer(monkeypatch):
+    refreshed = []
+    bundles = TrustBundles(None, refreshed.append)
+    monkeypatch.setattr(bundles, "_wait_for_sync", AsyncMock())
+    for uid, source in {"named": {"name": "b"}, "signed": {"signerName": "s"}, "other": {"name": "c"}}.items():
+        assert await bundles.content(uid, source | {"optional": True}, nullcontext) == b""
+    bundles._on_change(("", "b"), {"metadata": {}, "spec": {"signerName": "s", "trustBundle": ""}})
+    assert refreshed == ["named", "signed"]
+    bundles.forget("named")
+    bundles._on_change(("", "b"), None)
+    assert refreshed[2:] == ["signed"]
