@@ -1,6 +1,6 @@
 """The part of run.py that runs inside pytest. No file of the checkout is changed.
 
-The directory RECORD gets each test's duration, and the lines that it reached in the files of RECORD_FILES.
+The directory RECORD gets each passed test's duration, and the lines that it reached in the files of RECORD_FILES.
 MUTATED_FILE is imported from the text in MUTATED_SOURCE instead.
 """
 
@@ -36,6 +36,7 @@ class Recorder:
         self.coverage = coverage.Coverage(f"{self.name}.coverage", config_file=False, include=files)
         self.coverage.set_option("run:core", "ctrace")  # the other cores record a line only once
         self.seconds: dict[str, float] = {}
+        self.failed: set[str] = set()
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item):
@@ -47,11 +48,16 @@ class Recorder:
         self.seconds[item.nodeid] = time.monotonic() - start
         return result
 
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed:
+            self.failed.add(report.nodeid)
+
     def pytest_sessionfinish(self) -> None:
         if self.seconds:
             self.coverage.stop()
             self.coverage.save()
-            Path(f"{self.name}.json").write_text(json.dumps(self.seconds))
+            passed = {test: seconds for test, seconds in self.seconds.items() if test not in self.failed}
+            Path(f"{self.name}.json").write_text(json.dumps(passed))
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -65,4 +71,4 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Keeps the tests that ONLY_TESTS lists, in its order."""
     if "ONLY_TESTS" in os.environ:
         by_id = {item.nodeid: item for item in items}
-        items[:] = [by_id[test] for test in json.loads(Path(os.environ["ONLY_TESTS"]).read_text())]
+        items[:] = [by_id[test] for test in json.loads(Path(os.environ["ONLY_TESTS"]).read_text()) if test in by_id]

@@ -40,14 +40,14 @@ def choose(sources: list[Path], count: int, seed: int) -> list[tuple[Path, Mutat
 
 
 class Reach:
-    """Which tests reach which line. Finding out runs all of them once, and they must pass."""
+    """Which tests reach which line. Finding out runs all of them once. One that fails anyway catches nothing."""
 
     def __init__(self, files: set[Path], tests: list[str], directory: Path) -> None:
         import coverage  # only this command installs it
 
         paths = {str(file.resolve()): file for file in files}
         record = {"RECORD": str(directory), "RECORD_FILES": os.pathsep.join(paths)}
-        subprocess.run([*PYTEST, *SEEDED, *tests], env=os.environ | record, check=True)
+        subprocess.run([*PYTEST, *SEEDED, *tests], env=os.environ | record, check=False)
         self.seconds = json.loads(next(directory.glob("*.json")).read_text())
         self.tests: dict[tuple[Path, int], list[str]] = defaultdict(list)
         data = coverage.CoverageData(next(directory.glob("*.coverage")))
