@@ -315,8 +315,8 @@ def test_only_revisions_that_no_pod_has_are_pruned():
 
 
 def test_a_large_job_pauses_between_its_reconciles(monkeypatch):
+    views = varied_views(job.CONTROLLER, at_rest(job), {})  # First, because `at_rest` is cached.
     monkeypatch.setattr(job, "_SMALL_JOB_PODS", 1)
     monkeypatch.setattr(job, "_PODS_PER_SECOND", 1)
-    views = varied_views(job.CONTROLLER, at_rest(job), {})
     plans = [planned(job.CONTROLLER, views, "n/w", now=START + timedelta(seconds=each)) for each in (0, 0.5, 3)]
     assert [plan.requeue_after for plan in plans] == [None, 1.5, None]

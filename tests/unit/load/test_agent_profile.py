@@ -62,6 +62,7 @@ async def test_the_profile_has_the_watches_and_connections_of_the_agent(
     monkeypatch.setattr("knarr.agent.connections.load_kubeconfig", lambda _: Connection(("http://127.0.0.1:1",)))
     for module in ("node", "service_proxy.proxy", "pod_routes.node_watch", "policy.enforcer"):
         monkeypatch.setattr(f"knarr.network.{module}.reconcile", forever)
+    monkeypatch.setattr("knarr.network.service_proxy.service_routes.has_route", lambda _: True)
     profile = AGENT_WATCHES | {"/api/v1/pods?fieldSelector=spec.nodeName={name}": 0}
     urls = {urlsplit(path.format(name=NODE)): connection for path, connection in profile.items()}
     expected = sorted((url.path, sorted(parse_qsl(url.query)), connection) for url, connection in urls.items())

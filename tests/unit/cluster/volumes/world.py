@@ -324,7 +324,11 @@ class World:
         return objects.host_of(self.volume(claim)), files_in(self.directory(claim))
 
     def write(self, content, claim=CLAIM):
-        (self.directory(claim) / "file").write_text(content)
+        """File times lag behind the clock by up to a tick, and the fake `sync` leaves no margin for that."""
+        began = time.time_ns()
+        (path := self.directory(claim) / "file").write_text(content)
+        while path.stat().st_ctime_ns < began:
+            path.touch()
 
     def bin(self, node):
         return [(entry.reason, files_in(entry.path)) for entry in self.hosts[node].volumes.bin.entries()]
