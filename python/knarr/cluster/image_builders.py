@@ -43,14 +43,14 @@ def local_docker_endpoint(config: Config) -> str:
     return given
 
 
-def load_from_docker(config: Config, name: str, nodes: Sequence[str], say: Say) -> None:
+def load_from_docker(config: Config, name: str, nodes: Sequence[str], say: Say, *, names_users: bool = True) -> None:
     """Load an image of this machine's Docker onto the nodes. Raises Refusal."""
     require_image_store(config)
     with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
         archive = Path(scratch) / "image.tar"
         with translate_errors():
             asyncio.run(_export_image(local_docker_endpoint(config), name, archive))
-        load(config, str(archive), nodes, say)
+        load(config, str(archive), nodes, say, names_users=names_users)
 
 
 async def _export_image(endpoint: str, name: str, archive: Path) -> None:
@@ -125,7 +125,7 @@ def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str
     tagged = f"{repository_of(name)}:{image_id[:TAG_LENGTH]}"
     _run_builder(*builder, "tag", image_id, tagged)
     if not any(each.entry.name == tagged and each.there >= each.wanted for each in list_images(config)):
-        _load_built(config, builder, tagged, (), say)
+        _load_built(config, builder, tagged, (), say, names_users=False)
     return tagged.removeprefix("docker.io/library/")
 
 
@@ -162,16 +162,18 @@ def _find_builder(config: Config) -> tuple[str, ...]:
     raise Refusal("building an image needs buildah or Docker, and neither is installed", NO_BUILDER)
 
 
-def _load_built(config: Config, builder: tuple[str, ...], name: str, nodes: Sequence[str], say: Say) -> None:
+def _load_built(
+    config: Config, builder: tuple[str, ...], name: str, nodes: Sequence[str], say: Say, *, names_users: bool = True
+) -> None:
     if builder == BUILDAH or config.docker_endpoint is None:  # Otherwise the builder's copy is the node's.
         builder_copies.record(config, builder, name, say)
     if builder == BUILDAH:
         with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
             archive = Path(scratch) / "image.tar"
             _run_builder("buildah", "push", name, f"docker-archive:{archive}:{name}")
-            load(config, str(archive), nodes, say)
+            load(config, str(archive), nodes, say, names_users=names_users)
     else:
-        load_from_docker(config, name, nodes, say)
+        load_from_docker(config, name, nodes, say, names_users=names_users)
     builder_copies.remove_old(config, say)
 
 

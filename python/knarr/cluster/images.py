@@ -49,15 +49,17 @@ class Image(NamedTuple):
     wanted: int  # How many nodes should have it.
 
 
-def load(config: Config, source: str, nodes: Sequence[str], say: Say) -> None:
+def load(config: Config, source: str, nodes: Sequence[str], say: Say, *, names_users: bool = True) -> None:
     """Load the images of an archive (`-`: standard input) onto all nodes, or onto the given ones. Returns once all
-    Ready nodes have them. Raises Refusal."""
+    Ready nodes have them. names_users: whether to name the workloads that will not get them. Raises Refusal."""
     require_image_store(config)
     with translate_errors(), open_archive(config, source) as archive:
-        asyncio.run(_load(config, archive, archive.stat().st_size, nodes, say))
+        asyncio.run(_load(config, archive, archive.stat().st_size, nodes, say, names_users))
 
 
-async def _load(config: Config, archive: Path, size: int, nodes: Sequence[str], say: Say) -> None:
+async def _load(
+    config: Config, archive: Path, size: int, nodes: Sequence[str], say: Say, names_users: bool = True
+) -> None:
     # Check first: loading replaces this node's copy of a listed image, which may be the only one.
     async with admin_client(config) as client:
         if unknown := set(nodes) - {node["metadata"]["name"] for node in await fetch_nodes(client)}:
@@ -71,6 +73,7 @@ async def _load(config: Config, archive: Path, size: int, nodes: Sequence[str], 
         await store.close()
     if tagged:
         await distribute(config, list(ids), say)
+    if tagged and names_users:
         async with admin_client(config) as client:
             for warning in await image_users.warnings(client, ids):
                 say(warning)

@@ -15,6 +15,9 @@ from knarr.kits.objects import Object
 ASK_SECONDS: Final = 5.0
 BALANCER_SECONDS: Final = 120.0
 CERTIFICATE_SECONDS: Final = 60.0
+#: How long a program may take to listen on a published port, and on that of its site.
+PORT_SECONDS: Final = 10.0
+SITE_SECONDS: Final = 120.0
 _ADDRESSES_SHOWN_MAX: Final = 3
 
 
@@ -34,6 +37,12 @@ class Addresses:
                 addresses.insert(0, self._site(item))
             elif item["spec"].get("type") in ("LoadBalancer", "NodePort"):
                 addresses += self._published(component, item)
+                if not self._answers(item, PORT_SECONDS):  # Many programs use only some of their ports.
+                    self._warn(
+                        f"a port of {component.title} does not answer yet; check `ports`\n{why(self._stored, item)}"
+                    )
+            elif item["kind"] == "Service" and not self._answers(item, SITE_SECONDS):
+                raise Failure(f"{component.title} does not answer on the `port` of its `x-knarr`", item)
         for port in component.container.get("ports", ()):
             if "hostPort" in port:
                 nodes = ", ".join(sorted({pod["spec"]["nodeName"] for pod in self._placed_pods(component)}))
@@ -50,6 +59,15 @@ class Addresses:
                 if now - start >= seconds or why(self._stored, item).status == "unhealthy":
                     return False
             self._clock.sleep(POLL_SECONDS)
+        return True
+
+    def _answers(self, service: Object, seconds: float) -> bool:
+        """Without a health check, a program may still be starting."""
+        deadline = self._clock.now() + seconds
+        while why(self._stored, service).status == "unhealthy":
+            if self._clock.now() >= deadline:
+                return False
+            self._clock.sleep(2 * POLL_SECONDS)
         return True
 
     def _site(self, ingress: Object) -> str:

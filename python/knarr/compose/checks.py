@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import re
+from collections.abc import Sequence
+from typing import Final
 
 from knarr.client import resources
 from knarr.client.errors import AlreadyExists, BadRequest, Forbidden, Invalid, NotFound
@@ -10,11 +12,16 @@ from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
-from knarr.compose.names import name_of, reference_to
+from knarr.compose.names import PART_OF, name_of, reference_to
 from knarr.compose.pod import HOSTNAME
 from knarr.compose.removal import CLAIM
-from knarr.compose.stored import Stored
+from knarr.compose.stored import MANAGED, Stored
 from knarr.kits.objects import Object
+
+#: These say nothing about a pod that will replace a running one, and that a controller creates.
+_UNRELATED_REFUSAL: Final = re.compile(
+    r"exceeded quota|status unknown for quota|service ?account|cannot create resource"
+)
 
 
 def ensure_namespace(stored: Stored) -> None:
@@ -27,15 +34,6 @@ def ensure_namespace(stored: Stored) -> None:
         namespace = finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
     if "deletionTimestamp" in namespace["metadata"]:
         raise Refusal(f"the namespace {stored.namespace} is being deleted", "wait until it is gone")
-
-
-def check_same_project(stored: Stored, workloads: Sequence[Object], names: Collection[str]) -> None:
-    """A project is named after its directory, so two that are both in `app` would remove each other's services."""
-    present = sorted(map(name_of, workloads))
-    if present and not set(present).intersection(names):
-        problem = f"a project of this name runs in the namespace {stored.namespace}, with only other services"
-        hint = "give this one another name with -p, or first run `knarr compose down`"
-        raise Refusal(f"{problem}: {', '.join(present)}", hint)
 
 
 def check_same_node(component: Component, workloads: Sequence[Object]) -> None:
@@ -54,7 +52,7 @@ def _host_paths(pod_spec: Object) -> list[str]:
 
 
 def missing_claims(stored: Stored, application: Application) -> list[Object]:
-    """A claim that exists is used as it is, whoever has made it. Raises Refusal, ApiError."""
+    """A claim that exists is used as it is, unless another project has made it. Raises Refusal, ApiError."""
     present = {name_of(each): each for each in stored.list_of(resources.PERSISTENT_VOLUME_CLAIMS, {})}
     for name in application.external_claims:
         if name not in present:
@@ -64,6 +62,13 @@ def missing_claims(stored: Stored, application: Application) -> list[Object]:
         if name in present and "deletionTimestamp" in present[name]["metadata"]:
             hint = "run `knarr compose down`; `knarr volume restore --from bin` then brings its data back"
             raise Refusal(f"the claim {name} is being deleted", hint)
+    for name in present.keys() & set(map(name_of, application.claims)):
+        labels = present[name]["metadata"].get("labels") or {}
+        if MANAGED.items() <= labels.items() and labels.get(PART_OF) != application.labels[PART_OF]:
+            problem = (
+                f"the volume {name} in the namespace {stored.namespace} belongs to the project {labels.get(PART_OF)}"
+            )
+            raise Refusal(problem, "give it another `name`, or share it with `external: true`")
     return [each for each in application.claims if name_of(each) not in present]
 
 
@@ -84,3 +89,33 @@ def check_accepted(stored: Stored, new: Sequence[Object], others: Sequence[Objec
             problems.append(f"the cluster rejects {reference_to(item)}: {' '.join(error.message.split())}")
     if problems:
         raise Refusal("\n  ".join(problems), "nothing was changed; `knarr compose convert` shows the objects")
+
+
+def check_pods_admitted(stored: Stored, components: Sequence[Component]) -> None:
+    """Pod Security would otherwise reject a new pod only after the old one has stopped. Raises Refusal, ApiError."""
+    for each in components:
+        pod = each.template | {"metadata": each.template["metadata"] | {"generateName": f"{each.name}-"}}
+        try:
+            finish(stored.client.call("POST", resources.PODS.path(stored.namespace), {"dryRun": "All"}, pod))
+        except (Forbidden, Invalid) as error:
+            if not _UNRELATED_REFUSAL.search(error.message):
+                problem = f"the cluster rejects the pods of {each.title}: {' '.join(error.message.split())}"
+                raise Refusal(problem, "nothing was changed; remove what the namespace does not allow") from None
+
+
+def check_host_names(stored: Stored, objects: Sequence[Object]) -> None:
+    """Raises Refusal if another Ingress serves one of the project's host names, as far as the user can see."""
+    wanted = {each["spec"]["rules"][0]["host"] for each in objects if each["kind"] == "Ingress"}
+    try:
+        ingresses = finish(stored.client.list(resources.INGRESSES))["items"] if wanted else []
+    except Forbidden:
+        return
+    own = {each["metadata"]["uid"] for each in stored.own("Ingress")}
+    for ingress in (each for each in ingresses if each["metadata"]["uid"] not in own):
+        for rule in ingress["spec"].get("rules") or ():
+            paths = {each.get("path", "/") for each in (rule.get("http") or {}).get("paths") or ()}
+            if rule.get("host") in wanted and "/" in paths:
+                other = f"{ingress['metadata']['namespace']}/{name_of(ingress)}"
+                raise Refusal(
+                    f"the Ingress {other} already serves {rule['host']}", "choose another `host` in `x-knarr`"
+                )

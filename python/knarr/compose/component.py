@@ -17,6 +17,8 @@ from knarr.compose.variables import Variables
 from knarr.conventions.docker_habits import FILL_VOLUMES, USER_NAME
 from knarr.kits.objects import Object
 
+#: A mount shows a file until an editor replaces it. With its inode in the pod's template, `up` then mounts it again.
+MOUNTED_FILES: Final = "knarr.dev/mounted-inodes"
 #: Without a health check, a container counts as working once it has run for this long.
 SETTLE_SECONDS: Final = 3
 #: In a rolling update, an old pod serves for this long, until the proxies have dropped it.
@@ -94,6 +96,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     declared = [*published, *ports.exposed_ports(keys)]
     site = ports.read_site(service, declared)
     open_ports = [*published, *([site.port] if site else [])]
+    names = ports.port_names(published, site)
     restarts = read_restarts(service, awaited, serves=bool(declared or site or health))
     is_exclusive = mounts.has_writable_data or has_host_network or any(port.address for port in published)
     is_rolling = _starts_first(keys, default=bool(open_ports) and not is_exclusive) and not restarts.is_job
@@ -106,7 +109,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     main = {"name": service.name, "image": image_name(service), **container.command_fields(service, variables)}
     main |= variables.container_fields() | without_empty(
         imagePullPolicy=container.pull_policy(keys),
-        ports=[] if has_host_network else ports.container_ports([*declared, *open_ports]),
+        ports=ports.container_ports(open_ports if has_host_network else [*declared, *open_ports], names),
         readinessProbe=health and health.probe,
         lifecycle=lifecycle,
         resources=container.resources(keys),
@@ -125,9 +128,9 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
         data=[*variables.secrets(), *mounts.files.objects()],
         names=_name_services(service),
         routes=[
-            *ports.published_services(service, published),
+            *ports.published_services(service, published, names),
             *(ports.site_objects(service, site) if site else []),
-            *networks.service_policies(service, open_ports),
+            *networks.service_policies(service, names),
         ],
         claims=mounts.claims,
         build=read_build(service),
@@ -173,7 +176,7 @@ def _template(service: Service, main: Object, mounts: Mounts, has_host_network: 
     user = security.user_name(keys)
     if user and not service.context.target.is_known:
         keys.warn("user", f"only knarr runs it as {user}; for other clusters, write that user's number")
-    requests = {FILL_VOLUMES: ",".join(mounts.filled), USER_NAME: user}
+    requests = {FILL_VOLUMES: ",".join(mounts.filled), USER_NAME: user, MOUNTED_FILES: " ".join(mounts.inodes)}
     annotations = pod.pod_annotations(keys) | without_empty(**requests)
     labels = service.labels | networks.network_labels(service)
     return {"metadata": without_empty(labels=labels, annotations=annotations), "spec": spec}

@@ -45,6 +45,8 @@ def command_fields(service: Service, variables: Variables) -> Object:
         if not arguments:
             keys.refuse("entrypoint", "is empty, and there is no `command`", "add the command")
         command, arguments = arguments, []
+    if keys.get("command") == [] and not command:
+        keys.warn("command", "is empty, so the image's own command runs; set `entrypoint` to replace that")
     return without_empty(
         command=command,
         args=arguments,
@@ -129,7 +131,7 @@ def resources(keys: Keys) -> Object:
 
 
 def _amounts(keys: Keys, cpus: Any, memory: Any) -> dict[str, str]:
-    millicores = round(Fraction(str(keys.get("cpus") or cpus or 0)) * 1000)
+    millicores = math.ceil(Fraction(str(keys.get("cpus") or cpus or 0)) * 1000)
     memory = max(int(keys.get("memory") or memory or 0), 0)
     cpu = f"{millicores}m" if millicores % 1000 else str(millicores // 1000)
     return without_empty(cpu=millicores > 0 and cpu, memory=memory > 0 and binary_quantity(memory))

@@ -76,6 +76,8 @@ class Files:
             return
         mode = use.get("mode", copy.mode)
         mode = (int(mode, 8) if isinstance(mode, str) else mode) & 0o777
+        if source.get("file"):  # Docker mounts the file itself, so whoever could read it still can.
+            mode |= copy.mode & _READABLE
         for key in ("uid", "gid"):
             if use.get(key, "0") != "0":
                 use.warn(key, "has no effect; the file belongs to root, and all users of the container can read it")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from difflib import get_close_matches
 from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
@@ -77,12 +78,12 @@ class Keys:
 
     def report_unread(self) -> None:
         for key, value in self.values.items():
-            is_extension = key.startswith("x-") and key != EXTENSION
+            is_extension = key.startswith("x-") and not get_close_matches(key.lower(), [EXTENSION], cutoff=0.8)
             if key in self._read or is_extension or value is False or value in (None, {}, []):
                 continue
             if key in HARMLESS:
                 self.warn(key, f"has no effect; {HARMLESS[key]}")
             else:
-                self.refuse(key, "is not supported", WAYS.get(key, GENERAL_WAY))
+                self.refuse(key, "is not supported", WAYS.get(EXTENSION if key.startswith("x-") else key, GENERAL_WAY))
         for section in self._sections.values():
             section.report_unread()

@@ -37,6 +37,7 @@ class Mounts:
         self._mounts: dict[str, Object] = {}  # by their path in the container
         self.filled: list[str] = []  # the volumes that start with the image's files
         self.claims: list[str] = []
+        self.inodes: list[str] = []  # of the mounted files of this machine
         self.needs_this_machine = False
         self.has_writable_data = False
         for owner, volume, is_read_only in _volumes_of(service):
@@ -141,13 +142,17 @@ class Mounts:
         source = {"path": str(path)}
         if not is_system:
             source |= self._host_path_type(volume, path, may_create)
+            if source.get("type") == "File" and self._service.context.target.node:
+                self.inodes.append(str(path.stat().st_ino))
             self.needs_this_machine = True
             self.has_writable_data |= not is_read_only
         name = path.name or "root"
         self._mount(name, {"hostPath": source}, target, readOnly=is_read_only, mountPropagation=propagation)
 
     def _copy_file(self, volume: Keys, path: Path, target: str, is_read_only: bool) -> bool:
-        """Copy a small file, unless it looks like data that the container will write."""
+        """Copy a small file, unless the container may write to it. Away from a node, text is copied too."""
+        if not is_read_only and self._service.context.target.node:
+            return False
         try:
             copy = read_copy(path, target) if path.is_file() else None
         except OSError:
@@ -155,7 +160,7 @@ class Mounts:
         if copy is None or not self.files.has_room_for(copy) or not (is_read_only or text_of(copy.data)):
             return False
         if not is_read_only:
-            volume.warn("", "is a read-only copy. Add `:ro`, or mount its directory if the container must write to it")
+            volume.warn("", "becomes a read-only copy. Add `:ro` to confirm that")
         self.files.add(copy)
         return True
 
@@ -165,11 +170,13 @@ class Mounts:
             volume.warn("", f"{path} must exist on the node that runs the pod; add a nodeSelector, or use a volume")
         elif not target.node:
             way = "run the command on a node, use a named volume, or copy the files into the image"
-            volume.refuse("", f"{path} is on this machine, which is not a node of the cluster", way)
+            volume.refuse("", f"{path} is on this machine, which is not among the nodes that you can list", way)
         if os.path.exists(path):
             return {"type": "Directory"} if path.is_dir() else {"type": "File"} if path.is_file() else {}
         if not may_create and target.is_known:
             volume.refuse("", f"{path} does not exist", "create it")
+        elif target.is_known:
+            volume.warn("", f"{path} does not exist, so it is created as an empty directory")
         return {"type": "DirectoryOrCreate" if may_create else "Directory"}
 
     def _add_tmpfs(self, target: str, size: str | int, is_read_only: bool = False) -> None:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from knarr.compose.names import new_object, object_name, without_empty
-from knarr.compose.ports import Port
+from knarr.compose.ports import PortNames
 from knarr.compose.service import Context, Service
 from knarr.compose.unsupported import EDIT_MANIFESTS
 from knarr.kits.objects import Object
@@ -64,15 +63,14 @@ def project_policy(context: Context) -> Object:
     return new_object("NetworkPolicy", f"{object_name(context.project.name)}-project", context.labels, spec=spec)
 
 
-def service_policies(service: Service, open_ports: Sequence[Port]) -> list[Object]:
+def service_policies(service: Service, open_ports: PortNames) -> list[Object]:
     if network_mode(service) == "host":
         return []
     labels = network_labels(service)
     peers = [{"podSelector": {"matchLabels": service.context.labels | {label: "true"}}} for label in labels]
-    ports = dict.fromkeys((port.target, port.protocol) for port in open_ports)
     ingress: list[Object] = [{"from": peers}] if peers else []
-    if ports:
-        ingress.append({"ports": [{"port": number, "protocol": protocol} for number, protocol in ports]})
+    if open_ports:
+        ingress.append({"ports": [{"port": name, "protocol": protocol} for (_, protocol), name in open_ports.items()]})
     is_internal = _is_internal(service)
     if not ingress and not is_internal:
         return []

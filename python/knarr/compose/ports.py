@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from knarr.compose.keys import EXTENSION, Keys
@@ -49,6 +49,9 @@ class Port(NamedTuple):
     address: str = ""  # empty for all
 
 
+PortNames = dict[tuple[int, str], str]  # by a container's port and its protocol
+
+
 def read_ports(keys: Keys) -> list[Port]:
     ports = []
     for each in keys.items("ports", "target"):
@@ -71,11 +74,26 @@ def exposed_ports(keys: Keys) -> list[Port]:
     return [Port(int(number), protocol.upper() or "TCP") for number, _, protocol in parts if number.isdigit()]
 
 
-def container_ports(ports: Iterable[Port]) -> list[Object]:
+def port_names(published: Iterable[Port], site: Site | None) -> PortNames:
+    """Services send to these names. So while a release changes a container's port, old and new pods both serve."""
+    names = {(site.port.target, "TCP"): "http"} if site else {}
+    for port in published:
+        number = port.published or f"any-{port.target}"
+        name = f"{port.protocol.lower()}-{number}"
+        is_taken = name in names.values()  # by the same port on another address
+        names.setdefault(
+            (port.target, port.protocol), f"{port.protocol.lower()}-to-{port.target}" if is_taken else name
+        )
+    return names
+
+
+def container_ports(ports: Iterable[Port], names: PortNames) -> list[Object]:
     """A port on one address, such as 127.0.0.1, is a hostPort: a load balancer would open it to the network."""
     entries = dict.fromkeys(port if port.address else Port(port.target, port.protocol) for port in ports)
+    unused = dict(names)
     return [
         without_empty(
+            name=unused.pop((port.target, port.protocol), ""),
             containerPort=port.target,
             protocol=port.protocol != "TCP" and port.protocol,
             hostIP=port.address,
@@ -85,25 +103,22 @@ def container_ports(ports: Iterable[Port]) -> list[Object]:
     ]
 
 
-def published_services(service: Service, ports: Iterable[Port]) -> list[Object]:
-    on_all_addresses = [port for port in ports if not port.address]
-    groups = (
-        ("LoadBalancer", "ports", [port for port in on_all_addresses if port.published]),
-        ("NodePort", "node-ports", [port for port in on_all_addresses if not port.published]),
-    )
-    return [
-        service.new_object(
-            "Service", suffix, spec={"type": kind, "selector": service.labels, "ports": list(map(_service_port, group))}
-        )
-        for kind, suffix, group in groups
-        if group
-    ]
+def published_services(service: Service, ports: Sequence[Port], names: PortNames) -> list[Object]:
+    services = []
+    for kind, suffix, has_number in (("LoadBalancer", "ports", True), ("NodePort", "node-ports", False)):
+        chosen = [port for port in ports if not port.address and bool(port.published) == has_number]
+        if entries := [_service_port(port, names) for port in chosen]:
+            spec = {"type": kind, "selector": service.labels, "ports": entries}
+            services.append(service.new_object("Service", suffix, spec=spec))
+    return services
 
 
-def _service_port(port: Port) -> Object:
+def _service_port(port: Port, names: PortNames) -> Object:
     number = port.published or port.target
-    entry = {"name": f"{port.protocol.lower()}-{number}", "port": number, "targetPort": port.target}
-    return entry | without_empty(protocol=port.protocol != "TCP" and port.protocol)
+    entry = {"name": f"{port.protocol.lower()}-{number}", "port": number}
+    return entry | without_empty(
+        targetPort=names[port.target, port.protocol], protocol=port.protocol != "TCP" and port.protocol
+    )
 
 
 class Site(NamedTuple):
@@ -137,7 +152,7 @@ def read_site(service: Service, declared: Iterable[Port]) -> Site | None:
 
 
 def site_objects(service: Service, site: Site) -> list[Object]:
-    ports = [{"name": "http", "port": 80, "targetPort": site.port.target}]
+    ports = [{"name": "http", "port": 80, "targetPort": "http"}]
     backend = service.new_object("Service", "http", spec={"selector": service.labels, "ports": ports})
     target = {"service": {"name": backend["metadata"]["name"], "port": {"number": 80}}}
     ingress_class = service.context.target.ingress

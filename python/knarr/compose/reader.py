@@ -45,6 +45,10 @@ class Selection:
             *([f"--project-directory={self.directory}"] if self.directory else []),
         ]
 
+    def naming_directory(self) -> Path | None:
+        """The project's directory, unless the user has given the name."""
+        return None if self.name else self.project_directory().resolve()
+
     def project_directory(self) -> Path:
         first_file = self.files[0] if self.files else os.environ.get("COMPOSE_FILE", "").partition(os.pathsep)[0]
         if self.directory or first_file:

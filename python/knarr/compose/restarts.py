@@ -18,6 +18,7 @@ class Restarts(NamedTuple):
     is_job: bool
     is_stated: bool  # whether the file has a policy
     retries_max: int | None = None  # of a Job; None for no limit
+    serves: bool = False  # whether a Job is a server rather than a task
 
     def job_fields(self) -> Object:
         return {"backoffLimit": _UNLIMITED if self.retries_max is None else self.retries_max}
@@ -41,10 +42,11 @@ def read_restarts(service: Service, awaited: set[str], serves: bool) -> Restarts
     if policy not in ("", "no", "always", "unless-stopped", "on-failure") or not (count or "0").isdecimal():
         keys.refuse("restart", f"{policy}:{count}".rstrip(":") + " is unknown", 'use "no", always or on-failure')
         return Restarts(is_job=False, is_stated=True)
+    is_server = COMPLETED not in awaited and (serves or HEALTHY in awaited)
     if policy == "no" or (not policy and COMPLETED in awaited):
-        return Restarts(is_job=True, is_stated=True, retries_max=0)
+        return Restarts(is_job=True, is_stated=True, retries_max=0, serves=is_server)
     if policy == "on-failure" and (int(count or 0) or not serves):
-        return Restarts(is_job=True, is_stated=True, retries_max=int(count or 0) or None)
+        return Restarts(is_job=True, is_stated=True, retries_max=int(count or 0) or None, serves=is_server)
     if COMPLETED in awaited:
         if policy != "on-failure":
             keys.warn("restart", "another service waits for this one to complete, so it restarts only after a failure")

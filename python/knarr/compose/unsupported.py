@@ -51,5 +51,5 @@ WAYS: Final = {
     "provider": "replace it with a service that has an `image`",
     "ssh": "build the image yourself, run `knarr image load`, and name it in `image`",
     "use_api_socket": "remove the service: containers cannot control Docker here",
-    "x-knarr": "move it into the service that gets the host name",
+    "x-knarr": "write `x-knarr`, inside the service that gets the host name",
 }

@@ -6,9 +6,10 @@ import json
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Final
 
-from knarr.compose import checks, going_back
+from knarr.compose import checks, going_back, identity
 from knarr.compose.addresses import Addresses
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
@@ -46,11 +47,14 @@ class Up:
         self._present: dict[str, Object] = {}  # the workloads before this run, by their references
         self._replaced: set[str] = set()  # the services that get new containers
 
-    def check(self) -> None:
+    def check(self, directory: Path | None = None) -> None:
+        """directory: the one that the project may be named after."""
         stored = self._stored
+        identity.check_directory(stored, directory)
+        self._application.policy["metadata"]["annotations"] = {identity.DIRECTORY: str(directory or "")}
         components = self._application.components
         workloads = stored.own(*WORKLOADS)
-        checks.check_same_project(stored, workloads, {each.name for each in components} | self._inactive)
+        identity.check_services(stored, workloads, {each.name for each in components} | self._inactive)
         self._new = checks.missing_claims(stored, self._application)
         checks.ensure_namespace(stored)
         versions = stored.own(*DATA)
@@ -59,12 +63,14 @@ class Up:
             checks.check_same_node(each, workloads)
             self._new += choose_versions(each, versions)
             others += [*each.names, each.workload, *each.routes]
+        checks.check_host_names(stored, others)
         checks.check_accepted(stored, self._new, others)
+        checks.check_pods_admitted(stored, components)
 
     def run(self, seconds: float, clock: Clock) -> dict[str, list[str]]:
         """Returns each service's addresses. Also raises Failure."""
         components = self._application.components
-        self._remove_leftovers(seconds)
+        self._remove_leftovers(seconds, only_obstacles=True)
         self._present = {reference_to(each): each for each in self._stored.own(*WORKLOADS)}
         self._find_changes()
         for item in self._new:
@@ -76,27 +82,31 @@ class Up:
             Follower(self._stored, self._output.show, self._output.warn, clock).run(components, self._start, seconds)
             addresses = Addresses(self._stored, self._output.warn, clock)
             listed = {each.title: addresses.of(each) for each in components}
+            self._remove_leftovers(seconds, only_obstacles=False)
         finally:
             self._remove_unused_versions()
         going_back.record_success(self._stored)
         self._warn_of_unused_claims()
         return listed
 
-    def _remove_leftovers(self, seconds: float) -> None:
-        """They go first: a renamed service must not run beside its predecessor, on the same volume."""
+    def _remove_leftovers(self, seconds: float, only_obstacles: bool) -> None:
+        """A renamed service must not run beside its predecessor, on the same volume or port. Any other service that
+        has left the file stays until the new release works."""
         wanted = set(map(reference_to, self._application.objects()))
-
-        def leftovers(*kinds: str) -> list[Object]:
-            own = self._stored.own(*kinds)
-            return [
-                each
-                for each in own
-                if "deletionTimestamp" in each["metadata"]
-                or (reference_to(each) not in wanted and service_of(each) not in self._inactive)
-            ]
-
-        stop_workloads(self._stored, leftovers(*WORKLOADS), self._output.show, seconds)
-        self._stored.delete(leftovers(*ROUTES))
+        leftovers = [
+            each
+            for each in self._stored.own(*WORKLOADS, *ROUTES)
+            if "deletionTimestamp" in each["metadata"]
+            or (reference_to(each) not in wanted and service_of(each) not in self._inactive)
+        ]
+        if only_obstacles:
+            names = {each.name for each in self._components.values()}
+            harmless = {name_of(each) for each in leftovers if _holds_nothing(each)} - names
+            leftovers = [each for each in leftovers if service_of(each) not in harmless]
+        stop_workloads(
+            self._stored, [each for each in leftovers if each["kind"] in WORKLOADS], self._output.show, seconds
+        )
+        self._stored.delete(each for each in leftovers if each["kind"] in ROUTES)
 
     def _find_changes(self) -> None:
         for component in self._components.values():
@@ -128,7 +138,7 @@ class Up:
         return bool(result["spec"]["template"] != present["spec"]["template"])
 
     def _must_run_again(self, component: Component, job: Object, changed: set[str]) -> bool:
-        """A finished one-off service runs again if it failed, or if anything around it may have changed."""
+        """A Job that has ended runs again if it failed, is a server, or if anything around it may have changed."""
         status = job.get("status") or {}
         ends = {each["type"] for each in status.get("conditions") or () if each["status"] == "True"}
         if "Complete" not in ends:
@@ -137,7 +147,7 @@ class Up:
         related |= {title for title in self._components if component.title in self._dependencies_of(title)}
         reads_host_files = any("hostPath" in each for each in component.template["spec"].get("volumes", ()))
         has_new_volume = any(each["kind"] == CLAIM and name_of(each) in component.claims for each in self._new)
-        return bool(related & changed) or reads_host_files or has_new_volume
+        return bool(related & changed) or reads_host_files or has_new_volume or component.restarts.serves
 
     def _dependencies_of(self, title: str) -> set[str]:
         """Also the indirect ones."""
@@ -154,6 +164,8 @@ class Up:
         present = self._present.get(reference_to(component.workload))
         is_replaced = component.title in self._replaced
         if component.restarts.is_job and present and is_replaced:
+            if (present.get("status") or {}).pop("active", 0):
+                self._output.warn(f"{component.title} is still running, and is stopped for its new version")
             stored.delete([present])
             if stored.remaining([present]):
                 return False
@@ -183,3 +195,13 @@ class Up:
             if name_of(claim) not in used:
                 command = f"knarr delete pvc {name_of(claim)} -n {self._stored.namespace}"
                 self._output.warn(f"no service uses the volume {name_of(claim)}; it is kept until you run `{command}`")
+
+
+def _holds_nothing(item: Object) -> bool:
+    """Whether it is a workload without ports and lasting volumes."""
+    if item["kind"] not in WORKLOADS:
+        return False
+    spec = item["spec"]["template"]["spec"]
+    has_data = any(each.keys() & {"persistentVolumeClaim", "hostPath"} for each in spec.get("volumes") or ())
+    has_ports = any(port.get("name") for port in spec["containers"][0].get("ports") or ())
+    return not (has_data or has_ports or spec.get("hostNetwork"))

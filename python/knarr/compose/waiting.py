@@ -21,6 +21,8 @@ from knarr.kits.objects import Object
 POLL_SECONDS: Final = 0.4
 #: If no container of a service runs for this long, `why` decides whether that is a fault or only slow.
 STALL_SECONDS: Final = 30.0
+#: How long to wait for the result of a one-off service that no other service waits for.
+TASK_SECONDS: Final = 30.0
 #: For the delay between a container's start and its first health check, on a busy node.
 HEALTH_SLACK_SECONDS: Final = 15.0
 
@@ -93,13 +95,12 @@ class Follower:
         workloads = {(each["kind"], name_of(each)): each for each in self._stored.own(*WORKLOADS)}
         replica_sets = self._stored.replica_sets()
         pods = self._stored.pods()
-        settled = frozenset(each for each in self._first_seen if self._age(each) >= SETTLE_SECONDS)
         for component in components:
             workload = workloads.get((component.workload["kind"], component.name))
             if workload is None:
                 raise Failure(f"{component.title} was deleted meanwhile", component.workload)
             if component.restarts.is_job:
-                state = progress.of_job(component, workload, pods, settled)
+                state = self._of_job(component, workload, pods)
             else:
                 state = progress.of_deployment(component, workload, replica_sets, pods)
             earlier = self._states[component.title].text
@@ -107,6 +108,21 @@ class Follower:
                 self._show(component.title, state.text)
             self._states[component.title] = self._stop(component) if state.has_exited else state
             self._check(component, state)
+
+    def _of_job(self, component: Component, job: Object, pods: Sequence[Object]) -> Progress:
+        """A task that nothing waits for may be a worker that never ends."""
+        seconds = SETTLE_SECONDS if component.restarts.serves else TASK_SECONDS
+        settled = frozenset(each for each in self._first_seen if self._age(each) >= seconds)
+        state = progress.of_job(component, job, pods, settled)
+        if (
+            state.is_done
+            and state.running
+            and not component.restarts.serves
+            and not self._states[component.title].is_done
+        ):
+            command = f"knarr why job/{component.name} -n {self._stored.namespace}"
+            self._warn(f"{component.title} is still running, and nothing waits for it; `{command}` tells how it ends")
+        return state
 
     def _stop(self, component: Component) -> Progress:
         """Docker would not start it again, and a Deployment would do so for ever."""

@@ -57,7 +57,7 @@ def named(objects, reference):
         ({"post_start": [{"command": ["a"]}]}, {"lifecycle": {"postStart": {"exec": {"command": ["a"]}}}}),
         (
             {"ports": [port(80, "81", host_ip="127.0.0.1")]},
-            {"ports": [{"containerPort": 80, "hostIP": "127.0.0.1", "hostPort": 81}]},
+            {"ports": [{"name": "tcp-81", "containerPort": 80, "hostIP": "127.0.0.1", "hostPort": 81}]},
         ),
     ],
 )
@@ -109,6 +109,7 @@ def test_a_key_becomes_a_field_of_the_pod(keys, expected):
         ({"restart": "sometimes"}, "restart: sometimes is unknown"),
         ({"healthcheck": {"interval": "1s"}}, "healthcheck.test: is missing"),
         ({"build": {"context": "https://example.com/a.git"}}, "build.context: https://example.com/a.git is not"),
+        ({"x-knar": {"host": "a.example"}}, "x-knar: is not supported"),
         ({"x-knarr": "shop.example.com"}, "x-knarr: must be a mapping"),
         ({"x-knarr": {"hosts": ["a.example"], "port": 80}}, "x-knarr.hosts: is unknown"),
         ({"x-knarr": {"host": "https://a.example", "port": 80}}, "x-knarr.host: 'https://a.example' is not"),
@@ -129,7 +130,7 @@ def test_a_key_that_cannot_work_is_refused_by_name_with_a_way(keys, message):
         ({"a_b": {}, "a-b": {}}, ON_A_NODE, "needs the name a-b"),
         ({"a": {"container_name": "b"}, "b": {}}, ON_A_NODE, "needs the name b"),
         ({"a": after("service_healthy", "b"), "b": {}}, ON_A_NODE, "b.healthcheck: is missing"),
-        ({"a": {"volumes": [bind("/srv")]}}, Target(is_known=True), "which is not a node"),
+        ({"a": {"volumes": [bind("/srv")]}}, Target(is_known=True), "not among the nodes"),
         ({"a": {"x-knarr": {"host": "a.example", "port": 1}}}, Target(True, "", None), "needs an ingress controller"),
         ({}, ON_A_NODE, "no service is active"),
     ],
@@ -249,11 +250,32 @@ def test_what_comes_from_variables_stands_only_in_secrets():
 def test_a_small_file_is_copied_unless_it_looks_like_data(tmp_path, name, content, mode, is_read_only, source):
     (tmp_path / name).write_bytes(content)
     os.chmod(tmp_path / name, mode)
-    converted = application({"web": {"volumes": [bind(tmp_path / name, read_only=is_read_only)]}})
-    spec = converted.components[0].template["spec"]
-    assert source in spec["volumes"][0]
-    assert spec.get("nodeSelector") == ({"kubernetes.io/hostname": "node-0"} if source == "hostPath" else None)
+    converted = application({"web": {"volumes": [bind(tmp_path / name, read_only=is_read_only)]}}, Target())
+    assert source in converted.components[0].template["spec"]["volumes"][0]
     assert ("read-only copy" in str(converted.warnings)) == (source != "hostPath" and not is_read_only)
+
+
+def test_on_a_node_a_writable_file_is_mounted_whatever_it_contains_and_again_when_it_is_replaced(tmp_path):
+    def template():
+        return component({"volumes": [bind(tmp_path / "acme.json")]}).template
+
+    (tmp_path / "acme.json").touch()
+    first = template()
+    assert first["spec"]["nodeSelector"] == {"kubernetes.io/hostname": "node-0"} and "hostPath" in str(first)
+    (tmp_path / "acme.json").write_text("{}")
+    assert template() == first
+    (tmp_path / "new").write_text("{}")
+    (tmp_path / "new").rename(tmp_path / "acme.json")
+    assert template() != first
+
+
+def test_a_mode_does_not_hide_a_secrets_file_from_those_who_could_read_it(tmp_path):
+    (tmp_path / "key").touch()
+    (tmp_path / "key").chmod(0o644)
+    converted = component(
+        {"secrets": [{"source": "key", "mode": "0400"}]}, secrets={"key": {"file": f"{tmp_path}/key"}}
+    )
+    assert converted.template["spec"]["volumes"][0]["secret"]["items"][0]["mode"] == 0o444
 
 
 def test_a_path_that_every_node_has_pins_nothing():
@@ -306,16 +328,18 @@ def test_a_service_gets_its_names_ports_and_site():
     assert named(objects, "service/web")["spec"]["clusterIP"] == "None"
     assert named(objects, "service/the-web")["metadata"]["annotations"] == {"knarr.dev/underscore-name": "the_web"}
     assert named(objects, "service/web-ports")["spec"]["ports"] == [
-        {"name": "tcp-8080", "port": 8080, "targetPort": 80},
-        {"name": "udp-53", "port": 53, "targetPort": 53, "protocol": "UDP"},
+        {"name": "tcp-8080", "port": 8080, "targetPort": "tcp-8080"},
+        {"name": "udp-53", "port": 53, "targetPort": "udp-53", "protocol": "UDP"},
     ]
     assert named(objects, "service/web-node-ports")["spec"]["type"] == "NodePort"
-    assert named(objects, "service/web-http")["spec"]["ports"][0]["targetPort"] == 8000
+    assert named(objects, "service/web-http")["spec"]["ports"][0]["targetPort"] == "http"
     ingress = named(objects, "ingress/web")
     assert ingress["spec"]["tls"] == [{"hosts": ["shop.example.com"], "secretName": "web-tls"}]
     assert "redirect-to-https@file" in ingress["metadata"]["annotations"].values()
     (rule,) = named(objects, "networkpolicy/web")["spec"]["ingress"]
-    assert [each["port"] for each in rule["ports"]] == [80, 53, 81, 82, 8000]
+    assert [each["port"] for each in rule["ports"]] == ["http", "tcp-8080", "udp-53", "tcp-any-81", "tcp-82"]
+    ports = named(objects, "deployment/web")["spec"]["template"]["spec"]["containers"][0]["ports"]
+    assert [each["containerPort"] for each in ports if each["name"] in ("http", "tcp-8080")] == [80, 8000]
 
 
 def test_manifests_for_any_cluster_name_nothing_of_the_built_in_ingress():

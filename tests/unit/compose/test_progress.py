@@ -1,12 +1,13 @@
 """Goal: `up` tells slow from broken, and never calls a service done too early. Method: prepared objects, and a clock
 that the test moves."""
 
+import itertools
 from types import SimpleNamespace
 
 import pytest
-from knarr.compose import progress, waiting
+from knarr.compose import addresses, progress, waiting
 
-from tests.unit.compose.projects import component
+from tests.unit.compose.projects import component, port
 
 RUNNING = {"containerID": "c", "ready": True, "state": {"running": {}}}
 UNREADY = RUNNING | {"ready": False}
@@ -78,11 +79,12 @@ def test_a_running_job_is_waited_for_only_if_another_service_needs_its_end(is_aw
     assert state.is_done == is_done and "service_completed_successfully" not in state.met
 
 
-def follow(monkeypatch, keys, pods, verdict):
+def follow(monkeypatch, keys, pods, verdict, workload=None):
     """Returns the failure, or None, with the time, the patches and the warnings."""
     record = SimpleNamespace(now=0.0, patches=[], warnings=[], failure=None)
     stored = SimpleNamespace(
-        own=lambda *_: [deployment()],
+        namespace="shop",
+        own=lambda *_: [workload or deployment()],
         replica_sets=lambda: replica_sets(0),
         pods=lambda: pods,
         patch=lambda _, patch: record.patches.append(patch),
@@ -113,3 +115,27 @@ def test_a_service_without_a_restart_policy_is_stopped_when_it_succeeds(monkeypa
     record = follow(monkeypatch, {"restart": None}, [pod("set-2", exited(0, 1))], "unhealthy")
     assert record.failure is None and record.patches == [{"spec": {"replicas": 0}}]
     assert 'Add `restart: "no"`' in record.warnings[0]
+
+
+def test_a_task_that_nothing_waits_for_is_watched_for_a_while_and_then_named(monkeypatch):
+    job = child("", "job", kind="Job")
+    record = follow(monkeypatch, {"restart": "no"}, [pod("job", RUNNING)], "healthy", job)
+    assert (record.failure, record.now) == (None, 30) and "is still running" in record.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("keys", "outcome"),
+    [
+        ({"ports": [port(80)]}, "a port of web does not answer yet"),
+        ({"x-knarr": {"host": "a.example", "port": 80}}, "web does not answer on the `port` of its `x-knarr`"),
+    ],
+)
+def test_a_port_where_nothing_listens_is_reported(monkeypatch, keys, outcome):
+    monkeypatch.setattr(addresses, "why", lambda *_: SimpleNamespace(status="unhealthy"))
+    stored = SimpleNamespace(pods=list, find=lambda *_: None)
+    said = []
+    try:
+        addresses.Addresses(stored, said.append, waiting.Clock(itertools.count().__next__, bool)).of(component(keys))
+    except waiting.Failure as failure:
+        said.append(str(failure))
+    assert len(said) == 1 and said[0].startswith(outcome)

@@ -6,8 +6,8 @@ import time
 
 import pytest
 from knarr import Cluster
-from knarr.client import HttpClient, load_kubeconfig
-from knarr.client.wire import Blocking
+from knarr.client import HttpClient, load_kubeconfig, resources
+from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
 from knarr.compose import going_back, removal
 from knarr.compose.names import PART_OF, name_of, reference_to
@@ -44,11 +44,11 @@ class Session:
     def show(self, title, state):
         self.lines.append(f"{title} {state}")
 
-    def up(self, services, inactive=(), **rest):
+    def up(self, services, inactive=(), directory=None, **rest):
         """Returns what it did to each service, in order."""
         self.lines = []
         run = Up(self.stored, application(services, **rest), inactive, Output(self.show, self.warnings.append))
-        run.check()
+        run.check(directory)
         run.run(120, Clock(sleep=lambda _: time.sleep(0.02)))
         actions = ("creating", "updating", "unchanged", "running again", "removed")
         return [line for line in self.lines if line.endswith(actions)]
@@ -139,13 +139,13 @@ def test_a_service_restarts_with_its_dependency_only_if_it_asks_for_that(session
     assert session.up(services("db:2")) == ["db unchanged", "asks unchanged", "other unchanged"]
 
 
-def test_a_service_that_left_the_file_goes_first_and_one_of_another_profile_stays(session):
+def test_a_service_that_left_the_file_goes_last_and_one_of_another_profile_stays(session):
     with_secret = SERVER | {"environment": {"A": "b"}}
     session.up({"kept": SERVER, "old": with_secret, "tool": with_secret}, written={"kept": SERVER})
     assert session.up({"kept": SERVER, "new": SERVER}, inactive=["tool"]) == [
-        "old removed",
         "kept unchanged",
         "new creating",
+        "old removed",
     ]
     assert not [name for name in session.objects() if "old" in name]
     assert {"deployment/tool", "service/tool"} < set(session.objects()) and len(session.objects("Secret")) == 1
@@ -197,3 +197,50 @@ def test_a_bind_mount_does_not_move_to_another_node(session, tmp_path):
     session.up(services)
     with pytest.raises(Refusal, match=f"db has its data in {tmp_path} on the node node-0, and this is node-1"):
         session.up(services, target=Target(is_known=True, node="node-1"))
+
+
+def test_a_renamed_service_leaves_its_volume_before_its_successor_starts(session):
+    store = {"scale": 0, "volumes": [volume("data")]}
+    session.up({"web": SERVER, "old": store})
+    assert session.up({"web": SERVER, "new": store}) == ["old removed", "web unchanged", "new creating"]
+
+
+def test_a_server_that_has_ended_starts_again(cluster, session):
+    session.up({"web": task() | {"expose": ["80"]}})
+    cluster.client.wait("job/web", namespace=session.stored.namespace, timeout=120)
+    assert session.up({"web": task() | {"expose": ["80"]}}) == ["web running again"]
+
+
+def test_a_project_in_another_directory_of_the_same_name_is_not_replaced(session, tmp_path):
+    first, second = tmp_path / "a/shop", tmp_path / "b/shop"
+    first.mkdir(parents=True)
+    second.mkdir(parents=True)
+    session.up({"web": SERVER}, directory=first)
+    with pytest.raises(Refusal, match=f"was started in {first}"):
+        session.up({"web": SERVER}, directory=second)
+    first.rmdir()
+    assert session.up({"web": SERVER}, directory=second) == ["web unchanged"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "message"),
+    [
+        ({"volumes": [volume("data")]}, "the volume data .* belongs to the project other"),
+        ({"cap_add": ["NET_ADMIN"]}, "rejects the pods of web: .*violates PodSecurity"),
+        ({"x-knarr": {"host": "taken.example", "port": 80}}, "already serves taken.example"),
+    ],
+)
+def test_what_would_fail_only_later_is_refused_first(cluster, session, keys, message):
+    session.up({"web": SERVER})
+    namespace = session.stored.namespace
+    cluster.client.wait("serviceaccount/default", "create", namespace=namespace, timeout=120)
+    level = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}}
+    finish(session.stored.client.patch(resources.NAMESPACES, namespace, level))
+    theirs = application({"site": {"volumes": [volume("data")], "x-knarr": {"host": "taken.example", "port": 80}}})
+    for item in theirs.objects():
+        if item["kind"] in ("Ingress", "PersistentVolumeClaim"):
+            item["metadata"]["labels"][PART_OF] = "other"
+            session.stored.create(item)
+    with pytest.raises(Refusal, match=message):
+        session.up({"web": SERVER | keys})
+    assert session.lines == []

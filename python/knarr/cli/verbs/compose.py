@@ -76,10 +76,11 @@ def command(context: click.Context, /, namespace: str, data_dir: str | None, **f
 
 
 @command.command()
+@click.argument("services", metavar="", nargs=-1)
 @_TIMEOUT
 @_always("-d", "--detach", "--build", "--wait", "--remove-orphans")
 @click.pass_obj
-def up(given: tuple[Selection, str], timeout: int) -> None:
+def up(given: tuple[Selection, str], services: tuple[str, ...], timeout: int) -> None:
     """Build, start or update the project, and wait until it works.
 
     It changes only what differs, and removes the services that have left the file. Volumes always stay."""
@@ -90,6 +91,8 @@ def up(given: tuple[Selection, str], timeout: int) -> None:
     from knarr.compose.up import Output, Up
     from knarr.compose.waiting import Clock, Failure
 
+    if services:
+        raise click.UsageError("`up` takes no service: it updates those that have changed. Profiles select services.")
     selection, namespace = given
     project = read_project(selection)
     with _project_in_cluster(project.name, namespace) as stored:
@@ -101,7 +104,7 @@ def up(given: tuple[Selection, str], timeout: int) -> None:
         output = Output(lambda title, state: _show(title.ljust(width), state), _warn)
         host = images.building_host(application.components, stored.client.connection, data_dir)
         run = Up(stored, application, project.inactive, output)
-        run.check()
+        run.check(selection.naming_directory())
         if host:
             images.build_images(host, application.components, output.show, _say)
         try:
@@ -129,8 +132,11 @@ def _explain(stored: Stored, failure: Failure) -> Refusal:
     hint = "correct the cause, and run the command again"
     if commands := undo_commands(stored):
         hint += ". To go back to what last worked, which undoes no change to data, run:\n  " + "\n  ".join(commands)
+        hint += (
+            "\n  If you have also changed published ports or removed services, run `up` with the earlier files instead"
+        )
     elif any(WORKING_TEMPLATE in each["metadata"]["labels"] for each in stored.own("Deployment")):
-        hint += ". The services that ran before still have their earlier version"
+        hint += ". The services that are still in the file have their earlier version"
     else:
         hint += ". `knarr compose down` removes the project, and keeps its volumes"
     return Refusal(str(failure), hint)
@@ -147,20 +153,28 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
 
     With -p, it needs no Compose file."""
     from knarr.compose import removal
+    from knarr.compose.identity import check_directory
     from knarr.compose.reader import read_project_name
 
+    deleted: list[str] = []
+
     def confirm(claims: list[str]) -> None:
+        deleted.extend(claims)
         if not yes:
             confirm_on_terminal(f"Delete the data of {', '.join(claims)} in the namespace {stored.namespace}?")
 
     selection, namespace = given
     name = read_project_name(selection)
     with _project_in_cluster(name, namespace) as stored:
+        check_directory(stored, selection.naming_directory())
         kept = removal.down(stored, confirm if volumes else None, _show, timeout)
     if kept is None:
         _warn(f"the project {name} has nothing in the namespace {stored.namespace}")
     else:
         click.echo(f"{name} is down" + (f"; its volumes stay: {', '.join(kept)}" if kept else ""))
+    if deleted:
+        restore = f"knarr volume restore {deleted[0]} -n {stored.namespace} --from bin"
+        _say(f"While it is in the bin, a local volume comes back with: {restore}")
 
 
 @command.command("convert")

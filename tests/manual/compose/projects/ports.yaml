@@ -12,5 +12,11 @@
 - up: works
 - {run: "curl -s -m 5 --noproxy '*' $HOST:8080 127.0.0.1:8081", prints: "public\nprivate"}
 - {run: "curl -s -m 2 --noproxy '*' $HOST:8081 $HOST:81 || echo closed", prints: closed, once: true}
+- write:
+    compose.override.yaml: |
+      services:
+        public: {ports: !override ["8080:81"], environment: [WORD=moved]}
+- up: works
+- {run: "curl -s -m 5 --noproxy '*' $HOST:8080", prints: moved}
 - down: []
 - {run: "curl -s -m 2 --noproxy '*' $HOST:8080 || echo closed", prints: closed}
