@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 _ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
 #: These are not global, but many commands have them. Their value may look like a command: `--data-dir store`.
 _COMMON_WITH_VALUE: Final = ("--data-dir", "--config", "--output", "-o")
+#: Their own --kubeconfig selects the cluster, like the global flag. For a host's commands it names a file to write.
+_READ_KUBECONFIG: Final = ("controllers", "scheduler")
 
 
 @dataclass(slots=True)
@@ -37,7 +39,8 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
     Raises click.UsageError for a global flag that the command would not obey."""
     rest = list(arguments)
     levels = [_level(context, "", context.command)]
-    strays: list[list[str]] = []  # flags with their values, which the command before them does not declare
+    # Flags with their values, which the command before them does not declare, and how many levels are before each.
+    strays: list[tuple[list[str], int]] = []
     while rest and rest[0] != "--":
         level = levels[-1]
         if _is_flag(rest[0]):
@@ -45,7 +48,7 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
             if _flag_name(flag[0]) in level.options:
                 level.words += flag
             else:
-                strays.append(flag)
+                strays.append((flag, len(levels)))
         elif isinstance(level.command, click.Group):
             name = _subcommand_name(context, level.command, rest[0])
             if (command := level.command.get_command(context, name)) is None:
@@ -56,7 +59,8 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
             level.words.append(rest.pop(0))
         else:
             break
-    for flag in reversed(strays):  # in front, so that the last of a repeated flag still wins
+    for flag, depth in reversed(strays):  # in front, so that the last of a repeated flag still wins
+        _refuse_other_meaning(context, _flag_name(flag[0]), levels, depth)
         _place(context, flag, levels)
     return [*_joined(levels), *rest]
 
@@ -109,6 +113,25 @@ def _pop_flag(context: click.Context, rest: list[str], levels: Sequence[_Level])
         )
         has_value = name in _COMMON_WITH_VALUE or not (is_command or _is_flag(rest[0]))
     return [word, rest.pop(0)] if has_value else [word]
+
+
+def _refuse_other_meaning(context: click.Context, name: str, levels: Sequence[_Level], depth: int) -> None:
+    """Before a command, a global flag has kubectl's meaning. It must not become an option that only shares its name."""
+    owner = next((level for level in levels if name in level.options), None)
+    if owner not in levels[depth:] or owner is None or context.resilient_parsing:
+        return
+    option = owner.options[name]
+    known = _global_flag(name)
+    if known is None or known.name == "namespace" or isinstance(option, ConnectionOption):
+        return
+    if known.name == "kubeconfig" and owner.name in _READ_KUBECONFIG:
+        return
+    command = f"knarr{' '.join(level.name for level in levels)}"
+    raise click.UsageError(
+        f"Before a command, {name} is kubectl's global flag. For `{command}` it means something else: {option.help}\n"
+        f"hint: leave it out, or put it after `{owner.name}` if you mean that",
+        context,
+    )
 
 
 def _place(context: click.Context, flag: list[str], levels: Sequence[_Level]) -> None:

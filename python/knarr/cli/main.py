@@ -27,8 +27,10 @@ def main() -> None:
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
     open_standard_files()
     name, arguments = Path(sys.argv[0]).name, sys.argv[1:]
-    if arguments[:1] == ["help"]:
-        arguments = [*arguments[1:], "--help"]
+    if "help" in arguments:
+        from knarr.kubectl.main import with_help_flag
+
+        arguments = with_help_flag(arguments)
     if not name.startswith("kubectl") and arguments[:1] == ["__complete"] and _complete_own(arguments[1:]):
         return
     if name.startswith("kubectl") or _is_for_kubectl(arguments):

@@ -28,6 +28,7 @@ from knarr.cluster.settings import (
     backup_settings,
     config_file,
     declarations,
+    k3s_settings,
     store_settings,
     synced,
     volume_backup_settings,
@@ -70,6 +71,8 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     """
     directory = resolve_data_dir(data_dir)
     saved = saved_settings(directory)
+    if not saved:
+        k3s_settings.refuse_data_dir(directory)
     values = dict(saved)
     store_settings.refuse_store_change(directory, values, given)
     if "file_fields" in given:
@@ -98,6 +101,10 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
         values.setdefault("store_cluster", secrets.token_hex(8))
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
     config = validate(Config(**{name: value for name, value in values.items() if name in DEFAULTS}))
+    if config.master and config.kubeconfig and config.kubeconfig != saved.get("kubeconfig"):
+        from knarr.cluster.settings import exported_kubeconfig
+
+        exported_kubeconfig.check(Path(config.kubeconfig))
     backup_settings.check_changes(config, saved)
     volume_backup_settings.check_changes(config, saved)
     saved_service_cidr = saved.get("service_cidr", DEFAULTS["service_cidr"]) if saved else ""

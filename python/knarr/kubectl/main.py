@@ -54,6 +54,12 @@ def is_command(arguments: Sequence[str]) -> bool:
     return at is not None and arguments[at] in (*command_names(), _COMPLETE)
 
 
+def with_help_flag(arguments: list[str]) -> list[str]:
+    """Turn `help COMMAND` into `COMMAND --help`. Flags before `help` do not matter."""
+    at = _command_index(arguments, commands) if "help" in arguments else None
+    return [*arguments[at + 1 :], "--help"] if at is not None and arguments[at] == "help" else arguments
+
+
 def is_alias(arguments: Sequence[str]) -> bool:
     """Whether the first word that is not a flag is an alias from the user's kuberc."""
     at = _command_index(arguments, commands)
@@ -104,8 +110,7 @@ def _print_hints(hints: Sequence[str]) -> None:
 
 def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str]) -> None:
     """If the command fails, it may have added to `hints`."""
-    if arguments[:1] == ["help"]:
-        arguments = [*arguments[1:], "--help"]
+    arguments = with_help_flag(arguments)
     preferences = kuberc.load(arguments)
     alias = _expand_alias(arguments, preferences)
     names_, command, package = _pop_command(arguments)

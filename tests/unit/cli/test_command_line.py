@@ -18,6 +18,7 @@ from knarr.cli.verbs import verb_names
 from knarr.client.errors import NotFound
 from knarr.client.wire import finish
 from knarr.cluster.ingress.crashes import read_crash
+from knarr.kubectl.main import with_help_flag
 
 from tests.cluster.diagnosis.manifests import container, deployment
 from tests.cluster.diagnosis.steps import create
@@ -94,6 +95,44 @@ def invoke(line):
 def test_a_flag_that_would_not_be_obeyed_is_rejected(line, error):
     result = invoke(line)
     assert result.exit_code == 2 and error in result.output
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(f"--kubeconfig f {verb}" for verb in ("up", "init", "join", "server", "check", "snapshot restore f")),
+        "snapshot --kubeconfig=f restore f",
+        "--server s join",
+        "--token t join",
+        "--user u tenant a",
+        "--as u volume restore a",
+        "-v=1 compose down",
+    ],
+)
+def test_a_global_flag_does_not_become_an_option_with_another_meaning(line):
+    with pytest.raises(click.UsageError, match="means something else"):
+        arrange(click.Context(root), line.split())
+
+
+@pytest.mark.parametrize(
+    ("typed", "arranged"),
+    [
+        ("--data-dir d up --kubeconfig f", "up --data-dir d --kubeconfig f"),
+        ("--kubeconfig f scheduler", "scheduler --kubeconfig f"),
+        ("--kubeconfig f controllers", "controllers --kubeconfig f"),
+        ("compose up --profile p", "compose --profile p up"),
+    ],
+)
+def test_a_flag_with_a_clear_meaning_is_passed_on(typed, arranged):
+    assert arrange(click.Context(root), typed.split()) == arranged.split()
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [("-n a help why", "why --help"), ("help", "--help"), ("-n help why", "-n help why"), ("why help", "why help")],
+)
+def test_help_may_follow_flags(typed, meant):
+    assert with_help_flag(typed.split()) == meant.split()
 
 
 @pytest.mark.parametrize(

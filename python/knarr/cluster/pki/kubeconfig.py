@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import sys
 from pathlib import Path
 
 from knarr.cluster.api.masters import known_addresses
@@ -20,7 +21,20 @@ def write_all(config: Config) -> None:
     write_role_kubeconfig(config, "controllers", f"server: {config.server_url}")
     write_admin(config)
     if config.kubeconfig:
-        write_standalone_kubeconfig(config, Path(config.kubeconfig), f"server: {config.external_url}")
+        write_exported(config, Path(config.kubeconfig))
+
+
+def write_exported(config: Config, path: Path) -> None:
+    """Update knarr's entries in the file of the setting `kubeconfig`. If the user has put another file there, it stays,
+    and the host starts all the same."""
+    from knarr.cluster.settings import exported_kubeconfig
+
+    present = path.read_bytes() if path.is_file() else b""
+    content = exported_kubeconfig.updated(present, render_standalone(config, f"server: {config.external_url}"))
+    if content is None:
+        print(f"warning: {path} is not updated, because knarr did not write it; move it away", file=sys.stderr)
+    else:
+        write_text(path, content)
 
 
 def write_admin(config: Config) -> None:
@@ -46,13 +60,16 @@ def write_role_kubeconfig(config: Config, role: str, server: str) -> None:
 
 def write_standalone_kubeconfig(config: Config, path: Path, server: str) -> None:
     """Write the administrator's kubeconfig with embedded certificates, so that it can be copied to other hosts."""
+    write_text(path, render_standalone(config, server))
 
+
+def render_standalone(config: Config, server: str) -> bytes:
     def embedded(name: str) -> str:
         return base64.b64encode((config.paths.pki / name).read_bytes()).decode()
 
     authority = f"certificate-authority-data: {embedded('ca.crt')}"
     credentials = f"client-certificate-data: {embedded('admin.crt')}\n    client-key-data: {embedded('admin.key')}"
-    write_text(path, render(server, authority, "kubernetes-admin", credentials))
+    return render(server, authority, "kubernetes-admin", credentials)
 
 
 def render(server: str, authority: str, user: str, credentials: str) -> bytes:

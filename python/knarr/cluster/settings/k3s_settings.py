@@ -5,8 +5,11 @@ Sources: k3s' manual, "k3s server" and "k3s agent"; k3s `pkg/cli/cmds/server.go`
 
 from __future__ import annotations
 
+import os
 import re
 from typing import Final
+
+from knarr.cluster.refusal import Refusal
 
 _S3_KEYS: Final = (
     "put the keys into a file in the format of AWS's credentials, and name it in <snapshot-s3-credentials>"
@@ -126,9 +129,19 @@ PART_HINTS: Final = {
     "runtimes": "remove it; knarr creates no RuntimeClasses",
 }
 DOCKER_HINT: Final = "use unix:///path/to/socket. Unlike in k3s, this is no switch: `--runtime docker` selects Docker"
+#: The data directory of a server or an agent of k3s has one of these, and knarr's has none.
+_DATA_DIR_ENTRIES: Final = ("server/db", "server/token", "agent/k3scontroller.kubeconfig")
 
 
 def hint_for(name: str, prefix: str = "") -> str | None:
     """The hint for a key or flag of k3s, without its dashes. `prefix` comes before the names of knarr's settings."""
     hint = HINTS.get(name.removesuffix("+"))  # In k3s, `key+` appends to the list of an earlier file.
     return hint and re.sub(r"<([-a-z0-9]+)>", rf"{prefix}\1", hint)
+
+
+def refuse_data_dir(directory: str) -> None:
+    if any(os.path.exists(os.path.join(directory, each)) for each in _DATA_DIR_ENTRIES):
+        raise Refusal(
+            f"{directory} is the data directory of k3s, which knarr cannot use",
+            "remove data-dir, or name a new directory; docs/start/k3s.md shows how to move your data",
+        )

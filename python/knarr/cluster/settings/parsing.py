@@ -166,6 +166,7 @@ def parse_address(flag: str, text: str) -> ipaddress.IPv4Address | ipaddress.IPv
     try:
         return ipaddress.ip_address(text)
     except ValueError:
+        _refuse_dual_stack(flag, text)
         raise Refusal(f"{flag} {text!r} is not an IP address", _ADDRESS_HINT) from None
 
 
@@ -173,7 +174,13 @@ def parse_network(flag: str, text: str) -> ipaddress.IPv4Network | ipaddress.IPv
     try:
         return ipaddress.ip_network(text)
     except ValueError as cause:
+        _refuse_dual_stack(flag, text)
         raise Refusal(f"{flag} {text!r} is not a network: {cause}", "use ADDRESS/BITS, such as 10.244.0.0/16") from None
+
+
+def _refuse_dual_stack(flag: str, text: str) -> None:
+    if "," in text and "." in text and text.count(":") > 1:
+        raise Refusal(f"{flag} {text!r} is dual-stack, but knarr has no IPv6", "keep only the IPv4 part") from None
 
 
 def check_parts(names: tuple[str, ...]) -> None:

@@ -1,0 +1,55 @@
+"""The file of the setting `kubeconfig`. It is outside the data directory, so it may hold what knarr did not write.
+
+knarr knows its entries by their names. Their certificates are no proof, because a reset or a new CA changes them.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+from knarr.cluster.refusal import Refusal
+from knarr.codec import YamlError, yaml_dump
+from knarr.files.documents import documents
+
+#: The name of knarr's entry in each list of a kubeconfig.
+_OWN_NAMES: Final = {"clusters": "knarr", "users": "kubernetes-admin"}
+
+
+def check(path: Path) -> None:
+    """Raises Refusal if knarr would not write to this file."""
+    content = path.read_bytes() if path.is_file() else b""
+    if content.strip() and _parse_own(content) is None:
+        raise Refusal(
+            f"--kubeconfig names a file to write, but {path} exists and knarr did not write it",
+            "name a new file, or leave the setting out",
+        )
+
+
+def updated(present: bytes, wanted: bytes) -> bytes | None:
+    """The file's next content: knarr's cluster and user from `wanted`, and all else as it is `present`. None if the
+    file is someone else's."""
+    if not present.strip() or present == wanted:
+        return wanted
+    if (document := _parse_own(present)) is None:
+        return None
+    fresh = next(documents(wanted))
+    merged = dict(document)
+    for section, name in _OWN_NAMES.items():
+        merged[section] = [fresh[section][0] if each["name"] == name else each for each in document[section]]
+    if merged == fresh:
+        return wanted
+    return present if merged == document else yaml_dump(merged).encode()
+
+
+def _parse_own(content: bytes) -> dict[str, Any] | None:
+    """The kubeconfig, if it has knarr's cluster and user. Other tools name their user alike, so a context must join
+    the two, unless there is none."""
+    try:
+        (document,) = documents(content)
+        has_entries = all(name in [each["name"] for each in document[key]] for key, name in _OWN_NAMES.items())
+        contexts = [each.get("context") or {} for each in document.get("contexts") or ()]
+        pairs = [(each.get("cluster"), each.get("user")) for each in contexts]
+    except (YamlError, ValueError, LookupError, TypeError, AttributeError):
+        return None
+    return document if has_entries and (not pairs or tuple(_OWN_NAMES.values()) in pairs) else None
