@@ -223,7 +223,7 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
 async def _explain_slip(container: Container, cause: Cause) -> None:
     if slip := await crash_slips.explain_exit(container.inquiry, container.pod, container.spec, cause.logs):
         cause.evidence.append(slip.evidence)
-        cause.hint = slip.hint
+        cause.hint = slip.hint if slip.is_certain else f"{slip.hint}. Otherwise, {cause.hint}"
 
 
 def _explain_hidden_argument(container: Container, cause: Cause) -> None:

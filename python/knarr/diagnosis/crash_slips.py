@@ -13,8 +13,15 @@ from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import SERVICES
-from knarr.diagnosis.environment import LOOPBACK_HOSTS, addresses, command_words, shell_variable
-from knarr.diagnosis.environment_causes import LOCALHOST_HINT, NO_SERVICE_HINT
+from knarr.diagnosis.environment import (
+    DOCKER_HOST,
+    LOOPBACK_HOSTS,
+    addresses,
+    command_words,
+    has_own_lookup,
+    shell_variable,
+)
+from knarr.diagnosis.environment_causes import DOCKER_HOST_EVIDENCE, DOCKER_HOST_HINT, LOCALHOST_HINT, NO_SERVICE_HINT
 from knarr.diagnosis.inquiry import Inquiry
 from knarr.diagnosis.objects import at, namespace_of
 from knarr.diagnosis.reader import MISSING
@@ -28,6 +35,7 @@ _SPLIT_HINT: Final = "make each word of the command an item of its list; it is n
 _SHELL_HINT: Final = "no shell runs it: write `command: [sh, -c, COMMAND]`"
 _REFUSED: Final = re.compile(r"refused|can(no|')t connect|could not connect|failed to connect", re.IGNORECASE)
 _LOOPBACK: Final = re.compile(r"\blocalhost\b|\b127\.0\.0\.1\b")
+_ERROR: Final = re.compile(r"(Error|Exception|error|fatal|panic):|\b(ERROR|FATAL)\b")
 _REJECTS_ROOT: Final = re.compile(r'"root" execution|run \w+ as root|running as root is not', re.IGNORECASE)
 _SERVICE_LINK: Final = re.compile(r"tcp://\d+\.\d+\.\d+\.\d+:\d+")
 _HOST: Final = r"([a-z][-a-z0-9]{0,62})"
@@ -46,6 +54,7 @@ _LOOKUP_FAILED: Final = re.compile(
 class Explanation(NamedTuple):
     evidence: str
     hint: str
+    is_certain: bool = True  # Otherwise the usual hint stays as well.
 
 
 def start_hint(container: Object, report: str) -> str:
@@ -76,18 +85,25 @@ def probe_hint(settings: Object) -> str:
 
 async def explain_exit(inquiry: Inquiry, pod: Object, container: Object, logs: Sequence[str]) -> Explanation | None:
     lines = [line[:_LINE_LENGTH_MAX] for line in logs]
+    if _misses_docker_host(pod, lines):
+        return Explanation(DOCKER_HOST_EVIDENCE, DOCKER_HOST_HINT, is_certain=False)
     if host := await _host_without_service(inquiry, pod, container, lines):
         return Explanation(f"it cannot look up {host}, and its namespace has no Service of that name", NO_SERVICE_HINT)
     return next(chain(_environment_slips(pod, container, lines), _command_slips(container, lines)), None)
 
 
+def _misses_docker_host(pod: Object, lines: list[str]) -> bool:
+    failures = (line for line in lines if _LOOKUP_FAILED.search(line) or _UNKNOWN_HOST.search(line.replace(".", "-")))
+    return any(DOCKER_HOST in line for line in failures) and not has_own_lookup(pod["spec"], DOCKER_HOST)
+
+
 async def _host_without_service(inquiry: Inquiry, pod: Object, container: Object, lines: list[str]) -> str:
     hosts = [match[1] for match in map(_UNKNOWN_HOST.search, lines) if match]
     if not hosts and any(map(_LOOKUP_FAILED.search, lines)):
-        hosts = [each.host for each in addresses(container) if each.is_database]
+        hosts = [each.host for each in addresses(container) if each.is_database and each.host != DOCKER_HOST]
     for host in hosts[:3]:
         service = await inquiry.reader.get(SERVICES, host.lower(), namespace_of(pod), optional=True)
-        if service is MISSING and host not in LOOPBACK_HOSTS:
+        if service is MISSING and host not in LOOPBACK_HOSTS and not has_own_lookup(pod["spec"], host):
             return host
     return ""
 
@@ -97,19 +113,35 @@ def _environment_slips(pod: Object, container: Object, lines: list[str]) -> Iter
     if refusals and len(pod["spec"]["containers"]) == 1 and not pod["spec"].get("hostNetwork"):
         local = [each for each in addresses(container) if each.is_database and each.host in LOOPBACK_HOSTS]
         if local:
-            yield Explanation(f"its variable {local[0].variable} names {local[0].host}", LOCALHOST_HINT)
-        elif any(map(_LOOPBACK.search, refusals)):
-            yield Explanation("its log shows a failed connection to localhost", LOCALHOST_HINT)
+            yield Explanation(
+                f"its variable {local[0].variable} names {local[0].host}", LOCALHOST_HINT, is_certain=False
+            )
+        elif _ends_with_local_refusal(lines):
+            yield Explanation("its log shows a failed connection to localhost", LOCALHOST_HINT, is_certain=False)
     is_linked = pod["spec"].get("enableServiceLinks", True) and not refusals
     if is_linked and any(_SERVICE_LINK.search(line) and re.search("(?i)port|int|invalid", line) for line in lines):
         evidence = "for each Service, a pod gets a variable such as DB_PORT=tcp://ADDRESS:PORT, and its log shows one"
         yield Explanation(evidence, "set that variable yourself, or add `enableServiceLinks: false` to the pod")
 
 
+def _ends_with_local_refusal(lines: list[str]) -> bool:
+    """Whether the log has a refused connection to localhost, and no error of another kind after it."""
+    for line in reversed(lines):
+        if _REFUSED.search(line):
+            if _LOOPBACK.search(line):
+                return True
+        elif _ERROR.search(line):
+            return False
+    return False
+
+
 def _command_slips(container: Object, lines: list[str]) -> Iterator[Explanation]:
     words = [word[:_LINE_LENGTH_MAX] for word in command_words(container)[:_WORDS_MAX]]
     if container.get("command") and any(map(_REJECTS_ROOT.search, lines)):
         yield Explanation("it has a `command`, so the image's entry point does not switch the user", _ARGS_HINT)
+    if len(words) > 3 and posixpath.basename(words[0]) in _SHELLS and words[1] == "-c" and not {" ", "$"} & {*words[2]}:
+        hint = 'write the whole command as one item: `command: [sh, -c, "PROGRAM ARGUMENTS"]`'
+        yield Explanation("its shell runs only the first item after -c, without the others", hint)
     if any(posixpath.basename(word) in _SHELLS for word in words):
         return
     for word in words:
@@ -118,6 +150,6 @@ def _command_slips(container: Object, lines: list[str]) -> Iterator[Explanation]
             yield Explanation(f"its program gets {word} as an argument", _SHELL_HINT)
         elif (name := shell_variable(word)) and any(f"${name}" in line or f"${{{name}" in line for line in lines):
             hint = "write $(NAME) for a variable of the container, or use a shell: `command: [sh, -c, COMMAND]`"
-            yield Explanation(f"${{{name}}} in its arguments is not filled in", hint)
+            yield Explanation("a variable in its arguments is not filled in", hint)
         elif " " in word and is_logged and container.get("args") == [word] and not container.get("command"):
             yield Explanation("its args are one item with spaces, which its log shows", _SPLIT_HINT)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from knarr.client.protocol import Object
 
 LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1")
+DOCKER_HOST: Final = "host.docker.internal"
 _VARIABLES_MAX: Final = 200  # of a container
 _VALUE_LENGTH_MAX: Final = 1024
 #: The usual ports of databases and brokers, by the words for them in a URL's scheme or a variable's name.
@@ -21,7 +22,7 @@ _DATABASE_PORTS: Final = {
     **dict.fromkeys(("amqp", "rabbitmq"), 5672),
     "memcached": 11211,
 }
-_HOST_AND_PORT: Final = r"(?P<host>127\.0\.0\.1|[a-z][-a-z0-9]{0,62})(:(?P<port>[0-9]{1,5}))?"
+_HOST_AND_PORT: Final = r"(?P<host>127\.0\.0\.1|host\.docker\.internal|[a-z][-a-z0-9]{0,62})(:(?P<port>[0-9]{1,5}))?"
 _URL: Final = re.compile(rf"(jdbc:)?(?P<scheme>[a-z]+)(\+\w+)?://([^/@]*@)?{_HOST_AND_PORT}([/?][^@]*)?")
 _ADDRESS: Final = re.compile(_HOST_AND_PORT)
 _DATABASE_HOST: Final = re.compile(rf"((?:.*_)?(db|database|{'|'.join(_DATABASE_PORTS)})_?)host(name)?", re.IGNORECASE)
@@ -30,11 +31,14 @@ _SHELL_VARIABLE: Final = re.compile(r"\$\{([A-Z_][A-Z0-9_]*)(:?[-?][^{}]*)?\}|^\
 _TEMPLATE: Final = re.compile(
     r"^(SPRING|QUARKUS|OTEL|LOG4J|LOGGING)_|^PS\d$|(OPTS|OPTIONS|ARGS|CMD|COMMAND|SCRIPT|FORMAT|PATTERN|TEMPLATE)$"
 )
+#: The variables that a pod may get for a Service.
+_SERVICE_LINK: Final = re.compile(r"_(SERVICE_HOST|PORT)(_|$)")
+_EXTENDS_PATH: Final = re.compile(r"(^|:)\$\{?[A-Z_]*PATH\}?(:|$)")
 _EVALUATES: Final = re.compile(r"\b(eval|envsubst)\b")
 
 
 class Address(NamedTuple):
-    """A host without a domain that a variable names."""
+    """A host that a variable names: one without a domain, or DOCKER_HOST."""
 
     container: str
     variable: str
@@ -48,19 +52,26 @@ class Address(NamedTuple):
 
 
 class Unfilled(NamedTuple):
-    """A reference to another variable that stays in a value as it is."""
+    """A reference to another variable that stays in a value as it is. Its name is left out: it may be a password."""
 
     container: str
     variable: str
-    name: str  # of the other variable
-    is_defined_later: bool  # It has the right form, `$(NAME)`, but that needs an earlier definition.
+    kind: Literal["shell", "path", "later", "undefined"]  # The last two have the right form, `$(NAME)`.
 
 
-def read_environment(containers: Iterable[Object]) -> Iterator[Address | Unfilled]:
+def read_environment(spec: Object, containers: Iterable[Object]) -> Iterator[Address | Unfilled]:
     for container in containers:
         if container.get("env"):
-            yield from addresses(container)
+            yield from (each for each in addresses(container) if not has_own_lookup(spec, each.host))
             yield from _unfilled(container)
+
+
+def has_own_lookup(spec: Object, host: str) -> bool:
+    """Whether a pod may find this host without the cluster's DNS."""
+    if host in LOOPBACK_HOSTS:
+        return False
+    aliases = (name for each in spec.get("hostAliases") or () for name in each.get("hostnames") or ())
+    return spec.get("dnsPolicy") == "None" or host in aliases
 
 
 def _values(container: Object) -> dict[str, str]:
@@ -83,6 +94,8 @@ def addresses(container: Object) -> Iterator[Address]:
                 given = str(_DATABASE_PORTS.get(variable[2].lower(), ""))
             port = int(given) if given and re.fullmatch("[0-9]{1,5}", given) else 0
             yield Address(container["name"], name, address["host"], port, True)
+        elif value.partition(":")[0] == DOCKER_HOST and name.upper().endswith(("HOST", "ADDR", "ADDRESS", "SERVER")):
+            yield Address(container["name"], name, DOCKER_HOST, 0, False)
 
 
 @lru_cache(maxsize=1024)
@@ -95,14 +108,28 @@ def _unfilled(container: Object) -> Iterator[Unfilled]:
     values = _values(container)
     if not any("$" in each for each in values.values()) or any(map(_EVALUATES.search, command_words(container))):
         return
+    names = [each["name"] for each in container["env"]]
     later = set(values)
     for name, value in values.items():
         later.remove(name)
-        if (other := shell_variable(value)) and not _TEMPLATE.search(name):
-            yield Unfilled(container["name"], name, other, False)
-        early = [each for each in re.findall(r"(?<!\$)\$\((\w+)\)", value) if each in later]
-        if early and not container.get("envFrom"):  # That may define it, too.
-            yield Unfilled(container["name"], name, early[0], True)
+        is_template = _TEMPLATE.search(name)
+        if name.endswith("PATH") and _EXTENDS_PATH.search(value):
+            yield Unfilled(container["name"], name, "path")
+        elif shell_variable(value) and not is_template:
+            yield Unfilled(container["name"], name, "shell")
+        if container.get("envFrom"):  # That may define any variable.
+            continue
+        used = re.findall(r"(?<!\$)\$\((\w+)\)", value)
+        if later.intersection(used):
+            yield Unfilled(container["name"], name, "later")
+        elif not is_template and any(_is_undefined(each, name, names) for each in used):
+            yield Unfilled(container["name"], name, "undefined")
+
+
+def _is_undefined(used: str, user: str, names: list[str]) -> bool:
+    """Whether nothing defines a variable that `user` refers to. A word in lower case may be a shell's command."""
+    definitions = names.count(used) - (used == user)
+    return used.isupper() and not definitions and not _SERVICE_LINK.search(used)
 
 
 def shell_variable(text: str) -> str:

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, SERVICES, STATEFUL_SETS
-from knarr.diagnosis.environment import LOOPBACK_HOSTS, Address, Unfilled
+from knarr.diagnosis.environment import DOCKER_HOST, LOOPBACK_HOSTS, Address, Unfilled
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
 from knarr.diagnosis.objects import ref_of, ref_to, title
 from knarr.diagnosis.pod_index import Pod
@@ -19,7 +19,22 @@ LOCALHOST_HINT: Final = "localhost is the pod itself: use the name of the other 
 NO_SERVICE_HINT: Final = (
     "create a Service of that name for the server; unlike in Compose, only Services have names in DNS"
 )
+DOCKER_HOST_EVIDENCE: Final = f"only Docker defines the name {DOCKER_HOST}"
+DOCKER_HOST_HINT: Final = "use the host's address; a variable gets that of its node from the fieldRef status.hostIP"
 _PORTS_MAX: Final = 100  # of a Service
+#: The evidence and the hint for each kind of `Unfilled`.
+_UNFILLED: Final = {
+    "shell": (
+        "it has the form $NAME or ${NAME}; unlike Compose, nothing takes values from your shell or from .env",
+        "write the value, take it from a Secret with valueFrom, or write $(NAME) for an earlier variable of `env`",
+    ),
+    "path": ("a value cannot extend a variable of the image", "write all the directories, also those of the image"),
+    "later": ("its $(NAME) names a variable that is defined after it", "define the other variable first"),
+    "undefined": (
+        "its $(NAME) names no earlier variable of `env`; those of the image do not count",
+        "define the other variable before it, or write the value",
+    ),
+}
 
 
 class _Warning(NamedTuple):
@@ -39,9 +54,12 @@ async def environment_causes(inquiry: Inquiry, pods: Iterable[Pod]) -> list[Caus
 
 async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
     causes = []
+    warning: _Warning | None
     for entry in pod.environment:
         if isinstance(entry, Unfilled):
-            warning = _unfilled_variable(entry)
+            warning = _Warning("UnfilledVariable", "has a reference that is not filled in", *_UNFILLED[entry.kind])
+        elif entry.host == DOCKER_HOST:
+            warning = _Warning("DockerHostAddress", f"names {DOCKER_HOST}", DOCKER_HOST_EVIDENCE, DOCKER_HOST_HINT)
         elif entry.host in LOOPBACK_HOSTS:
             warning = await _own_address(inquiry, pod, entry)
         else:
@@ -53,17 +71,6 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
             cause.affected.append(ref_of(pod.stub()))
             causes.append(cause)
     return causes
-
-
-def _unfilled_variable(entry: Unfilled) -> _Warning | None:
-    if entry.is_defined_later:
-        clause = f"has $({entry.name}), which is not filled in"
-        return _Warning(
-            "UnfilledVariable", clause, f"{entry.name} is defined after it", "define the other variable first"
-        )
-    evidence = "unlike Compose, nothing takes values from your shell or from .env"
-    hint = "write the value, take it from a Secret with valueFrom, or write $(NAME) for an earlier variable of `env`"
-    return _Warning("UnfilledVariable", f"has ${{{entry.name}}}, which is not filled in", evidence, hint)
 
 
 async def _own_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:

@@ -93,7 +93,7 @@ class PodIndex:
         containers = [*spec["containers"], *sidecars]
         declared_ports = self._intern(tuple(ports))
         read_once = self._intern(tuple(dict.fromkeys(_objects_read_once(spec, containers))))
-        environment = self._intern(tuple(islice(read_environment(containers), _ENVIRONMENT_MAX)))
+        environment = self._intern(tuple(islice(read_environment(spec, containers), _ENVIRONMENT_MAX)))
         claims = tuple(claim_names(item))
         pod = Pod(
             namespace=self._intern(metadata["namespace"]),

@@ -48,10 +48,15 @@ def warnings(ready, **options):
 @pytest.mark.parametrize(
     ("env", "reason", "words"),
     [
-        ({"PASSWORD": "${DB_PASSWORD}"}, "UnfilledVariable", "PASSWORD of container c has ${DB_PASSWORD}"),
-        ({"MODE": "${MODE:-fast}"}, "UnfilledVariable", "${MODE}"),
-        ({"PASSWORD": "$DB_PASSWORD"}, "UnfilledVariable", "${DB_PASSWORD}"),
-        ({"URL": "x:$(PASSWORD)", "PASSWORD": "a"}, "UnfilledVariable", "$(PASSWORD)"),
+        ({"PASSWORD": "${DB_PASSWORD}"}, "UnfilledVariable", "PASSWORD of container c has a reference"),
+        ({"MODE": "${MODE:-fast}"}, "UnfilledVariable", "MODE of"),
+        ({"PASSWORD": "$DB_PASSWORD"}, "UnfilledVariable", "PASSWORD of"),
+        ({"URL": "x:$(PASSWORD)", "PASSWORD": "a"}, "UnfilledVariable", "URL of"),
+        ({"URL": "x:$(NOWHERE)"}, "UnfilledVariable", "URL of"),
+        ({"PATH": "/app/bin:$PATH"}, "UnfilledVariable", "PATH of"),
+        ({"PATH": "/app/bin:$(PATH)"}, "UnfilledVariable", "PATH of"),
+        ({"API": "http://host.docker.internal:81/v1"}, "DockerHostAddress", "API of"),
+        ({"MAIL_HOST": "host.docker.internal"}, "DockerHostAddress", "MAIL_HOST of"),
         ({"URL": "postgresql+psycopg://u:secret@localhost/shop"}, "LocalhostAddress", "URL of container c names local"),
         ({"DB_HOST": "127.0.0.1"}, "LocalhostAddress", "127.0.0.1"),
         ({"PGHOST": "db"}, "NoServiceForHost", "the host db, which has no Service"),
@@ -62,6 +67,20 @@ def warnings(ready, **options):
 def test_a_variable_that_cannot_work_is_a_warning_without_its_value(env, reason, words):
     ((found, message),) = warnings(app(env))
     assert found == reason and words in message and "secret" not in message
+
+
+@pytest.mark.parametrize("value", ["$HUNTER_2", "ab${HUNTER2}cd", "ab$(HUNTER2)cd"])
+def test_no_part_of_an_unfilled_value_is_shown(value):
+    (finding,) = Node([app({"TOKEN": value})]).why(PODS, "p").findings
+    assert "TOKEN" in finding.message and "HUNTER" not in repr(finding)
+
+
+@pytest.mark.parametrize("host", ["db", "host.docker.internal"])
+def test_a_pod_that_looks_up_hosts_its_own_way_needs_no_service(host):
+    for fields in ({"dnsPolicy": "None"}, {"hostAliases": [{"ip": "10.0.0.1", "hostnames": [host]}]}):
+        ready = app({"DB_HOST": host})
+        ready["spec"].update(fields)
+        assert warnings(ready) == []
 
 
 def test_the_check_of_a_namespace_warns_too():
@@ -75,6 +94,8 @@ def test_the_check_of_a_namespace_warns_too():
         app({"PASSWORD": "$ECRET", "HASH": "$2y$10$ABC", "TEXT": "a ${b}"}),
         app({"PASSWORD": "a", "URL": "x:$(PASSWORD)", "SHOWN": "$$(LAST)", "LAST": "a"}),
         app({"JAVA_OPTS": "-Da=${HOME}", "SPRING_DATASOURCE_URL": "${URL}", "RUN": "a\n${B}"}),
+        app({"A": "$(NOWHERE)"}, envFrom=[{"prefix": "A"}]),
+        app({"A": "$(API_SERVICE_HOST):$(API_SERVICE_PORT)", "B": "$(date)", "NO_PROXY": "host.docker.internal"}),
         app({"GREETING": "${NAME}"}, command=["sh", "-c", "envsubst <a >b"]),
         app({"PUBLIC_URL": "http://localhost:3000", "HOST": "localhost", "MYSQL_ROOT_HOST": "localhost"}),
         app({"DB_HOST": "localhost", "DB_PORT": "8000"}),
@@ -139,7 +160,11 @@ MOUNT = [{"name": "a", "mountPath": "/etc/a.conf"}]
         (probed(exec={"command": ["CMD-SHELL", "a"]}), "", "instead of CMD-SHELL"),
         (probed(exec={"command": ["pg_isready -q"]}), "", "not split at spaces"),
         (probed(httpGet={"host": "localhost", "port": 80}), "", "remove the probe's `host`"),
+        (app(state=CRASH, command=["sh", "-c", "sleep", "9999"]), "", "the whole command as one item"),
+        (app(state=CRASH), "getaddrinfo ENOTFOUND host.docker.internal", "status.hostIP"),
+        (app(state=CRASH), "connect ECONNREFUSED 127.0.0.1:8125\nno licence", "Otherwise, see the whole log"),
         # Nothing points to a slip in these:
+        (app(state=CRASH, command=["sh", "-c", "$0", "web"]), "", "see the whole log"),
         (app(state=CRASH), "getaddrinfo ENOTFOUND api", "see the whole log"),
         (app(state=CRASH), "getaddrinfo ENOTFOUND db.example.com", "see the whole log"),
         (app(state=CRASH), "listening on 127.0.0.1:80\nconnect to db: refused", "see the whole log"),
@@ -150,3 +175,8 @@ MOUNT = [{"name": "a", "mountPath": "/etc/a.conf"}]
 )
 def test_a_failure_is_explained_by_the_slip_that_it_shows(broken, log, hint):
     assert hint in Node([broken, *OTHERS], log).why(PODS, "p").findings[0].hint
+
+
+def test_a_refusal_before_the_last_error_is_not_blamed():
+    log = "metrics: 127.0.0.1:8125 refused\nKeyError: 'NAME'"
+    assert Node([app(state=CRASH)], log).why(PODS, "p").findings[0].hint.startswith("see the whole log")
