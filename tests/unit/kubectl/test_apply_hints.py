@@ -81,6 +81,9 @@ def hints(lines):
         ("limits: {cpu: 1}", "limits", f"it belongs in {CONTAINER}.resources"),
         ("imagePullPolicy: always", "imagePullPolicy", "write Always"),
         ("volumeMounts: [{name: a, mountPath: /a}]", "volumeMounts[0].name", "define it in the pod's `volumes`"),
+        ("volumes: [{name: a, emptyDir: {}}]", "volumes", "indent it less: it belongs in spec.template.spec"),
+        ("volumes: [a:/a]", "volumes", "a key of Compose"),
+        ("env: [{name: A}, {value: b}]", "env[1].name", "remove the second `-`"),
         ("env: [{value: a}]", "env[0].name", "is missing"),
     ],
 )
@@ -117,6 +120,22 @@ def test_a_slip_in_a_container_is_named_on_creation_and_on_a_change(run, slip, f
         (MAP.replace("a}", "a, namespace: shop}"), "line 3: metadata.namespace: the namespace shop does not exist"),
         (MAP.replace("{name: a}", "\n  name: a\n  labels:\n    k: a b"), "line 6: metadata.labels: use letters"),
         (MAP.replace("ConfigMap", "Secret") + "data: {a: hunter2}", "line 4: data.a: must be base64; put plain"),
+        (f"{MAP}data:\n  a: *hunter2\n", "line 5: unknown anchor; put a value that begins with * or & in quotes"),
+        (f"{MAP}data:\n  a: * * * * *\n", "line 5: did not find expected alphabetic or numeric character; put a"),
+        (
+            "apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: a}",
+            "line 2: kind: HelmChart is a kind of k3s",
+        ),
+        (
+            "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: a}\n"
+            "spec: {defaultBackend: {servicePort: 1}}",
+            "line 4: spec.defaultBackend.servicePort: unknown field; did you mean service.port.number?",
+        ),
+        (
+            DEPLOYMENT.replace("NAME", "mode")
+            + "      volumes: [{name: a, secret: {secretName: a, defaultMode: 644}}]",
+            "line 13: spec.template.spec.volumes[0].secret.defaultMode: write the mode with a leading zero",
+        ),
         (MAP.replace(" {name: a}", "\n\xa0\xa0name: a"), "line 4: the indentation has a no-break space"),
     ],
 )
@@ -138,6 +157,29 @@ def test_an_empty_item_of_a_list_is_named(run):
     text = DEPLOYMENT.replace("NAME", "empty")
     run(text)
     assert hints(run(f"{text}        -\n"))[0].endswith("containers[1]: this item is empty; remove its `-`")
+
+
+@pytest.mark.parametrize(
+    ("name", "live", "written", "is_live"),
+    [
+        ("probe", "readinessProbe: {tcpSocket: {port: 1}}", "readinessProbe: {httpGet: {port: 1}}", True),
+        ("back", "readinessProbe: {httpGet: {port: 1}}", "readinessProbe: {tcpSocket: {port: 1}}", True),
+        ("env", "env: [{name: A, value: b}]", "env: [{name: A, valueFrom: {secretKeyRef: {name: a, key: b}}}]", True),
+        ("both", "", "readinessProbe: {httpGet: {port: 1}, tcpSocket: {port: 1}}", False),
+    ],
+)
+def test_a_conflict_with_the_object_in_the_cluster_is_told_from_one_in_the_file(run, name, live, written, is_live):
+    text = DEPLOYMENT.replace("NAME", f"rival-{name}")
+    run(f"{text}          {live}\n", "create -f a.yaml")
+    (hint,) = hints(run(f"{text}          {written}\n"))
+    assert ("only the object in the cluster has" in hint) == is_live
+
+
+def test_a_second_dash_is_named_when_the_lists_cannot_be_merged(run):
+    text = DEPLOYMENT.replace("NAME", "dash")
+    run(f"{text}          env: [{{name: A}}]\n")
+    (hint,) = hints(run(f"{text}          env: [{{name: A}}, {{value: b}}]\n"))
+    assert hint.endswith("remove the second `-`")
 
 
 def test_a_comment_ends_at_a_carriage_return():

@@ -23,6 +23,7 @@ from knarr.kubectl.session import Session
 
 _HINTS_MAX: Final = 20
 _INDENTATION: Final = "check that this line and the next ones are indented like their neighbours"
+_STAR: Final = "put a value that begins with * or & in quotes"
 #: Words of the parser's error, and what usually helps.
 _SYNTAX_CURES: Final = {
     "mapping values are not allowed": "check the indentation, and put a value with `: ` in quotes",
@@ -33,6 +34,8 @@ _SYNTAX_CURES: Final = {
     "unexpected end of stream": "close the quotes",
     "unknown escape": "put a value with a backslash in single quotes",
     "invalid map key": "fill in the template's {{ }} first, or put the value in quotes",
+    "unknown anchor": _STAR,
+    "expected alphabetic or numeric character": _STAR,
 }
 
 
@@ -61,8 +64,9 @@ def _syntax_hints(name: str, data: bytes) -> Iterator[str]:
     except YamlError as error:
         parts = re.fullmatch(r"(?:yaml: )?(?:line (\d+): )?(.*)", str(error), re.DOTALL)
         assert parts is not None
-        cure = next((f"; {cure}" for words, cure in _SYNTAX_CURES.items() if words in parts[2]), "")
-        yield f"{name}{f', line {parts[1]}' if parts[1] else ''}: {parts[2]}{cure}"
+        problem = re.sub(r"(?s)(?<=unknown anchor).*", "", parts[2])  # The name may be a password.
+        cure = next((f"; {cure}" for words, cure in _SYNTAX_CURES.items() if words in problem), "")
+        yield f"{name}{f', line {parts[1]}' if parts[1] else ''}: {problem}{cure}"
 
 
 def _slips(session: Session, document: Any, error: Exception) -> Iterator[Slip]:

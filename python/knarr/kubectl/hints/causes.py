@@ -9,8 +9,9 @@ from difflib import get_close_matches
 from typing import Any, Final
 
 from knarr.client.errors import ApiError
-from knarr.files.field_paths import steps_to
-from knarr.kubectl.hints.field_names import same_name
+from knarr.files.documents import FieldPath
+from knarr.files.field_paths import format_path, steps_to
+from knarr.kubectl.hints.field_names import SPLIT_ITEM_CURE, is_split_item, same_name
 from knarr.kubectl.hints.slip import Slip
 from knarr.kubectl.session import Object, Session
 
@@ -65,7 +66,19 @@ _CURES: Final = (
     (r"\.schedule$", "^Invalid", 'write five fields in quotes, such as "0 3 * * *"'),
     (r"\.(labels|matchLabels|selector)$", "regex used", "use letters and digits, with `-`, `_` or `.` between them"),
     ("", r"\bin body must be of type string", "must be a string; put it in quotes"),
+    ("", "between 0 and 0777", "write the mode with a leading zero, such as 0644; in JSON that is 420"),
     ("", "^Duplicate", "this value is used twice; make each one unique"),
+)
+#: Words of a message about fields that exclude each other, and those fields.
+_RIVALS: Final = {
+    "more than 1 handler type": ("exec", "httpGet", "tcpSocket", "grpc", "sleep"),
+    "when `value` is not empty": ("value", "valueFrom"),
+    "more than one field specified": ("fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef"),
+    "when strategy `type` is 'Recreate'": ("type", "rollingUpdate"),
+}
+_LIVE_RIVAL_CURE: Final = (
+    "conflicts with a field that only the object in the cluster has; add that field with the value null to remove it,"
+    " or use `knarr replace -f`"
 )
 #: The value that a message begins with. It may be long, or secret.
 _SHOWN_VALUE: Final = re.compile(r'[A-Z][a-z ]+(: ("(\\.|[^"\\])*"|[\[{].*[\]}]|[^\s:]+(?=:)))?(: |$)', re.DOTALL)
@@ -78,12 +91,33 @@ def slips_of(session: Session, document: Object, error: ApiError) -> Iterator[Sl
             continue
         message = cause.get("message") or ""
         path = tuple(steps_to(field, document))
-        value: Any = document
-        for step in path:
-            value = value[step]
+        value = _value_at(document, path)
         if isinstance(value, dict) and (key := _entry_named_in(message, value)):
             path = (*path, key)
-        yield Slip(path, _cure(session, document, field, message, value), field)
+        cure = _cure_from_neighbours(document, field, message) or _cure(session, document, field, message, value)
+        yield Slip(path, cure, field)
+
+
+def _value_at(document: Object, path: FieldPath) -> Any:
+    value: Any = document
+    for step in path:
+        value = value[step]
+    return value
+
+
+def _cure_from_neighbours(document: Object, field: str, message: str) -> str:
+    """The cure for a mistake that only the fields around it show, or ""."""
+    outer = field if "more than one field" in message else field.rpartition(".")[0]
+    path = tuple(steps_to(outer, document))
+    parent = _value_at(document, path)
+    if format_path(path) != outer or not path or not isinstance(parent, dict):
+        return ""
+    if message.startswith("Required") and field.endswith("].name") and isinstance(path[-1], int):
+        return SPLIT_ITEM_CURE if is_split_item(_value_at(document, path[:-1]), path[-1]) else ""
+    rivals = next((names for words, names in _RIVALS.items() if words in message), ())
+    if "more than 1 volume type" in message and isinstance(path[-1], int):
+        rivals = tuple(parent.keys() - {"name"})
+    return _LIVE_RIVAL_CURE if sum(parent.get(each) is not None for each in rivals) == 1 else ""
 
 
 def _entry_named_in(message: str, mapping: Object) -> str:

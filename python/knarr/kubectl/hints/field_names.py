@@ -78,7 +78,10 @@ _CONFUSED: Final = {
     ("VolumeMount", "path"): "mountPath",
     ("SecretVolumeSource", "name"): "secretName",
     ("PersistentVolumeClaimVolumeSource", "name"): "claimName",
+    ("IngressBackend", "serviceName"): "service.name",
+    ("IngressBackend", "servicePort"): "service.port.number",
 }
+SPLIT_ITEM_CURE: Final = "this belongs to the item before it; remove the second `-`"
 
 
 def same_name(word: str, known: Iterable[str]) -> str:
@@ -90,12 +93,21 @@ def same_name(word: str, known: Iterable[str]) -> str:
     return next((each for each in known if plain(each) == plain(word)), "")
 
 
-def explain_unknown(name: str, above: Ancestry) -> str:
+def is_split_item(items: list[Any], index: int) -> bool:
+    """Whether an item without a name is the rest of the item before it, as in `- name: A` and `- value: b`."""
+    if not 0 < index < len(items):
+        return False
+    first, rest = items[index - 1 : index + 1]
+    return isinstance(first, dict) and isinstance(rest, dict) and "name" in first and not first.keys() & rest.keys()
+
+
+def explain_unknown(name: str, value: Any, above: Ancestry) -> str:
     path, schema = above[-1]
     fields = schema.fields()
     if near := _CONFUSED.get((schema.name, name)) or same_name(name, fields):
         return f"did you mean {near}?"
-    if cure := _COMPOSE_KEYS_BY_TYPE.get(schema.name, {}).get(name):
+    cure = _COMPOSE_KEYS_BY_TYPE.get(schema.name, {}).get(name)
+    if cure and not (name == "volumes" and _has_named_items(value)):  # In Compose, they have no `name`.
         return f"it is a key of Compose: {cure}"
     if schema.name == "LabelSelector" and not get_close_matches(name, fields):
         return "put the labels below matchLabels"
@@ -107,6 +119,10 @@ def explain_unknown(name: str, above: Ancestry) -> str:
     if (inner := _find_below(name, schema)) is not None:
         return f"it belongs in {format_path((*path, *inner))}"
     return _suggest(name, list(fields))
+
+
+def _has_named_items(value: Any) -> bool:
+    return isinstance(value, list) and any(isinstance(each, dict) and "name" in each for each in value)
 
 
 def _find_below(name: str, schema: Schema) -> FieldPath | None:

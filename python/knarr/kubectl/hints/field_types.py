@@ -9,7 +9,7 @@ from typing import Any, Final
 from knarr.codec import Quantity, QuantityError
 from knarr.files.documents import FieldPath
 from knarr.kubectl.apply.patch_schema import Schema, find_schema
-from knarr.kubectl.hints.field_names import Ancestry, explain_unknown
+from knarr.kubectl.hints.field_names import SPLIT_ITEM_CURE, Ancestry, explain_unknown, is_split_item
 from knarr.kubectl.hints.slip import Slip
 from knarr.kubectl.session import Object
 
@@ -48,6 +48,7 @@ _EXAMPLES: Final = {
     ("Volume", "hostPath"): "write `{path: /PATH}`",
     ("Volume", "persistentVolumeClaim"): "write `{claimName: CLAIM}`",
 }
+_NAMED_ITEMS: Final = ("EnvVar", "Container", "Volume", "VolumeMount")
 _BASE64: Final = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 
 
@@ -90,8 +91,11 @@ class _Walk:
         elif shape.startswith("#"):
             yield from self._fields(value, schema, path, above)
         elif shape.startswith(("[]", "{}")):
+            inner = Schema(schema.types, shape[2:])
             for step, item in enumerate(value) if isinstance(value, list) else value.items():
-                yield from self.value(item, Schema(schema.types, shape[2:]), (*path, step), above, example)
+                if isinstance(value, list) and is_split_item(value, step) and inner.name in _NAMED_ITEMS:
+                    yield Slip((*path, step), SPLIT_ITEM_CURE)
+                yield from self.value(item, inner, (*path, step), above, example)
 
     def _fields(self, value: Object, schema: Schema, path: FieldPath, above: Ancestry) -> Iterator[Slip]:
         fields = schema.fields()
@@ -101,7 +105,7 @@ class _Walk:
                 example = _EXAMPLES.get((schema.name, name), "")
                 yield from self.value(item, fields[name], (*path, name), above, example)
             elif self._with_unknown_fields:
-                yield Slip((*path, name), f"unknown field; {explain_unknown(name, above)}")
+                yield Slip((*path, name), f"unknown field; {explain_unknown(name, item, above)}")
 
 
 def _mismatch(expected: str, value: Any, cure: str) -> str:

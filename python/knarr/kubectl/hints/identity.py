@@ -66,5 +66,7 @@ def _unserved_kind(session: Session, api_version: str, kind: str) -> Iterator[Sl
         yield Slip(("kind",), f"did you mean {near}?")
     elif not is_foreign and (near := same_name(kind, versions)):
         yield Slip(("kind",), f"did you mean {near}, with apiVersion {versions[near]}?")
+    elif group == "helm.cattle.io":
+        yield Slip(("kind",), f"{kind} is a kind of k3s; use `helm install`, as in docs/start/k3s.md")
     else:
         yield Slip(("kind",), f"the cluster has no {kind} of {api_version}; apply its CustomResourceDefinition first")
