@@ -8,7 +8,8 @@ A reconcile continues such a series if all of this holds:
 - It writes the same object again, or what it reads has not changed at all. So creating objects one by one until there
   are enough does not count.
 
-Any other reconcile ends the series. Nothing here reads a clock.
+Any other reconcile ends the series, and so does a plan with `requeue_after=0`, which takes one of many steps on
+purpose. Nothing here reads a clock.
 """
 
 from __future__ import annotations
@@ -26,6 +27,20 @@ REWRITES_MAX: Final = 100
 _PAUSE_SECONDS_MIN: Final = 0.1
 _PAUSE_SECONDS_MAX: Final = 60.0
 _DELETED: Final = -1  # stands for the revision of a deletion
+
+
+class EndlessWritesError(UsageError):
+    """A series has reached its limit."""
+
+
+class Progress(NamedTuple):
+    """The state of a key whose last plan wrote something new."""
+
+    plans: int  # How many such plans in a row have been executed.
+    series: int  # How many of them have continued the current series.
+    is_woken: bool
+    has_unsent_plan: bool  # Unless only a timer has caused it.
+    is_suspicious: bool  # Its writes keep changing although nothing that it reads changes.
 
 
 class _Object(NamedTuple):
@@ -74,6 +89,8 @@ class _History:
     count: int = 0
     written_at: float = 0.0
     is_reported: bool = False
+    plans: int = 0
+    has_failed: bool = False  # Since its last plan was made.
 
 
 class Rewrites:
@@ -82,9 +99,35 @@ class Rewrites:
     def __init__(self) -> None:
         self._histories: dict[str, _History] = {}
 
-    def is_suspicious(self) -> bool:
-        """Whether a key keeps changing its writes although nothing that it reads changes."""
-        return any(each.count and each.last.has_same_reads for each in self._histories.values())
+    def writing_keys(self) -> list[str]:
+        """The keys whose last plan wrote something new."""
+        return list(self._histories)
+
+    def last_writes(self, key: str) -> list[tuple[_Object, int | None]]:
+        """The objects that a key has just written, each with its new revision, or None if it was deleted."""
+        revisions = history.revisions if (history := self._histories.get(key)) else {}
+        return [(item, None if revision == _DELETED else revision) for item, revision in revisions.items()]
+
+    def progress(self, key: str) -> Progress | None:
+        """None if the key has failed, or has nothing new to write."""
+        history = self._histories.get(key)
+        if history is None or history.has_failed:
+            return None
+        last, upcoming = history.last, history.next
+        return Progress(
+            plans=history.plans,
+            series=history.count,
+            is_woken=bool(upcoming.woken_by),
+            has_unsent_plan=upcoming is not last and bool(last.woken_by or not history.plans),
+            is_suspicious=history.count > 0 and last.has_same_reads,
+        )
+
+    def end_series(self, key: str) -> None:
+        self._histories.pop(key, None)
+
+    def on_failure(self, key: str) -> None:
+        if history := self._histories.get(key):
+            history.has_failed = True
 
     def on_woken(self, resource: Resource, keys: Iterable[str]) -> None:
         for key in keys:
@@ -93,22 +136,23 @@ class Rewrites:
                 history.next.woken_by.add(resource)
 
     def pause(self, key: str, writes: Sequence[Write], reads: Reads, now: float) -> float:
-        """The seconds that a plan must wait; 0 unless it continues a long series. Raises UsageError once for each
-        REWRITES_MAX plans of a series."""
+        """The seconds that a plan must wait; 0 unless it continues a long series. Raises EndlessWritesError once for
+        each REWRITES_MAX plans of a series."""
         digests: dict[_Target, int | None] = {_target(write): hash((write.verb, repr(write.body))) for write in writes}
         history = self._histories.get(key) or _History(_Round({}, set()), _Round({}, set()))
         changed = {each for each in digests if not each.object.name or digests[each] != history.last.digests.get(each)}
         if not changed:
-            self._histories.pop(key, None)
+            self.end_series(key)
             return 0.0
         self._histories[key] = history
         history.next = _Round(digests, changed)
+        history.has_failed = False
         _find_rewritten(history, reads)
         if not history.next.rewritten or history.count < REWRITES_MAX:
             return 0.0
         if history.count % REWRITES_MAX == 0 and not history.is_reported:
             history.is_reported = True
-            raise UsageError(_describe(history.next.rewritten[0].object, history.count))
+            raise EndlessWritesError(_describe(history.next.rewritten[0].object, history.count))
         doublings = min(history.count - REWRITES_MAX, 30)
         seconds: float = min(_PAUSE_SECONDS_MIN * 2**doublings, _PAUSE_SECONDS_MAX)
         return max(0.0, history.written_at + seconds - now)
@@ -124,6 +168,7 @@ class Rewrites:
             history.next.digests[target] = history.last.digests.get(target)
         history.count = 0 if targets.isdisjoint(history.next.rewritten) else history.count + 1
         history.last = history.next
+        history.plans += 1
         history.written_at = now
         history.is_reported = False
         history.revisions = {
@@ -172,5 +217,6 @@ def _describe(item: _Object, count: int) -> str:
     what = f"the {item.resource.kind} {item.name}" if item.name else f"a new {item.resource.kind}"
     return (
         f"its own writes have woken it {count} times in a row, and it writes {what} again; "
-        "generate a value such as a password or a time only if it is missing"
+        "generate a value such as a password or a time only if it is missing, "
+        "or, if these steps do end, return Plan(..., requeue_after=0) from each but the last"
     )

@@ -36,6 +36,7 @@ _WARNINGS_KEPT: Final = 1000  # A warning is not repeated while it is among this
 _WARNING_LENGTH_MAX: Final = 1000
 _RECHECK_SECONDS_MIN, _RECHECK_SECONDS_MAX = 0.25, 60.0  # while a declared kind is not served
 _FIRST_CHECK_SECONDS_MAX: Final = 10.0
+_STATUS_STEP_SECONDS: Final = 0.025  # The runner postpones frequent writes of a status; a key must not spin meanwhile.
 
 
 class Operator(Hooks):
@@ -136,6 +137,10 @@ class Operator(Hooks):
                         checked.check_order(watches[write.resource], write.namespace, write.name)
 
             def paced(plan: Plan) -> Plan:
+                if plan.requeue_after == 0:
+                    self.rewrites[controller.name].end_series(key)
+                    has_status = any(write.subresource == "status" for write in plan.writes)
+                    return replace(plan, requeue_after=_STATUS_STEP_SECONDS) if has_status else plan
                 pause = self.rewrites[controller.name].pause(key, plan.writes, checked.reads, time.monotonic())
                 return Plan(requeue_after=pause) if pause else plan
 

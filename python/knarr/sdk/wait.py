@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -15,6 +16,10 @@ from knarr.client.rollouts import rollout_status
 Condition = str | Callable[[Any], object]
 
 _WORDS: Final = ("condition=Ready", "rollout", "delete", "create", "jsonpath={.status.phase}=Running")
+# What only a Job that succeeds can reach, in lower case.
+_JOB_SUCCESS: Final = re.compile(
+    r"condition=(complete|successcriteriamet)$|jsonpath=\W*status\.(succeeded|completiontime|completedindexes)\b"
+)
 
 
 class WaitTimeout(TimeoutError):
@@ -45,13 +50,17 @@ def check_reachable(resource: Resource, item: Mapping[str, Any], condition: Cond
     status = item.get("status") or {}
     reached = {each["type"]: each for each in status.get("conditions") or () if each.get("status") == "True"}
     match resource.group_resource, condition.casefold().removesuffix("=true"):
-        case "jobs.batch", "condition=complete" if "Failed" in reached:
-            cause = ": ".join(filter(None, map(reached["Failed"].get, ("reason", "message"))))
-            raise JobFailed(f"{title} has failed: {cause or 'its status does not say why'}", item)
+        case "jobs.batch", wanted if "Failed" in reached and _JOB_SUCCESS.match(wanted):
+            raise JobFailed(f"{title} {_describe_failure(reached['Failed'])}", item)
         case "jobs.batch", "condition=failed" if "Complete" in reached:
             raise WaitTimeout(f"{title} is complete, so it will never have {condition}", item)
         case "pods", "condition=ready" if status.get("phase") in ("Succeeded", "Failed"):
             raise WaitTimeout(f"{title} has the phase {status['phase']}, so it will never have {condition}", item)
+
+
+def _describe_failure(failed: Mapping[str, Any]) -> str:
+    cause = ": ".join(filter(None, map(failed.get, ("reason", "message"))))
+    return f"has failed: {cause or 'its status does not say why'}"
 
 
 def parse(condition: Condition) -> Predicate:
@@ -88,6 +97,9 @@ def describe_unmet_condition(item: Mapping[str, Any] | None, condition: Conditio
         for each in status.get("conditions") or []
         if each.get("status") != "True" and (each.get("message") or each.get("reason"))
     ]
+    for each in status.get("conditions") or []:
+        if (each.get("type"), each.get("status")) == ("Failed", "True"):
+            text.insert(0, f"it {_describe_failure(each)}")
     if condition == "rollout":
         text.insert(0, rollout_status(dict(item))[0].rpartition(": ")[2].rstrip("."))
     elif isinstance(condition, str) and condition.startswith("condition="):

@@ -84,6 +84,7 @@ class Cluster:
         if len(exc) > 1 and isinstance(exc[1], BaseException):
             for operator in self._operators:
                 operator.annotate(exc[1])
+                operator.has_test_failed = True
         self.stop()
 
     def start(self) -> Cluster:

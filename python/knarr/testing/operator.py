@@ -19,13 +19,16 @@ from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.plan import Write
 from knarr.operators.arguments import UsageError
 from knarr.operators.rbac import roles
+from knarr.operators.rewrites import EndlessWritesError
 from knarr.operators.running import Operator
+from knarr.operators.settling import settle
 from knarr.sdk.sync import SyncClient
 
 __all__ = ["OperatorError", "RunningOperator"]
 
 _POLL_SECONDS: Final = 0.005
 _SETTLE_SECONDS_MAX: Final = 5.0  # An operator may never be idle.
+_FINISH_SECONDS_MAX: Final = 120.0  # Endless writes of a status take 10 s to show, on an idle machine.
 _BUGS: Final = (TypeError, AttributeError, NameError, SystemExit)
 # A Status has no reason for these causes: quotas and webhooks respond with the same codes.
 _DENIED: Final = re.compile(r'User "[^"]*" cannot |attempting to grant RBAC permissions')
@@ -52,6 +55,8 @@ class StrictOperator(Operator):
         self.account = account
         self.names = {each.name for each in controllers}
         self.last_failure = ""
+        self.has_test_failed = False
+        self._is_finishing = False
         self._admin = admin
         self._mistake: OperatorError | None = None
         self._test_threads = (threading.current_thread(), threading.main_thread())
@@ -70,6 +75,9 @@ class StrictOperator(Operator):
     def on_failure(self, controller: str, key: str, error: BaseException) -> None:
         if isinstance(error, Conflict):
             return
+        self.rewrites[controller].on_failure(key)
+        if self._is_finishing and not isinstance(error, EndlessWritesError):
+            return  # The test may have removed what the operator needs, such as the namespace with its roles.
         where = f"operator {controller}, key {key}" if key else f"operator {controller}"
         cause = _describe_mistake(error)
         self.last_failure = f"{where}: {cause or _describe(error)}"
@@ -93,7 +101,7 @@ class StrictOperator(Operator):
         self._cleanup.callback(loop.call_soon_threadsafe, self._stop.set)
         while not self._ended.done() and not self.compared.is_set():
             time.sleep(_POLL_SECONDS)
-        self._cleanup.callback(self._wait_until, loop, self._has_no_suspect)
+        self._cleanup.callback(self._finish, loop)
         self._wait_until(loop, self._has_settled)
         self.raise_mistake()
 
@@ -105,9 +113,13 @@ class StrictOperator(Operator):
                     break
                 time.sleep(_POLL_SECONDS)
 
-    async def _has_no_suspect(self) -> bool:
+    def _finish(self, loop: asyncio.AbstractEventLoop) -> None:
         """A short test would otherwise end before endless writes are recognized."""
-        return not any(each.is_suspicious() for each in self.rewrites.values())
+        if self.has_test_failed or self._ended.done():
+            return
+        self._is_finishing = True
+        with suppress(TimeoutError):
+            asyncio.run_coroutine_threadsafe(settle(self, self._stop), loop).result(_FINISH_SECONDS_MAX)
 
     async def _has_settled(self) -> bool:
         watched = {watch.resource for each in self.controllers for watch in each.watches}
@@ -175,6 +187,7 @@ class RunningOperator:
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         if error is not None:
             self._operator.annotate(error)
+            self._operator.has_test_failed = True
         self.stop()
 
     def stop(self) -> None:

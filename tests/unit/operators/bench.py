@@ -98,6 +98,8 @@ async def operating(controller):
     worker = runner.Runner(
         checked, bind_views(checked, views), server.sources, connect, operator.metrics, hooks=operator
     )
+    operator.sources = server.sources
+    operator.queues[controller.name] = worker.queue
     for resource, subscription, wakes in subscribe(checked, views):
         worker.connect(server.sources[resource], subscription, wakes)
     for source in server.sources.values():

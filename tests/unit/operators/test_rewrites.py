@@ -11,10 +11,12 @@ import pytest
 from knarr import Cluster
 from knarr.client.resources import CONFIG_MAPS, SECRETS, SERVICE_ACCOUNTS
 from knarr.operators import Every, Plan, Resource, Row, Watch, Write, controller, own, rewrites, set_status
+from knarr.operators.settling import settle
 from knarr.testing.operator import OperatorError
 
-from tests.support.jumping_clock import on_jumping_clock
+from tests.support.jumping_clock import elapsed, on_jumping_clock
 from tests.support.polling import DEADLINE_SECONDS
+from tests.unit.operators import bench
 from tests.unit.operators.bench import operating
 
 LIMIT = 10
@@ -72,6 +74,7 @@ ENDLESS = {
     "async": (awaited_password, "the Secret shop"),
     "value in its row": (lambda web, _, new: Plan([own(web, Map, {"data": {"a": new}})]), "the ConfigMap shop"),
     "counter": (lambda web, *_: Plan([set_status(web, step=(web.step or 0) + 1)]), "the Web shop"),
+    "with a timer": (lambda *given: Plan(password(*given).writes, requeue_after=600), "the Secret shop"),
     "beside a status": (lambda web, _, new: Plan([*password(web, _, new).writes, set_status(web, at=new)]), "Secret"),
     "random name": (lambda web, _, new: Plan([own(web, Secret, {}, name=f"s{new}")]), "the Secret s"),
     "generated name": (generated, "a new Secret"),
@@ -87,7 +90,7 @@ async def test_endless_writes_are_reported_and_slow_down_to_one_a_minute(case):
         server.put(WEBS, "shop")
         await asyncio.sleep(400)
     first, second = server.failures
-    assert f"woken it {LIMIT} times in a row" in first and named in first
+    assert f"woken it {LIMIT} times in a row" in first and named in first and "requeue_after=0" in first
     assert f"woken it {2 * LIMIT} times in a row" in second
     assert [event["reason"] for event in server.events] == ["ReconcileFailed"] * 2
     times = sorted({at for at, _ in server.writes})
@@ -123,7 +126,13 @@ def by_count(web, views, _new):
     return Plan([Write("create", SECRETS, web.namespace, body=body)] if count < MANY else [])
 
 
+def many_steps(web, _views, _new):
+    step = min((web.step or 0) + 1, MANY)
+    return Plan([set_status(web, step=step)], requeue_after=0 if step < MANY else None)
+
+
 CONVERGING = {
+    "announced steps": (many_steps, MANY),
     "steps": (lambda web, *_: Plan([set_status(web, step=min((web.step or 0) + 1, LIMIT))]), LIMIT),
     "one by one": (one_by_one, MANY),
     "by a count": (by_count, MANY),
@@ -141,7 +150,6 @@ async def test_an_operator_that_converges_is_left_alone(case):
         server.put(WEBS, "shop")
         await asyncio.sleep(0.15 * writes)
     assert (server.failures, len(server.writes)) == ([], writes)
-    assert not server.operator.rewrites["webs"].is_suspicious()
 
 
 def copy_source(web, views, _new):
@@ -205,11 +213,69 @@ def test_endless_writes_fail_a_test():
             cluster.client.wait("secret/never", "create", timeout=DEADLINE_SECONDS)
 
 
-@pytest.mark.parametrize(("case", "expected"), [("password", True), ("counter", False)])
+@pytest.mark.parametrize("latency", [0.001, 0.2])
+@pytest.mark.parametrize("case", ENDLESS)
 @on_jumping_clock
-async def test_a_series_without_new_input_is_suspicious_long_before_its_limit(case, expected):
+async def test_settling_after_the_first_write_finds_endless_writes(case, latency, monkeypatch):
+    monkeypatch.setattr(bench, "LATENCY", latency)
     async with operating(operator(ENDLESS[case][0])) as server:
+        stop = asyncio.Event()
+        server.operator.on_failure = lambda *_: stop.set()
         server.put(WEBS, "shop")
-        while len(server.writes) < 4:  # noqa: ASYNC110 - time is skipped
+        while not server.writes:  # noqa: ASYNC110 - time is skipped
             await asyncio.sleep(0.001)
-        assert server.operator.rewrites["webs"].is_suspicious() is expected and not server.failures
+        await settle(server.operator, stop)
+        assert stop.is_set()
+        await asyncio.sleep(0.02)  # An async reconcile that is cancelled before it begins leaves a warning.
+
+
+async def blocked(web, _views, _new):
+    if web.step:
+        await asyncio.Event().wait()
+    return Plan([set_status(web, step=1)])
+
+
+def failing(web, _views, _new):
+    return {}["missing"] if web.step else Plan([set_status(web, step=1)])
+
+
+SETTLING = {  # With the most seconds that it may take.
+    "create once": (CONVERGING["create once"][0], 0.02),
+    "status": (lambda web, *_: Plan([set_status(web, step=1)]), 0.05),
+    "poll": (lambda *_: Plan(requeue_after=0.001), 0.02),
+    "heartbeat": (lambda web, _, new: Plan([set_status(web, at=new)], requeue_after=0.01), 0.02),
+    "announced steps": (many_steps, 0.02),
+    "one by one": (one_by_one, 0.1),
+    "blocked": (blocked, 0.35),
+    "failing": (failing, 0.05),
+}
+
+
+@pytest.mark.parametrize("case", SETTLING)
+@on_jumping_clock
+async def test_other_operators_settle_at_once(case):
+    plan, seconds = SETTLING[case]
+    async with operating(operator(plan)) as server:
+        server.operator.on_failure = lambda name, key, _: server.operator.rewrites[name].on_failure(key)
+        server.put(WEBS, "shop")
+        await asyncio.sleep(0.002)
+        await settle(server.operator, asyncio.Event())
+        assert elapsed() <= seconds
+
+
+def test_the_end_of_a_block_finds_endless_writes():
+    numbers = itertools.count()
+
+    @controller(Account, owns=[Secret])
+    def passwords(account, _views):
+        secret = own(account, Secret, {"stringData": {"password": str(next(numbers))}})
+        return Plan([secret] if account.name == "a" else [])
+
+    with (
+        Cluster(controllers=()) as cluster,
+        pytest.raises(OperatorError, match="writes the Secret a again"),
+        cluster.add_operator(passwords, watch_namespace="default") as running,
+    ):
+        cluster.client.create({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "a"}})
+        cluster.client.wait("secret/a", "create", timeout=DEADLINE_SECONDS)
+    running.stop()

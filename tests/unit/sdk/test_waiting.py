@@ -44,6 +44,8 @@ def test_a_job_that_has_the_condition_is_returned(client, name, condition):
     [
         ("job/failed", None, JobFailed, "Job default/failed has failed: Limit: reached"),
         ("job/failed", "condition=complete=True", JobFailed, "has failed"),
+        ("job/failed", "jsonpath={.status.succeeded}=1", JobFailed, "has failed: Limit: reached"),
+        ("job/failed", "jsonpath={.status.completionTime}", JobFailed, "has failed: Limit: reached"),
         ("job/done", "condition=Failed", WaitTimeout, "is complete, so it will never have condition=Failed"),
         ("pod/ended", None, WaitTimeout, "has the phase Failed, so it will never have condition=Ready"),
     ],
@@ -52,6 +54,12 @@ def test_an_object_that_has_ended_otherwise_is_reported_at_once(client, target, 
     with pytest.raises(WaitTimeout, match=message) as caught:
         client.wait(target, condition, timeout=DEADLINE_SECONDS)
     assert type(caught.value) is error and caught.value.last == client.get(target)
+
+
+@pytest.mark.parametrize("condition", ["jsonpath={.metadata.labels.a}", "delete", lambda _: False])
+def test_a_timeout_names_the_failure_of_a_job(client, condition):
+    with pytest.raises(WaitTimeout, match="within 0 s: it has failed: Limit: reached"):
+        client.wait("job/failed", condition, timeout=0)
 
 
 @pytest.mark.parametrize(("target", "condition"), [("job/new", None), ("job/failed", lambda _: False)])
