@@ -6,7 +6,6 @@ YAML takes them for letters. So the parser blames another place, or reads a key 
 from __future__ import annotations
 
 import re
-import unicodedata
 from typing import Final, NamedTuple
 
 _ODD: Final = "\u00a0\u2000-\u200b\u202f\u205f\u3000"
@@ -30,6 +29,8 @@ def find_odd_space(data: bytes) -> OddSpace | None:
     suspects = {number: match for number, line in enumerate(lines, 1) if (match := re.match(_AT_LINE_START, line))}
     if not suspects or (number := min(_broken_lines(text, set(suspects)), default=None)) is None:
         return None
+    import unicodedata  # Its tables would stay in the memory of every process.
+
     space = suspects[number]["space"]
     name = unicodedata.name(space).lower()
     name = f"{'an' if name[0] in 'ei' else 'a'} {name}"

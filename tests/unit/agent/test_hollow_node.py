@@ -154,7 +154,7 @@ async def test_what_the_disk_refuses_is_tried_again_after_a_pause(
     async with TestNode(tmp_path, "hollow") as node:
         tries = 0
 
-        def refuse(*_: object) -> Path:
+        def refuse(*_: object, **__: object) -> Path:
             nonlocal tries
             tries += 1
             if tries < 3:

@@ -7,6 +7,7 @@ import json
 import os
 import re
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from knarr.cluster.pki.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import config_file, log_config, node_settings
 from knarr.cluster.supervision import node_netns
+from knarr.kits.system import trusted_paths
 from knarr.logs.settings import LogEndpoint, LogSettings
 
 
@@ -44,6 +46,7 @@ class Machine:
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     made = Machine(tmp_path)
     monkeypatch.setattr(config_file, "DEFAULT_PATH", str(made.file))
+    monkeypatch.setattr(trusted_paths, "os", SimpleNamespace(**vars(os)))  # It still trusts the test's real user.
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(address, "source_address", lambda _host: made.address)
     monkeypatch.setattr(address, "is_local", lambda text: text == made.address)

@@ -37,6 +37,7 @@ class Node:
 @pytest.fixture
 def node(tmp_path, monkeypatch):
     monkeypatch.setattr(start_check, "CONFIRM_SECONDS", 0)
+    monkeypatch.setattr(start_check, "SHIM_SOCKETS", tmp_path)
     return Node(tmp_path)
 
 

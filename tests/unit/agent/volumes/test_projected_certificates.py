@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import base64
 import itertools
+import os
 import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
@@ -179,7 +180,8 @@ def test_certificates_lose_their_comments_and_headers() -> None:
 async def test_a_pod_gets_a_key_and_its_certificate(node: Node, key_type: str) -> None:
     source = CERTIFICATE | {"keyType": key_type, "keyPath": "key", "certificateChainPath": "dir/chain"}
     source |= {"maxExpirationSeconds": 7200, "userAnnotations": {"example.com/a": "b"}}
-    assert await node.run({"podCertificate": source}, securityContext={"runAsUser": 7}) == NOT_ISSUED
+    user = os.geteuid() or 7  # Only root can give a file away.
+    assert await node.run({"podCertificate": source}, securityContext={"runAsUser": user}) == NOT_ISSUED
     spec = (await node.open_request())["spec"]
     assert (spec["maxExpirationSeconds"], spec["unverifiedUserAnnotations"]) == (7200, {"example.com/a": "b"})
     assert await node.answer() == {}
@@ -188,7 +190,7 @@ async def test_a_pod_gets_a_key_and_its_certificate(node: Node, key_type: str) -
     assert key.public_key() == issued.public_key() and key_type.endswith(str(getattr(key, "key_size", 25519)))
     assert node.read("both") == node.read("key") + pem_of(issued)
     file, link = (node.files / "..data/key").stat(), (node.files / "key").lstat()
-    assert (file.st_mode & 0o777, file.st_uid, link.st_uid) == (0o600, 7, 7)
+    assert (file.st_mode & 0o777, file.st_uid, link.st_uid) == (0o600, user, user)
 
 
 async def test_a_certificate_is_renewed_with_a_new_key(node: Node) -> None:
