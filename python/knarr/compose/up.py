@@ -164,7 +164,7 @@ class Up:
         present = self._present.get(reference_to(component.workload))
         is_replaced = component.title in self._replaced
         if component.restarts.is_job and present and is_replaced:
-            if (present.get("status") or {}).pop("active", 0):
+            if (present.get("status") or {}).pop("active", 0):  # Removing it keeps the next call from warning again.
                 self._output.warn(f"{component.title} is still running, and is stopped for its new version")
             stored.delete([present])
             if stored.remaining([present]):

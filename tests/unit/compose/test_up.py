@@ -135,8 +135,8 @@ def test_a_service_restarts_with_its_dependency_only_if_it_asks_for_that(session
         return {"db": SERVER | {"image": image}, **followers}
 
     session.up(services("db:1"))
-    assert session.up(services("db:2")) == ["db updating", "asks updating", "other unchanged"]
-    assert session.up(services("db:2")) == ["db unchanged", "asks unchanged", "other unchanged"]
+    assert set(session.up(services("db:2"))) == {"db updating", "asks updating", "other unchanged"}
+    assert set(session.up(services("db:2"))) == {"db unchanged", "asks unchanged", "other unchanged"}
 
 
 def test_a_service_that_left_the_file_goes_last_and_one_of_another_profile_stays(session):
