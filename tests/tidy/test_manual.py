@@ -13,7 +13,7 @@ from tests.support.doc_examples import blocks, users_pages
 
 ROOT = Path(__file__).parents[2]
 README = ROOT / "README.md"
-KUBECTL_COMMAND = re.compile(rf"(?<![\w/.-])kubectl\s+(?:-|(?:{'|'.join(command_names())})\b).*")
+KUBECTL_COMMAND = re.compile(rf"(?<![\w/.-])(?<!k3s )kubectl\s+(?:-|(?:{'|'.join(command_names())})\b).*")
 MEASUREMENTS = re.compile(r"(?s)<!-- results: .*?<!-- /results -->")
 
 

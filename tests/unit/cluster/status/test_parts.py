@@ -288,7 +288,7 @@ def test_hosts_that_lack_the_clusters_settings(host, part, lagging):
     assert not host.lines("settings")
     host.configure(changed_at=("disable=5",))
     assert host.lines("settings") == [f"not yet in effect on {lagging}"] and not host.problem()
-    node("old", {}, "v1.34.0")
+    node("old", {}, "v1.2.0")
     assert host.lines("settings")[1] == "ignored by the earlier release on old"
     assert "the release on old cannot obey" in host.problem()
 
