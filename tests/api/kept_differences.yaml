@@ -41,6 +41,9 @@ Both reject the object, with other or further causes.:
     ? 'update gated with an empty term: spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms.0="<removed>"'
     : - 'error spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms: Invalid value: null: no additions/deletions to non-empty NodeSelectorTerms list are allowed'
       - 'error spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms: Required value: must have at least one node selector term'
+  PodTemplate:
+    'create template: template.spec.ephemeralContainers=[{}]':
+    - 'error template.spec.ephemeralContainers: Forbidden: ephemeral containers not allowed in pod template'
   Service:
     'create cluster IP: spec.clusterIP="127.0.0.1"':
     - 'error spec.clusterIPs: Invalid value: ["127.0.0.1"]: failed to allocate IP 127.0.0.1: the provided network does not match the current range'

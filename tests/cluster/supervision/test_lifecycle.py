@@ -148,6 +148,8 @@ def test_down_keeps_the_data_and_purge_deletes_it(tmp_path: Path) -> None:
         assert not made.data_dir.exists() and copy.exists()
         done = made.down("--purge")
         assert done.code == 1 and "holds no cluster" in done.err
+        assert "knarr did not write it" in made.up().err and copy.read_text() == "somebody else's by now"
+        copy.unlink()
         # the fixture stops what it created
         assert made.up().code == 0
     assert not copy.exists()
