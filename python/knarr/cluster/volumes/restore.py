@@ -9,9 +9,10 @@ Nothing that a pod sees changes before the copy is whole. Options: `of` (the cla
 
 from __future__ import annotations
 
+import asyncio
 import uuid
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
@@ -32,6 +33,8 @@ from knarr.kits.text.timestamps import format_time
 
 if TYPE_CHECKING:
     from knarr.agent.volume_jobs.messages import InstallRequest, ReleaseRequest, RetireRequest, UsersRequest
+
+BACKUP_LOOKUP_SECONDS_MAX: Final = 20.0
 
 
 class Restore:
@@ -255,6 +258,18 @@ class Restore:
         await record_result(self._client, name, self._newest_backup(source))
         with suppress(NodeUnreachable, ApiError):  # A hold lapses, and `knarr volume list` shows what is left.
             await self._tidy_up(source, name, node)
+        if source.kind != "backup" and source.claim == self._claim:
+            with suppress(Refusal, ResticError, OSError, TimeoutError):  # The bin must work without the backups.
+                await self._record_earlier_backup(source, name)
+
+    async def _record_earlier_backup(self, source: Source, name: str) -> None:
+        """The result names no target, so the next backup comes as soon as that of a new volume."""
+        config = self._context.config
+        async with asyncio.timeout(BACKUP_LOOKUP_SECONDS_MAX):
+            backups = await sources.backups_of(config, self._claim)
+        if backup := sources.newest_backup_of(source, backups, identity.cluster_id(config)):
+            result = BackupResult(format_time(backup.time), backup.short_id, backup.note)
+            await record_result(self._client, name, result)
 
     async def _tidy_up(self, source: Source, name: str, node: str) -> None:
         context = self._context

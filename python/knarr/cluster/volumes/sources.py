@@ -110,6 +110,16 @@ async def backups_of(config: Config, claim: str) -> list[Source]:
     return [Source.of_snapshot(claim, snapshot) for snapshot in await repository.snapshots()]
 
 
+def newest_backup_of(data: Source, backups: Sequence[Source], cluster: str) -> Source | None:
+    """This cluster's newest backup of a directory or an entry of the bin. A claim's other backups are of other data."""
+
+    def is_earlier_state(backup: Source) -> bool:
+        return backup.series == data.series or (backup.origin == data.origin and backup.time <= data.time)
+
+    own = (each for each in backups if each.cluster == cluster and is_earlier_state(each))
+    return max(own, key=lambda each: each.time, default=None)
+
+
 def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str) -> Source | None:
     """The source that `--from` names, or the newest. None if there is none. Raises Refusal if the user must choose.
 

@@ -15,7 +15,7 @@ from knarr.client.resources import (
     STORAGE_CLASSES,
 )
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import binding, masters, objects
+from knarr.cluster.volumes import binding, masters, objects, sources
 from knarr.conventions.volume_backups import BackupResult
 
 from tests.support.jumping_clock import on_jumping_clock
@@ -60,10 +60,39 @@ async def test_a_backup_replaces_the_data_which_can_be_taken_back(world):
         "shop/data is restored on node a",
     ]
     assert "release on a" in world.steps and "retire on a" not in world.steps
-    world.restic_commands.clear()
+    await world.back_up()
     await world.restore(source=entry.id)
     assert (world.data(), world.bin("a")) == (("a", STOPPED), [("replaced", FIRST)])
-    assert (world.result(), world.restic_commands) == (BackupResult(), [])
+    assert world.result() == replace(made, target="")
+
+
+@on_jumping_clock
+async def test_data_from_the_bin_keeps_its_own_newest_backup(world):
+    await world.back_up()
+    await world.back_up()
+    made = world.result()
+    entry = world.delete_claim()
+    world.add_claim(content="other", name="pvc-other")
+    await world.back_up()
+    world.delete_claim()
+    await world.restore(source=entry)
+    assert world.result() == replace(made, target="")
+    await world.restore(source=world.delete_claim())
+    assert world.result() == replace(made, target="")
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+@on_jumping_clock
+async def test_data_from_the_bin_is_restored_before_the_backups_are_read(world, monkeypatch, hangs):
+    async def backups_of(*_):
+        assert (world.data(), world.held()) == (("a", FIRST), [])
+        if hangs:
+            await asyncio.Event().wait()
+        raise Refusal("the disk is not mounted", "mount it")
+
+    monkeypatch.setattr(sources, "backups_of", backups_of)
+    state = await world.restore(source=world.delete_claim())
+    assert (state.phase, world.result()) == ("done", BackupResult())
 
 
 STEPS = ["end of the fetch", "hold on a", "delete pods db", "install on b", "retire on a"]
