@@ -117,6 +117,18 @@ def test_an_overdue_backup_names_the_masters_that_should_make_it(client, status)
         client.delete(targets, namespace="kube-system")
 
 
+def test_status_fails_as_soon_as_the_master_that_backs_up_is_removed(status, monkeypatch):
+    monkeypatch.setattr(volume_status, "_masters_that_back_up", lambda _: ["b"])
+    faulty = ["failing", "overdue"]
+    remaining = [{"name": "a", "problem": ""}]
+    _, problem = status(masters=remaining, without=faulty)
+    assert "b has left the cluster" in problem.message and "volume-backup-dir" in problem.hint
+    assert status(masters=[*remaining, {"name": "b", "problem": ""}], without=faulty)[1] is None
+    assert status(masters=remaining, without=[*faulty, "good"])[1] is None  # No backup is scheduled.
+    restored_copy = replace(MASTER, volume_backup_schedule_cron="none")
+    assert status(restored_copy, remaining, without=faulty)[1] is None
+
+
 @pytest.mark.parametrize(
     ("namespace", "reason", "note"),
     [

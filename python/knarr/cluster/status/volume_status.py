@@ -13,6 +13,7 @@ from knarr.client.resources import CONFIG_MAPS, PERSISTENT_VOLUMES
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.parsing import NEVER
 from knarr.conventions.volume_backup_states import PAGE_SIZE, WORST_FIRST, VolumeBackupState, read_page
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.human_time import duration
@@ -47,6 +48,11 @@ def status(config: Config, masters: Sequence[Master]) -> VolumeBackups:
     stall = _why_nobody_works(owners, masters) if working.isdisjoint(owners) else ""
     counts = Counter(each.verdict for each in states)
     failure = _describe_fault(states, owners, stall, now)
+    # A restored copy of a cluster has the schedule `none`, and its volumes still have the original's due times.
+    expects_backups = config.volume_backup_schedule_cron != NEVER and any(each.due for each in states)
+    if failure is None and expects_backups and _have_left(owners, masters):
+        message = f"no backups of volumes are made, because {owners[0]} has left the cluster"
+        failure = Refusal(message, f"{_TURN_ON}, and restart it. To keep the earlier backups, use their disk or bucket")
     return {
         "masters": owners,
         "stalled": stall,
@@ -80,10 +86,14 @@ def _masters_that_back_up(config: Config) -> list[str]:
     return sorted(names)
 
 
+def _have_left(owners: Sequence[str], masters: Sequence[Master]) -> bool:
+    return bool(owners and masters) and not any(each["name"] in owners for each in masters)
+
+
 def _why_nobody_works(owners: Sequence[str], masters: Sequence[Master]) -> str:
     if not owners:
         return f"backups of volumes are off; to turn them on, {_TURN_ON}"
-    if masters and not any(each["name"] in owners for each in masters):
+    if _have_left(owners, masters):
         return f"no backups are made, because {owners[0]} has left the cluster; {_TURN_ON}"
     return f"no master that backs up volumes works; start {' or '.join(owners)}, or {_TURN_ON} that does"
 
