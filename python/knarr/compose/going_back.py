@@ -3,6 +3,7 @@ to the revision with which the whole project last worked."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from knarr.client.rollouts import standing_rollback
@@ -11,6 +12,7 @@ from knarr.compose.progress import current_replica_set, owned_by, revision_of
 from knarr.compose.stored import Stored
 from knarr.compose.waiting import POLL_SECONDS, Clock
 from knarr.conventions.rollouts import COMPLETED_REVISION, ROLLBACK_ON_FAILURE, is_on
+from knarr.diagnosis import Diagnosis
 from knarr.kits.objects import Object
 
 #: A label, because `rollout undo` replaces annotations, and the hash, because it renumbers revisions.
@@ -45,6 +47,16 @@ def undo_commands(stored: Stored) -> list[str]:
                 flags = f"--to-revision={revision_of(each)} -n {stored.namespace}"
                 commands.append(f"knarr rollout undo {reference_to(deployment)} {flags}")
     return commands
+
+
+def without_undo_commands(diagnosis: Diagnosis) -> Diagnosis:
+    """Remove the ways back that `why` offers. They go back one step, which may lead to another failed release."""
+    findings = []
+    for each in diagnosis.findings:
+        hint = "" if each.reason == "RolloutStuck" else each.hint
+        last_edit = replace(each.last_edit, undo="") if each.last_edit else None
+        findings.append(replace(each, hint=hint, last_edit=last_edit))
+    return replace(diagnosis, findings=tuple(findings))
 
 
 def roll_back(stored: Stored, failed: Object, clock: Clock) -> bool:

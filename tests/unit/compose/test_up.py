@@ -6,6 +6,7 @@ import time
 
 import pytest
 from knarr import Cluster
+from knarr.cli.verbs import compose
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
@@ -15,7 +16,7 @@ from knarr.compose.progress import revision_of
 from knarr.compose.service import Target
 from knarr.compose.stored import DATA, RESOURCES, Stored
 from knarr.compose.up import Output, Up
-from knarr.compose.waiting import Clock, Failure
+from knarr.compose.waiting import Clock, Failure, why
 from knarr.conventions.rollouts import ROLLBACK_ON_FAILURE, ROLLED_BACK
 
 from tests.support.polling import eventually
@@ -116,6 +117,18 @@ def test_the_way_back_leads_to_what_last_worked_and_its_values_are_kept(session)
     assert len(session.objects(*DATA)) == 3
     release("first", 0)
     assert len(session.objects(*DATA)) == 3 and going_back.undo_commands(session.stored) == []
+
+
+def test_a_failed_release_offers_only_one_way_back(session, capsys):
+    session.up({"web": SERVER | {"deploy": {"update_config": {"order": "start-first"}}}})
+    web = session.stored.find("Deployment", "web")
+    unschedulable = {"spec": {"nodeSelector": {"no": "node"}}}
+    session.stored.patch(web, {"spec": {"progressDeadlineSeconds": 1, "template": unschedulable}})
+    eventually(lambda: all(each in str(why(session.stored, web)) for each in ("knarr undo", "knarr rollout undo")))
+    refusal = compose._explain(session.stored, Failure("web does not start", web))
+    printed = capsys.readouterr().err
+    assert "the last edit" in printed and "undo" not in printed
+    assert refusal.hint.count("knarr rollout undo") == 1
 
 
 def test_a_failed_service_is_rolled_back_only_if_its_file_asks_for_that(session):

@@ -122,11 +122,11 @@ def up(given: tuple[Selection, str], services: tuple[str, ...], timeout: int) ->
 def _explain(stored: Stored, failure: Failure) -> Refusal:
     """Print what `why` says, roll back if the file asks for it, and return the error with the way back."""
     from knarr.client.errors import NotFound
-    from knarr.compose.going_back import WORKING_TEMPLATE, roll_back, undo_commands
+    from knarr.compose.going_back import WORKING_TEMPLATE, roll_back, undo_commands, without_undo_commands
     from knarr.compose.waiting import Clock, why
 
     try:
-        _say(f"\n{why(stored, failure.item)}\n")
+        _say(f"\n{without_undo_commands(why(stored, failure.item))}\n")
     except NotFound:
         _say("")
     problem = str(failure)
