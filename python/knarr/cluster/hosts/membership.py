@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
@@ -20,8 +21,11 @@ from knarr.cluster.hosts import deletion
 from knarr.cluster.pki.rotation_state import secret_value
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
+from knarr.cluster.volumes import objects
 from knarr.cluster.waiting import Say, wait_until
+from knarr.conventions.volume_backup_states import state_of
 from knarr.kits.deadline import Deadline
+from knarr.kits.log_format import escape_unprintable
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import Member, Standing
@@ -67,6 +71,26 @@ def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
     labels = node.get("metadata", {}).get("labels", {})
     if is_member or CONTROL_PLANE in labels or secret_value(record, "role") == "master":
         say(key_rotation_advice(config, name))
+    report_stranded_volumes(config, labels.get(objects.HOSTNAME, name), say)
+
+
+def report_stranded_volumes(config: Config, host: str, say: Say) -> None:
+    """Name the claims whose data is on a removed host. The removal has succeeded, so a failure is only a warning."""
+    try:
+        volumes = call(config, "GET", "/api/v1/persistentvolumes")["items"]
+    except (ApiError, Refusal) as error:
+        say(f"warning: cannot list the volumes on {host}: {error.message}; see `knarr volume list`")
+        return
+    now = time.time()
+    lines = [
+        escape_unprintable(f"  {state.namespace}/{state.claim}: {state.describe_newest(now)}")
+        for volume in volumes
+        if objects.host_of(volume) == host and (state := state_of(volume, now))
+    ]
+    if lines:
+        say("\n".join([f"The data of these claims is on {host}, so their pods cannot run:", *sorted(lines)]))
+        say("Let that host join again under its name, or restore each claim's backup on another node:")
+        say("  knarr volume restore CLAIM --node NODE --stop-pods")
 
 
 def get_object(config: Config, path: str, others: bool = False) -> dict[str, Any]:

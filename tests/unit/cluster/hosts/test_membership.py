@@ -10,6 +10,7 @@ from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cluster.api import group_record, masters
 from knarr.cluster.hosts import membership, tokens
 from knarr.cluster.settings.registration import CONTROL_PLANE
+from knarr.conventions.volume_backups import PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
 from knarr.kits.crypto.certificates import key_hash
 
 from tests.unit.cluster.host_fakes import (
@@ -33,6 +34,7 @@ from tests.unit.cluster.host_fakes import (
 
 MEMBERS, LEAVE = "/knarr/v1/members", "POST /knarr/v1/leave"
 EVICT = "POST /api/v1/namespaces/ns/pods/web/eviction"
+VOLUMES = "GET /api/v1/persistentvolumes"
 CURRENT_LEASE = {"spec": {"renewTime": "2999-01-01T00:00:00Z"}}
 
 
@@ -55,6 +57,7 @@ def routes(world):
         "GET /api/v1/pods": lambda _request: page(*pods),
         EVICT: lambda _request: pods.pop(0),
         LEAVE: {},
+        VOLUMES: page(),
     }
     return world.api.routes
 
@@ -142,6 +145,34 @@ def test_a_removed_host_loses_its_access(routes, world, tmp_path, said, name, ob
     removal = [f"DELETE {MEMBERS}/b"] if name == "b" and not settings else []
     assert world.steps == [*removal, LEAVE, f"DELETE /api/v1/nodes/{name}"]
     assert world.api.bodies(LEAVE) == [{"name": name}] and ("knew the cluster's keys" in said.text) == knew_keys
+
+
+def local_volume(claim, host, backup_time="", phase="Bound"):
+    annotations = dict([PROVISIONED_BY]) | {RESULT_ANNOTATION: BackupResult(backup_time).text()}
+    term = {"matchExpressions": [{"operator": "In", "values": [host]}]}
+    spec = {"claimRef": {"namespace": "ns", "name": claim}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+    return {"metadata": {"name": claim, "annotations": annotations}, "spec": spec, "status": {"phase": phase}}
+
+
+@pytest.mark.parametrize("host", ["b", "relabelled"])
+def test_the_volumes_of_a_removed_host_are_named_with_their_backups(routes, tmp_path, said, host):
+    if host != "b":
+        routes["GET /api/v1/nodes/b"] = {"metadata": {"name": "b", "labels": {"kubernetes.io/hostname": host}}}
+    routes[VOLUMES] = page(
+        local_volume("db", host, "2020-01-01T00:00:00Z"),
+        local_volume("new", host),
+        local_volume("elsewhere", "a"),
+        local_volume("released", host, phase="Released"),
+    )
+    membership.remove_host(new_master(tmp_path), "b", False, said)
+    assert "ns/db: backed up" in said.text and "ns/new: no backup" in said.text and said.text.count("ns/") == 2
+    assert "knarr volume restore CLAIM --node NODE --stop-pods" in said.text
+
+
+def test_a_host_is_removed_although_its_volumes_cannot_be_listed(routes, world, tmp_path, said):
+    routes[VOLUMES] = api_error(500, "broken")
+    membership.remove_host(new_master(tmp_path), "b", False, said)
+    assert LEAVE in world.steps and "knarr volume list" in said.text
 
 
 def test_only_another_known_host_is_removed_unless_forced(routes, world, tmp_path, said):
