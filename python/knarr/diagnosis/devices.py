@@ -10,7 +10,7 @@ from knarr.client.resources import DEVICE_CLASSES, RESOURCE_CLAIM_TEMPLATES, RES
 from knarr.conventions.resource_claims import ADMIN_ACCESS_LABEL, pod_claims
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry
 from knarr.diagnosis.objects import at, name_of, namespace_of
-from knarr.diagnosis.pod_index import unhealthy_devices
+from knarr.diagnosis.pod_index import named_device_requests, unhealthy_devices
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import format_names
 
@@ -110,6 +110,24 @@ def with_template_names(verdict: str, pod: Object) -> str:
         if each.name and each.template:
             verdict = verdict.replace(f"claim {each.name},", f"template {each.template},")
     return verdict
+
+
+async def unknown_request_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
+    """The first request that a container names and its claim lacks. Such a container starts without the device."""
+    claim_names = {each.entry: each.name for each in pod_claims(pod)}
+    for container, reference in named_device_requests(pod["spec"]):
+        name = claim_names.get(reference["name"])
+        claim = await inquiry.reader.get(RESOURCE_CLAIMS, name, namespace_of(pod), optional=True) if name else None
+        if not claim:
+            continue
+        requests = [each["name"] for each in at(claim, "spec", "devices", "requests") or ()]
+        if reference["request"] not in requests:
+            text = f"container {container} gets no device for the unknown request {reference['request']}"
+            evidence = f"the requests of its claim {reference['name']} are: {format_names(requests) or 'none'}"
+            hint = "correct `request` in the container's resources.claims, or remove it to get all devices of the claim"
+            where = await inquiry.workload_of(pod)
+            return [inquiry.cause("warning", "UnknownDeviceRequest", text, where, evidence, hint=hint)]
+    return []
 
 
 async def unhealthy_device_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:

@@ -165,6 +165,8 @@ class PodIndex:
             return True
         if mounts.unmounted_claims(item["spec"]) or mounts.relative_host_paths(item["spec"]):
             return True
+        if any(named_device_requests(item["spec"])):
+            return True
         statuses = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
         return any(has_restarted_recently(each, self._now) for each in statuses)
 
@@ -196,6 +198,16 @@ def _objects_read_once(spec: Object, containers: list[Object]) -> Iterator[tuple
     for volume in spec.get("volumes") or ():
         for field in _SOURCE_KINDS.keys() & volume if volume["name"] in mounted else ():
             yield _SOURCE_KINDS[field], volume[field].get("secretName") or volume[field].get("name", ""), True
+
+
+def named_device_requests(spec: Object) -> Iterator[tuple[str, Object]]:
+    """Each entry of a container's `resources.claims` that names a request, after the name of that container."""
+    if not spec.get("resourceClaims"):
+        return
+    for container in (*(spec.get("initContainers") or ()), *spec["containers"]):
+        for reference in at(container, "resources", "claims") or ():
+            if reference.get("request"):
+                yield container["name"], reference
 
 
 def unhealthy_devices(pod: Object) -> list[Object]:

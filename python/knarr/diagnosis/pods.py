@@ -11,7 +11,7 @@ from knarr.client.resources import NODES
 from knarr.diagnosis import deleted_claims, mounts, references
 from knarr.diagnosis.containers import Container, check_container
 from knarr.diagnosis.deletion import finalizer_causes
-from knarr.diagnosis.devices import unhealthy_device_causes
+from knarr.diagnosis.devices import unhealthy_device_causes, unknown_request_causes
 from knarr.diagnosis.inquiry import CAUSES_MAX, REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
 from knarr.diagnosis.mount_causes import relative_path_cause, unmounted_claim_causes
 from knarr.diagnosis.nodes import DISK_SHARE_HINT, not_ready_causes
@@ -108,6 +108,7 @@ async def _check_lifecycle(inquiry: Inquiry, pod: Object) -> Verdict:
         return Verdict("it waits for a local volume", causes)
     causes = await _container_causes(inquiry, pod, containers)
     causes += await unmounted_claim_causes(inquiry, pod)
+    causes += await unknown_request_causes(inquiry, pod)
     causes += await unhealthy_device_causes(inquiry, pod)
     unready = [each for each in containers if not each.is_init and not each.status.get("ready")]
     if unready and only_warnings(causes) and all(at(each.status, "state", "terminated") for each in unready):

@@ -1,8 +1,9 @@
 """Goal: `why` explains what nodes and other schedulers report about devices. Method: objects from memory."""
 
+import pytest
 from knarr.client.resources import PODS
 
-from tests.unit.diagnosis.fake_api import TIME, FakeApi, pod, stored
+from tests.unit.diagnosis.fake_api import TIME, FakeApi, container, pod, stored
 
 
 def finding_of(*objects):
@@ -37,3 +38,18 @@ def test_an_unhealthy_device_is_a_warning():
     running["status"]["containerStatuses"][0]["allocatedResourcesStatus"] = [{"name": "claim:c", "resources": devices}]
     (finding,) = FakeApi([running]).why().findings
     assert (finding.severity, *finding.evidence) == ("warning", "device b of pod p: hot")
+
+
+@pytest.mark.parametrize("field", ["containers", "initContainers"])
+def test_a_request_that_the_claim_lacks_is_named(field):
+    def findings(request, *target):
+        user = container(resources={"claims": [{"name": "gpu", "request": request}]})
+        running = pod(resourceClaims=[{"name": "gpu", "resourceClaimName": "shared"}], **{field: [user]})
+        claim = stored("ResourceClaim", "shared", {"devices": {"requests": [{"name": "main"}, {"name": "spare"}]}})
+        return FakeApi([running, claim]).why(*target).findings
+
+    for target in ((), (PODS, "p")):
+        assert not findings("main", *target) and not findings("", *target)
+        (finding,) = findings("mian", *target)
+        assert finding.reason == "UnknownDeviceRequest" and "mian" in finding.message
+        assert "main, spare" in finding.evidence[0]
