@@ -84,7 +84,7 @@ def test_a_deleted_namespace_comes_back_from_the_bin_but_never_by_itself(real: H
     assert not Path(replaced["path"]).exists()
 
 
-def test_undo_brings_a_deleted_namespace_back_with_its_data(real: HostCluster) -> None:
+def test_undo_brings_a_deleted_namespace_back_with_its_data(real: HostCluster, target: Path) -> None:
     def undo(*arguments: str) -> str:
         done = run(*real.prefix, KNARR, "undo", *arguments, "--yes", KUBECONFIG=str(real.kubeconfig))
         assert done.code == 0, done.out + done.err
@@ -94,10 +94,12 @@ def test_undo_brings_a_deleted_namespace_back_with_its_data(real: HostCluster) -
     start(real, "undone", stateful_set("db"))
     real.ok("create", "secret", "generic", "db", "-n", "undone", "--from-literal=password=sesame")
     real.ok("exec", "-n", "undone", "db-0", "--", "sh", "-c", "echo 42 >/data/visits")
+    volume_command(real, "backup", claim)
     real.ok("delete", "namespace", "undone", "--wait=false")
 
     said = undo()
     assert f"restore the data of PersistentVolumeClaim {claim}" in said
+    assert listed(real, claim)["volumes"][0]["backup"]["state"] == "good"
     running_pod(real, "undone", "db-0")
     assert eventually(lambda: real.kubectl("exec", "-n", "undone", "db-0", "--", "cat", "/data/visits").out) == "42\n"
     assert real.json("get", "secret", "db", "-n", "undone")["data"] == {"password": "c2VzYW1l"}
