@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+import errno
+import os
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from .cgroups import Cgroups
+from .files import read_or_empty
 
 POLL_SECONDS: Final = 0.005
 _THAW_AT_END_OF_INPUT: Final = 'value=$1; shift; read -r _; for file; do echo "$value" >"$file"; done'
@@ -55,10 +58,17 @@ class Freezer:
 
     def thaw_pods(self, root_path: str) -> None:
         """Thaw what an earlier agent has left frozen, if it was killed together with its guard."""
-        with suppress(FileNotFoundError):
-            for file in (self.root / root_path.lstrip("/")).rglob(self.control):
-                if "pod" in file.parent.name:
-                    self._thaw(file)
+        for group in self._groups(root_path):
+            if "pod" in group.name:
+                self._thaw(group / self.control)
+
+    def has_processes(self, path: str) -> bool:
+        """Whether freezing this cgroup stops anything. The kernel calls an empty one frozen too."""
+        return any(read_or_empty(group / "cgroup.procs") for group in self._groups(path))
+
+    def _groups(self, path: str) -> Iterator[Path]:
+        """The cgroup and all below it. Unlike Python 3.11's rglob, this continues after one that vanishes."""
+        return (Path(group) for group, _, _ in os.walk(self.root / path.lstrip("/")))
 
     def _try_to_freeze(self, file: Path) -> bool:
         try:
@@ -66,8 +76,10 @@ class Freezer:
             if self.control == "cgroup.freeze":
                 return "frozen 1" in file.with_name("cgroup.events").read_text()
             return file.read_text().strip() == self.frozen
-        except FileNotFoundError:
-            return True
+        except OSError as error:
+            if error.errno in (errno.ENOENT, errno.ENODEV):  # It was removed before or after the file was opened.
+                return True
+            raise
 
     def _thaw(self, file: Path) -> None:
         with suppress(OSError):  # The pod has ended.

@@ -175,14 +175,19 @@ class VolumeBackup:
         began = time.monotonic()
         assert self._node.cgroups is not None  # Only real pods use a volume.
         paths = [cgroup(user.pod, self._node.facts()) for user in users]
+        freezer = Freezer.of(self._node.cgroups)
         try:
             async with AsyncExitStack() as stack, asyncio.timeout(limit):
                 for user in users:
                     stack.enter_context(user.probe_pause.hold())
                 try:
-                    await stack.enter_async_context(Freezer.of(self._node.cgroups).freeze(paths))
+                    await stack.enter_async_context(freezer.freeze(paths))
                 except OSError as error:
                     raise _NotFrozen(f"its pods cannot be frozen: {error}") from None
+                for user, path in zip(users, paths, strict=True):
+                    # This happens if the runtime has started the pod with another cgroup driver than it reports.
+                    if user.is_running() and not freezer.has_processes(path):
+                        raise _NotFrozen(f"pod {user.name} runs outside its cgroup, and cannot be frozen")
                 may_read.set()
                 return await asyncio.gather(*passes)
         except TimeoutError:

@@ -2,6 +2,7 @@
 directories stand for /sys, /proc and /run, and no signal is really sent."""
 
 import asyncio
+import errno
 import os
 import shutil
 import signal
@@ -10,6 +11,7 @@ import struct
 import subprocess
 from contextlib import nullcontext
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -179,6 +181,32 @@ async def test_pods_are_frozen_inside_the_block_and_thawed_whatever_happens(tmp_
     control.write_text(made.frozen)
     made.thaw_pods("/n")
     assert (control.read_text(), (made.root / "n/other" / made.control).read_text()) == (made.thawed, made.frozen)
+
+
+def test_the_freezer_finds_processes_in_the_containers_of_a_pod(tmp_path):
+    write(tmp_path, {"pod1/cgroup.procs": "", "pod1/c/cgroup.procs": "7\n", "pod2/c/cgroup.procs": ""})
+    made = Freezer.of(Cgroups(tmp_path, True))
+    assert [made.has_processes(path) for path in ("/pod1", "/pod2", "/ended")] == [True, False, False]
+
+
+@pytest.mark.parametrize("number", [errno.ENODEV, errno.EACCES])
+async def test_a_cgroup_that_is_removed_while_its_file_is_open_does_not_fail_a_freeze(tmp_path, monkeypatch, number):
+    def fail(*_):
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(Path, "write_text", fail)
+    with nullcontext() if number == errno.ENODEV else pytest.raises(PermissionError):
+        async with Freezer.of(Cgroups(tmp_path, True)).freeze(["/pod1"]):
+            pass
+
+
+@pytest.mark.parametrize(("ended", "frozen"), [("pod1", "pod2"), ("pod2", "pod1")])
+def test_a_cgroup_that_vanishes_does_not_keep_other_pods_frozen(tmp_path, monkeypatch, ended, frozen):
+    write(tmp_path, {f"{pod}/cgroup.freeze": "1" for pod in (ended, frozen)})
+    scandir = os.scandir
+    monkeypatch.setattr(os, "scandir", lambda path: scandir(str(path).replace(f"/{ended}", "/gone")))
+    Freezer.of(Cgroups(tmp_path, True)).thaw_pods("/")
+    assert (tmp_path / frozen / "cgroup.freeze").read_text() == "0"
 
 
 @on_jumping_clock

@@ -29,6 +29,7 @@ class Host:
         self.free_bytes = 500
         self.hook_result = ExecResult(0, b"", b"")
         self.freeze_error = None
+        self.empty_cgroups = set()
         config = SimpleNamespace(node_name="a", data_dir=root, real=True)
         self.node = Node(
             config=config, volumes=self.volumes, runtime=self, cgroups=self, facts=dict, workers=self.workers.copy
@@ -93,6 +94,9 @@ class Host:
             yield
         finally:
             self.log.append("thaw")
+
+    def has_processes(self, path):
+        return path not in self.empty_cgroups
 
     def _sync(self, _directory):
         self.log.append("sync")

@@ -122,6 +122,17 @@ async def test_a_backup_that_cannot_be_frozen_is_called_live(host, restic, limit
     assert asyncio.all_tasks() == {asyncio.current_task()}
 
 
+@pytest.mark.parametrize(("is_running", "consistency"), [(True, "live"), (False, "frozen")])
+@on_jumping_clock
+async def test_a_pod_that_runs_outside_its_cgroup_does_not_count_as_frozen(host, restic, is_running, consistency):
+    host.add_pod(is_running=is_running)
+    host.empty_cgroups = {"db"}
+    restic.changed = [True]
+    outcome = await back_up(host)
+    assert outcome["consistency"] == consistency
+    assert ("pod shop/db runs outside its cgroup" in outcome["problem"]) == is_running
+
+
 @pytest.mark.parametrize(("changes_again", "consistency"), [(False, "unchanged"), (True, "live")])
 @on_jumping_clock
 async def test_a_changed_volume_without_pods_is_held_and_read_again(host, restic, changes_again, consistency):
