@@ -50,6 +50,8 @@ class _Metric:
     def __init__(self, name: str, help: str, labels: Sequence[str], size: int) -> None:
         self._name, self._help, self._labels, self._size = name, help, labels, size
         self._series: dict[tuple[str, ...], list[float]] = {}
+        if not labels:
+            self.start()
 
     def _series_for(self, values: tuple[str, ...]) -> list[float]:
         if (known := self._series.get(values)) is not None:

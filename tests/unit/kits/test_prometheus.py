@@ -23,6 +23,12 @@ def test_a_bucket_includes_its_bound_and_all_lower_buckets() -> None:
     ]
 
 
+def test_a_series_without_labels_starts_at_zero() -> None:
+    metrics = (Counter("c", "Help."), Histogram("h", "Help.", ()), Counter("labelled", "Help.", "a"))
+    lines = render_text(each.family() for each in metrics).splitlines()
+    assert [line for line in lines if line[0] != "#"] == ["c 0", 'h_bucket{le="+Inf"} 0', "h_sum 0", "h_count 0"]
+
+
 def test_values_beyond_the_limit_of_series_are_counted_together() -> None:
     counter = Counter("t", "Help.", "a")
     for number in range(3 * SERIES_MAX):
