@@ -39,7 +39,18 @@ MANIFESTS = ROOT / "deploy" / "monitoring"
 NAMESPACE = "--namespace=knarr-monitoring"
 DEADLINE_SECONDS = 600
 AFTER_AN_ERROR = {"apiserver_request_terminations_total", "aggregator_unavailable_apiservice_total"}
+# These have labels, so they appear only with their first value. This cluster does not use their features.
+AFTER_FIRST_USE = {
+    "apiserver_authentication_jwt_authenticator_jwks_fetch_last_*",
+    "apiserver_impersonation_attempts_duration_seconds",
+    "apiserver_impersonation_attempts_total",
+    "apiserver_manifest_admission_config_controller_*",
+    "apiserver_mutating_admission_policy_check_duration_seconds",
+    "apiserver_mutating_admission_policy_check_total",
+    "kubelet_podcertificate_states",
+}
 NOT_SCRAPED = {"kubernetes_healthcheck", "kubernetes_healthchecks_total"}
+LABELS = {"apiserver_id_hash"}
 WORKLOAD = """
 apiVersion: v1
 kind: PersistentVolume
@@ -67,6 +78,7 @@ kind: Pod
 metadata: {{name: writer, labels: {{app: writer}}}}
 spec:
   terminationGracePeriodSeconds: 1
+  initContainers: [{{name: ends, image: "{image}", command: [sleep, "1"]}}]  # for kubelet_terminated_containers_total
   containers: [{{name: c, image: "{image}", command: [sleep, "9999"], volumeMounts: [{{name: v, mountPath: /v}}]}}]
   volumes: [{{name: v, persistentVolumeClaim: {{claimName: small}}}}]
 """
@@ -127,7 +139,7 @@ def check_healthy(master: HostCluster) -> None:
     documented = (ROOT / "docs" / "reference" / "metrics.md").read_text().partition("## What differs")[0]
     rules = "\n".join(rule["query"] for group in get(master, "rules")["groups"] for rule in group["rules"])
     name = r"\b(?:knarr|kube[a-z]*|apiserver|aggregator|scheduler|workqueue|rest|process|storage|volume_manager)_\w+\*?"
-    expected = set(re.findall(name, documented + rules)) - AFTER_AN_ERROR - NOT_SCRAPED
+    expected = set(re.findall(name, documented + rules)) - AFTER_AN_ERROR - AFTER_FIRST_USE - NOT_SCRAPED - LABELS
 
     def check() -> bool:
         targets = get(master, "targets?state=active")["activeTargets"]
