@@ -23,5 +23,5 @@ export PATH DOCKERD_CONFIG
 for program in containerd dockerd; do
     $program --version || fail "sid's $program does not run on this system" "use a newer Debian release"
 done
-exec python -m pytest tests/cluster/agent tests/cluster/agent/test_containerd.py \
-    tests/cluster/agent/test_images.py tests/cluster/hosts/test_mixed_hosts.py tests/cluster/supervision/test_lifecycle_cri.py "$@"
+exec python -m pytest tests/cluster/agent \
+    tests/cluster/hosts/test_mixed_hosts.py tests/cluster/supervision/test_lifecycle_cri.py "$@"
