@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import hypothesis
@@ -15,7 +16,7 @@ from knarr import _core
 from knarr.kits import clock
 
 from tests.cluster.agent.dockerd import shared
-from tests.support import stages
+from tests.support import forked_commands, stages
 from tests.support.clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
 from tests.support.hosts import HostCluster, hosts
 from tests.support.targets import Target, given
@@ -51,6 +52,20 @@ def real_time() -> Iterator[None]:
     before = clock.offset_seconds()
     yield
     assert clock.offset_seconds() == before, "a test that advances the clock needs @in_own_process"
+
+
+@pytest.fixture(scope="session")
+def fork_server() -> Iterator[forked_commands.ForkServer]:
+    with closing(forked_commands.ForkServer()) as server:
+        yield server
+
+
+@pytest.fixture(scope="module", autouse=True)
+def fork_commands(request: pytest.FixtureRequest) -> Iterator[None]:
+    if os.environ.get("FORK_COMMANDS") == "1" and forked_commands.IS_SUPPORTED and stages.may_fork(request.node.nodeid):
+        forked_commands.server = request.getfixturevalue("fork_server")
+    yield
+    forked_commands.server = None
 
 
 @pytest.fixture

@@ -9,6 +9,7 @@
 #   sim       only the simulation of store and Raft, which `rust` includes
 #   long      the slowest cluster tests (tests/long.txt); needs root
 # SEED=N: the seed of property tests (1). WORKERS=N: processes of pytest. KEEP_GOING=1: continue after a failed stage.
+# FORK_COMMANDS=0: the stage `cluster` starts a new interpreter for every knarr command, as `long` does.
 # KUBECTL=FILE, ETCD=FILE, KUBE_SCHEDULER=FILE: test with these programs.
 set -eu
 cd "$(dirname "$0")/.."
@@ -30,7 +31,7 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}" PROPTEST_RNG_SEED="$s
 # Nothing is measured here, so the Go programs are built quickly. They also collect garbage less often.
 export QUICK_BUILD=1 GOGC=400
 cores=$(nproc)
-[ "$cores" -le 8 ] || cores=8 # tests/support/clusters.py has ports for 16 processes
+[ "$cores" -le 7 ] || cores=7 # tests/support/clusters.py has ports for 16 processes
 CARGO_TEST='cargo test --config build.rustc-wrapper="tests/support/rustc.sh" --release --locked -q'
 CRATES='--workspace --exclude knarr-py'
 CLIPPY='cargo clippy --release --locked --workspace --all-targets -q -- -D warnings'
@@ -121,7 +122,11 @@ compile_in_advance() { ! is_selected rust || in_advance $CARGO_TEST $CRATES --te
 
 # A function that is called in a condition does not stop at the first failure, so run_* join commands with &&.
 
-prepare_lint() { get_programs actionlint cargo-deny; }
+prepare_lint() {
+    # On a fresh clone, each process of pytest would otherwise compile all test files at the same time.
+    ! is_selected python || in_advance python -m pytest --collect-only
+    get_programs actionlint cargo-deny
+}
 lint_python() {
     ruff check -q . &&
         ruff format -q --check . &&
@@ -165,12 +170,15 @@ prepare_cluster() {
     use_kubectl
     python -c 'from tests.support.ingress import module_proxy; module_proxy()' # downloads the Gateway API's CRDs
 }
-# This also collects tests/manual, so that a broken import there fails the stage.
-cluster_tests() { pytest tests --ignore tests/unit --ignore tests/tidy -m "$1" -n "${WORKERS:-$((cores * 2))}"; }
-run_cluster() { cluster_tests 'not long and not manual'; }
+# cluster_tests MARKERS WORKERS: also collects tests/manual, so that a broken import there fails the stage.
+cluster_tests() { pytest tests --ignore tests/unit --ignore tests/tidy -m "$1" -n "${WORKERS:-$2}"; }
+run_cluster() (
+    export FORK_COMMANDS="${FORK_COMMANDS:-1}"
+    cluster_tests 'not long and not manual' $((cores * 2 + 1))
+)
 
 prepare_long() { prepare_cluster; }
-run_long() { cluster_tests long; }
+run_long() { cluster_tests long $((cores * 2)); }
 
 prepare_quick() {
     prepare_lint

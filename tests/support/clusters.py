@@ -12,7 +12,6 @@ import os
 import socket
 import ssl
 import subprocess
-import sys
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -23,11 +22,12 @@ from typing import Any
 
 from knarr.kits.system.process import Process
 
+from tests.support import forked_commands
+from tests.support.forked_commands import KNARR as KNARR
 from tests.support.polling import DEADLINE_SECONDS
 from tests.support.polling import eventually as eventually
 
 ROOT = Path(__file__).parents[2]
-KNARR = Path(sys.executable).with_name("knarr")
 KUBECTL = os.environ.get("KUBECTL", "kubectl")
 COMMAND_SECONDS = DEADLINE_SECONDS + 60  # so that a command's own --timeout ends it first
 # It may read every file, because the checkout or its Python may be in root's home.
@@ -52,15 +52,14 @@ def run(
     *command: str | os.PathLike[str], stdin: str | None = None, timeout: float = COMMAND_SECONDS, **environment: str
 ) -> Done:
     """Run a command and wait until it ends."""
-    done = subprocess.run(
-        [os.fspath(each) for each in command],
-        input=stdin,
-        capture_output=True,
-        text=True,
-        timeout=timeout,
-        env=os.environ | environment,
-        check=False,
-    )
+    words = [os.fspath(each) for each in command]
+    variables = os.environ | environment
+    server = forked_commands.server
+    done = server.run(words, stdin, timeout, variables) if server else None
+    if done is None:
+        done = subprocess.run(
+            words, input=stdin, capture_output=True, text=True, timeout=timeout, env=variables, check=False
+        )
     return Done(done.returncode, done.stdout, done.stderr)
 
 

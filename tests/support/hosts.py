@@ -18,11 +18,11 @@ from ipaddress import IPv6Address
 from pathlib import Path
 
 from tests.support.clusters import COMMAND_SECONDS, KNARR, Cluster, Done, run
+from tests.support.forked_commands import SET_HOSTNAME
 
 CGROUPS = Path("/sys/fs/cgroup")
 RUN_DIRS = ("/run", "/var/run", "/tmp", "/var/tmp", "/var/lib", "/var/lib/cni", "/var/lib/cni/results", "/dev/shm")
 SHIM_SOCKETS = Path("/run/containerd/s")
-SET_HOSTNAME = 'echo "$0" >/proc/sys/kernel/hostname && exec "$@"'
 
 
 @dataclass

@@ -24,7 +24,15 @@ SLOW = [
     "unit/apiserver/test_quota.py::test_history_is_compacted",
     "unit/client/test_http.py::test_a_follower_returns_as_soon_as",
     "unit/cluster/test_backups.py::test_a_kill_at_any_step",
+    "unit/test_forked_commands.py",
     "unit/test_core_log.py::test_members_elections_and_an_outage",
+]
+# These test how knarr's processes start and end, so FORK_COMMANDS does not apply to them.
+NEVER_FORKED = [
+    "chaos/test_supervisor.py",
+    "cluster/supervision/test_lifecycle.py",
+    "cluster/supervision/test_lifecycle_hosts.py",
+    "cluster/supervision/test_system*.py",
 ]
 # These start first, so that all processes of pytest finish at about the same time.
 LONGEST_FILES = [
@@ -53,6 +61,15 @@ LONGEST_FILES = [
     "cluster/supervision/test_status.py",
     "cluster/api/test_store_quota.py",
     "cluster/backup/test_backups.py",
+    "cluster/test_soak.py",
+    # The files of tests/api start at most a few clusters each, so most of them come last.
+    "chaos/test_*.py",
+    "clients/test_*.py",
+    "cluster/*/test_*.py",
+    "compatibility/test_*.py",
+    "api/test_exchanges.py",
+    "api/test_validation.py",
+    "api/test_webhooks.py",
     *SLOW,
 ]
 
@@ -63,11 +80,16 @@ def _compile(entries: list[str]) -> re.Pattern[str]:
 
 
 _MARKERS = {"long": _compile(LONG), "slow": _compile(SLOW), "manual": _compile(["manual/"])}
+_NEVER_FORKED = _compile(NEVER_FORKED)
 _ORDER = _compile(LONGEST_FILES)
 
 
 def markers(test_id: str) -> list[str]:
     return [marker for marker, pattern in _MARKERS.items() if pattern.match(test_id)]
+
+
+def may_fork(test_id: str) -> bool:
+    return not _NEVER_FORKED.match(test_id)
 
 
 def rank(test_id: str) -> int:

@@ -1,0 +1,125 @@
+"""Runs `knarr` commands as forks of fork_server.py. Imports are most of the CPU time of a command and of `knarr up`.
+
+The caller starts the real program whenever a fork could differ from it, and for the first use of each command.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+IS_SUPPORTED = sys.version_info < (3, 13)  # 3.13.0 crashes at the exit of a process that a thread has forked.
+KNARR = Path(sys.executable).with_name("knarr")
+SET_HOSTNAME = 'echo "$0" >/proc/sys/kernel/hostname && exec "$@"'
+# Neither the interpreter's start nor an import depends on these.
+FREE_VARIABLES = {"HOME", "KUBECONFIG", "PATH", "PYTEST_CURRENT_TEST"}
+# The real program takes about this long to start on a fast machine. Tests should have the same pace with both.
+START_SECONDS = 0.2
+ARGUMENTS_LENGTH_MAX = 4000
+
+
+class HostCommand(NamedTuple):
+    words: Sequence[str]
+    network: str  # the file of a namespace
+    hostname: str
+
+
+def split_prefix(words: Sequence[str]) -> HostCommand:
+    """Understands the `prefix` of a HostCluster, unless that enters a mount namespace."""
+    network = "/proc/thread-self/ns/net"
+    match words:
+        case ["nsenter", flag, *rest] if flag.startswith("--net="):
+            network = flag.removeprefix("--net=")
+            words = rest
+    match words:
+        case ["unshare", "--uts", "sh", "-c", script, hostname, *rest] if script == SET_HOSTNAME:
+            return HostCommand(rest, network, hostname)
+    return HostCommand(words, network, "")
+
+
+class ForkServer:
+    """Several threads may use it at once."""
+
+    def __init__(self) -> None:
+        self._environment = dict(os.environ)
+        self._used_verbs: set[str] = set()
+        self._requests, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with theirs:
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", Path(__file__).with_name("fork_server.py"), str(theirs.fileno())],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                pass_fds=[theirs.fileno()],
+            )
+
+    def close(self) -> None:
+        self._requests.close()
+        self._process.wait()
+
+    def run(
+        self, words: Sequence[str], stdin: str | None, timeout: float, environment: Mapping[str, str]
+    ) -> subprocess.CompletedProcess[str] | None:
+        """Like `subprocess.run`. Returns None if the caller must start the program itself."""
+        command = split_prefix(words)
+        if not self._can_fork(command, environment):
+            return None
+        if command.words[1] not in self._used_verbs:
+            self._used_verbs.add(command.words[1])
+            return None
+        time.sleep(START_SECONDS)
+        with ExitStack() as stack:
+            network = stack.enter_context(open(command.network, "rb"))
+            given, out, err = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(3))
+            given.write(stdin or "")
+            given.seek(0)
+            code = self._fork(command, environment, [file.fileno() for file in (network, given, out, err)], timeout)
+            out.seek(0)
+            err.seek(0)
+            if code is None:
+                raise subprocess.TimeoutExpired(words, timeout, out.buffer.read(), err.buffer.read())
+            return subprocess.CompletedProcess(words, code, out.read(), err.read())
+
+    def _can_fork(self, command: HostCommand, environment: Mapping[str, str]) -> bool:
+        changed = {name for name, _ in environment.items() ^ self._environment.items()}
+        return (
+            len(command.words) > 1
+            and command.words[0] == str(KNARR)
+            and sum(map(len, command.words)) <= ARGUMENTS_LENGTH_MAX
+            and changed <= FREE_VARIABLES
+            and os.path.exists(command.network)
+        )
+
+    def _fork(
+        self, command: HostCommand, environment: Mapping[str, str], descriptors: list[int], timeout: float
+    ) -> int | None:
+        """Returns the exit code, or None if the command was killed at the timeout."""
+        variables = {name: os.fspath(value) for name, value in environment.items()}
+        request = command._asdict() | {"environment": variables, "directory": os.getcwd()}
+        replies, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with replies:
+            with theirs:
+                socket.send_fds(self._requests, [json.dumps(request).encode()], [theirs.fileno(), *descriptors])
+            pid = replies.recv(16)
+            assert pid, "the fork server has ended"
+            replies.settimeout(timeout)
+            with suppress(TimeoutError):
+                return int(replies.recv(16))
+            with suppress(ProcessLookupError):
+                os.kill(int(pid), signal.SIGKILL)
+            replies.settimeout(None)
+            replies.recv(16)
+            return None
+
+
+# tests/conftest.py sets it for the files that may use it.
+server: ForkServer | None = None
