@@ -50,8 +50,7 @@ class Scheduler:
         if not all(informer.synced.is_set() for informer in self.informers.values()):
             return None, 1.0
         now = time.time()
-        target_id, _, location = read_if_present(self._config.paths.volume_backup_target).decode().partition(" ")
-        target = target_id if location == self._config.volume_backup_dir else "new" if location else ""
+        target = self._target_id()
         volumes = await self._update_annotations(target, now)
         await self._report_gone_backups(volumes, target, known)
         if self._schedule is None:
@@ -70,6 +69,14 @@ class Scheduler:
         if self.informers["claims"].synced.is_set():
             names = {short_id("/".join(claim)) for claim in self._claims.objects}
             await asyncio.to_thread(remove_other_caches, self._config.paths.volume_backup_cache, names, time.time())
+
+    def _target_id(self) -> str:
+        """The id of this master's target. It is "" for a directory that another master may have used before."""
+        target_id, _, location = read_if_present(self._config.paths.volume_backup_target).decode().partition(" ")
+        if location == self._config.volume_backup_dir:
+            return target_id
+        # Only a backup shows what a bucket has, so an unknown one counts as new until then.
+        return "new" if location or is_url(self._config.volume_backup_dir or "") else ""
 
     async def _update_annotations(self, target: str, now: float) -> dict[str, Object]:
         """Returns the bound local volumes, by their claims."""
@@ -91,7 +98,9 @@ class Scheduler:
         location = self._config.volume_backup_dir or ""
         results = {claim: BackupResult.of(volume) for claim, volume in volumes.items()}
         good = {
-            claim for claim, result in results.items() if result.id and result.target == target and not result.error
+            claim
+            for claim, result in results.items()
+            if result.id and target in ("", result.target) and not result.error
         }
         good -= {claim for task in known if not task.has_ended for claim in task.request.claims}
         if is_url(location) or not good or time.monotonic() < self._look_again_at:

@@ -119,6 +119,32 @@ async def test_a_new_target_gets_a_backup_at_once_unless_there_is_no_schedule(wo
         assert len(list((world.root / "new" / CLAIM / "snapshots").iterdir())) == 1
 
 
+@pytest.mark.parametrize("has_the_disk", [True, False])
+@on_jumping_clock
+async def test_a_master_that_takes_over_looks_for_the_earlier_backups(world, runners, has_the_disk):
+    world.add_claim()
+    await world.back_up()
+    world.config.paths.volume_backup_target.unlink()
+    if not has_the_disk:
+        shutil.rmtree(world.root / "backups")
+    async with serving(world, volume_backup_schedule_cron="0 0 * * *"):
+        await asyncio.sleep(70)
+        assert ("its backups are gone from" in world.result().error) != has_the_disk
+        await asyncio.sleep(600)
+        assert len(runners.started) == (0 if has_the_disk else 1)
+        assert world.result().error == ""
+
+
+@on_jumping_clock
+async def test_a_master_that_takes_over_does_not_assume_that_its_bucket_has_backups(world, runners):
+    world.add_claim()
+    await world.back_up()
+    world.config.paths.volume_backup_target.unlink()
+    async with serving(world, volume_backup_dir="s3://other/volumes", volume_backup_schedule_cron="0 0 * * *"):
+        await asyncio.sleep(5)
+        assert due(world) == "2027-01-15T08:10:00Z"
+
+
 @on_jumping_clock
 async def test_only_the_caches_of_deleted_claims_are_removed(world, runners):
     world.add_claim()
