@@ -24,13 +24,14 @@ _FIELDS: Final = (
     "status.phase",
     "spec.claimRef.namespace",
     "spec.claimRef.name",
+    "spec.nodeAffinity",
     *(f"metadata.annotations['{name}']" for name in _ANNOTATIONS),
 )
 _METHODS: Final = {
-    "unchanged": "no file changed meanwhile",
+    "unchanged": "no file changed during the backup",
     "frozen": "pods frozen",
     "hook": "after a hook",
-    "live": "files changed meanwhile, so a database may not open",
+    "live": "files changed during the backup, so a database may not open",
 }
 
 
@@ -41,6 +42,7 @@ class VolumeBackupState:
     namespace: str
     claim: str
     volume: str
+    host: str
     verdict: Verdict
     result: BackupResult
     made: float  # when the newest backup was made; 0 if there is none
@@ -79,6 +81,7 @@ def state_of(volume: Mapping[str, Any], now: float) -> VolumeBackupState | None:
         namespace=claim.get("namespace") or "",
         claim=claim.get("name") or "",
         volume=volume["metadata"]["name"],
+        host=volume_backups.host_of(volume),
         verdict=volume_backups.verdict(volume, now),
         result=result,
         made=seconds_or_zero(result.time),
@@ -94,11 +97,11 @@ def read_page(text: bytes, now: float) -> tuple[list[VolumeBackupState], str]:
     version, token = view.page(text)
     view.finish(version)
     states = []
-    for _, name, _uid, _revision, phase, namespace, claim, *values in view.lens(tuple, _FIELDS).all():
+    for _, name, _uid, _revision, phase, namespace, claim, affinity, *values in view.lens(tuple, _FIELDS).all():
         annotations = {key: value for key, value in zip(_ANNOTATIONS, values, strict=True) if value}
         volume = {
             "metadata": {"name": name, "annotations": annotations},
-            "spec": {"claimRef": claim and {"namespace": namespace, "name": claim}},
+            "spec": {"claimRef": claim and {"namespace": namespace, "name": claim}, "nodeAffinity": affinity},
             "status": {"phase": phase},
         }
         if state := state_of(volume, now):

@@ -55,6 +55,14 @@ def is_local_path(volume: Mapping[str, Any]) -> bool:
     return PROVISIONED_BY in _annotations(volume).items()
 
 
+def host_of(volume: Mapping[str, Any]) -> str:
+    """The host name of a local volume's node; "" if its node affinity is not one that knarr writes."""
+    match volume["spec"].get("nodeAffinity"):
+        case {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"operator": "In", "values": [str(host)]}]}]}}:
+            return host
+    return ""
+
+
 def due_time(volume: Mapping[str, Any]) -> float:
     """When the next backup is due, in Unix seconds; 0 if none is scheduled."""
     return seconds_or_zero(_annotations(volume).get(DUE_ANNOTATION))

@@ -56,7 +56,8 @@ async def _lost_node_cause(inquiry: Inquiry, volume: Object) -> Cause | None:
     evidence = f"no pod that uses the claim {claim} can be scheduled"
     hint = "join that host again under the same name"
     if is_local_path(volume):
-        hint += ", or restore a backup: " + command("knarr volume restore {} -n {} --node NODE", claim, namespace)
+        restore = command("knarr volume restore {} -n {} --node NODE --stop-pods", claim, namespace)
+        hint += f", or restore a backup: {restore}"
     hint += ". Only if the data is lost for good, create the claim again, which is then empty"
     return inquiry.cause("error", "VolumeNodeMissing", text, ref_of(volume), evidence, hint=hint)
 

@@ -96,6 +96,26 @@ def test_status_lists_the_worst_volumes_first_and_fails(status, monkeypatch):
     assert status()[0][1:4] == [*lines[1:3], "and 3 more: see `knarr volume list`"]
 
 
+def test_status_names_a_volume_whose_node_has_left(client, status):
+    hostname = "kubernetes.io/hostname"
+    term = {"matchExpressions": [{"key": hostname, "operator": "In", "values": ["lost"]}]}
+    stranded = volume("stranded", VOLUMES["good"])
+    stranded["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
+    create(client, "stranded", stranded, claim(""))
+    try:
+        client.wait("pvc/data", "jsonpath={.status.phase}=Bound", namespace="stranded", timeout=120)
+        client.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n", "labels": {hostname: "lost"}}})
+        assert "stranded/data: backed up 20d ago (pods frozen)" in status()[0]
+        client.delete("node/n")
+        lines, problem = status()
+        assert lines[1] == "stranded/data: backed up 20d ago (pods frozen); its node lost has LEFT: see `knarr why -A`"
+        assert "failing/data" in problem.message
+    finally:
+        client.delete("pvc/data", namespace="stranded")
+        client.delete("pv/pv-stranded")
+        client.wait("pv/pv-stranded", "delete", timeout=120)
+
+
 def test_status_does_not_fail_while_backups_are_off(status):
     lines, problem = status(without=("failing", "overdue"))
     assert problem is None and "set `volume-backup-dir`" in lines[-1]

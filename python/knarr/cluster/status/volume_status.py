@@ -9,11 +9,13 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
-from knarr.client.resources import CONFIG_MAPS, PERSISTENT_VOLUMES
+from knarr.client.resources import CONFIG_MAPS, NODES, PERSISTENT_VOLUMES
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.parsing import NEVER
+from knarr.cluster.status.conflicts import ITEMS_MAX, list_items
+from knarr.cluster.volumes.objects import host_name
 from knarr.conventions.volume_backup_states import PAGE_SIZE, WORST_FIRST, VolumeBackupState, read_page
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.human_time import duration
@@ -53,11 +55,13 @@ def status(config: Config, masters: Sequence[Master]) -> VolumeBackups:
     if failure is None and expects_backups and _have_left(owners, masters):
         message = f"no backups of volumes are made, because {owners[0]} has left the cluster"
         failure = Refusal(message, f"{_TURN_ON}, and restart it. To keep the earlier backups, use their disk or bucket")
+    gone = _hosts_that_have_left(config, states)
+    listed = sorted(states, key=lambda each: each.host not in gone)[:LISTED_MAX]
     return {
         "masters": owners,
         "stalled": stall,
         "counts": {verdict: counts[verdict] for verdict in WORST_FIRST},
-        "volumes": [_describe_volume(each, now) for each in states[:LISTED_MAX]],
+        "volumes": [_describe_volume(each, each.host in gone, now) for each in listed],
         "problem": None
         if failure is None
         else {"message": escape_unprintable(failure.message), "hint": escape_unprintable(failure.hint)},
@@ -77,6 +81,14 @@ def _read_states(config: Config, now: float) -> list[VolumeBackupState]:
         states += page
         if not token:
             return states
+
+
+def _hosts_that_have_left(config: Config, states: Sequence[VolumeBackupState]) -> set[str]:
+    """Empty unless all Nodes can be read in one page."""
+    nodes = list_items(config, NODES.path())
+    if not 0 < len(nodes) < ITEMS_MAX:
+        return set()
+    return {each.host for each in states if each.host} - {host_name(node) for node in nodes}
 
 
 def _masters_that_back_up(config: Config) -> list[str]:
@@ -116,12 +128,15 @@ def _describe_fault(
     return Refusal(f"the backup of the claim {claim} is {duration(now - first.due)} late{rest}", hint)
 
 
-def _describe_volume(state: VolumeBackupState, now: float) -> VolumeBackup:
+def _describe_volume(state: VolumeBackupState, is_stranded: bool, now: float) -> VolumeBackup:
+    summary = _summarize(state, now)
+    if is_stranded:
+        summary += f"; its node {state.host} has LEFT: see `knarr why -A`"
     return {
         "claim": f"{state.namespace}/{state.claim}",
         "volume": state.volume,
         "state": state.verdict,
-        "summary": _summarize(state, now),
+        "summary": summary,
         "ageSeconds": max(0, int(now - state.made)) if state.made else None,
         "consistency": state.result.consistency,
         "error": state.result.error,

@@ -13,6 +13,7 @@ from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_V
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.conditions import is_ready
 from knarr.conventions.pod_claims import claim_names
+from knarr.conventions.volume_backups import host_of as host_of
 from knarr.conventions.volume_backups import is_local_path
 
 HOSTNAME: Final = "kubernetes.io/hostname"
@@ -45,14 +46,6 @@ def directory_name(volume: Object) -> str:
     """The last part of a PersistentVolume's path on its host; "" if it has none."""
     source = volume["spec"].get("local") or volume["spec"].get("hostPath") or {}
     return PurePosixPath(source.get("path", "")).name
-
-
-def host_of(volume: Object) -> str:
-    """The host name of a local volume's node; "" if its node affinity is not one that knarr writes."""
-    match volume["spec"].get("nodeAffinity"):
-        case {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"operator": "In", "values": [str(host)]}]}]}}:
-            return host
-    return ""
 
 
 def host_name(node: Object) -> str:
