@@ -126,6 +126,9 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
                 call(config, "GET", f"{MEMBERS}/{config.node_name}/removal")
     doomed = deletion.report_impact(config, say, leaving=True)  # Do this first: a drained node cannot read its PVs.
     offer_move(config, say)
+    if config.master and config.volume_backup_dir:
+        say(f"warning: this master backs up the cluster's volumes to {config.volume_backup_dir}")
+        say("Keep those backups and their password, and set volume-backup-dir on another master.")
     confirm()
     drain(config, say)
     if config.master and not config.store:

@@ -74,6 +74,12 @@ def test_a_master_is_drained_before_it_leaves_the_group(routes, world, tmp_path,
     assert "knarr keys rotate" in said[-2] and ("certificate for etcd" in said[-2]) == bool(settings)
 
 
+def test_the_master_that_backs_up_volumes_says_so_before_it_asks(routes, world, tmp_path, said):
+    config = member_of(tmp_path / "data", volume_backup_dir="/mnt/backups")
+    membership.leave(config, said, lambda: said("confirm"))
+    assert said.index("warning: this master backs up the cluster's volumes to /mnt/backups") < said.index("confirm")
+
+
 def test_a_node_is_told_how_to_save_its_claims(routes, world, tmp_path, said):
     config = new_node(tmp_path)
     local = LocalVolumes(tmp_path)
