@@ -86,7 +86,7 @@ class ForkServer:
             out.seek(0)
             err.seek(0)
             if code is None:
-                raise subprocess.TimeoutExpired(words, timeout, out.buffer.read(), err.buffer.read())
+                raise subprocess.TimeoutExpired(words, timeout, bytes(out.buffer.read()), bytes(err.buffer.read()))
             return subprocess.CompletedProcess(words, code, out.read(), err.read())
 
     def _can_fork(self, command: HostCommand, environment: Mapping[str, str]) -> bool:
