@@ -1,13 +1,15 @@
 #!/bin/sh
 # Builds the guest of tests/manual.sh vm in DIR: disk.raw with Debian 13, its kernel and initrd, and an SSH key for root.
+# The disk's files stay in DIR/root, for bytecode.sh.
 # usage: sh tests/manual/vm/disk.sh DIR          MIRROR=URL: the Debian mirror, if not mmdebstrap's default
 set -eu
 out=$1
 root=$out/root
 system=linux-image-amd64,systemd-sysv,systemd-resolved,udev,dbus,libpam-systemd,apparmor,ufw,openssh-server,e2fsprogs,procps
-system=$system,nfs-common,nfs-kernel-server
+system=$system,nfs-common,nfs-kernel-server,wireguard-tools
 # The guest cannot download anything, so it comes with what knarr's package depends on.
 runtimes=python3,containerd,runc,containernetworking-plugins,nftables,iptables,iproute2,kmod,tzdata,ca-certificates,docker.io,docker-cli
+runtimes=$runtimes,restic,rsync
 
 rm -rf --one-file-system "$root" "$out/disk.raw" "$out/key" "$out/key.pub"
 mkdir -p "$out"
@@ -36,10 +38,13 @@ cp "$out/key.pub" "$root/etc/ssh/authorized_keys"
 echo 'AuthorizedKeysFile /etc/ssh/authorized_keys' >"$root/etc/ssh/sshd_config.d/key.conf"
 systemctl --root="$root" --quiet enable systemd-networkd
 # Each test starts the runtime that it needs.
-systemctl --root="$root" --quiet disable docker.service docker.socket containerd.service apt-daily.timer apt-daily-upgrade.timer
+systemctl --root="$root" --quiet disable docker.service docker.socket containerd.service nfs-server.service
+systemctl --root="$root" --quiet mask timers.target e2scrub_reap.service serial-getty@ttyS0.service ldconfig.service
+# Each boot would load a hundred AppArmor profiles, nearly all for programs that the guest lacks.
+find "$root/etc/apparmor.d" -maxdepth 1 -type f ! -name runc ! -name busybox ! -name unprivileged_userns -delete
+printf 'ShowStatus=error\nDefaultTimeoutStartSec=10min\n' >>"$root/etc/systemd/system.conf"
 
 cp "$root"/boot/vmlinuz-* "$out/kernel"
 cp "$root"/boot/initrd.img-* "$out/initrd"
 mke2fs -q -F -t ext4 -E lazy_itable_init=0 -d "$root" "$out/disk.new" 12G
 mv "$out/disk.new" "$out/disk.raw"
-rm -rf --one-file-system "$root"

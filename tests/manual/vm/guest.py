@@ -8,13 +8,20 @@ from tests.support.clusters import ROOT, eventually, free_port, run
 BASE = ROOT / ".cache" / "vm"
 TIMEOUT_SECONDS = 900
 """Emulation is some twenty times slower than the machine."""
+# qemu can reuse the code that it has translated only if each process has it at the same address: norandmaps.
+KERNEL_OPTIONS = (
+    "root=/dev/vda console=ttyS0 no_timer_check "
+    "mitigations=off norandmaps init_on_alloc=0 transparent_hugepage=madvise cryptomgr.notests"
+)
 
 
 class Guest:
-    def __init__(self, directory, ports):
-        """ports: the guest's TCP ports to forward, besides SSH. `self.ports` maps them to ports on 127.0.0.1."""
+    def __init__(self, directory, ports, addresses):
+        """ports: the guest's TCP ports to forward, besides SSH. `self.ports` maps them to ports on 127.0.0.1.
+        addresses: by port, where the guest listens, if not on the address of its own link."""
         self.directory = directory
         self.ports = {port: free_port("127.0.0.1") for port in (22, *ports)}
+        self._addresses = addresses
         self._qemu = None
         self._disk = directory / "disk.qcow2"
         done = run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", BASE / "disk.raw", self._disk)
@@ -22,17 +29,22 @@ class Guest:
         self._ssh_options = (
             "-F", "/dev/null", "-i", BASE / "key", f"-oPort={self.ports[22]}", "-oUser=root", "-oBatchMode=yes",
             "-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null", "-oLogLevel=ERROR", "-oConnectTimeout=60",
+            # A login takes seconds, so all commands share one. It ends with qemu.
+            "-oControlMaster=auto", "-oControlPersist=yes", f"-oControlPath={directory}/ssh",
         )  # fmt: skip
 
     def power_on(self):
-        forwards = "".join(f",hostfwd=tcp:127.0.0.1:{outer}-:{inner}" for inner, outer in self.ports.items())
+        forwards = "".join(
+            f",hostfwd=tcp:127.0.0.1:{outer}-{self._addresses.get(inner, '')}:{inner}"
+            for inner, outer in self.ports.items()
+        )
         console = self.directory / "console.log"
         command = [
             "qemu-system-x86_64", "-accel", "tcg", "-cpu", "Nehalem", "-m", "3G", "-no-reboot",
             "-nodefaults", "-display", "none", "-device", "virtio-rng-pci",
             "-chardev", f"file,id=console,path={console},append=on", "-serial", "chardev:console",
             "-kernel", BASE / "kernel", "-initrd", BASE / "initrd",
-            "-append", "root=/dev/vda console=ttyS0 mitigations=off no_timer_check",
+            "-append", KERNEL_OPTIONS,
             "-drive", f"file={self._disk},if=virtio", "-nic", f"user,model=virtio-net-pci,restrict=on{forwards}",
         ]  # fmt: skip
         self._qemu = subprocess.Popen(command, stdin=subprocess.DEVNULL)

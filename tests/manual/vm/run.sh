@@ -21,6 +21,7 @@ if [ ! -e .cache/vm/disk.raw ] || [ tests/manual/vm/disk.sh -nt .cache/vm/disk.r
     say "building the guest's disk"
     sh tests/manual/vm/disk.sh "$PWD/.cache/vm"
 fi
+sh tests/manual/vm/bytecode.sh "$PWD/.cache/vm" "$DEB"
 
 use_kubectl
 export DEB
