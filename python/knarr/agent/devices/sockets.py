@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Literal
 
 from knarr.kits.system.paths import short_socket_path
+from knarr.kits.system.unix_server import start_unix_server
 from knarr.kits.tasks import TaskSet, report_healthy
 from knarr.kits.ticks import until_tick
 
@@ -63,7 +64,7 @@ class KubeletSocket:
         with socket.socket(socket.AF_UNIX) as listener, short_socket_path(self._path) as address:
             listener.bind(address)
             self._path.chmod(0o600)
-            return await asyncio.start_unix_server(self._on_connection, sock=listener.dup())
+            return await start_unix_server(self._on_connection, listener.dup())
 
     def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._relays.spawn(self._relay(reader, writer))

@@ -17,6 +17,7 @@ from typing import Final
 from knarr.kits.process_metrics import client_metrics, process_metrics
 from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, MetricType, Sample, exponential_buckets, render_text
 from knarr.kits.system.paths import short_socket_path
+from knarr.kits.system.unix_server import start_unix_server
 
 _log = logging.getLogger(__name__)
 
@@ -96,7 +97,7 @@ async def serve_socket(metrics: Metrics, path: Path) -> None:
             _log.warning("the controllers' metrics are not served", extra={"path": str(path), "error": str(error)})
             return
         responder = Responder(metrics, "knarr_controllers_process_")
-        async with await asyncio.start_unix_server(responder, sock=listener) as server:
+        async with await start_unix_server(responder, listener) as server:
             await server.serve_forever()
 
 

@@ -1,0 +1,18 @@
+"""Serves on a Unix socket that was bound by its `short_socket_path`."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import sys
+from collections.abc import Awaitable, Callable
+
+Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None] | None]
+
+
+async def start_unix_server(handler: Handler, listener: socket.socket) -> asyncio.Server:
+    """From Python 3.13 on, asyncio would remove the socket by the name that it was bound to, which is gone by then."""
+    if sys.version_info >= (3, 13):
+        return await asyncio.start_unix_server(handler, sock=listener, cleanup_socket=False)
+    else:
+        return await asyncio.start_unix_server(handler, sock=listener)
