@@ -122,8 +122,7 @@ def _describe_fault(
     rest = f" ({others:,} more {'is' if others == 1 else 'are'} failing or overdue)" if others else ""
     if first.verdict == "failing":
         cure = stall or first.result.hint or "correct that"
-        repeat = f"run `knarr volume backup {claim}`"
-        hint = cure if repeat in cure else f"{cure}; then {repeat}"
+        hint = f"{cure}; then run `knarr volume backup {claim}`"
         return Refusal(f"the last backup of the claim {claim} failed: {first.result.error}{rest}", hint)
     hint = stall or f"see `knarr volume list`, and logs/controllers.log in the data directory of {' or '.join(owners)}"
     return Refusal(f"the backup of the claim {claim} is {duration(now - first.due)} late{rest}", hint)

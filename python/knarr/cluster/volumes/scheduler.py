@@ -75,7 +75,7 @@ class Scheduler:
         target_id, _, location = read_if_present(self._config.paths.volume_backup_target).decode().partition(" ")
         if location == self._config.volume_backup_dir:
             return target_id
-        # Only a backup shows what a bucket has, so an unknown one counts as new until then.
+        # Buckets are not polled, so an unknown one counts as new. The first backup then reads its id.
         return "new" if location or is_url(self._config.volume_backup_dir or "") else ""
 
     async def _update_annotations(self, target: str, now: float) -> dict[str, Object]:
@@ -110,8 +110,7 @@ class Scheduler:
         self._look_again_at = time.monotonic() + PRESENCE_SECONDS
         if (await asyncio.wait([self._looking], timeout=PRESENCE_WAIT_SECONDS))[0]:
             for claim in self._looking.result() & good:
-                hint = f"mount its disk if that is missing, and run `knarr volume backup {claim}`"
-                gone = Refusal(f"its backups are gone from {location}", hint)
+                gone = Refusal(f"its backups are gone from {location}", "mount its disk if that is missing")
                 await record_result(self._client, objects.name_of(volumes[claim]), results[claim], gone)
 
     def _after(self, instant: float) -> float:
