@@ -60,7 +60,7 @@ async def test_the_profile_has_the_watches_and_connections_of_the_agent(
     monkeypatch.setattr(Informer, "run", record)
     monkeypatch.setattr(Heartbeat, "_renew", renew := AsyncMock())
     monkeypatch.setattr("knarr.agent.connections.load_kubeconfig", lambda _: Connection(("http://127.0.0.1:1",)))
-    for module in ("node", "service_proxy.proxy", "pod_routes.node_watch", "policy.enforcer"):
+    for module in ("node", "service_proxy.proxy", "pod_routes.node_watch", "policy.enforcer", "connection_shares"):
         monkeypatch.setattr(f"knarr.network.{module}.reconcile", forever)
     monkeypatch.setattr("knarr.network.service_proxy.service_routes.has_route", lambda _: True)
     profile = AGENT_WATCHES | {"/api/v1/pods?fieldSelector=spec.nodeName={name}": 0}
