@@ -157,10 +157,11 @@ async def _node_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     if node is MISSING:
         if stranded := [each for each in await volume_claim_causes(inquiry, pod) if each.reason == "VolumeNodeMissing"]:
             return stranded
-        evidence = f"pod {name_of(pod)} is assigned to it"
-        return [
-            inquiry.missing(NODES, name, "", evidence, hint="correct spec.nodeName, or delete the pod with --force")
-        ]
+        if at(pod, "status", "startTime") or condition(pod, "PodScheduled", "True"):
+            hint = "the node was removed, so the cluster deletes its pods within two minutes"
+        else:
+            hint = "correct spec.nodeName, or delete the pod with --force"
+        return [inquiry.missing(NODES, name, "", f"pod {name_of(pod)} is assigned to it", hint=hint)]
     return not_ready_causes(inquiry, node) if node else []
 
 

@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from knarr.cli.verbs.why import command
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
+from knarr.client.resources import PODS
 from knarr.diagnosis import run
 from knarr.diagnosis.reader import Reader
 from knarr.diagnosis.wording import format_quantity, printable
@@ -33,6 +34,7 @@ from tests.cluster.diagnosis.manifests import (
 )
 from tests.cluster.diagnosis.steps import create, explained
 from tests.support.polling import eventually
+from tests.unit.diagnosis import fake_api
 
 
 @pytest.fixture(scope="module")
@@ -270,3 +272,18 @@ def test_the_hint_for_a_lost_host_revokes_its_credentials(client, annotation, hi
         assert hint in client.why("node/lost").findings[0].hint
     finally:
         client.delete(node)
+
+
+@pytest.mark.parametrize(
+    ("status", "hint"),
+    [
+        ({"startTime": fake_api.TIME}, "the node was removed, so the cluster deletes its pods within two minutes"),
+        ({"conditions": [{"type": "PodScheduled", "status": "True"}]}, "the node was removed"),
+        ({}, "correct spec.nodeName"),
+    ],
+)
+def test_a_removed_node_is_not_taken_for_a_misspelt_one(status, hint):
+    orphan = fake_api.pod(nodeName="gone") | {"status": {"phase": "Pending", **status}}
+    (finding,) = fake_api.FakeApi([orphan]).why(PODS, "p").findings
+    assert finding.reason == "MissingNode"
+    assert finding.hint.startswith(hint)
