@@ -138,11 +138,6 @@ WITHOUT_EFFECT = (
         cases="volume-claim-*",
     ),
     Kept(
-        "For mount propagation, knarr makes a shared mount of the volume. kubelet needs its directory to be shared.",
-        "* mounts /v0 host_path|* mounts /v0 source",
-        cases="mount-from-host|mount-both-ways",
-    ),
-    Kept(
         "A container cannot write to the tmpfs of a Secret or a projected volume, so knarr does not set its size.",
         "containers * mounts /*",
         lambda kubelet, knarr: (
@@ -181,6 +176,15 @@ WITHOUT_EFFECT = (
         "* namespace_options userns_options",
         lambda kubelet, knarr: (kubelet, knarr) == ({"mode": 2}, None),
     ),
+)
+
+# These do not occur in a live run, which reads both sides' requests from the runtime, and has only shared mounts.
+ONLY_IN_THE_REPLAY = (
+    Kept(
+        "For mount propagation, knarr makes a shared mount of the volume. kubelet needs its directory to be shared.",
+        "* mounts /v0 host_path|* mounts /v0 source",
+        cases="mount-from-host|mount-both-ways",
+    ),
     Kept("kubelet sends it too, but containerd 1.6 does not record it.", "* image user_specified_image", _only_knarr),
 )
 
@@ -196,6 +200,12 @@ ACCIDENTS_OF_KUBELET = (
         "status resources limits *|status resources requests memory",
         lambda *values: values in (("200m", "300m"), (f"{MEMORY_UNLIMITED >> 10}Ki", "64Mi"), ("80Mi", "89Mi")),
         "crash-resized-sidecar|resize-pod-only",
+    ),
+    Kept(
+        "When it reads them back after it has removed the cgroup of an ended pod, it reports no limits.",
+        "status resources limits",
+        lambda kubelet, knarr: (kubelet, knarr) == (None, {"memory": "24Mi"}),
+        "cgroup-out-of-memory",
     ),
     Kept(
         "kubelet fails a pod that is deleted before it ran, but does not compute its conditions again.",
@@ -285,7 +295,7 @@ def _matches(text: str, patterns: str) -> bool:
 def is_kept(case: str, path: str, kubelet: Any, knarr: Any) -> bool:
     applying = {
         each
-        for each in (*WITHOUT_EFFECT, *ACCIDENTS_OF_KUBELET, *VISIBLE)
+        for each in (*WITHOUT_EFFECT, *ONLY_IN_THE_REPLAY, *ACCIDENTS_OF_KUBELET, *VISIBLE)
         if _matches(path, each.paths) and _matches(case, each.cases) and each.when(kubelet, knarr)
     }
     _USED.update(applying)
