@@ -228,16 +228,27 @@ async def test_a_change_right_after_a_plan_without_real_writes_waits_a_moment(wr
 @pytest.mark.parametrize(
     ("second", "sent"),
     [
-        ([STATUS, CREATE], [(0, 1), (0.01, 1), (0.1, 2)]),
+        ([STATUS, STATUS], [(0, 1), (0.1, 2)]),
+        ([STATUS, CREATE], [(0, 1), (0.01, 2)]),
+        ([CREATE, replace(STATUS, group=1)], [(0, 1), (0.01, 2)]),
         ([STATUS, CREATE, replace(CREATE, group=1)], [(0, 1), (0.01, 3)]),
-        ([CREATE, replace(STATUS, group=1), replace(CREATE, group=1)], [(0, 1), (0.01, 2), (0.1, 3)]),
+        ([CREATE, replace(STATUS, group=1), replace(CREATE, group=1)], [(0, 1), (0.01, 3)]),
         ([CREATE], [(0, 1), (0.01, 1)]),
     ],
 )
 @on_jumping_clock
-async def test_a_second_status_waits_unless_later_writes_depend_on_it(second, sent):
+async def test_a_second_status_waits_unless_its_plan_has_other_writes(second, sent):
     bench = Bench(Plan([STATUS], requeue_after=0.01), Plan(list(second)), Plan(list(second)))
     assert (await bench.run()).sent == sent
+
+
+@on_jumping_clock
+async def test_a_plan_whose_status_waits_is_not_reported_as_executed():
+    postponed, repeated = Mock(), Mock()
+    plans = [Plan([STATUS], requeue_after=0.01), Plan([STATUS], executed=postponed), Plan([STATUS], executed=repeated)]
+    await Bench(*plans).run()
+    postponed.assert_not_called()
+    repeated.assert_called_once_with(None)
 
 
 @on_jumping_clock

@@ -47,7 +47,7 @@ from knarr.kits.tasks import supervise
 _log = library_logger(__name__)
 
 _EXPECTATION_TIMEOUT: Final = 300.0  # Seconds that a key waits to observe its own writes, as in Kubernetes.
-_STATUS_INTERVAL: Final = 0.1  # The minimum seconds between two status writes for one key.
+_STATUS_INTERVAL: Final = 0.1  # A plan that only writes a status waits this many seconds after the key's last status.
 _PRUNE_THRESHOLD: Final = 1000  # Per-key tables drop their expired entries at this size.
 # After a reconcile that only wrote a status, the key is delayed by this multiple of the reconcile's duration. This
 # keeps an owner's reconciles few while many of its pods start.
@@ -409,20 +409,21 @@ class Runner:
         return responses
 
     def _throttle_status_writes(self, key: str, plan: Plan) -> float | None:
-        """Remove status writes from a plan if they follow the last ones too soon. Returns the seconds until the key
-        must be reconciled again; the new plan then contains the current status. If other writes follow a status, they
-        depend on it, so such a plan is not changed."""
+        """Drop the writes of a plan that only writes a status, if it follows the last status too soon. Returns the
+        seconds until the key must be reconciled again; the new plan then contains the current status.
+
+        A plan with other writes is not changed. They may depend on its status, or the status may record them, which
+        a later reconcile could not do."""
         if not any(write.subresource == "status" for write in plan.writes):
             return None
         now = asyncio.get_running_loop().time()
         wait = self._status_written_at.get(key, float("-inf")) + _STATUS_INTERVAL - now
-        others = max((write.group for write in plan.writes if write.subresource != "status"), default=0)
-        relied_on = any(write.subresource == "status" and write.group < others for write in plan.writes)
-        if wait <= 0 or relied_on:
+        if wait <= 0 or any(write.subresource != "status" for write in plan.writes):
             self._status_written_at = _prune_timestamps(self._status_written_at, now - _STATUS_INTERVAL)
             self._status_written_at[key] = now
             return None
-        plan.writes = [write for write in plan.writes if write.subresource != "status"]
+        plan.writes = []
+        plan.executed = None
         return wait
 
     async def _execute(self, key: str, plan: Plan) -> ApiError | None:
