@@ -28,9 +28,9 @@ END = r"(?=[-\\\"'/ ,:]|$)"
 MASKS = (
     (re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z"), "TIME"),
     (re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"), "UID"),
+    (re.compile(rf"-\d{{8}}{END}"), "-MINUTE"),  # before hashes, which some minutes look like
     (re.compile(rf"(?<=[-\"]){GENERATED}{{8,10}}{END}"), "HASH"),
     (re.compile(rf"-{GENERATED}{{5}}{END}"), "-xxxxx"),
-    (re.compile(rf"-\d{{8}}{END}"), "-MINUTE"),
     (re.compile(r"\b(10|198)\.\d+\.\d+\.\d+\b"), "ADDRESS"),
     (re.compile(r"-----BEGIN CERTIFICATE-----[^\"]*"), "CERTIFICATE"),
     (re.compile(r"\bnode-\d+\b"), "NODE"),
