@@ -140,7 +140,9 @@ async def deployment_history(at: Space) -> None:
 
 async def replicaset(at: Space) -> None:
     """It takes over a pod that fits, and lets go one that no longer does."""
-    await at.apply(pod("found", {"app": "web"}), workload("ReplicaSet", replicas=2))
+    await at.apply(pod("found", {"app": "web"}))
+    await at.wait("pod/found", "condition=Ready")  # A controller that has not seen it yet would create one too many.
+    await at.apply(workload("ReplicaSet", replicas=2))
     await at.wait("replicaset/web", "jsonpath={.status.readyReplicas}=2")
     await at.patch("pod/found", {"metadata": {"labels": {"app": "other"}}})
     await at.count("pods", 3)
