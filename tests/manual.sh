@@ -66,7 +66,7 @@ test_scheduler() { run_module tests.peers.oracle.scheduler "$@"; }
 
 test_addons() {
     use_containers
-    get_programs cloud-controller metallb-controller metallb-speaker
+    get_programs cloud-controller coredns flannel kube-proxy metallb-controller metallb-speaker
     offline $PYTEST "$@"
 }
 
