@@ -67,7 +67,8 @@ class _Walk:
             self.follow(entry.readlink(), is_configured)
 
     def require_closed(self) -> None:
-        if self._status.st_mode & stat.S_IWOTH:
+        # The null device must be open to all, and nobody can put anything into it.
+        if self._status.st_mode & stat.S_IWOTH and self._path != Path(os.devnull):
             raise _Exposed(f"every user may write to {self._path}; run `chmod o-w` on it")
 
     def _check_owner(self, entry: Path, owner: int, is_configured: bool) -> None:

@@ -64,3 +64,7 @@ def test_an_admission_manifest_that_others_can_write_is_named(tmp_path):
     (tmp_path / "a.yaml").chmod(0o666)
     (warning,) = exposed_files.warnings(config)
     assert warning.startswith(f"{tmp_path} is not protected") and "a.yaml" in warning
+
+
+def test_nobody_is_told_to_protect_the_null_device():
+    assert exposed_files.warnings(Config("/d", "m1", "192.0.2.1", config_file=os.devnull)) == []
