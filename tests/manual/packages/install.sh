@@ -31,6 +31,7 @@ is_removed() {
 sh install.sh "$deb"
 not command -v cc
 [ ! -e /var/lib/knarr ]
+/usr/lib/knarr/bin/python -c 'import acme, obstore'
 offline ip link set lo up
 offline setpriv --reuid=nobody --regid=nogroup --clear-groups env HOME=/tmp /usr/lib/knarr/bin/python /tests/smoke.py
 mkdir /etc/knarr

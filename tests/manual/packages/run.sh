@@ -55,7 +55,7 @@ stage_pythons() {
     : "${PYTHONS:=3.11 3.12 3.13 3.14}"
     for python in $PYTHONS; do wheel_on "$python" -q; done
     say "the lowest versions that pyproject.toml allows"
-    wheel_on "${PYTHONS%% *}" --resolution lowest-direct -r pyproject.toml
+    wheel_on "${PYTHONS%% *}" --resolution lowest-direct -r pyproject.toml --all-extras
 }
 
 stage_install() {

@@ -3,7 +3,7 @@ pause program, and roll out a Deployment on a hollow cluster with the installed 
 
 from __future__ import annotations
 
-import importlib
+import importlib.util
 import pkgutil
 import platform
 import subprocess
@@ -16,6 +16,8 @@ import knarr
 from knarr._core import PAUSE
 
 NOT_IMPORTED = {"knarr.__main__", "knarr.testing.plugin"}  # a program, and a plugin that needs pytest
+if importlib.util.find_spec("acme") is None:  # an optional dependency
+    NOT_IMPORTED.add("knarr.cluster.ingress.acme_client")
 
 
 def command(*arguments: str) -> None:
