@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import json
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.refusal import Refusal, os_error_refusal
 
 if TYPE_CHECKING:
     from knarr.cluster.documents import ChildError
+
+_MFD_CLOEXEC: Final = 1
 
 
 def run_in_child(work: Callable[[], None], failed: str, about: str | os.PathLike[str] = "") -> None:
@@ -46,7 +49,7 @@ def run_in_child(work: Callable[[], None], failed: str, about: str | os.PathLike
 
 def compute_in_child(work: Callable[[], bytes], failed: str) -> bytes:
     """Like `run_in_child`, and return the result of `work`."""
-    with open(os.memfd_create("result"), "w+b") as result:
+    with open(_create_memory_file(), "w+b") as result:
 
         def write_result() -> None:
             result.write(work())
@@ -55,3 +58,12 @@ def compute_in_child(work: Callable[[], bytes], failed: str) -> bytes:
         run_in_child(write_result, failed)
         result.seek(0)
         return result.read()
+
+
+def _create_memory_file() -> int:
+    """Returns its descriptor. Portable builds of Python, such as conda's, lack os.memfd_create."""
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"result", _MFD_CLOEXEC)
+    if descriptor < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return descriptor
