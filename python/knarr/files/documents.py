@@ -45,6 +45,7 @@ def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces
         raise YamlError(f"yaml: line {odd.line}: {odd.problem}")
     if data.lstrip().startswith(b"{"):
         data = yield from _json_stream(data)
+    data = data.replace(b"\r\n", b"\n")  # as in kubectl, so that a twice converted file gets no empty lines
     if not data.endswith(b"\n"):
         data += b"\n"  # kubectl ends every line, which matters to a block scalar
     line = 0
