@@ -6,14 +6,13 @@ from __future__ import annotations
 import copy
 import os
 from collections.abc import Iterator
-from contextlib import suppress
 from random import Random
 from typing import Any
 
 from knarr.apiserver.local import Local
 from knarr.client.protocol import Object
 from knarr.controllers import load
-from knarr.errors import StatusError
+from knarr.errors import AlreadyExists, StatusError
 from knarr.kubectl.apply.patch_schema import Schema, find_schema
 
 SEEDS = range(int(os.environ.get("ODD_SEEDS", "5")))
@@ -58,8 +57,10 @@ def stored(server: Local, item: Object) -> Object:
                 del found["metadata"]["resourceVersion"]
             found = server.update(found | {"status": item["status"]}, "status")
         finally:
-            unprotect = {"metadata": {"finalizers": None}}
-            server.request("patch", *where, name, body=unprotect, content_type="application/merge-patch+json")
+            # As in Kubernetes, a Node can be created with addresses that make every patch of it invalid.
+            if found["metadata"].get("finalizers"):
+                unprotect = {"metadata": {"finalizers": None}}
+                server.request("patch", *where, name, body=unprotect, content_type="application/merge-patch+json")
             server.request("delete", *where, name, body={"gracePeriodSeconds": 0, "propagationPolicy": "Background"})
     kept = {key: found["metadata"][key] for key in (*metadata, "namespace") if key in found["metadata"]}
     return found | {"metadata": kept | identity | {"finalizers": item["metadata"].get("finalizers") or []}}
@@ -72,8 +73,11 @@ def odd_objects(server: Local, ordinary: list[Object], rng: Random, changes: int
         index = rng.randrange(len(items))
         changed, description = mutate(items[index], rng)
         changed["metadata"] |= {key: items[index]["metadata"].get(key) for key in (*IDENTITY, "finalizers")}
-        with suppress(StatusError):
+        try:
             items[index] = stored(server, changed)
+        except StatusError as error:
+            assert not isinstance(error, AlreadyExists), "an earlier object was left behind"
+        else:
             print(changed["metadata"]["name"], description)  # shown if the test fails
     assert items != ordinary
     return items
