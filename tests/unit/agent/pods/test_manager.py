@@ -1,6 +1,7 @@
 """Goal: the node runs the pods that fit, and knows what an earlier agent has left. Method: a simulated node."""
 
 from asyncio import sleep
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -172,6 +173,22 @@ async def test_a_dead_sandbox_keeps_its_address_while_a_container_runs_in_it(nod
     assert [(each.ready, each.ips) for each in worker.connected_sandboxes()] == [(False, (address,))]
     await sleep(5)
     assert [each.attempt for each in worker.connected_sandboxes()] == [1] and node.pod_status()["podIP"] != address
+
+
+@simulated
+async def test_a_sandbox_that_is_listed_before_it_has_an_address_is_not_stopped(node):
+    worker = await node.run()
+    (old,) = worker.sandboxes.values()
+    node.runtime.seconds["run_sandbox"] = 5
+    node.runtime.kill_sandbox(event=False)
+    await node.pleg.relist()
+    await sleep(2)
+    node.runtime.calls.clear()
+    unfinished = replace(old, id="unfinished", attempt=1, ips=())
+    worker.on_relist({**worker.sandboxes, unfinished.id: unfinished}, worker.containers)
+    await sleep(5)
+    assert not node.runtime.calls["stop_sandbox"]
+    assert [each.attempt for each in worker.connected_sandboxes()] == [1]
 
 
 @simulated
