@@ -50,10 +50,30 @@ class World:
 
 
 def test_a_new_master_gets_what_any_other_has_and_then_rests():
-    world = World({30, 31}, a=range(5, 15), b=[*range(1, 8), *range(18, 32)])
+    world = World({30, 31}, a=range(5, 18), b=[*range(1, 8), *range(18, 32)])
     world.run(3)
-    assert world.own == set(range(1, 32)) - {15, 16, 17}
+    assert world.own == set(range(1, 32))
     assert not world.run(1000)
+
+
+def test_a_gap_is_filled_once_another_master_has_recorded_or_copied_it():
+    world = World({10}, a=range(1, 8))
+    world.run(3)
+    assert world.own == {*range(1, 8), 10}
+    world.others["a"] |= {8, 9}
+    world.run(5)
+    assert world.own == set(range(1, 11))
+    assert not world.run(1000)
+
+
+def test_a_gap_that_all_masters_have_is_asked_for_ever_more_rarely_and_delays_no_other(own_caplog):
+    world = World({1, 5}, a=[1, 5, 6])
+    times = [time for time, _ in world.run(2500)]
+    assert times[:4] == [0, 1, 3, 7] and times[-1] - times[-2] == RETRY_SECONDS_MAX
+    assert not own_caplog.records
+    world.own.add(7)
+    world.run(1)
+    assert world.own == {1, 5, 6, 7}
 
 
 def test_a_new_gap_or_a_new_master_brings_another_round():

@@ -1,7 +1,9 @@
 """`Filler`: copies what a master's history lacks from the other masters.
 
 It lacks its gaps, and the time before it began. A round asks each other master for all of that. The next round comes
-when more is missing or the masters change, and, with a growing delay, as long as a master has not answered.
+when more is missing or the masters change, and, with a growing delay, as long as a master has not answered or a gap
+remains. A master may have a range only later: it may still be copying, and its history ends at its last change, which
+can lie before the heartbeats at the end of a gap.
 """
 
 from __future__ import annotations
@@ -31,6 +33,9 @@ WARNING_SECONDS: Final = 60.0  # A master that fails for about this long is logg
 class Retry(NamedTuple):
     due: float = 0.0
     delay: float = RETRY_SECONDS_MIN  # After the next failure.
+
+    def postponed(self, now: float) -> Retry:
+        return Retry(now + self.delay, min(2 * self.delay, RETRY_SECONDS_MAX))
 
 
 class Range(NamedTuple):
@@ -73,6 +78,7 @@ class Filler:
         self._known_peers: set[str] = set()
         self._known_gaps: set[int] = set()  # The last revision of each missing range.
         self._unanswered: dict[str, Retry] = {}
+        self._next_round = Retry()  # For the gaps that remain.
         self._filling = threading.Lock()
         self._stopped = threading.Event()
         self.is_copying = False
@@ -109,11 +115,16 @@ class Filler:
             return []
         # A new master's history begins later once its store has caught up.
         gaps = {state["begins"]["revision"], *(gap.upto for gap in gaps_of(state))}
-        if peers != self._known_peers or not gaps <= self._known_gaps:
+        now = self._clock()
+        has_changed = peers != self._known_peers or not gaps <= self._known_gaps
+        if has_changed:
+            self._next_round = Retry()
+        if has_changed or (gaps_of(state) and self._next_round.due <= now):
+            self._next_round = self._next_round.postponed(now)
             self._unanswered = {peer: self._unanswered.get(peer, Retry()) for peer in peers}
         self._known_peers = peers
         self._known_gaps = gaps
-        return sorted(peer for peer, retry in self._unanswered.items() if retry.due <= self._clock())
+        return sorted(peer for peer, retry in self._unanswered.items() if retry.due <= now)
 
     def run_round(self, peers: list[str]) -> None:
         for peer in peers:
@@ -121,9 +132,9 @@ class Filler:
                 self._copy_from(peer)
                 del self._unanswered[peer]
             except (OSError, ValueError) as error:
-                delay = self._unanswered[peer].delay
-                self._unanswered[peer] = Retry(self._clock() + delay, min(2 * delay, RETRY_SECONDS_MAX))
-                if delay < WARNING_SECONDS <= 2 * delay:
+                retry = self._unanswered[peer]
+                self._unanswered[peer] = retry.postponed(self._clock())
+                if retry.delay < WARNING_SECONDS <= 2 * retry.delay:
                     log.warning("could not copy history from a master", extra={"master": peer, "error": str(error)})
         self.is_copying = False
 
