@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from knarr.client.kubeconfig import ConfigError, Connection
-from knarr.kits.crypto.tls import client_context
+from knarr.kits.crypto.tls import client_context, unverified_context
 from knarr.kits.text.timestamps import parse_time
 
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
@@ -124,9 +124,8 @@ class Tunnel:
         return _Credentials(token, (found.certificate + b"\n" + found.key).decode() if found.certificate else "", None)
 
     def _tls_context(self, certificate: str) -> ssl.SSLContext:
-        context = client_context(ca_data=self._connection.ca.decode())
-        if self._connection.insecure:
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        connection = self._connection
+        context = unverified_context() if connection.insecure else client_context(ca_data=connection.ca.decode())
         if certificate:
             with NamedTemporaryFile("w") as file:  # the ssl module reads only files
                 file.write(certificate)

@@ -17,6 +17,7 @@ import pytest
 from knarr.client import tunnel
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.tunnel import Tunnel, read_head, server_time
+from knarr.kits.crypto.tls import client_context
 
 PLUGIN = {"command": "login", "arguments": ["-a"], "environment": [("A", "b")], "info": "{}", "install_hint": ""}
 
@@ -109,8 +110,16 @@ async def test_the_user_is_identified_by_a_token_a_password_or_a_certificate(net
         _, _, headers = await Tunnel(Connection(("https://a",), b"ca", headers=(("X", "y"),), **fields)).open()
         assert headers == [("X", "y"), ("Authorization", header)]
         assert (network.tls.ca, network.tls.certificate, network.tls.verify_mode) == ("ca", None, ssl.CERT_REQUIRED)
-    _, _, headers = await Tunnel(Connection(("https://a",), certificate=b"crt", key=b"key", insecure=True)).open()
-    assert (headers, network.tls.certificate, network.tls.verify_mode) == ([], "crt\nkey", ssl.CERT_NONE)
+    _, _, headers = await Tunnel(Connection(("https://a",), certificate=b"crt", key=b"key")).open()
+    assert (headers, network.tls.certificate) == ([], "crt\nkey")
+
+
+async def test_an_unverified_connection_spends_no_time_on_the_hosts_authorities(network, monkeypatch):
+    monkeypatch.setattr(tunnel, "client_context", client_context)
+    monkeypatch.setattr(ssl.SSLContext, "load_default_certs", load := Mock())
+    await Tunnel(Connection(("https://a",), insecure=True)).open()
+    assert (network.tls.check_hostname, network.tls.verify_mode) == (False, ssl.CERT_NONE)
+    load.assert_not_called()
 
 
 @pytest.mark.parametrize(("expires", "runs"), [(None, 1), ("2999-01-01T00:00:00Z", 1), ("2001-01-01T00:00:00Z", 2)])

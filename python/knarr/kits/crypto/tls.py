@@ -12,3 +12,11 @@ def client_context(*, ca_file: str = "", ca_data: str = "") -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=ca_file or None, cadata=ca_data or None)
     context.verify_flags = (context.verify_flags | ssl.VERIFY_X509_PARTIAL_CHAIN) & ~ssl.VERIFY_X509_STRICT
     return context
+
+
+def unverified_context() -> ssl.SSLContext:
+    """A context that accepts any server. It does not load the host's CAs, which takes seconds on a busy host."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context

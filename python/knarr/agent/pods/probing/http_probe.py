@@ -14,6 +14,8 @@ from functools import cache
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, unquote_to_bytes, urljoin, urlsplit
 
+from knarr.kits.crypto.tls import unverified_context
+
 from . import http1, http2
 from .connection import Connection, Response, ResponseError
 from .probe_requests import BODY_BYTES_MAX, ProbeResult, connect, describe_os_error, join_host_port
@@ -189,9 +191,7 @@ def _host_of(url: SplitResult) -> str:
 
 @cache
 def _tls_context() -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
+    context = unverified_context()
     # Go accepts older ciphers and servers than Python does by default.
     context.set_ciphers("HIGH:!aNULL:@SECLEVEL=1")
     context.options |= _LEGACY_SERVER_CONNECT
