@@ -122,6 +122,12 @@ async def test_an_unverified_connection_spends_no_time_on_the_hosts_authorities(
     load.assert_not_called()
 
 
+async def test_an_unverified_connection_still_presents_the_users_certificate(network, monkeypatch):
+    monkeypatch.setattr(ssl.SSLContext, "load_cert_chain", Context.load_cert_chain)
+    _, _, headers = await Tunnel(Connection(("https://a",), certificate=b"crt", key=b"key", insecure=True)).open()
+    assert (headers, network.tls.certificate, network.tls.verify_mode) == ([], "crt\nkey", ssl.CERT_NONE)
+
+
 @pytest.mark.parametrize(("expires", "runs"), [(None, 1), ("2999-01-01T00:00:00Z", 1), ("2001-01-01T00:00:00Z", 2)])
 async def test_a_plugin_runs_again_only_when_its_token_has_expired(network, expires, runs):
     network.status = {"token": "t", "expirationTimestamp": expires, "clientKeyData": "key"}
