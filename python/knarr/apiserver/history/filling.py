@@ -2,8 +2,8 @@
 
 It lacks its gaps, and the time before it began. A round asks each other master for all of that. The next round comes
 when more is missing or the masters change, and, with a growing delay, as long as a master has not answered or a gap
-remains. A master may have a range only later: it may still be copying, and its history ends at its last change, which
-can lie before the heartbeats at the end of a gap.
+remains. Asking again helps, because the other master may still be copying. Also, its history ends at its last recorded
+change, so it covers a range of mere heartbeats only after the next change.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ def client_context(*, ca_file: str = "", ca_data: str = "") -> ssl.SSLContext:
 
 
 def unverified_context() -> ssl.SSLContext:
-    """A context that accepts any server. It does not load the host's CAs, which takes seconds on a busy host."""
+    """A context that accepts any server. It skips the host's CAs, because loading them is slow."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
