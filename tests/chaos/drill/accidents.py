@@ -143,6 +143,7 @@ def unmount_volumes(world: World, random: Random) -> None:
 def full_disk(world: World, random: Random) -> Iterator[None]:
     host, restart = random.choice(world.hosts), random.random() < 0.5
     world.note(f"{host.name}: the disk is full")
+    world.replaced.pop(host, None)  # A node that is low on space empties its bin.
     host.set_disk_full(True)
     world.write(world.masters[0], padding_bytes=20_000)
     if restart:
