@@ -141,6 +141,16 @@ class Host:
         except (OSError, ValueError, KeyError, TypeError):
             return None
 
+    def fallback_address(self) -> str | None:
+        """The address through which this node joined, if it has lost its list of masters and so knows no other."""
+        with suppress(OSError, ValueError):
+            if json.loads((self.data_dir / "masters.json").read_bytes()):
+                return None
+        try:
+            return str(json.loads((self.data_dir / "config.json").read_bytes())["join"]).rpartition(":")[0]
+        except (OSError, ValueError, KeyError):
+            return None
+
     def request(self, method: str, path: str, body: Any = None, seconds: float = REQUEST_SECONDS) -> Response:
         """Ask this master's own API server, as its administrator."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

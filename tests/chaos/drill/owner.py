@@ -95,13 +95,21 @@ class Owner:
         named = [each for each in world.hosts if each.name in step.words] or world.masters
         if step.only_if_lost and not any(each.lost for each in named):
             return False
-        if step.only_if_moved and sum(each.address != world.known_addresses.get(each) for each in world.masters) < 2:
+        if step.only_if_moved and not self._have_masters_moved(host):
             return False
         if step.words == ("free space",):
             return host.disk_full
         if step.words == ("set the clock",):
             return any(each.clock_shift for each in self.world.hosts)
         return True
+
+    def _have_masters_moved(self, host: Host) -> bool:
+        """Whether most masters have new addresses, or this node asks only at an address that none of them has."""
+        world = self.world
+        if sum(each.address != world.known_addresses.get(each) for each in world.masters) >= 2:
+            return True
+        fallback = None if host.master else host.fallback_address()
+        return fallback is not None and all(each.address != fallback for each in world.masters)
 
     def _follow(self, host: Host, done: Done, steps: list[Advice]) -> bool:
         """Returns False if the first step has to wait for a master that works."""
