@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
 from tests.peers.oracle.histories.history import History
-from tests.peers.oracle.histories.state import State, differences
+from tests.peers.oracle.histories.state import SELECTED_NODE, State, differences
 
 
 class Kept(NamedTuple):
@@ -100,6 +100,17 @@ def _passes_over_unfit_reservation(history: History, knarr: State) -> bool:
     )
 
 
+def _bound_reserved_volume_first(history: History, knarr: State) -> bool:
+    """Kubernetes has selected a node for a claim, which then got the volume that was created for it."""
+    volumes = (action[3] for step in history.steps for action in step if action[:2] == ["create", "PersistentVolume"])
+    reserved = {each["spec"]["claimRef"]["name"] for each in volumes if "claimRef" in each["spec"]}
+    selected = {path.split()[1]: ours for path, (_, ours) in differences(history.states[-1], knarr).items()}
+    return all(
+        ours is None and claim in reserved and knarr.get(f"PersistentVolumeClaim {claim} status phase") == "Bound"
+        for claim, ours in selected.items()
+    )
+
+
 def _keeps_scaled_set(history: History, knarr: State) -> bool:
     """Kubernetes has deleted the one ReplicaSet that knarr scaled up."""
     scaled = [path.split()[1] for path in knarr if fnmatchcase(path, "ReplicaSet * spec replicas")]
@@ -152,6 +163,11 @@ FINAL = (
         "A volume that names a claim must have its access modes. Kubernetes' scheduler does not check them.",
         "PersistentVolume * claim",
         _passes_over_unfit_reservation,
+    ),
+    Kept(
+        "A claim with a reserved volume is just bound. Kubernetes' scheduler may first select a node to provision on.",
+        f"PersistentVolumeClaim * annotations {SELECTED_NODE}",
+        _bound_reserved_volume_first,
     ),
 )
 
