@@ -19,8 +19,10 @@ from tests.support.local_volumes import stateful_set
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can map a range of ids")
 
 ADDRESS = "10.201.0.2"
+# With a /run of its own, `down` cannot see the pods of other tests, and would delete their results in /var/lib/cni.
 BOOT = f"""
 mount -t tmpfs tmpfs /run
+mount -t tmpfs tmpfs /var/lib
 ip link add eth0 type veth peer name void
 for link in lo void eth0; do ip link set $link up; done
 ip address add {ADDRESS}/24 dev eth0
