@@ -165,7 +165,7 @@ FINAL = (
         _passes_over_unfit_reservation,
     ),
     Kept(
-        "A claim with a reserved volume is just bound. Kubernetes' scheduler may first select a node to provision on.",
+        "A claim with a reserved volume gets no selected node. Kubernetes' scheduler may select one first.",
         f"PersistentVolumeClaim * annotations {SELECTED_NODE}",
         _bound_reserved_volume_first,
     ),
