@@ -24,6 +24,9 @@ from tests.support.polling import eventually
 REWRITE = bool(os.environ.get("REWRITE"))
 
 RANDOM = "[bcdfghjklmnpqrstvwxz2456789]"
+#: A template's hash has one character for each decimal digit of a 32-bit number. With fewer than six (1 in 43,000),
+#: it cannot be told from a generated suffix.
+HASH = RANDOM + "{6,10}"
 MASKS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
     (re.compile(pattern), mask)
     for pattern, mask in (
@@ -33,9 +36,9 @@ MASKS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (r"https://[\w.-]+:\d+", "SERVER"),
         # a ReplicaSet's hash (Kubernetes does not guarantee its function) and a generated suffix, with Kubernetes'
         # width
-        (rf"(?<=-){RANDOM}{{8,10}}-{RANDOM}{{5}}\b", "HASH-RANDOM"),
-        (rf"(?<=-){RANDOM}{{8,10}}\b", "HASH"),
-        (rf"(?<=pod-template-hash[=:])\s*\"?{RANDOM}{{8,10}}\"?", "HASH"),
+        (rf"(?<=-){HASH}-{RANDOM}{{5}}\b", "HASH-RANDOM"),
+        (rf"(?<=-){HASH}\b", "HASH"),
+        (rf"(?<=pod-template-hash[=:])\s*\"?{HASH}\"?", "HASH"),
         # addresses that the transcripts specify themselves are kept
         (r"\b10\.(?!96\.0\.1\b|96\.77\.[78]\b|1\.2\.)\d+\.\d+\.\d+\b", "ADDRESS"),
         (r"(?<=odePort = )3(?!123)\d{4}\b", "NODEPORT"),

@@ -11,6 +11,8 @@ from typing import Any
 from knarr import Client
 from knarr.codec import yaml_dump
 
+from tests.support.transcripts import HASH, RANDOM
+
 Dump = dict[str, list[str]]
 """Objects by their kind, as YAML, and what Events say."""
 
@@ -23,14 +25,13 @@ KINDS = (
 RACES = ("ExternalProvisioning", "FailedDelete", "NoPods", "WaitForFirstConsumer", "WaitForPodScheduled")
 CONTROLLERS_ONLY = re.compile(r"kubelet|scheduler|hollow")
 VOLATILE = ("uid", "resourceVersion", "creationTimestamp", "managedFields", "selfLink")
-GENERATED = "[bcdfghjklmnpqrstvwxz2456789]"
 END = r"(?=[-\\\"'/ ,:]|$)"
 MASKS = (
     (re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z"), "TIME"),
     (re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"), "UID"),
     (re.compile(rf"-\d{{8}}{END}"), "-MINUTE"),  # before hashes, which some minutes look like
-    (re.compile(rf"(?<=[-\"]){GENERATED}{{8,10}}{END}"), "HASH"),
-    (re.compile(rf"-{GENERATED}{{5}}{END}"), "-xxxxx"),
+    (re.compile(rf"(?<=[-\"]){HASH}{END}"), "HASH"),
+    (re.compile(rf"-{RANDOM}{{5}}{END}"), "-xxxxx"),
     (re.compile(r"\b(10|198)\.\d+\.\d+\.\d+\b"), "ADDRESS"),
     (re.compile(r"-----BEGIN CERTIFICATE-----[^\"]*"), "CERTIFICATE"),
     (re.compile(r"\bnode-\d+\b"), "NODE"),
