@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from knarr.compose import checks, going_back, identity
+from knarr.compose import checks, going_back, identity, mount_changes
 from knarr.compose.addresses import Addresses
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
@@ -73,6 +73,7 @@ class Up:
         self._remove_leftovers(seconds, only_obstacles=True)
         self._present = {reference_to(each): each for each in self._stored.own(*WORKLOADS)}
         self._find_changes()
+        self._warn_of_hidden_data()
         for item in self._new:
             self._stored.create(item)
         self._stored.write(self._application.policy)
@@ -141,11 +142,14 @@ class Up:
         return bool(result["spec"]["template"] != present["spec"]["template"])
 
     def _must_run_again(self, component: Component, job: Object, changed: set[str]) -> bool:
-        """A Job that has ended runs again if it failed, is a server, or if anything around it may have changed."""
+        """A Job that has ended runs again if it failed, is a server, or if anything around it may have changed.
+
+        So does a suspended one, such as an undo brings back, because it would never end.
+        """
         status = job.get("status") or {}
         ends = {each["type"] for each in status.get("conditions") or () if each["status"] == "True"}
         if "Complete" not in ends:
-            return bool(ends & {"Failed", "FailureTarget"})
+            return bool(ends & {"Failed", "FailureTarget"} or job["spec"].get("suspend"))
         related = self._dependencies_of(component.title)
         related |= {title for title in self._components if component.title in self._dependencies_of(title)}
         reads_host_files = any("hostPath" in each for each in component.template["spec"].get("volumes", ()))
@@ -190,6 +194,12 @@ class Up:
         stored = self._stored
         users = [*stored.own(*WORKLOADS), *stored.replica_sets(), *stored.pods()]
         stored.delete(unused_versions(stored.own(*DATA), users))
+
+    def _warn_of_hidden_data(self) -> None:
+        for component in self._components.values():
+            if present := self._present.get(reference_to(component.workload)):
+                for text in mount_changes.warnings_for(component, present):
+                    self._output.warn(text)
 
     def _warn_of_unused_claims(self) -> None:
         """A renamed volume starts empty, and its user should learn where the data is."""

@@ -100,6 +100,40 @@ def test_a_failed_migration_leaves_the_earlier_release_running_and_is_repeated(s
     assert going_back.undo_commands(session.stored) == []
 
 
+def test_a_task_that_came_back_suspended_runs_again(session):
+    """As after the undo of a deleted namespace."""
+    session.up(shop())
+    job = session.stored.find("Job", "migrate")
+    session.stored.delete([job])
+    eventually(lambda: not session.stored.remaining([job]))
+    job["metadata"] = {key: job["metadata"][key] for key in ("name", "labels", "annotations")}
+    job["spec"] |= {"suspend": True, "manualSelector": True}
+    session.stored.create(job)
+    assert session.up(shop()) == ["db unchanged", "migrate running again", "web unchanged"]
+
+
+GONE = "db no longer has the volume data at /var/db, so it does not find its earlier data there"
+NOT_KEPT = ". What it writes to /var/db is not kept"
+
+
+@pytest.mark.parametrize(
+    ("volumes", "warnings"),
+    [
+        ([volume("data", "/var/db"), volume("more", "/more")], []),
+        ([volume("renamed", "/var/db")], [GONE]),
+        ([volume("data", "/var/db", volume={"subpath": "part"})], [GONE]),
+        ([volume("data", "/var")], [GONE]),
+        ([volume("data", "/var/d")], [GONE + NOT_KEPT]),
+        ([{"type": "tmpfs", "target": "/var/db"}], [GONE + NOT_KEPT]),
+        ([], [GONE + NOT_KEPT]),
+    ],
+)
+def test_a_service_that_loses_sight_of_its_data_causes_a_warning(session, volumes, warnings):
+    session.up({"db": {"scale": 0, "volumes": [volume("data", "/var/db")]}})
+    session.up({"db": {"scale": 0, "volumes": volumes}})
+    assert [each for each in session.warnings if not each.startswith("no service uses")] == warnings
+
+
 def test_the_way_back_leads_to_what_last_worked_and_its_values_are_kept(session):
     def release(password, code):
         services = {
