@@ -9,6 +9,7 @@ from typing import Any, Final
 NAMESPACE: Final = "kube-system"
 LABEL: Final = "knarr.dev/volume-task"
 PREFIX: Final = "knarr-volume-task-"
+READING_OPERATIONS: Final = ("backup", "list-backups")  # They change no volume.
 
 
 def new_task(request: dict[str, Any]) -> dict[str, Any]:

@@ -132,7 +132,10 @@ class _Planner:
         elif not key.name.startswith(volume_tasks.PREFIX):
             self._plan.missing.append(Note(f"{key} is knarr's own record, which only its commands change"))
         elif not is_by_undo(self._facts.entry.changes[0]):
-            hint = "`knarr volume list` shows what is in the bin, and `knarr volume restore` brings it back"
+            hint = (
+                "`knarr volume list` shows what is in the bin, and `knarr volume restore` brings it back. "
+                "To undo an earlier change, name its id from `knarr history -A`"
+            )
             self._plan.missing.append(Note("an undo does not reverse the tasks of `knarr volume`", hint))
 
     def _plan_edit(self, effect: Effect, before: Object, after: Object) -> None:

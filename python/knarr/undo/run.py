@@ -13,10 +13,11 @@ from knarr.client.command_headers import one_command
 from knarr.client.history import Entry, Filters, History, read_latest
 from knarr.client.http import HttpClient
 from knarr.client.moments import local_time
-from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, SELF_SUBJECT_REVIEWS
+from knarr.client.resources import CONFIG_MAPS, PERSISTENT_VOLUME_CLAIMS, SELF_SUBJECT_REVIEWS
+from knarr.conventions import volume_tasks
 from knarr.diagnosis.wording import format_names
 from knarr.undo.executor import Executor, StalePlan, wait_until_gone
-from knarr.undo.objects import UNDO_COMMAND, Key, at
+from knarr.undo.objects import UNDO_COMMAND, Key, at, labels_of
 from knarr.undo.plan import UndoFailed, UndoPlan, Wait
 from knarr.undo.planner import make_plan, without_refused
 from knarr.undo.reading import Reader, read_current
@@ -142,11 +143,20 @@ async def _last_entry(client: HttpClient, only: Key | None, namespace: str) -> E
     for limit in _RECENT_ENTRIES:
         history = await read_current(client, limit=limit, **filters)
         for entry in history.entries:
-            if entry.id and entry.program != _MANIFESTS_PROGRAM:
+            if entry.id and entry.program != _MANIFESTS_PROGRAM and not _only_reads_volumes(entry):
                 _refuse_later_gap(history, entry)
                 return entry
     what = f"no change to {only}" if only else f"no change in the namespace {namespace}" if namespace else "no change"
     raise UndoFailed(f"the history has {what} by {user}", "name an entry; `knarr history` shows them")
+
+
+def _only_reads_volumes(entry: Entry) -> bool:
+    """Whether it only asked a master to list or make backups, as a user may between a mistake and its undo."""
+    return all(
+        (each.resource, each.namespace) == (CONFIG_MAPS.plural, volume_tasks.NAMESPACE)
+        and labels_of(each.after or each.before or {}).get(volume_tasks.LABEL) in volume_tasks.READING_OPERATIONS
+        for each in entry.changes
+    )
 
 
 def _refuse_later_gap(history: History, entry: Entry) -> None:

@@ -96,6 +96,7 @@ def test_undo_brings_a_deleted_namespace_back_with_its_data(real: HostCluster, t
     real.ok("exec", "-n", "undone", "db-0", "--", "sh", "-c", "echo 42 >/data/visits")
     volume_command(real, "backup", claim)
     real.ok("delete", "namespace", "undone", "--wait=false")
+    volume_command(real, "list", "--backups", claim)
 
     said = undo()
     assert f"restore the data of PersistentVolumeClaim {claim}" in said

@@ -22,6 +22,7 @@ from knarr.client.history import HISTORY_PATH
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.cluster.refusal import Refusal
+from knarr.conventions import volume_tasks
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
 from knarr.undo import UndoFailed
@@ -223,6 +224,19 @@ def test_an_undo_refuses_whichever_of_its_reads_is_stale(client: SyncClient, mon
         with pytest.raises(UndoFailed, match="the newest changes may be missing"):
             client.undo(partial=True)
     assert client.get("configmap/flags").data == {"a": "c"}
+
+
+@pytest.mark.parametrize(
+    ("operation", "is_passed_over"), [("list-backups", True), ("backup", True), ("restore", False), ("purge", False)]
+)
+def test_a_volume_task_is_the_last_entry_only_if_it_changes_data(client, operation, is_passed_over):
+    client.create(config_map("flags", a="b"))
+    entry = last_entry(client)
+    for _ in range(3):
+        task = client.create(volume_tasks.new_task({"operation": operation}), namespace=volume_tasks.NAMESPACE)
+        client.delete(task)
+    chosen = client.undo(dry_run=True).entry
+    assert chosen.id == entry if is_passed_over else chosen.changes[0].name == task.metadata.name
 
 
 def test_the_last_entry_is_not_guessed_across_a_gap(client: SyncClient, monkeypatch: Any) -> None:
