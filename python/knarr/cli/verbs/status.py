@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 def command(data_dir: str | None, output: str | None) -> None:
     """Show health, version, processes, masters, nodes and pods.
 
-    If something is down or failing, the exit code is 1, and a hint says what to do."""
+    If a part of knarr is down or failing, the exit code is 1, and a hint says what to do."""
     report = host_status.status(load(data_dir))
     click.echo(json.dumps(report, indent=1) if output == "json" else highlight(format_status(report), sys.stdout))
     problem = host_status.problem(report)

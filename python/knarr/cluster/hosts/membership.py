@@ -90,7 +90,7 @@ def report_stranded_volumes(config: Config, host: str, say: Say) -> None:
     if lines:
         say("\n".join([f"The data of these claims is on {host}, so their pods cannot run:", *sorted(lines)]))
         say("Let that host join again under its name, or restore each claim's backup on another node:")
-        say("  knarr volume restore CLAIM --node NODE --stop-pods")
+        say("  knarr volume restore NAMESPACE/CLAIM --node NODE --stop-pods")
 
 
 def get_object(config: Config, path: str, others: bool = False) -> dict[str, Any]:

@@ -60,6 +60,8 @@ def open_target(config: Config, create: bool) -> Target | None:
     if is_new and not create:
         return None
     if not found and create:
+        if not is_new:
+            _read_password(config, location, storage)  # It may be the wrong directory, which must get no id.
         found = _initialize(config, location, storage, is_new)
     password, source = _read_password(config, location, storage)
     target_id = (found or b"").decode(errors="replace").strip()[:32]
@@ -94,7 +96,7 @@ def _read_password(config: Config, location: str, storage: Storage) -> tuple[str
         return read_password_file(path), path
     source = f"{location.rstrip('/')}/{PASSWORD_FILE}"
     if (text := _read_or_none(storage, PASSWORD_FILE)) is None:
-        hint = f"name the file with their password by {PASSWORD_FLAG}"
+        hint = f"check that volume-backup-dir is the directory of the backups itself, or set {PASSWORD_FLAG}"
         raise Refusal(f"the password of the backups is unknown, because there is no {source}", hint)
     return parse_password(text, source), source
 

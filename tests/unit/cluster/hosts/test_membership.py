@@ -172,7 +172,7 @@ def test_the_volumes_of_a_removed_host_are_named_with_their_backups(routes, tmp_
     )
     membership.remove_host(new_master(tmp_path), "b", False, said)
     assert "ns/db: backed up" in said.text and "ns/new: no backup" in said.text and said.text.count("ns/") == 2
-    assert "knarr volume restore CLAIM --node NODE --stop-pods" in said.text
+    assert "knarr volume restore NAMESPACE/CLAIM --node NODE --stop-pods" in said.text
 
 
 def test_a_host_is_removed_although_its_volumes_cannot_be_listed(routes, world, tmp_path, said):

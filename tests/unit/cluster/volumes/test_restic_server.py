@@ -94,5 +94,7 @@ def test_a_target_with_backups_never_gets_a_new_password(tmp_path: Path) -> None
     first.storage.write("shop/data/config", b"")
     for name in (ID_FILE, PASSWORD_FILE):
         (tmp_path / "target" / name).unlink()
-    with pytest.raises(Refusal, match="password of the backups is unknown"):
+    with pytest.raises(Refusal, match="password of the backups is unknown") as refused:
         open_target(config("third"), create=True)
+    assert "volume-backup-dir" in refused.value.hint
+    assert not (tmp_path / "target" / ID_FILE).exists(), "it may be the wrong directory"
