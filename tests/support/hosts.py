@@ -12,7 +12,7 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from ipaddress import IPv6Address
 from pathlib import Path
@@ -215,7 +215,10 @@ class Traces:
         self.sockets |= {name for name in shims if (SHIM_SOCKETS / name).exists()}
         assert self.sockets, "sandboxes without the socket of a shim"
         inodes = {os.stat(f"/proc/{pid}/ns/net").st_ino for pid in tasks.values()}
-        self.namespaces |= {path.name for path in Path("/run/netns").iterdir() if path.stat().st_ino in inodes}
+        for path in Path("/run/netns").iterdir():
+            with suppress(FileNotFoundError):  # Other tests remove theirs meanwhile.
+                if path.stat().st_ino in inodes:
+                    self.namespaces.add(path.name)
         self.namespaces.discard(self.cluster.namespace)
         assert self.namespaces, "pods without a network namespace of their own"
 

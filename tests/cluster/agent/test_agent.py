@@ -25,6 +25,7 @@ from knarr.agent.server.handlers import Response, Upgrade
 from knarr.kits.api_level import KUBERNETES
 
 from tests.cluster.agent.node import CIDR, NODE, TestNode
+from tests.support.isolation import cgroups_below
 from tests.support.polling import until
 
 SLEEP = {"command": ["sh", "-c", "trap 'exit 0' TERM; while :; do sleep 0.05; done"]}
@@ -32,10 +33,6 @@ SLEEP = {"command": ["sh", "-c", "trap 'exit 0' TERM; while :; do sleep 0.05; do
 
 def shell(text: str, **more: object) -> dict[str, object]:
     return {"command": ["sh", "-c", text], **more}
-
-
-def left_groups(name: str) -> list[str]:
-    return [str(g) for g in Path("/sys/fs/cgroup").rglob(name)]
 
 
 def occupied(group: Path) -> list[str]:
@@ -350,7 +347,7 @@ async def test_drain_leaves_nothing(tmp_path: Path, runtime: str) -> None:
         await drain_and_remove(node.config)
         assert mounts.mount_points(tmp_path) == []
         assert node.config.bridge not in os.listdir("/sys/class/net")
-        assert await asyncio.to_thread(left_groups, f"knarr-{instance_id(node.config)}") == []
+        assert await asyncio.to_thread(cgroups_below, {f"knarr-{instance_id(node.config)}"}) == []
         assert Containerd(node.config).running() is None
 
 

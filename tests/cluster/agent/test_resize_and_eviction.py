@@ -15,6 +15,7 @@ from knarr.agent.pods.podspec import cgroup, sidecar_limits_marker
 from knarr.agent.server.handlers import Response
 
 from tests.cluster.agent.node import TestNode
+from tests.support.isolation import cgroups_below
 from tests.support.polling import until
 
 LOOP = "trap 'exit 0' TERM; while :; do sleep 0.05; done"
@@ -32,7 +33,7 @@ async def node(
 def settings(container: str) -> set[bool]:
     """Whether the limits that are set for a container are those that the test wants."""
     limits = {"memory.max": "67108864", "memory.limit_in_bytes": "67108864", "cpu.cfs_quota_us": "20000"}
-    files = [group / name for group in Path("/sys/fs/cgroup").rglob(container) for name in limits]
+    files = [Path(group, name) for group in cgroups_below({container}) for name in limits]
     return {file.read_text().strip() == limits[file.name] for file in files if file.exists()}
 
 
