@@ -128,7 +128,7 @@ NOT_KEPT = ". What it writes to /var/db is not kept"
         ([], [GONE + NOT_KEPT]),
     ],
 )
-def test_a_service_that_loses_sight_of_its_data_causes_a_warning(session, volumes, warnings):
+def test_up_warns_if_a_service_no_longer_mounts_its_data(session, volumes, warnings):
     session.up({"db": {"scale": 0, "volumes": [volume("data", "/var/db")]}})
     session.up({"db": {"scale": 0, "volumes": volumes}})
     assert [each for each in session.warnings if not each.startswith("no service uses")] == warnings
