@@ -17,8 +17,10 @@ from typing import Any
 
 from knarr.agent import AgentConfig
 from knarr.agent.agent import Agent
+from knarr.agent.daemons import docker
 from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.host import cni as pod_network
+from knarr.agent.host.mounts import unmount_below
 from knarr.agent.images.store import store_of
 from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Runtime
@@ -67,8 +69,6 @@ def config_for(data_dir: Path, runtime: str = "cri", **more: Any) -> AgentConfig
 @contextlib.asynccontextmanager
 async def own_docker(tmp_path: Path) -> AsyncIterator[Runtime]:
     """A runtime with the Docker Engine of these tests, and with its own pod network."""
-    from knarr.agent.daemons import docker
-
     config = config_for(tmp_path, "docker", docker_endpoint=shared().endpoint)
     folder = tmp_path / "agent" / "cni"
     pod_network.write(folder / "net.d", (CIDR,), config.bridge, folder / "ipam")
@@ -144,6 +144,25 @@ class TestNode:
         if self.agent is not None:
             await self.agent.__aexit__(None, None, None)
             self.agent = None
+
+    async def cut_power(self) -> None:
+        """End the agent, all sandboxes and the pods' mounts.
+
+        The agent ends first. It would stop a dying sandbox too, and containerd can fail one of two concurrent stops.
+        """
+        await self.stop_agent()
+        async with contextlib.AsyncExitStack() as stack:
+            if self.config.runtime == "docker":
+                runtime: Runtime = docker.create_docker_runtime(self.config)
+            else:
+                containerd = Containerd(self.config)
+                await containerd.start()
+                stack.push_async_callback(containerd.stop)
+                runtime = CriRuntime(containerd.endpoint)
+            stack.push_async_callback(runtime.close)
+            for sandbox in await runtime.sandboxes():
+                await runtime.stop_sandbox(sandbox.id)
+        unmount_below(self.config.pods_dir)
 
     async def __aexit__(self, *_: object) -> None:
         await self.stop_agent()

@@ -255,7 +255,7 @@ async def test_containers_survive_agent_and_containerd_and_strangers_go(containe
     await node.until_ready("next")
     assert node.container("stays")["containerID"] == before and node.container("stays")["restartCount"] == 0
     # A sandbox that dies is replaced.
-    await node.agent.runtime.stop_sandbox(newest_sandbox(node, "next").id)
+    kill_pause(newest_sandbox(node, "next").id)
     await node.api.until(lambda: node.container("next").get("restartCount") == 1 and node.ready("next"))
 
 

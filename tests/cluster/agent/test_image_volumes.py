@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from knarr.agent.daemons.containerd import NAMESPACE, Containerd
-from knarr.agent.host.mounts import mount_points, unmount_below
+from knarr.agent.host.mounts import mount_points
 from knarr.agent.images import garbage_collection
 from knarr.containerd import Client
 from knarr.kits.oci import Archive, add_file, add_link
@@ -91,11 +91,9 @@ async def test_an_image_volume_lasts_as_long_as_its_pod(
         assert await output(node, LISTING) == EXPECTED, "a damaged record must not release mounted files"
         id_file.write_bytes(image_id)
 
-        # A reboot ends all containers and mounts. Neither the image nor its registry exists any more.
-        unmount_below(node.config.pods_dir)
-        await node.stop_agent()
+        # Neither the image nor its registry exists any more.
+        await node.cut_power()
         await node.start_agent()
-        await node.agent.runtime.stop_sandbox((await node.agent.runtime.sandboxes())[0].id)
         await node.api.until(lambda: node.container("p")["restartCount"] == 1 and node.ready("p"))
         assert await output(node, f"{LISTING} /dir/new /file") == f"{EXPECTED}newold"
 

@@ -5,17 +5,14 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 from knarr.agent.host import mounts
-from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.volumes import subpath, teardown
 from knarr.kits import tree
 
 from tests.cluster.agent.node import TestNode
-from tests.support.polling import until
 
 SHOW = "id -g; for f in /conf/k /conf/secret/k /conf/file; do cat $f; echo x >> $f; done; stat -f -c %T /conf/tmp"
 
@@ -56,22 +53,11 @@ async def test_nested_read_only_volumes_survive_an_update_and_a_power_cut(tmp_pa
                 await asyncio.sleep(0.05)
         assert await show(node) == "3000 two word word tmpfs"
 
-        await node.stop_agent()
-        mounts.unmount_below(node.config.pods_dir)
+        await node.cut_power()
         key.write_text("")
         await node.start_agent()
-        assert node.agent is not None
-        for worker in node.agent.workers.values():
-            await node.agent.runtime.stop_sandbox(next(iter(worker.sandboxes)))
-        await node.api.until(lambda: node.container("p")["restartCount"] >= 1 and node.ready("p"))
-
-        async def shown() -> str:
-            # Docker stops the container before its sandbox, so the agent may restart it there once in between.
-            with suppress(RuntimeCallError):
-                return await show(node)
-            return ""
-
-        assert await until(shown) == "3000 two word word tmpfs"
+        await node.api.until(lambda: node.container("p")["restartCount"] == 1 and node.ready("p"))
+        assert await show(node) == "3000 two word word tmpfs"
 
 
 def test_removing_a_pod_never_deletes_data_through_a_subpath_mount(tmp_path: Path) -> None:
