@@ -69,7 +69,7 @@ install_system_packages() {
         node_packages
         docker_packages
         install_packages crun=crun curl=curl systemd-analyze=systemd faketime=faketime openssl=openssl pebble=pebble strace=strace
-        install_packages wg-quick=wireguard-tools wireguard-go=wireguard-go
+        install_packages wg-quick=wireguard-tools wireguard-go=wireguard-go mkfs.ext4=e2fsprogs
     fi
     ! is_selected rust || install_packages strace=strace kill=procps
     # Without root, the tests that need these are skipped.
@@ -171,7 +171,7 @@ prepare_cluster() {
     python -c 'from tests.support.ingress import module_proxy; module_proxy()' # downloads the Gateway API's CRDs
 }
 # cluster_tests MARKERS WORKERS: also collects tests/manual, so that a broken import there fails the stage.
-cluster_tests() { pytest tests --ignore tests/unit --ignore tests/tidy -m "$1" -n "${WORKERS:-$2}"; }
+cluster_tests() { without_disk_pressure pytest tests --ignore tests/unit --ignore tests/tidy -m "$1" -n "${WORKERS:-$2}"; }
 run_cluster() (
     export FORK_COMMANDS="${FORK_COMMANDS:-1}"
     cluster_tests 'not long and not manual' $((cores * 2 + 1))

@@ -34,3 +34,30 @@ use_etcd() {
     ETCD=$(sh tests/programs/etcd.sh)
     export ETCD
 }
+
+# without_disk_pressure COMMAND ...: runs it with a TMPDIR of which at least a fifth is free. Needs root.
+# A node evicts its pods when less than 15 % of its disk is free, however many gigabytes that is. On a fuller disk, the
+# command therefore gets a file system of its own, in a sparse file that is as large as the free space.
+without_disk_pressure() (
+    read -r blocks free_blocks block_size <<END
+$(stat --file-system --format '%b %a %S' "${TMPDIR:-/tmp}")
+END
+    if [ $((free_blocks * 5)) -lt "$blocks" ]; then
+        say "the disk of ${TMPDIR:-/tmp} is over 80 % full, so the tests get a file system of their own"
+        disk=$(mktemp -d -t kn.XXX) || exit # short, because the path of a socket is limited
+        trap 'umount --lazy --quiet "$disk" || true; rm -f "$disk/image"; rmdir "$disk"' EXIT
+        trap 'exit 130' INT TERM HUP
+        mount_new_file_system "$disk" $((free_blocks * block_size)) ||
+            fail "cannot mount a file system on $disk" "free a fifth of that disk, or set TMPDIR to another"
+        export TMPDIR="$disk"
+    fi
+    "$@"
+)
+
+# mount_new_file_system DIRECTORY BYTES: the mount hides its own file, DIRECTORY/image
+mount_new_file_system() {
+    truncate --size "$2" "$1/image" &&
+        mkfs.ext4 -q -m 0 "$1/image" &&
+        mount -o loop "$1/image" "$1" &&
+        chmod 1777 "$1"
+}
