@@ -12,9 +12,9 @@ ZIG_REQUIREMENT='ziglang==0.15.2'
 local_images() {
     images=.cache/images.tar
     mkdir -p .cache
-    .venv/bin/python deploy/images/build.py $images.new
+    .venv/bin/python deploy/images/build.py $images.$$
     # An unchanged archive keeps its timestamp, so it is not loaded again.
-    if cmp -s $images.new $images; then rm $images.new; else mv $images.new $images; fi
+    if cmp -s $images.$$ $images; then rm $images.$$; else mv $images.$$ $images; fi
 }
 
 # stamp_build: records the commit, the state of the tree and the commit's date, for `knarr --version` and /version.
