@@ -20,6 +20,8 @@ from tests.support import forked_commands, stages
 from tests.support.clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
 from tests.support.hosts import HostCluster, hosts
 from tests.support.targets import Target, given
+from tests.support.temporary_files import empty_temporary_directories as empty_temporary_directories
+from tests.support.temporary_files import session_tmp_path as session_tmp_path
 
 # The tests start thousands of Python processes. Without cached bytecode, each would compile its modules again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -101,9 +103,9 @@ def target(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 
 @pytest.fixture(scope="session")
-def images(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def images(session_tmp_path: Path) -> Path:
     """The local images as an archive: pause and busybox."""
-    made = tmp_path_factory.mktemp("images") / "images.tar"
+    made = session_tmp_path / "images.tar"
     subprocess.run([sys.executable, ROOT / "deploy" / "images" / "build.py", made], check=True)
     return made
 

@@ -101,8 +101,10 @@ def _process(entry):
 
 
 @pytest.fixture(scope="session")
-def master_files(tmp_path_factory):
-    config = Config(str(tmp_path_factory.mktemp("master")), "m1", "192.0.2.1", runtime="hollow")
+def master_files(session_tmp_path):
+    data_dir = session_tmp_path / "master"
+    data_dir.mkdir(0o700)
+    config = Config(str(data_dir), "m1", "192.0.2.1", runtime="hollow")
     host_certificates.ensure(config)
     config.paths.run.mkdir(exist_ok=True)
     return config
