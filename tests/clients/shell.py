@@ -68,6 +68,7 @@ class Shell:
             "KUBECONFIG": str(kubeconfig),
             "HOME": str(target.folder / "home"),
             "PATH": f"{commands}:{os.environ['PATH']}",
+            "TMPDIR": "/tmp",  # Transcripts mask the temporary files there.
             "ns": namespace,
             "url": target.url,
         }
