@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import ssl
 from collections.abc import Callable
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from knarr.cluster.pki.authorities import read_certificate, read_key
 from knarr.cluster.pki.repair_hints import RENEW, repair_hint
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal, os_error_refusal
 from knarr.kits.crypto.certificates import find_ca_for_key, is_issued_by
+from knarr.kits.crypto.pem import pem_blocks
 
 NODE_FILES = ("agent", "kubelet", "proxy")
 MASTER_FILES = ("apiserver", "admin", "controllers", "kubelet-client", "raft", "front-proxy-client", *NODE_FILES)
@@ -27,8 +29,8 @@ def certificate_problem(config: Config) -> Refusal | None:
 
 
 def renewable_certificate_problem(config: Config) -> Refusal | None:
-    """A problem that a start or `knarr certs renew` repairs, on a master whose CA is intact."""
-    return _run_check(_check_renewable, config) if config.master else None
+    """A problem that a start or `knarr certs renew` repairs, on a host without a `certificate_problem`."""
+    return _run_check(_check_renewable if config.master else _check_ca_file, config)
 
 
 def check_node_files(config: Config) -> None:
@@ -86,10 +88,29 @@ def _check_master(config: Config) -> None:
     check_dates(pki / "ca.crt", authority, RENEW)
 
 
+def _check_ca_file(config: Config) -> None:
+    """After a rotation, the other checks take the CAs from its state. Processes read ca.crt, which is written from it.
+
+    One common CA is enough, because the file follows each stage a moment after the state.
+    """
+    pki = config.paths.pki
+    if rotation_state.read_local(pki) is None:
+        return
+    path = pki / "ca.crt"
+    if not path.exists():
+        raise Refusal(f"{path} is missing", RENEW)
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(path)  # It also rejects a cut last entry.
+    except ssl.SSLError:
+        raise Refusal(f"{path} is damaged", RENEW) from None
+    if set(pem_blocks(path.read_text(errors="replace"))).isdisjoint(pem_blocks(read_ca_bundle(pki))):
+        raise Refusal(f"{path} has no CA of this cluster", RENEW)
+
+
 def _check_renewable(config: Config) -> None:
     pki = config.paths.pki
+    _check_ca_file(config)
     try:
-        read_certificate(pki / "ca.crt")
         for name in MASTER_FILES:
             if name != "raft" or (pki / "raft-ca.crt").exists():  # a server of an earlier release may still run
                 _read_key_pair(pki, name)

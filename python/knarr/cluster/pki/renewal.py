@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 
 from knarr.cluster.api.admin_client import call, translate_api_errors
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.pki import extension, host_certificates
+from knarr.cluster.pki import extension, host_certificates, keyring
 from knarr.cluster.pki.authorities import read_certificate, read_key
 from knarr.cluster.pki.credentials import NODE_FILES as NODE_FILES
 from knarr.cluster.pki.prepare import lock_directory
@@ -44,8 +44,9 @@ def list_certificates(config: Config) -> list[Certificate]:
 
 def renew(config: Config, due: bool) -> list[str]:
     """Renew all certificates or, with `due`, only those that need it. Returns their names. Raises Refusal."""
-    before = {path: path.read_bytes() for path in config.paths.pki.glob("*.crt")}
     with lock_directory(config.paths.data_dir):
+        keyring.apply_local_state(config.paths.pki, config.master)  # It repairs ca.crt, which a node's request needs.
+        before = {path: path.read_bytes() for path in config.paths.pki.glob("*.crt")}
         if config.master:
             extension.extend_authority(config.paths.pki)
             host_certificates.ensure(config, anew=not due)

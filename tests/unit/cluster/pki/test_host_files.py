@@ -132,6 +132,42 @@ def test_a_node_renews_when_it_is_due_and_keeps_its_keys(world, tmp_path, monkey
     ).exists() == is_renewed
 
 
+@pytest.mark.parametrize("host", [new_node, new_master])
+@pytest.mark.parametrize("due", [False, True])
+@pytest.mark.parametrize("damage", ["deleted", "emptied", "cut in the first CA", "cut in the second CA", "foreign"])
+def test_after_a_rotation_a_damaged_ca_file_is_named_and_a_renewal_repairs_it(world, tmp_path, host, due, damage):
+    signer = new_master(tmp_path / "signer").paths.pki
+    config = host(tmp_path / "host")
+    document = keyring.sign_state(signer, keyring.first_stage(signer, ["ca"], None))
+    (config.paths.pki / rotation_state.FILE).write_text(document)
+    host_certificates.ensure(config)
+    path = config.paths.pki / "ca.crt"
+    whole = path.read_bytes()
+    remains = {
+        "emptied": b"",
+        "cut in the first CA": whole[:100],
+        "cut in the second CA": whole[:-100],
+        "foreign": master_files("theirs")["ca.crt"],
+    }
+    path.unlink()
+    if damage in remains:
+        path.write_bytes(remains[damage])
+
+    assert credentials.certificate_problem(config) is None
+    problem = credentials.renewable_certificate_problem(config)
+    assert str(path) in problem.message
+    assert problem.hint == "run `knarr certs renew`"
+
+    def sign_if_trusted(request):
+        assert path.read_bytes() == whole
+        return {"certificates": sign_requests(request.body)}
+
+    world.api.routes[RENEW] = sign_if_trusted
+    assert "ca" not in renewal.renew(config, due)
+    assert path.read_bytes() == whole
+    assert credentials.renewable_certificate_problem(config) is None
+
+
 def test_an_expired_node_has_to_join_again(tmp_path, monkeypatch):
     config = new_node(tmp_path)
     move_calendar(monkeypatch, 400)
