@@ -29,9 +29,10 @@ from knarr.cluster.hosts.join_request import (
     save_identity,
 )
 from knarr.cluster.hosts.membership import duplicate_host_address
-from knarr.cluster.pki import rotation_state
+from knarr.cluster.pki import keyring, rotation_state
 from knarr.cluster.pki.credentials import certificate_problem
 from knarr.cluster.pki.key_file import key_file_problem
+from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.security import load_security_files
@@ -65,6 +66,8 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
             "add --master" if known.master else "leave out --master; see docs/operating/cluster.md to change its role"
         )
         raise Refusal(f"this host has already joined as a {known.role}", hint)
+    with lock_directory(known.paths.data_dir):  # A start would repair ca.crt, but this host may be running.
+        keyring.apply_local_state(known.paths.pki, master)
     if not master:
         add_known_master(known, cluster, authority, say)
     try:

@@ -91,7 +91,7 @@ def _check_master(config: Config) -> None:
 def _check_ca_file(config: Config) -> None:
     """After a rotation, the other checks take the CAs from its state. Processes read ca.crt, which is written from it.
 
-    One common CA is enough, because the file follows each stage a moment after the state.
+    Only the CA that signs must be in it, because the file follows each stage a moment after the state.
     """
     pki = config.paths.pki
     if rotation_state.read_local(pki) is None:
@@ -103,8 +103,10 @@ def _check_ca_file(config: Config) -> None:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(path)  # It also rejects a cut last entry.
     except ssl.SSLError:
         raise Refusal(f"{path} is damaged", RENEW) from None
-    if set(pem_blocks(path.read_text(errors="replace"))).isdisjoint(pem_blocks(read_ca_bundle(pki))):
-        raise Refusal(f"{path} has no CA of this cluster", RENEW)
+    signing_ca = pem_blocks(read_ca_bundle(pki))[0]
+    if signing_ca not in pem_blocks(path.read_text(errors="replace")):
+        hint = f"{RENEW}, unless you have restored a snapshot from before a rotation; then see docs/operating/keys.md"
+        raise Refusal(f"{path} lacks the cluster's present CA", hint)
 
 
 def _check_renewable(config: Config) -> None:

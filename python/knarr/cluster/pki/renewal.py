@@ -45,7 +45,8 @@ def list_certificates(config: Config) -> list[Certificate]:
 def renew(config: Config, due: bool) -> list[str]:
     """Renew all certificates or, with `due`, only those that need it. Returns their names. Raises Refusal."""
     with lock_directory(config.paths.data_dir):
-        keyring.apply_local_state(config.paths.pki, config.master)  # It repairs ca.crt, which a node's request needs.
+        if not due:  # Repair ca.crt only on request: the owner may have just copied another one here, to join again.
+            keyring.apply_local_state(config.paths.pki, config.master)
         before = {path: path.read_bytes() for path in config.paths.pki.glob("*.crt")}
         if config.master:
             extension.extend_authority(config.paths.pki)

@@ -305,6 +305,17 @@ def test_a_node_joins_anew_and_keeps_its_old_keys(cluster, world, said, monkeypa
     assert list(config.paths.replaced.glob("*/pki/proxy.key"))
 
 
+def test_after_a_rotation_a_join_writes_the_lost_ca_file_again(cluster, world, tmp_path):
+    signer = new_master(tmp_path / "signer").paths.pki
+    state = keyring.first_stage(signer, ["ca"], None)
+    pki = new_node(cluster.directory).paths.pki
+    (pki / rotation_state.FILE).write_text(keyring.sign_state(signer, state))
+    (pki / "ca.crt").unlink()
+    cluster.join()
+    assert (pki / "ca.crt").read_text() == "".join(state.authorities)
+    assert world.steps == ["up"]
+
+
 def test_a_node_moves_to_the_vpn_through_which_it_joins(cluster, world):
     new_node(cluster.directory, node_ip_detected=True)
     cluster.join()

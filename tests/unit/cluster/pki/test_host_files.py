@@ -132,15 +132,22 @@ def test_a_node_renews_when_it_is_due_and_keeps_its_keys(world, tmp_path, monkey
     ).exists() == is_renewed
 
 
-@pytest.mark.parametrize("host", [new_node, new_master])
-@pytest.mark.parametrize("due", [False, True])
-@pytest.mark.parametrize("damage", ["deleted", "emptied", "cut in the first CA", "cut in the second CA", "foreign"])
-def test_after_a_rotation_a_damaged_ca_file_is_named_and_a_renewal_repairs_it(world, tmp_path, host, due, damage):
+def in_a_rotation(host, tmp_path):
+    """A host at the stage in which the new CA signs."""
     signer = new_master(tmp_path / "signer").paths.pki
     config = host(tmp_path / "host")
-    document = keyring.sign_state(signer, keyring.first_stage(signer, ["ca"], None))
-    (config.paths.pki / rotation_state.FILE).write_text(document)
+    state = keyring.next_stage(keyring.first_stage(signer, ["ca"], None))
+    (config.paths.pki / rotation_state.FILE).write_text(keyring.sign_state(signer, state))
     host_certificates.ensure(config)
+    return config
+
+
+@pytest.mark.parametrize("host", [new_node, new_master])
+@pytest.mark.parametrize(
+    "damage", ["deleted", "emptied", "cut in the first CA", "cut in the second CA", "foreign", "rolled back"]
+)
+def test_after_a_rotation_a_damaged_ca_file_is_named_and_a_renewal_repairs_it(world, tmp_path, host, damage):
+    config = in_a_rotation(host, tmp_path)
     path = config.paths.pki / "ca.crt"
     whole = path.read_bytes()
     remains = {
@@ -148,6 +155,7 @@ def test_after_a_rotation_a_damaged_ca_file_is_named_and_a_renewal_repairs_it(wo
         "cut in the first CA": whole[:100],
         "cut in the second CA": whole[:-100],
         "foreign": master_files("theirs")["ca.crt"],
+        "rolled back": master_files()["ca.crt"],
     }
     path.unlink()
     if damage in remains:
@@ -156,16 +164,24 @@ def test_after_a_rotation_a_damaged_ca_file_is_named_and_a_renewal_repairs_it(wo
     assert credentials.certificate_problem(config) is None
     problem = credentials.renewable_certificate_problem(config)
     assert str(path) in problem.message
-    assert problem.hint == "run `knarr certs renew`"
+    assert problem.hint.startswith("run `knarr certs renew`")
 
     def sign_if_trusted(request):
         assert path.read_bytes() == whole
         return {"certificates": sign_requests(request.body)}
 
     world.api.routes[RENEW] = sign_if_trusted
-    assert "ca" not in renewal.renew(config, due)
+    assert "ca" not in renewal.renew(config, due=False)
     assert path.read_bytes() == whole
     assert credentials.renewable_certificate_problem(config) is None
+
+
+def test_the_periodic_renewal_keeps_a_ca_file_that_was_copied_to_a_node_for_a_join(tmp_path):
+    config = in_a_rotation(new_node, tmp_path)
+    write_files(config.paths.pki, {"ca.crt": master_files()["ca.crt"]})
+    assert renewal.renew(config, due=True) == []
+    assert (config.paths.pki / "ca.crt").read_bytes() == master_files()["ca.crt"]
+    assert "docs/operating/keys.md" in credentials.renewable_certificate_problem(config).hint
 
 
 def test_an_expired_node_has_to_join_again(tmp_path, monkeypatch):
