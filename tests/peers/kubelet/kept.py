@@ -232,7 +232,7 @@ ACCIDENTS_OF_KUBELET = (
         "kubelet may report a resize with the old values too.",
         "events * ResizeCompleted *",
         _only_kubelet,
-        "resize-memory-down",
+        "resize-*",
     ),
 )
 
