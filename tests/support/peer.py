@@ -20,6 +20,7 @@ from knarr.cluster.address import default_node_ip
 from knarr.cluster.pki.host_certificates import ensure_authority, ensure_token_key
 from knarr.kits.crypto.certificates import PEM, CertificateSpec, make_key, pem_of_key, sign
 
+from tests.support.polling import until
 from tests.support.processes import exit_on_sigterm
 from tests.support.programs import KUBERNETES, Unavailable, program
 from tests.support.servers import free_port, is_listening
@@ -266,15 +267,27 @@ class Peer(Side):
 
     async def _remove_sandboxes(self) -> None:
         """`remove_node` removes only an agent's sandboxes. The kubelet's would leave their network namespaces."""
+        from knarr.agent.runtime import RuntimeCallError
         from knarr.agent.runtime.cri import CriRuntime
 
         containerd = self._containerd()
         await containerd.start()
         runtime = CriRuntime(containerd.endpoint)
+
+        async def remove_all() -> bool:
+            try:
+                for sandbox in await runtime.sandboxes():
+                    await runtime.stop_sandbox(sandbox.id)
+                    await runtime.remove_sandbox(sandbox.id)
+            except RuntimeCallError as error:
+                # containerd may still work on a start that the killed kubelet asked for. The CRI shows no such state.
+                if "is in starting state" not in str(error):
+                    raise
+                return False
+            return True
+
         try:
-            for sandbox in await runtime.sandboxes():
-                await runtime.stop_sandbox(sandbox.id)
-                await runtime.remove_sandbox(sandbox.id)
+            await until(remove_all, step=0.2)
         finally:
             await runtime.close()
 
