@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 from tests.peers.oracle.histories.history import History
 from tests.peers.oracle.histories.state import SELECTED_NODE, State, differences
 
+PROGRESSING = "Deployment web status conditions Progressing"
+
 
 class Kept(NamedTuple):
     """paths: shell patterns, separated by `|`. when(Kubernetes' history, knarr's last state): limits it further."""
@@ -118,8 +120,25 @@ def _keeps_scaled_set(history: History, knarr: State) -> bool:
     return is_deleted and bool(_setting(history, "paused"))
 
 
+def _recreates_with_other_timing(history: History, knarr: State) -> bool:
+    """All old pods are terminating, and only one side still has the condition of the last rollout. Both controllers
+    change it only if they see a count of old pods between all and none."""
+    conditions = {state.get(PROGRESSING, "").partition(":")[0] for state in (history.states[-1], knarr)}
+    return (
+        (_setting(history, "strategy") or {}).get("type") == "Recreate"
+        and not knarr.get("Deployment web status replicas")
+        and bool(knarr.get("Deployment web status terminatingReplicas"))
+        and conditions == {"under way", "True NewReplicaSetAvailable"}
+    )
+
+
 # The sequence goes on.
 PASSING = (
+    Kept(
+        "While Recreate waits for old pods to end, timing decides whether Progressing has changed yet.",
+        PROGRESSING,
+        _recreates_with_other_timing,
+    ),
     Kept(
         "A DaemonSet's status follows a node's taints and labels at once. Kubernetes waits until a pod has to change.",
         "DaemonSet web status *Scheduled|DaemonSet web status number*",
