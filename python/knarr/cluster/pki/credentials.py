@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-import ssl
 from collections.abc import Callable
 from pathlib import Path
 
@@ -99,14 +98,21 @@ def _check_ca_file(config: Config) -> None:
     path = pki / "ca.crt"
     if not path.exists():
         raise Refusal(f"{path} is missing", RENEW)
-    try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(path)  # It also rejects a cut last entry.
-    except ssl.SSLError:
-        raise Refusal(f"{path} is damaged", RENEW) from None
+    text = path.read_text(errors="replace")
+    if not _is_whole_bundle(text):
+        raise Refusal(f"{path} is damaged", RENEW)
     signing_ca = pem_blocks(read_ca_bundle(pki))[0]
-    if signing_ca not in pem_blocks(path.read_text(errors="replace")):
+    if signing_ca not in pem_blocks(text):
         hint = f"{RENEW}, unless you have restored a snapshot from before a rotation; then see docs/operating/keys.md"
         raise Refusal(f"{path} lacks the cluster's present CA", hint)
+
+
+def _is_whole_bundle(text: str) -> bool:
+    """This parser skips a last entry that is cut, but those of TLS reject the file."""
+    try:
+        return len(x509.load_pem_x509_certificates(text.encode())) == text.count("-----BEGIN")
+    except ValueError:
+        return False
 
 
 def _check_renewable(config: Config) -> None:
