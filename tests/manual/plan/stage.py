@@ -9,9 +9,11 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
+from datetime import UTC, datetime
 from pathlib import Path
 
 from knarr.client.errors import Forbidden, NotFound
+from knarr.kits.text.timestamps import format_time
 
 from tests.manual.plan.changes import Case
 from tests.manual.plan.clusters import WORKLOAD_KINDS, Object, name_of
@@ -53,7 +55,8 @@ class Stage:
             item["metadata"]["annotations"] = {"kubectl.kubernetes.io/last-applied-configuration": json.dumps(item)}
             if item["kind"] in WORKLOAD_KINDS:
                 await until(lambda: "not-ready" not in str([node["spec"] for node in self.view.all("Node")]))
-            await self._http.create(RESOURCES[item["kind"]], item, namespace)
+            body = _with_heartbeat(item) if item["kind"] == "Node" else item
+            await self._http.create(RESOURCES[item["kind"]], body, namespace)
             if item["kind"] in WORKLOAD_KINDS:
                 await self._settle(STEP_SECONDS)
         await self._settle(REST_SECONDS)
@@ -223,6 +226,14 @@ class Stage:
             if is_outdated and all_ready and status["desiredNumberScheduled"]:
                 return True
         return lacks_pods(self.view, owner)
+
+
+def _with_heartbeat(node: Object) -> Object:
+    """kube-controller-manager remembers deleted nodes by name. Without a new time, a node that was lost in the last run
+    of a case would be lost at once in the next."""
+    heartbeat = {"lastHeartbeatTime": format_time(datetime.now(UTC))}
+    conditions = [each | heartbeat for each in node["status"]["conditions"]]
+    return node | {"status": node["status"] | {"conditions": conditions}}
 
 
 async def _spawn(*command: str | Path) -> asyncio.subprocess.Process:
