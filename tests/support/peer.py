@@ -280,7 +280,7 @@ class Peer(Side):
                     await runtime.stop_sandbox(sandbox.id)
                     await runtime.remove_sandbox(sandbox.id)
             except RuntimeCallError as error:
-                # containerd may still work on a start that the killed kubelet asked for. The CRI shows no such state.
+                # containerd may still be starting a container for the killed kubelet. The CRI does not show that.
                 if "is in starting state" not in str(error):
                     raise
                 return False

@@ -88,9 +88,9 @@ def _check_master(config: Config) -> None:
 
 
 def _check_ca_file(config: Config) -> None:
-    """After a rotation, the other checks take the CAs from its state. Processes read ca.crt, which is written from it.
+    """Check ca.crt, which running processes read. After a rotation, the other checks use the rotation state instead.
 
-    Only the CA that signs must be in it, because the file follows each stage a moment after the state.
+    Only the signing CA is required, because the file is written a moment after the state changes.
     """
     pki = config.paths.pki
     if rotation_state.read_local(pki) is None:
@@ -108,7 +108,7 @@ def _check_ca_file(config: Config) -> None:
 
 
 def _is_whole_bundle(text: str) -> bool:
-    """This parser skips a last entry that is cut, but those of TLS reject the file."""
+    """Count the entries, because `cryptography` skips a truncated last one, while TLS libraries reject the file."""
     try:
         return len(x509.load_pem_x509_certificates(text.encode())) == text.count("-----BEGIN")
     except ValueError:

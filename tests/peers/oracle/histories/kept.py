@@ -122,7 +122,7 @@ def _keeps_scaled_set(history: History, knarr: State) -> bool:
 
 def _recreates_with_other_timing(history: History, knarr: State) -> bool:
     """All old pods are terminating, and only one side still has the condition of the last rollout. Both controllers
-    change it only if they see a count of old pods between all and none."""
+    change it only if they see that some old pods have stopped while others still run."""
     conditions = {state.get(PROGRESSING, "").partition(":")[0] for state in (history.states[-1], knarr)}
     return (
         (_setting(history, "strategy") or {}).get("type") == "Recreate"
