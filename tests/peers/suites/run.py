@@ -34,7 +34,8 @@ SUITES: dict[str, GoSuite | PythonSuite] = {
     ),
     "metallb": GoSuite("go.universe.tf/metallb@v0.16.2", "internal/k8s/controllers", is_operator=True),
     "frr-k8s": GoSuite("github.com/metallb/frr-k8s@v0.0.27", "internal/controller", is_operator=True),
-    "flux-ssa": GoSuite(FLUX, ".", uses_ginkgo=False),
+    # In the skipped test, a poll and the timeout fall due together. It fails if the poll runs first, on any server.
+    "flux-ssa": GoSuite(FLUX, ".", uses_ginkgo=False, skipped="TestWaitForSet_JobWithTTL/NotFound_Job_without_TTL"),
     "flux-jsondiff": GoSuite(FLUX, "jsondiff", uses_ginkgo=False),
     "python-client": PythonSuite("kubernetes", ("kubernetes/dynamic", "kubernetes/aio/dynamic")),
     "kr8s": PythonSuite("kr8s", ("kr8s/tests",)),
