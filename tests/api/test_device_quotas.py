@@ -36,7 +36,8 @@ def wait_for_usage(api: SyncClient, *amounts: int) -> None:
 
 
 def gpu_pod(name: str, count: int = 1) -> Object:
-    made = pod(name=name)
+    """A pod that the scheduler ignores. It would find no node, and delete the pod's claim for extended resources."""
+    made = pod(name=name, schedulerName="none")
     made["spec"]["containers"][0]["resources"] = {"limits": {GPU: str(count)}}
     return made
 
