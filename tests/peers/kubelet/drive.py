@@ -148,6 +148,8 @@ class Driver:
                 return sum(entry["restartCount"] for entry in entries) >= int(value)
             case "condition":
                 return value in conditions
+            case "event" if value == "ResizeCompleted" and "PodResizeInProgress" in conditions:
+                return False  # kubelet may first send this Event with the old values.
             case "event":
                 return any(text.split()[1] == value for text in self.events.get(name, ()))
             case "journal":

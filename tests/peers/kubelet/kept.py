@@ -229,6 +229,12 @@ ACCIDENTS_OF_KUBELET = (
     ),
     Kept("kubelet retries a mount for a pod that it has forgotten.", "events * not registered", _only_kubelet),
     Kept(
+        "kubelet may look at a claim before the binder does.",
+        "events Warning FailedMount * PVC is not bound",
+        _only_kubelet,
+        "volume-claim-*",
+    ),
+    Kept(
         "kubelet may report a resize with the old values too.",
         "events * ResizeCompleted *",
         _only_kubelet,
