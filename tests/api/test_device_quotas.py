@@ -36,7 +36,7 @@ def wait_for_usage(api: SyncClient, *amounts: int) -> None:
 
 
 def gpu_pod(name: str, count: int = 1) -> Object:
-    """A pod that the scheduler ignores. It would find no node, and delete the pod's claim for extended resources."""
+    """The scheduler must ignore this pod, or it would find no node and delete the extended-resource claim."""
     made = pod(name=name, schedulerName="none")
     made["spec"]["containers"][0]["resources"] = {"limits": {GPU: str(count)}}
     return made
