@@ -38,7 +38,11 @@ class Restic:
     wrapper: Sequence[str | Path] = ()  # a command that runs its further arguments
 
     async def run(
-        self, arguments: Sequence[str | Path], on_line: Callable[[str], object] = len, directory: Path | None = None
+        self,
+        arguments: Sequence[str | Path],
+        on_line: Callable[[str], object] = len,
+        directory: Path | None = None,
+        on_error: Callable[[str], object] = len,
     ) -> Ended:
         """Raises OSError."""
         variables = {
@@ -48,7 +52,7 @@ class Restic:
             "RESTIC_PROGRESS_FPS": "0.5",
         }
         return await run_program(
-            [*self.wrapper, "restic", *arguments], on_line, variables=variables, directory=directory
+            [*self.wrapper, "restic", *arguments], on_line, on_error=on_error, variables=variables, directory=directory
         )
 
     async def output(self, *arguments: str | Path) -> str:
@@ -100,7 +104,9 @@ def _message_of(line: str) -> str:
     """The text of an error, which is in JSON if the command had `--json`."""
     try:
         report = json.loads(line)
-        error = report.get("error") or report
+        error = report.get("error", report)
+        if not error:
+            return f"cannot read {report.get('item')}"
         why = os.strerror(error["Err"]) if isinstance(error.get("Err"), int) else error  # restic 0.14 has no message.
         return str(error.get("message") or f"cannot read {report.get('item')}: {why}")
     except (ValueError, AttributeError):

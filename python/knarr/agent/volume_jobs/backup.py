@@ -35,6 +35,7 @@ from ..volumes import in_disk_thread
 from . import changes, pod_options
 from .job import Job, JobError
 from .node import Node
+from .unread_files import UnreadFiles
 
 if TYPE_CHECKING:
     from . import messages
@@ -62,6 +63,7 @@ class _Source:
     tags: list[str]
     since: int = 0
     before: changes.Survey = field(default_factory=changes.Survey)
+    is_incomplete: bool = False  # whether the last pass has missed files
 
 
 class _NotFrozen(Exception):
@@ -116,12 +118,12 @@ class VolumeBackup:
         }
 
     async def _read_live(self, consistency: Consistency) -> tuple[dict[str, str], bool]:
-        """One pass beside running pods. Returns the snapshots, and whether anything has changed meanwhile."""
+        """One pass beside running pods. Returns the snapshots, and whether anything has changed or is missing."""
         for source in self._sources:
             source.since = await in_disk_thread(partial(changes.sync, source.directory))
             source.before = await in_disk_thread(partial(changes.survey, source.directory))
         snapshots = {source.name: await self._read(source, consistency) for source in self._sources}
-        return snapshots, await self._mark_changes()
+        return snapshots, await self._mark_changes() or any(source.is_incomplete for source in self._sources)
 
     async def _mark_changes(self) -> bool:
         marks = (partial(changes.mark_changed_files, each.directory, each.before, each.since) for each in self._sources)
@@ -233,17 +235,21 @@ class VolumeBackup:
             arguments.append("--no-scan")
         request = self._job.request
         wrapper = (*_WITHOUT_FOLLOWING_LINKS, str(source.directory)) if self._node.config.real else ()
+        unread = UnreadFiles(source.directory)
         async with self._job.local_port(source.name, gate) as port:
             cache = self._node.restic_cache / source.name
             program = restic.Restic(port, request["token"], request["password"], cache, wrapper)
             # Name the directory from its parent: `restic backup .` would lose its owner and mode.
-            ended = await program.run([*arguments, "--", source.directory.name], on_line, source.directory.parent)
-        if not snapshot or (ended.code and (consistency == "frozen" or not _has_only_missed_deleted_files(ended))):
-            raise JobError(f"on node {self._node.name}, {restic.describe_failure('backup', ended)}")
+            arguments += ["--", source.directory.name]
+            ended = await program.run(arguments, on_line, source.directory.parent, unread.add)
+        source.is_incomplete = ended.code == SOME_FILES_UNREAD and unread.count > 0
+        if not snapshot or (ended.code and (consistency == "frozen" or not source.is_incomplete)):
+            raise self._failure(ended)
+        # Another pass follows an incomplete one that hoped to be `unchanged`.
+        is_kept_incomplete = source.is_incomplete and consistency != "unchanged"
+        if is_kept_incomplete and (error := await in_disk_thread(unread.first_failure)):
+            raise self._failure(Ended(ended.code, [error]))
         return snapshot
 
-
-def _has_only_missed_deleted_files(ended: Ended) -> bool:
-    errors = [line for line in ended.errors if '"message_type":"error"' in line]
-    is_deleted = ("no such file or directory" in line or '"Err":2}' in line for line in errors)
-    return ended.code == SOME_FILES_UNREAD and bool(errors) and all(is_deleted)
+    def _failure(self, ended: Ended) -> JobError:
+        return JobError(f"on node {self._node.name}, {restic.describe_failure('backup', ended)}")

@@ -25,12 +25,13 @@ async def run_program(
     arguments: Sequence[str | Path],
     on_line: Callable[[str], object] = lambda _: None,
     *,
+    on_error: Callable[[str], object] = lambda _: None,
     variables: Mapping[str, str] | None = None,
     directory: Path | None = None,
     stdin: int = asyncio.subprocess.DEVNULL,
     grace_seconds: float = 0.0,
 ) -> Ended:
-    """Run a program with only PATH and `variables` in its environment, and pass on each line of its standard output.
+    """Run a program with only PATH and `variables` in its environment, and pass on each line of its two outputs.
     It is killed if this process dies, or `grace_seconds` after a SIGTERM if this call is cancelled. Raises OSError."""
     environment = {"PATH": os.environ.get("PATH", os.defpath), **(variables or {})}
     process = await asyncio.create_subprocess_exec(
@@ -44,9 +45,14 @@ async def run_program(
     )
     assert process.stdout is not None and process.stderr is not None
     errors: deque[str] = deque(maxlen=ERROR_LINES_MAX)
+
+    def add_error(line: str) -> None:
+        errors.append(line)
+        on_error(line)
+
     try:
         _prefer_for_oom_kill(process.pid)
-        await asyncio.gather(_read_lines(process.stdout, on_line), _read_lines(process.stderr, errors.append))
+        await asyncio.gather(_read_lines(process.stdout, on_line), _read_lines(process.stderr, add_error))
         return Ended(await process.wait(), list(errors))
     finally:
         if process.returncode is None and grace_seconds:

@@ -3,13 +3,14 @@ Method: runs the job with a restic that reports what it would read; see host.py.
 
 import asyncio
 import json
+from time import sleep as really_sleep
 
 import pytest
 from knarr.agent.runtime import ExecResult, RuntimeCallError
 from knarr.agent.volume_jobs import changes
 from knarr.agent.volume_jobs.job import JobError
 from knarr.kits.restic import Restic
-from knarr.kits.system.programs import Ended
+from knarr.kits.system.programs import ERROR_LINES_MAX, Ended
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock
 from tests.unit.agent.volume_jobs.host import CLAIM
@@ -33,7 +34,7 @@ class FakeRestic:
         self._host.log.append("mark")
         return bool(self.changed and self.changed.pop(0))
 
-    async def __call__(self, arguments, on_line, directory):
+    async def __call__(self, arguments, on_line, directory, on_error=len):
         self.arguments = arguments
         name = arguments[-1]
         assert (directory / name / "file").exists()
@@ -48,7 +49,10 @@ class FakeRestic:
         if self.makes_snapshot:
             on_line(json.dumps({"snapshot_id": f"{name} {consistency}"}))
         on_line(json.dumps({"message_type": "status", "bytes_done": 3}))
-        return self.ended.get(consistency, Ended(0, []))
+        code, errors = self.ended.get(consistency, Ended(0, []))
+        for line in errors:
+            on_error(line)
+        return Ended(code, errors[-ERROR_LINES_MAX:])
 
 
 @pytest.fixture
@@ -178,24 +182,63 @@ async def test_nothing_is_read_after_a_wrong_annotation_or_a_failed_hook(host, r
     assert "sync" not in host.log
 
 
+def without_cause(item):
+    return json.dumps({"message_type": "error", "error": {}, "during": "archival", "item": str(item)})
+
+
+@pytest.mark.parametrize("consistency", ["live", "hook"])
 @pytest.mark.parametrize(
-    ("consistency", "ended", "is_good"),
+    ("ended", "error"),
     [
-        ("unchanged", Ended(3, [DELETED, DELETED_BY_NUMBER, "Warning"]), True),
-        ("unchanged", Ended(3, [DELETED, DENIED]), False),
-        ("unchanged", Ended(3, ["Warning"]), False),
-        ("unchanged", Ended(1, [DELETED]), False),
-        ("frozen", Ended(3, [DELETED]), False),
+        (Ended(3, [DELETED, DELETED_BY_NUMBER, "Warning"]), ""),
+        (Ended(3, [without_cause("pvc-1/gone"), without_cause("pvc-1/file/was-a-directory")]), ""),
+        (Ended(3, [DELETED, without_cause("pvc-1/file"), "Warning"]), "cannot read pvc-1/file"),
+        (Ended(3, [without_cause("pvc-1/not-utf-8-\ufffd")]), "cannot read pvc-1/not-utf-8"),
+        (Ended(3, [without_cause("pvc-1")]), "cannot read pvc-1"),
+        (Ended(3, [without_cause("/elsewhere")]), "cannot read /elsewhere"),
+        (Ended(3, [DENIED, *[DELETED] * ERROR_LINES_MAX]), "permission denied"),
+        (Ended(3, ["Warning"]), "Warning"),
+        (Ended(1, [DELETED]), "no such file"),
     ],
 )
 @on_jumping_clock
-async def test_only_files_that_a_running_pod_has_deleted_may_be_missed(host, restic, consistency, ended, is_good):
-    host.add_pod()
+async def test_only_files_that_a_running_pod_has_deleted_may_be_missed(host, restic, consistency, ended, error):
+    host.add_pod(**({"hook": "dump"} if consistency == "hook" else {"freeze_limit": "0s"}))
     restic.changed = [True]
     restic.ended[consistency] = ended
-    (outcome,) = await asyncio.gather(back_up(host), return_exceptions=True)
-    assert isinstance(outcome, dict if is_good else JobError)
-    assert host.log.count("thaw") == host.log.count("freeze db") and not host.is_held()
+    if error:
+        with pytest.raises(JobError, match=error):
+            await back_up(host)
+    else:
+        assert (await back_up(host))["consistency"] == consistency
+
+
+@on_jumping_clock
+async def test_a_file_that_was_created_again_may_be_missed_but_not_one_that_was_written(host, restic, monkeypatch):
+    def write_and_run(_self, *arguments, **options):
+        really_sleep(0.05)  # File times lag behind the clock.
+        (host.directory / "journal").write_text("new")
+        return restic(*arguments, **options)
+
+    monkeypatch.setattr(Restic, "run", write_and_run)
+    host.add_pod(hook="dump")
+    restic.ended["hook"] = Ended(3, [without_cause(host.directory / "journal")])
+    assert (await back_up(host))["consistency"] == "hook"
+    with pytest.raises(JobError, match="journal"):
+        await back_up(host)
+
+
+@pytest.mark.parametrize("error", [DELETED, DENIED, without_cause("pvc-1/file")])
+@on_jumping_clock
+async def test_a_file_that_the_first_pass_misses_must_be_read_by_the_frozen_one(host, restic, error):
+    host.add_pod()
+    restic.ended["unchanged"] = Ended(3, [error])
+    assert (await back_up(host))["snapshots"] == {"pvc-1": "pvc-1 frozen"}
+    restic.ended["frozen"] = Ended(3, [error])
+    with pytest.raises(JobError, match="restic backup"):
+        await back_up(host)
+    assert host.log.count("thaw") == host.log.count("freeze db") == 2
+    assert not host.is_held()
 
 
 @on_jumping_clock
