@@ -54,7 +54,8 @@ def remove_member(config: Config, name: str) -> None:
 
 def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
     """Remove another host, and revoke its credentials. `force` allows an unknown host. Raises Refusal."""
-    is_member = any(each["name"] == name for each in get_members(config)["members"])
+    member_names = [each["name"] for each in get_members(config)["members"]]
+    is_member = name in member_names
     if name == config.node_name:
         raise Refusal(f"{name} is this host", "check the name, or run this command on another master")
     if not NAME.fullmatch(name):
@@ -71,6 +72,8 @@ def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
     labels = node.get("metadata", {}).get("labels", {})
     if is_member or CONTROL_PLANE in labels or secret_value(record, "role") == "master":
         say(key_rotation_advice(config, name))
+    if is_member and not config.store and len(member_names) == 3:
+        say("Two masters remain, so the API stops while either is down. Join a third (docs/operating/cluster.md).")
     report_stranded_volumes(config, labels.get(objects.HOSTNAME, name), say)
 
 

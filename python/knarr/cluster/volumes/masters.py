@@ -70,7 +70,8 @@ async def unreachable_backups(client: Client, config: Config) -> Refusal | None:
         return None
     return Refusal(
         f"the backups are in {_field(listed[name], 'location')}, and the master {name}, which uses them, does not work",
-        "start it. If it is lost, make them available on another master, set volume-backup-dir there, and restart that",
+        "if it is only down, start it. If it is lost, make the backups available on another master, set"
+        " volume-backup-dir in that master's config file, and restart it (docs/guides/volume-backups.md#restore)",
     )
 
 

@@ -88,7 +88,7 @@ class Restore:
             raise Refusal(f"claim {self._claim} exists", "give --as a new name")
         context.show("looking for its data")
         inventory = await read_inventory(self._client)
-        source = await self._choose_source(inventory)
+        source = await self._choose_source(inventory, volume)
         old_node = await objects.node_of(self._client, volume) if volume else None
         node = await binding.require_volume_node(self._client, self._choose_node(source, volume, old_node, inventory))
         await self._check_pods(volume, old_node, node)
@@ -107,7 +107,7 @@ class Restore:
         if namespace is not None and "deletionTimestamp" in namespace["metadata"]:
             raise Refusal(f"namespace {name} is being deleted", "wait until it is gone; the restore creates it again")
 
-    async def _choose_source(self, inventory: Inventory) -> Source:
+    async def _choose_source(self, inventory: Inventory, volume: Object | None) -> Source:
         context = self._context
         claim = self._source_claim
         wanted = context.options["from"]
@@ -124,7 +124,9 @@ class Restore:
                     raise
                 context.say(f"warning: the backups cannot be read: {error}")
         silent = "; ".join(f"node {name} was not asked, because {why}" for name, why in inventory.silent.items())
-        if (source := sources.choose(claim, wanted, available, identity.cluster_id(context.config))) is not None:
+        present_backup = BackupResult.of(volume).id if volume else ""
+        source = sources.choose(claim, wanted, available, identity.cluster_id(context.config), present_backup)
+        if source is not None:
             if silent and not wanted:
                 context.say(f"warning: a bin may have newer data: {silent}")
             return source

@@ -105,7 +105,7 @@ async def _run_or_undo(context: Context, operation: Operation) -> None:
         await _run_until_cancelled(context, operation)
     except Refusal as refusal:
         if operation.undo is not None and not context.plan.must_finish:
-            context.show("undoing it")
+            context.show("cleaning up")
             context.plan.failure = [refusal.message, refusal.hint]
             await context.save()
             try:

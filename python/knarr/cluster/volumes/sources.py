@@ -120,7 +120,7 @@ def newest_backup_of(data: Source, backups: Sequence[Source], cluster: str) -> S
     return max(own, key=lambda each: each.time, default=None)
 
 
-def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str) -> Source | None:
+def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, present_backup: str = "") -> Source | None:
     """The source that `--from` names, or the newest. None if there is none. Raises Refusal if the user must choose.
 
     Some are taken only by their ids: what a restore or a move has put into the bin, so that a repeated restore does not
@@ -142,7 +142,10 @@ def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str) -> 
     if len(newest) > 1:
         choices = "; ".join(map(str, sorted(newest.values(), key=lambda each: each.time)))
         message = f"{claim} has data from {len(newest)} different volumes or copies. The newest of each: {choices}"
-        raise Refusal(message, "choose one with --from ID")
+        hint = "choose one with --from ID"
+        if any(each.short_id == present_backup for each in candidates):
+            hint += f". The last backup of the claim's present volume is {present_backup}"
+        raise Refusal(message, hint)
     return next(iter(newest.values()), None)
 
 

@@ -258,3 +258,12 @@ def test_a_new_token_is_listed_as_it_was_made_and_expired_ones_go(world, tmp_pat
 def test_deleting_an_unknown_token_fails(tmp_path, text, message):
     with refused(message):
         tokens.delete(new_master(tmp_path), text)
+
+
+@pytest.mark.parametrize(
+    ("names", "settings", "warns"), [("ab", {}, False), ("abc", {}, True), ("abc", ETCD, False), ("abcd", {}, False)]
+)
+def test_a_removal_that_leaves_two_masters_asks_for_a_third(routes, tmp_path, said, names, settings, warns):
+    routes[f"GET {MEMBERS}"] = {"members": [{"name": name, "voter": True} for name in names]}
+    membership.remove_host(new_master(tmp_path, **settings), "b", False, said)
+    assert ("Join a third" in said.text) == warns

@@ -157,3 +157,10 @@ def test_a_backup_that_hangs_holds_up_only_its_own_namespace_for_long() -> None:
     hosts = dict.fromkeys(("odd/a", "odd/b", "odd/c", "shop/data"), "node")
     assert schedule.select_startable(list(hosts), hosts, hanging, 1) == []
     assert schedule.select_startable(list(hosts), hosts, hanging, schedule.TURN_SECONDS) == ["shop/data"]
+
+
+def test_a_choice_between_two_volumes_says_which_the_claim_has_now() -> None:
+    sources = source("empty", 1, origin="accident"), source("real", 2)
+    with pytest.raises(Refusal) as refusal:
+        choose(CLAIM, "", sources, "c", present_backup="real")
+    assert refusal.value.hint == "choose one with --from ID. The last backup of the claim's present volume is real"
