@@ -233,6 +233,24 @@ def test_compose_up_replaces_a_job_that_has_completed(tmp_path):
         assert "1 to start" in knarr("app:2", "plan")
 
 
+def test_compose_up_does_harm_if_a_service_loses_sight_of_its_data(tmp_path):
+    def knarr(mount, *arguments):
+        services = {"db": {"image": "db:1", "scale": 0, "volumes": [mount]}}
+        project = {"name": "blog", "services": services, "volumes": {"data": {}}}
+        write_files(tmp_path, {"compose.yaml": yaml_dump(project)})
+        variables = {"PATH": search_path(), "COMPOSE_FILE": str(tmp_path / "compose.yaml")}
+        return run(KNARR, "--kubeconfig", cluster.kubeconfig, *arguments, **variables)
+
+    with Cluster() as cluster:
+        done = knarr("data:/data", "compose", "up")
+        assert done.code == 0, done.err
+        done = knarr("data:/dta", "plan", "compose", "up", "-o", "json")
+    assert done.code == 2, done.out + done.err
+    (harm,) = json.loads(done.out)["harms"]
+    assert [harm[key] for key in ("type", "kind", "namespace", "name")] == ["data-hidden", "Deployment", "blog", "db"]
+    assert harm["message"].endswith("What it writes to /data is not kept")
+
+
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

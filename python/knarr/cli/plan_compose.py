@@ -12,7 +12,7 @@ import click
 from knarr.cli.verbs import compose
 from knarr.client.wire import finish
 from knarr.compose.convert import convert
-from knarr.compose.names import PART_OF, object_name
+from knarr.compose.names import PART_OF, name_of, object_name
 from knarr.compose.reader import Selection, read_project
 from knarr.compose.stored import WORKLOADS, Stored
 from knarr.compose.target import data_directory, examine
@@ -23,6 +23,7 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import GLOBAL, Session
 from knarr.planning.errors import CommandStuck
 from knarr.planning.rehearsal import Rehearsal
+from knarr.planning.report import Harm
 
 _IDLE_SLEEP_SECONDS: Final = 5.0  # What a sleep lasts while the copy is at rest. Its steps take no time.
 _OPTIONS: Final = [each for each in (*compose.command.params, *compose.up.params) if isinstance(each, click.Option)]
@@ -87,10 +88,16 @@ def prepare(session: Session, line: Line) -> tuple[str, Callable[[Rehearsal], No
         output = Output(lambda title, state: None, lambda text: session.warn(f"warning: {text}"))
         up = _Up(Stored(client, namespace, {PART_OF: name}), application, project.inactive, output)
         up.check(selection.naming_directory())
+        up.warn_of_deleted_volumes(rehearsal.real)
         clock = _CopyClock(rehearsal)
         try:
             up.run(math.inf, Clock(clock.now, clock.sleep))
         except Failure as failure:
             raise CommandStuck(str(failure)) from None
+        finally:
+            rehearsal.harms += [
+                Harm(type="data-hidden", kind=item["kind"], namespace=namespace, name=name_of(item), message=text)
+                for item, text in up.hidden_data
+            ]
 
     return namespace, bring_up

@@ -9,7 +9,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from knarr.compose import checks, going_back, identity, mount_changes
+from knarr.client.http import HttpClient
+from knarr.compose import checks, deleted_volumes, going_back, identity, mount_changes
 from knarr.compose.addresses import Addresses
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
@@ -46,6 +47,7 @@ class Up:
         self._new: list[Object] = []  # claims, and versions of Secrets and ConfigMaps
         self._present: dict[str, Object] = {}  # the workloads before this run, by their references
         self._replaced: set[str] = set()  # the services that get new containers
+        self.hidden_data: list[tuple[Object, str]] = []  # each workload that loses sight of its data, with the warning
 
     def check(self, directory: Path | None = None) -> None:
         """directory: the one that the project may be named after."""
@@ -66,6 +68,12 @@ class Up:
         checks.check_host_names(stored, others)
         checks.check_accepted(stored, self._new, others)
         checks.check_pods_admitted(stored, components)
+
+    def warn_of_deleted_volumes(self, real: HttpClient) -> None:
+        """Call it after `check`. real: reaches the nodes, which a plan's copy does not have."""
+        new_claims = [name_of(each) for each in self._new if each["kind"] == CLAIM]
+        for text in deleted_volumes.warnings_for(real, self._stored.namespace, new_claims):
+            self._output.warn(text)
 
     def run(self, seconds: float, clock: Clock) -> dict[str, list[str]]:
         """Returns each service's addresses. Also raises Failure."""
@@ -200,6 +208,7 @@ class Up:
             if present := self._present.get(reference_to(component.workload)):
                 for text in mount_changes.warnings_for(component, present):
                     self._output.warn(text)
+                    self.hidden_data.append((present, text))
 
     def _warn_of_unused_claims(self) -> None:
         """A renamed volume starts empty, and its user should learn where the data is."""
@@ -207,7 +216,10 @@ class Up:
         for claim in self._stored.own(CLAIM) if not self._inactive else ():
             if name_of(claim) not in used:
                 command = f"knarr delete pvc {name_of(claim)} -n {self._stored.namespace}"
-                self._output.warn(f"no service uses the volume {name_of(claim)}; it is kept until you run `{command}`")
+                self._output.warn(
+                    f"no service uses the volume {name_of(claim)}, which keeps its files."
+                    f" To use them again, mount it under that name. To delete them, run `{command}`"
+                )
 
 
 def _holds_nothing(item: Object) -> bool:

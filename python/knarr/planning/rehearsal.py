@@ -31,6 +31,8 @@ class Rehearsal:
     """A copy at rest, on which a command makes its change. `client` blocks, and reaches the copy."""
 
     def __init__(self, real: HttpClient, namespaces: Iterable[str], child: Child) -> None:
+        self.real = real  # It can change nothing.
+        self.harms: list[Harm] = []  # those that only the command can see
         self._child = child
         self._snapshot = snapshot = Snapshot(real, namespaces)
         self._dry_runs = DryRuns(real)
@@ -68,7 +70,7 @@ class Rehearsal:
 
     def report(self, change: str, stuck: CommandStuck | None) -> PlanReport:
         found = self._child.call("finish", blocked_pods=sorted(self.mirror.blocked_pods) if stuck else [])
-        harms = [Harm(**each) for each in found["harms"]]
+        harms = self.harms + [Harm(**each) for each in found["harms"]]
         if stuck and not any(each.type == "budget" for each in harms):
             message = f"the command does not finish: {str(stuck) or 'what it waits for never happens'}"
             harms.append(Harm(type="stuck", kind="", namespace="", name="", message=message))

@@ -46,7 +46,7 @@ def source_of(task: Object) -> str:
 
 
 class Bins:
-    """Asks each node at most once."""
+    """All calls of `search` together ask each node at most once."""
 
     def __init__(self, client: HttpClient) -> None:
         self._client = client
@@ -69,14 +69,25 @@ class Bins:
                 return BinSearch(f"{entry}@{node_name}")
         return BinSearch(problem=problem)
 
-    async def _read(self, node: Object) -> list[Object] | str:
+    async def deleted_claims(self, seconds: float) -> set[str]:
+        """The full names of the claims whose data is in a bin, as far as the nodes answer in time. Raises ApiError."""
+        nodes = (await self._client.list(NODES))["items"]
+        deadline = time.monotonic() + seconds
+        claims: set[str] = set()
+        for node in (each for each in nodes if _may_have(each, None)):
+            if (seconds_left := deadline - time.monotonic()) <= 0:
+                break
+            entries = await self._read(node, seconds_left)
+            if not isinstance(entries, str):
+                claims.update(each["claim"] for each in entries if each["reason"] == "deleted")
+        return claims
+
+    async def _read(self, node: Object, seconds: float = _NODE_SECONDS_MAX) -> list[Object] | str:
         if not is_ready(node):
             return "it is not ready"
         path = NODES.path("", node["metadata"]["name"], "proxy/volumes")
         try:
-            disks = await self._client.request(
-                "GET", path, params={"sizes": "false"}, timeout_seconds=_NODE_SECONDS_MAX
-            )
+            disks = await self._client.request("GET", path, params={"sizes": "false"}, timeout_seconds=seconds)
         except Forbidden:
             raise
         except ApiError as error:

@@ -7,7 +7,8 @@ import pytest
 from knarr.codec import yaml_load_all
 
 from tests.support.clusters import KNARR, ROOT, run
-from tests.support.compose import knarr_compose, write_files
+from tests.support.compose import knarr_compose, search_path, write_files
+from tests.support.polling import eventually
 
 PROJECT = """
 services:
@@ -46,6 +47,14 @@ def test_a_project_runs_fails_with_its_cause_and_keeps_its_volume(real, tmp_path
     done = compose("down")
     assert done.out == "shop is down; its volumes stay: files\n", done.err
     assert real.ok("get", "pods,pvc,services,secrets", "-n", "shop", "-o", "name") == "persistentvolumeclaim/files\n"
+
+    assert compose("down", "--volumes", "--yes").code == 0
+    eventually(lambda: "knarr.dev/bin-entries" in real.ok("get", "nodes", "-o", "json"))
+    eventually(lambda: "shop/files" not in real.ok("get", "pv"))
+    plan = "plan", "compose", "-f", directory / "compose.yaml", "up", "--data-dir", real.data_dir
+    for done in (run(*real.prefix, KNARR, *plan, PATH=search_path()), compose("up")):
+        assert done.code == 0, done.out + done.err
+        assert "warning: the volume files starts empty, but its earlier data is in the bin" in done.err
 
 
 def test_the_manuals_example_converts_and_keeps_its_password_in_secrets(tmp_path):

@@ -226,7 +226,7 @@ def test_down_stops_in_order_and_deletes_volumes_only_when_asked(session):
     assert session.objects() == ["persistentvolumeclaim/data"]
 
     session.up({"web": SERVER})
-    assert session.warnings[0].startswith("no service uses the volume data; it is kept")
+    assert session.warnings[0].startswith("no service uses the volume data, which keeps its files. To use them again")
 
     def decline(claims):
         raise Refusal(str(claims))

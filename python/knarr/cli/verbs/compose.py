@@ -105,6 +105,7 @@ def up(given: tuple[Selection, str], services: tuple[str, ...], timeout: int) ->
         host = images.building_host(application.components, stored.client.connection, data_dir)
         run = Up(stored, application, project.inactive, output)
         run.check(selection.naming_directory())
+        run.warn_of_deleted_volumes(stored.client)
         if host:
             images.build_images(host, application.components, output.show, _say)
         try:
