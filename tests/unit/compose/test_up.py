@@ -75,9 +75,15 @@ def shop(release="1", code=0):
 
 
 def test_each_release_migrates_first_and_an_unchanged_project_is_left_alone(session):
+    def check_order_and_show(title, state):
+        if (title, state) == ("migrate", "creating"):
+            assert session.stored.replica_sets()[0]["status"]["availableReplicas"] == 1
+        if (title, state) == ("web", "creating"):
+            assert session.stored.find("Job", "migrate")["status"]["succeeded"] == 1
+        Session.show(session, title, state)
+
+    session.show = check_order_and_show
     assert session.up(shop()) == ["db creating", "migrate creating", "web creating"]
-    assert session.lines.index("db healthy") < session.lines.index("migrate creating")
-    assert session.lines.index("migrate completed") < session.lines.index("web creating")
 
     def versions():
         return [
