@@ -233,6 +233,26 @@ def test_compose_up_replaces_a_job_that_has_completed(tmp_path):
         assert "1 to start" in knarr("app:2", "plan")
 
 
+def test_compose_up_is_refused_while_its_namespace_is_being_deleted(tmp_path):
+    write_files(tmp_path, {"compose.yaml": yaml_dump({"name": "blog", "services": {"app": {"image": "app:1"}}})})
+    with Cluster() as cluster:
+        cluster.client.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "blog"}})
+        metadata = {"name": "held", "namespace": "blog", "finalizers": ["example.com/hold"]}
+        cluster.client.create(
+            {
+                "apiVersion": "v1",
+                "kind": "PodTemplate",
+                "metadata": metadata,
+                "template": {"spec": {"containers": [{"name": "c", "image": "app:1"}]}},
+            }
+        )
+        assert run(KNARR, "--kubeconfig", cluster.kubeconfig, "delete", "namespace/blog", "--wait=false").code == 0
+        arguments = "plan", "compose", "-f", tmp_path / "compose.yaml", "up"
+        done = run(KNARR, "--kubeconfig", cluster.kubeconfig, *arguments, PATH=search_path())
+    assert done.code == 1
+    assert "the namespace blog is being deleted" in done.err
+
+
 def test_compose_up_does_harm_if_a_service_loses_sight_of_its_data(tmp_path):
     def knarr(mount, *arguments):
         services = {"db": {"image": "db:1", "scale": 0, "volumes": [mount]}}

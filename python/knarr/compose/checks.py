@@ -31,9 +31,19 @@ def ensure_namespace(stored: Stored) -> None:
     except Forbidden:  # The user may still have rights inside it.
         return
     except NotFound:
-        namespace = finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
+        try:
+            namespace = finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
+        except AlreadyExists as error:  # In a plan, the deletion has ended only in the copy.
+            if "is being deleted" not in error.message:
+                raise
+            raise _being_deleted(stored.namespace) from None
     if "deletionTimestamp" in namespace["metadata"]:
-        raise Refusal(f"the namespace {stored.namespace} is being deleted", "wait until it is gone")
+        raise _being_deleted(stored.namespace)
+
+
+def _being_deleted(namespace: str) -> Refusal:
+    hint = "wait until it is gone. If the deletion was a mistake, run `knarr undo` before the next `up`"
+    return Refusal(f"the namespace {namespace} is being deleted", hint)
 
 
 def check_same_node(component: Component, workloads: Sequence[Object]) -> None:

@@ -47,7 +47,7 @@ class Up:
         self._new: list[Object] = []  # claims, and versions of Secrets and ConfigMaps
         self._present: dict[str, Object] = {}  # the workloads before this run, by their references
         self._replaced: set[str] = set()  # the services that get new containers
-        self.hidden_data: list[tuple[Object, str]] = []  # each workload that loses sight of its data, with the warning
+        self.hidden_data: list[tuple[Object, str]] = []  # each workload or claim, with its warning
 
     def check(self, directory: Path | None = None) -> None:
         """directory: the one that the project may be named after."""
@@ -71,8 +71,7 @@ class Up:
 
     def warn_of_deleted_volumes(self, real: HttpClient) -> None:
         """Call it after `check`. real: reaches the nodes, which a plan's copy does not have."""
-        new_claims = [name_of(each) for each in self._new if each["kind"] == CLAIM]
-        for text in deleted_volumes.warnings_for(real, self._stored.namespace, new_claims):
+        for text in deleted_volumes.warnings_for(real, self._stored.namespace, self._new_claims()):
             self._output.warn(text)
 
     def run(self, seconds: float, clock: Clock) -> dict[str, list[str]]:
@@ -209,17 +208,28 @@ class Up:
                 for text in mount_changes.warnings_for(component, present):
                     self._output.warn(text)
                     self.hidden_data.append((present, text))
+        # After `down`, or for a renamed service, only the claims show that a volume may have been renamed.
+        new_claims = self._new_claims()
+        for claim in self._unused_claims() if new_claims and not self.hidden_data else ():
+            text = f"the volume {new_claims[0]} starts empty, and does not get the data of {name_of(claim)}"
+            self._output.warn(text)
+            self.hidden_data.append((claim, text))
+
+    def _new_claims(self) -> list[str]:
+        return [name_of(each) for each in self._new if each["kind"] == CLAIM]
+
+    def _unused_claims(self) -> list[Object]:
+        used = {name for each in self._components.values() for name in each.claims}
+        return [] if self._inactive else [each for each in self._stored.own(CLAIM) if name_of(each) not in used]
 
     def _warn_of_unused_claims(self) -> None:
         """A renamed volume starts empty, and its user should learn where the data is."""
-        used = {name for each in self._components.values() for name in each.claims}
-        for claim in self._stored.own(CLAIM) if not self._inactive else ():
-            if name_of(claim) not in used:
-                command = f"knarr delete pvc {name_of(claim)} -n {self._stored.namespace}"
-                self._output.warn(
-                    f"no service uses the volume {name_of(claim)}, which keeps its files."
-                    f" To use them again, mount it under that name. To delete them, run `{command}`"
-                )
+        for claim in self._unused_claims():
+            command = f"knarr delete pvc {name_of(claim)} -n {self._stored.namespace}"
+            self._output.warn(
+                f"no service uses the volume {name_of(claim)}, which keeps its files."
+                f" To use them again, mount it under that name. To delete them, run `{command}`"
+            )
 
 
 def _holds_nothing(item: Object) -> bool:

@@ -140,6 +140,13 @@ def test_up_warns_if_a_service_no_longer_mounts_its_data(session, volumes, warni
     assert [each for each in session.warnings if not each.startswith("no service uses")] == warnings
 
 
+def test_a_volume_that_is_renamed_after_down_causes_a_warning(session):
+    session.up({"db": {"scale": 0, "volumes": [volume("data")]}})
+    removal.down(session.stored, None, session.show, 120)
+    session.up({"db": {"scale": 0, "volumes": [volume("renamed")]}})
+    assert session.warnings[0] == "the volume renamed starts empty, and does not get the data of data"
+
+
 def test_the_way_back_leads_to_what_last_worked_and_its_values_are_kept(session):
     def release(password, code):
         services = {

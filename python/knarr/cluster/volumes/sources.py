@@ -144,7 +144,7 @@ def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, pre
         message = f"{claim} has data from {len(newest)} different volumes or copies. The newest of each: {choices}"
         hint = "choose one with --from ID"
         if any(each.short_id == present_backup for each in candidates):
-            hint += f". The last backup of the claim's present volume is {present_backup}"
+            hint += f": {present_backup} for the claim's present volume, or another for an earlier one"
         raise Refusal(message, hint)
     return next(iter(newest.values()), None)
 

@@ -163,4 +163,4 @@ def test_a_choice_between_two_volumes_says_which_the_claim_has_now() -> None:
     sources = source("empty", 1, origin="accident"), source("real", 2)
     with pytest.raises(Refusal) as refusal:
         choose(CLAIM, "", sources, "c", present_backup="real")
-    assert refusal.value.hint == "choose one with --from ID. The last backup of the claim's present volume is real"
+    assert refusal.value.hint.endswith("--from ID: real for the claim's present volume, or another for an earlier one")
