@@ -252,3 +252,15 @@ async def test_a_restic_that_fails_early_or_makes_no_snapshot_fails_the_backup(h
     restic.makes_snapshot = False
     with pytest.raises(JobError, match="exit code 0"):
         await back_up(host)
+
+
+@pytest.mark.parametrize("ended", [Ended(3, ["Warning"]), Ended(1, [DELETED])])
+@on_jumping_clock
+async def test_a_fatal_or_unexplained_error_in_the_first_pass_fails_the_backup(host, restic, ended):
+    host.add_pod()
+    restic.changed = [True]
+    restic.ended["unchanged"] = ended
+    with pytest.raises(JobError, match="restic backup"):
+        await back_up(host)
+    assert "freeze db" not in host.log
+    assert not host.is_held()
