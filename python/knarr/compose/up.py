@@ -211,7 +211,7 @@ class Up:
         # After `down`, or for a renamed service, only the claims show that a volume may have been renamed.
         new_claims = self._new_claims()
         for claim in self._unused_claims() if new_claims and not self.hidden_data else ():
-            text = f"the volume {new_claims[0]} starts empty, and does not get the data of {name_of(claim)}"
+            text = f"the volume {new_claims[0]} starts empty, and nothing is copied from the volume {name_of(claim)}"
             self._output.warn(text)
             self.hidden_data.append((claim, text))
 

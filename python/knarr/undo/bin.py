@@ -46,7 +46,7 @@ def source_of(task: Object) -> str:
 
 
 class Bins:
-    """All calls of `search` together ask each node at most once."""
+    """Reads the nodes' bins. `search` caches each node's answer."""
 
     def __init__(self, client: HttpClient) -> None:
         self._client = client

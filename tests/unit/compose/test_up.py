@@ -144,7 +144,7 @@ def test_a_volume_that_is_renamed_after_down_causes_a_warning(session):
     session.up({"db": {"scale": 0, "volumes": [volume("data")]}})
     removal.down(session.stored, None, session.show, 120)
     session.up({"db": {"scale": 0, "volumes": [volume("renamed")]}})
-    assert session.warnings[0] == "the volume renamed starts empty, and does not get the data of data"
+    assert session.warnings[0] == "the volume renamed starts empty, and nothing is copied from the volume data"
 
 
 def test_the_way_back_leads_to_what_last_worked_and_its_values_are_kept(session):

@@ -245,7 +245,7 @@ class VolumeBackup:
         source.is_incomplete = ended.code == SOME_FILES_UNREAD and unread.count > 0
         if not snapshot or (ended.code and (consistency == "frozen" or not source.is_incomplete)):
             raise self._failure(ended)
-        # Another pass follows an incomplete one that hoped to be `unchanged`.
+        # An incomplete `unchanged` snapshot is discarded, and the next pass reads the missed files.
         is_kept_incomplete = source.is_incomplete and consistency != "unchanged"
         if is_kept_incomplete and (error := await in_disk_thread(unread.first_failure)):
             raise self._failure(Ended(ended.code, [error]))

@@ -1,4 +1,4 @@
-"""Tells the files that a pod deleted while restic ran from those that restic could not read.
+"""Decides whether restic missed a file because a pod deleted it, or because it is unreadable.
 
 restic's errors are not enough for that: old versions report some of them without a cause.
 """
