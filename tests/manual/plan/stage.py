@@ -6,7 +6,7 @@ import asyncio
 import json
 import sys
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
 from datetime import UTC, datetime
@@ -92,6 +92,9 @@ class Stage:
         await self._settle(REST_SECONDS)
         while await self._retry_refused_pods():
             await self._settle(REST_SECONDS)
+        if self.stand_ins.lost and (daemon_sets := self.view.all("DaemonSet")):
+            # A DaemonSet goes on counting a lost node if the node is tainted after its pod has become unready.
+            await self._wake_controllers(daemon_sets)
         if self._command and self._command.returncode:
             errors = (await self._command.communicate())[1].decode()
             assert "is invalid" in errors or "cannot delete" in errors, f"kubectl failed: {errors}"
@@ -194,11 +197,14 @@ class Stage:
         if not owners or not self.view.all("ResourceQuota"):
             return False
         before = set(self.view.last_states)
+        await self._wake_controllers(owners)
+        return set(self.view.last_states) != before
+
+    async def _wake_controllers(self, owners: Iterable[Object]) -> None:
         for owner in owners:
             patch = {"metadata": {"annotations": {"retry": str(self.view.changes)}}}
             await self._http.patch(RESOURCES[owner["kind"]], name_of(owner), patch, owner["metadata"]["namespace"])
         await self._settle(REST_SECONDS)
-        return set(self.view.last_states) != before
 
     async def _refusals(self) -> dict[str, str]:
         """Asks the server, by a dry run, why a workload that should create a pod has not done so."""
