@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 LISTED_MAX: Final = 100  # volumes in the JSON
 SHOWN_MAX: Final = 10  # volumes in the text
 _TARGETS: Final = CONFIG_MAPS.path("kube-system", "knarr-volume-backups")
-_TURN_ON: Final = "set `volume-backup-dir` on a master"
+_TURN_ON: Final = "set `volume-backup-dir` on a master, and restart it"
 _COUNTED_AS: Final = {
     "failing": "FAILING",
     "overdue": "OVERDUE",
@@ -54,7 +54,7 @@ def status(config: Config, masters: Sequence[Master]) -> VolumeBackups:
     expects_backups = config.volume_backup_schedule_cron != NEVER and any(each.due for each in states)
     if failure is None and expects_backups and _have_left(owners, masters):
         message = f"no backups of volumes are made, because {owners[0]} has left the cluster"
-        failure = Refusal(message, f"{_TURN_ON}, and restart it. To keep the earlier backups, use their disk or bucket")
+        failure = Refusal(message, f"{_TURN_ON}. To keep the earlier backups, use their disk or bucket")
     gone = _hosts_that_have_left(config, states)
     listed = sorted(states, key=lambda each: each.host not in gone)[:LISTED_MAX]
     return {
@@ -107,7 +107,7 @@ def _why_nobody_works(owners: Sequence[str], masters: Sequence[Master]) -> str:
         return f"backups of volumes are off; to turn them on, {_TURN_ON}"
     if _have_left(owners, masters):
         return f"no backups are made, because {owners[0]} has left the cluster; {_TURN_ON}"
-    return f"no master that backs up volumes works; start {' or '.join(owners)}, or {_TURN_ON} that does"
+    return f"no master that backs up volumes works; start {' or '.join(owners)}, or {_TURN_ON}"
 
 
 def _describe_fault(

@@ -77,7 +77,10 @@ async def follow(client: Client, task: Task) -> Task:
     except asyncio.CancelledError:
         progress.show("")
         cancel = f", and `knarr volume cancel {task.request.claims[0]}` ends it" if task.request.claims else ""
-        print(f"\nThe {task.request} goes on. The same command follows it again{cancel}.", file=sys.stderr)
+        advice = "The same command follows it again"
+        if task.request.operation == "restore":  # Once it has ended, the same command would replace newer data.
+            advice = "`knarr volume list` shows its progress"
+        print(f"\nThe {task.request} goes on. {advice}{cancel}.", file=sys.stderr)
         raise
     finally:
         progress.show("")

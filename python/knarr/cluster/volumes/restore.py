@@ -138,7 +138,7 @@ class Restore:
         ):
             message, hint = f"{claim} has only {'; '.join(map(str, others))}", "take that with --from ID"
         elif not context.config.volume_backup_dir:
-            hint = "`knarr volume list` shows the bin. To use backups, set volume-backup-dir on a master"
+            hint = "`knarr volume list` shows the bin. To use backups, set volume-backup-dir on a master and restart it"
         raise Refusal(f"{message} ({silent})" if silent else message, hint)
 
     def _choose_node(self, source: Source, volume: Object | None, old_node: Object | None, inventory: Inventory) -> str:

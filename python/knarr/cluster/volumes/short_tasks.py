@@ -25,6 +25,11 @@ async def list_backups(context: Context) -> None:
     if unreachable := await unreachable_backups(context.client, context.config):
         raise unreachable
     target = await asyncio.to_thread(open_target, config, False)
+    if target is None:
+        context.say(
+            f"warning: {config.node_name} finds no backups in {config.volume_backup_dir}."
+            " If you expect some, mount its disk, or correct volume-backup-dir"
+        )
     claims = await asyncio.to_thread(target.claims) if target else []
     backups: list[sources.Source] = []
     problems: list[Refusal] = []

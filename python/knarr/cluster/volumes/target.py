@@ -28,7 +28,8 @@ ID_FILE: Final = "knarr.id"
 PASSWORD_FILE: Final = "restic.password"
 PASSWORD_FLAG: Final = "--volume-backup-password-file"
 TURN_ON: Final = (
-    "on a master, set volume-backup-dir to a directory or to s3://BUCKET/PREFIX; see docs/guides/volume-backups.md"
+    "on a master, set volume-backup-dir to a directory or to s3://BUCKET/PREFIX, and restart that master;"
+    " see docs/guides/volume-backups.md"
 )
 
 

@@ -164,7 +164,8 @@ async def test_a_missing_restic_and_backups_that_are_off_are_reported(world, mon
     monkeypatch.setattr(restic, "require_version", missing)
     assert ((await world.back_up()).hint, world.result().error) == ("install it", "restic is not installed")
     world.config = replace(world.config, volume_backup_dir=None)
-    assert (await world.back_up()).error == "backups of volumes are off"
+    state = await world.back_up()
+    assert state.error == "backups of volumes are off" and "restart that master" in state.hint
 
 
 @on_jumping_clock

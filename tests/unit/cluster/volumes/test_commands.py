@@ -106,6 +106,14 @@ async def test_an_interrupted_command_leaves_its_task_and_follows_it_again(world
     assert await requests(world) == [("move", [CLAIM])]
 
 
+@on_jumping_clock
+async def test_an_interrupted_restore_does_not_advise_repeating_it(world, capsys):
+    async with running(follow.run_to_end(world.api, Request("restore", [CLAIM], {}))):
+        await asyncio.sleep(3)
+    advice = capsys.readouterr().err
+    assert "goes on. `knarr volume list` shows its progress, and `knarr volume cancel shop/data` ends it" in advice
+
+
 @pytest.mark.parametrize("earlier", ["ended", "cancelled", "other"])
 @on_jumping_clock
 async def test_only_an_equal_task_that_goes_on_is_followed(world, earlier):
@@ -316,6 +324,17 @@ async def test_the_inventory_names_the_nodes_that_it_could_not_ask(world, monkey
     world.hosts["marked"].error = Forbidden(403, "", "")
     with pytest.raises(Forbidden):
         await inventory.read_inventory(world.api)
+
+
+@on_jumping_clock
+async def test_listing_an_unused_backup_directory_suggests_mounting_its_disk(world, capsys):
+    await run(world, commands.list_backups, "", "", print)
+    warning = capsys.readouterr().err
+    assert world.config.volume_backup_dir in warning and "mount its disk" in warning
+    world.add_claim()
+    await world.back_up()
+    await run(world, commands.list_backups, "", "other", print)
+    assert capsys.readouterr().err == ""
 
 
 @on_jumping_clock
