@@ -44,17 +44,6 @@ KEPT_DIFFERENCES = {
         "pending of deployment-4: planned 2, happened 0",
         "readyAfter of deployment-4: planned 1, happened 3",
     ],
-    # The quota admits another of the new pods, which preempts nothing.
-    91: [
-        "not named: quota of new",
-        "did not happen: preemption of deployment-0",
-        "did not happen: quota of deployment-0",
-        "stop of deployment-0: planned 1, happened 0",
-        "readyLowest of deployment-0: planned 3, happened 4",
-        "readyAfter of deployment-0: planned 3, happened 4",
-        "start of new: planned 3, happened 2",
-        "readyAfter of new: planned 3, happened 2",
-    ],
 }
 
 
@@ -126,7 +115,7 @@ def main() -> int:
     parser.add_argument("seeds", metavar="SEED", type=int, nargs="*", help="play only these cases")
     parser.add_argument("--cases", type=int, default=200, help="play the seeds below this number (default: 200)")
     parser.add_argument("--planes", type=int, default=6, help="control planes side by side (default: 6)")
-    parser.add_argument("--repeats", type=int, default=6, help="of a case that differs (default: 6)")
+    parser.add_argument("--repeats", type=int, default=30, help="of a case that differs (default: 30)")
     parser.add_argument("--verbose", action="store_true", help="print the objects and the plan of a case that differs")
     given = parser.parse_args()
     if min(given.cases, given.planes) < 1 or min([given.repeats, *given.seeds]) < 0:
