@@ -138,6 +138,8 @@ class Driver:
                 return any(text.startswith("Warning") for text in self.events.get(name, ())) or conditions.get(
                     "Ready", False
                 )
+            case "refused":  # The Warning can arrive long before the status.
+                return status["phase"] == "Failed" or await self._holds(pod, "waiting:CreateContainerConfigError")
             case "deleted":
                 return pod["metadata"].get("deletionGracePeriodSeconds") == 0
             case "running" | "terminated":

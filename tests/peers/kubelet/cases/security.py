@@ -80,7 +80,7 @@ def cases() -> Iterator[Case]:
         "apparmor": {"securityContext": {"appArmorProfile": DEFAULT_PROFILE}},
         "strict-groups": {"securityContext": {"supplementalGroupsPolicy": "Strict"}},
     }.items():
-        yield case(f"rejected-{name}", until="settled", **spec)
+        yield case(f"rejected-{name}", until="settled refused", **spec)
     storage = {"requests": {"ephemeral-storage": "9Ti"}}
     yield case("rejected-storage", container(resources=storage), until="ended")
     yield case(
