@@ -132,7 +132,7 @@ def test_an_overdue_backup_names_the_masters_that_should_make_it(client, status)
         _, problem = status(masters=[down, {"name": "c", "problem": ""}], without=["failing"])
         assert "controllers.log" in problem.hint
         _, problem = status(masters=[{"name": "d", "problem": ""}], without=["failing"])
-        assert "has left the cluster" in problem.hint and "start b" not in problem.hint
+        assert "has left the cluster" in problem.hint and "start" not in problem.hint.split()
     finally:
         client.delete(targets, namespace="kube-system")
 
