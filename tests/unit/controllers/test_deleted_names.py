@@ -21,6 +21,7 @@ BOUNDED = {
     "Correlator._similar",
     "FairRate._debts",
     "Recorder._sent",
+    "RowSummaries.by_uid",  # Has the rows of the last read. The next read drops those that are gone.
     "Runner._debounced_until",
     "Runner._expected",
     "Runner._status_written_at",
