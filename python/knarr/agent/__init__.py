@@ -13,6 +13,7 @@ This module imports nothing heavy, because the supervisor imports it for `remove
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -58,6 +59,11 @@ def run(
     connection = load_kubeconfig(config.kubeconfig)
     # Containers read volumes as any user. Private files get an explicit mode.
     os.umask(0o022)
+    if config.real:
+        from knarr.network import nft
+
+        with suppress(nft.NftError):  # Each part that needs nftables reports this itself.
+            nft.reserve_context()
     uvloop.run(serve(config, connection, on_ready, companions))
 
 

@@ -20,6 +20,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import cache, cached_property
 
+from knarr.kits.system import netns
 from knarr.kits.system.memory import release_memory
 from knarr.network.elements import (
     AFFINITY_PREFIX,
@@ -48,6 +49,8 @@ VERSION_MIN = "1.0.2"
 HINT = f"install nftables {VERSION_MIN} or later, and the modules of the running kernel"
 LOCK = threading.RLock()
 """libnftables has global state, so only one thread may use it at a time."""
+MANY_OPEN_FILES = 512
+"""Half of what select() can handle, because other threads open files too."""
 # the elements of a transaction are sent in pieces, because the kernel limits the size of a message
 ELEMENTS_PER_COMMAND = 500
 # Transactions are limited in size, because libnftables needs two kilobytes for each element.
@@ -67,6 +70,8 @@ LOOPBACK_GUARD = """
 """Drops pods' packets with loopback addresses, which the kernel accepts once portmap has set `route_localnet`
 (CVE-2020-8558). This comes before NAT, so it also covers a hostPort on 127.0.0.1. IPv6 has no such setting."""
 
+_reserved_contexts: dict[int, ctypes.c_void_p] = {}  # by the inode of the network namespace
+
 
 class NftError(Exception):
     """The kernel or libnftables refused a change; nothing of it was applied."""
@@ -83,6 +88,33 @@ def load_libnftables() -> ctypes.CDLL:
     loaded.nft_ctx_get_error_buffer.restype = ctypes.c_char_p
     loaded.nft_ctx_get_output_buffer.restype = ctypes.c_char_p
     return loaded
+
+
+def reserve_context() -> None:
+    """Open a context of libnftables for the times when this process has many open files. Raises NftError.
+
+    libnftables calls select() on a context's socket, which aborts the process if the descriptor is above 1023.
+    """
+    with LOCK:
+        if (namespace := netns.own_inode()) not in _reserved_contexts:
+            _reserved_contexts[namespace] = _open_context()
+
+
+def _open_context() -> ctypes.c_void_p:
+    """A new context, or the reserved one if a new socket's descriptor could be too high."""
+    nft = load_libnftables()
+    try:
+        if _reserved_contexts and len(os.listdir("/proc/self/fd")) >= MANY_OPEN_FILES:
+            reserved = _reserved_contexts.get(netns.own_inode())
+            if reserved is not None:
+                return reserved
+        netlink.connect().close()  # Test netlink first: libnftables exits the process if it fails.
+    except OSError as cause:
+        raise NftError(f"cannot reach the kernel's netfilter: {cause}") from None
+    context = ctypes.c_void_p(nft.nft_ctx_new(0))
+    nft.nft_ctx_buffer_error(context)
+    nft.nft_ctx_buffer_output(context)
+    return context
 
 
 class Nft:
@@ -102,7 +134,7 @@ class Nft:
         with LOCK:
             nft = load_libnftables()
             if not self._context:
-                self._open(nft)
+                self._context = _open_context()
             self._was_used = True
             nft.nft_ctx_set_dry_run(self._context, ctypes.c_bool(dry_run))
             if nft.nft_run_cmd_from_buffer(self._context, commands.encode()):
@@ -110,15 +142,6 @@ class Nft:
                 raise NftError(error.decode(errors="replace").strip() or "refused without giving a reason")
             output: bytes = nft.nft_ctx_get_output_buffer(self._context)
             return output.decode(errors="replace")
-
-    def _open(self, nft: ctypes.CDLL) -> None:
-        try:
-            netlink.connect().close()  # Test netlink first: libnftables exits the process if it fails.
-        except OSError as cause:
-            raise NftError(f"cannot reach the kernel's netfilter: {cause}") from None
-        self._context = ctypes.c_void_p(nft.nft_ctx_new(0))
-        nft.nft_ctx_buffer_error(self._context)
-        nft.nft_ctx_buffer_output(self._context)
 
     def remove(self, table: str) -> None:
         """Delete a table ("ip knarr") if it exists. The kernel need not support its family."""
@@ -148,9 +171,9 @@ class Nft:
 
     def close(self) -> None:
         with LOCK:
-            if self._context:
+            if self._context and self._context not in _reserved_contexts.values():
                 load_libnftables().nft_ctx_free(self._context)
-                self._context = ctypes.c_void_p()
+            self._context = ctypes.c_void_p()
 
 
 def check_nftables_support(family: Family = IPV4) -> None:

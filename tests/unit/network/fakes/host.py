@@ -349,6 +349,7 @@ def install(patch, first):
     directory = first.directory
     patch.setattr(links, "subprocess", Replaced(subprocess, run=lambda *given, **named: host().run(*given, **named)))
     patch.setattr(nft, "load_libnftables", lambda: host().nft)
+    patch.setattr(nft, "_reserved_contexts", {})
     patch.setattr(nft, "release_memory", release_memory)
     patch.setattr(virtual_link, "fcntl", SimpleNamespace(ioctl=lambda *given: host().ioctl(*given)))
     patch.setattr(dns, "_core", SimpleNamespace(Dns=FakeDnsServer))
