@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from knarr.kits.system import netns
 from knarr.network.pod_routes import routing, rtnetlink
 from knarr.network.pod_routes.routes import Peer
-from knarr.network.pod_routes.routing import Router
+from knarr.network.pod_routes.routing import Router, make_tunnel
 
 PODS = "10.244.0.0/16"
 SHOW = "ip route; ip -4 neigh show nud permanent | sort; bridge fdb | grep dst | sort"
@@ -138,3 +138,62 @@ def test_a_node_in_an_added_range_gets_its_route() -> None:
     assert router.apply({**OWN, "new": peer("new", "192.0.2.5", "10.9.0.0/24")}, PODS).keys() == {"new"}
     assert router.apply({}, f"10.9.0.0/16,{PODS}") == {}
     assert "10.9.0.0/24 via 192.0.2.5" in shell("ip route")
+
+
+ALL_PODS = f"{PODS},fd00::/48"
+
+
+@pytest.fixture
+def vpn_router():
+    """The router of a node whose address is on a VPN, while its default routes are not."""
+    shell("""
+        ip link set lo up
+        ip link set eth0 arp off
+        ip link add public up type bridge
+        ip route add default dev public
+        ip -6 route add default dev public
+    """)
+    router = Router("own", always_tunnel=False)
+    for changed in ({**OWN, "near": NEAR, "far": FAR}, {}):
+        router.apply(changed, ALL_PODS)
+    return router
+
+
+def route_to(address):
+    return shell(f"ip route get {address} 2>&1 || true")
+
+
+def test_packets_for_an_unknown_or_deleted_node_do_not_leave_the_vpn(vpn_router):
+    assert "dev knarr-vxlan" in route_to("10.244.3.7")
+    vpn_router.apply({"near": None, "far": None}, ALL_PODS)
+    for address in ("10.244.3.7", "10.244.9.7", "fd00:0:0:9::7"):
+        assert "No route to host" in route_to(address)
+    assert "dev public" in route_to("203.0.113.1")
+
+
+def test_replies_do_not_leave_the_vpn_while_a_new_tunnel_has_no_routes(vpn_router, monkeypatch):
+    seen = []
+    monkeypatch.setattr(routing, "make_tunnel", lambda node: (make_tunnel(node), seen.append(route_to("10.244.2.1"))))
+    routing.remove()
+    vpn_router.apply({}, ALL_PODS)
+    assert seen == ["RTNETLINK answers: No route to host\n"]
+
+
+def test_the_unreachable_route_causes_no_read_until_it_is_deleted(vpn_router, reads):
+    vpn_router.apply({}, ALL_PODS)
+    assert not reads.called
+    shell(f"ip route delete unreachable {PODS}")
+    vpn_router.apply({}, ALL_PODS)
+    assert "No route to host" in route_to("10.244.9.7")
+
+
+@pytest.mark.parametrize("reason", ["removed", "no VPN", "another pod network"])
+def test_the_unreachable_routes_go_when_they_are_not_needed(vpn_router, reason):
+    show = "ip route show table all type unreachable proto 107"
+    assert shell(show).count("\n") == 2
+    if reason == "no VPN":
+        shell("ip link set eth0 arp on")
+    vpn_router.apply({}, ALL_PODS, keep_foreign=reason == "another pod network")
+    if reason == "removed":
+        routing.remove()
+    assert shell(show) == ""

@@ -324,3 +324,13 @@ def test_any_of_the_clusters_ranges_will_do_but_not_this_nodes_address(host):
     router = Router("here", always_tunnel=False)
     assert router.apply(HERE | NEAR | peer("twin", "192.0.2.1", 3), f"{CLUSTER},10.250.0.0/16") == {}
     assert host.gateways() == NEAR_ROUTE
+
+
+def test_on_a_vpn_each_pod_range_is_unreachable_until_another_pod_network_takes_over(host):
+    host.links["eth0"].flags.add("NOARP")
+    router = settled_router(HERE | FAR)
+    assert host.unreachable == {CLUSTER}
+    router.apply({}, f"{CLUSTER},10.9.0.0/16")
+    assert host.unreachable == {CLUSTER, "10.9.0.0/16"}
+    router.apply({}, CLUSTER, keep_foreign=True)
+    assert host.unreachable == set()

@@ -45,6 +45,7 @@ QUEUE_BYTES = 2 << 20
 """The netlink socket's buffer size, enough for a few thousand notifications."""
 RESYNC_SECONDS = 600.0
 """All entries are also compared at this interval, in case the kernel has removed one silently."""
+UNREACHABLE_METRIC = 65535  # Any other route to the same range wins.
 
 
 class Router:
@@ -63,6 +64,7 @@ class Router:
         self._skipped: dict[str, str] = {}
         self._answering: dict[str, Peer] = {}  # the peers that have a route, and answer probes
         self._probe_plan: Plan | None = None
+        self._unreachable: set[str] = set()
         self._tunnel = 0
         self._in_sync = False
         self._resync_at = 0.0
@@ -157,7 +159,11 @@ class Router:
                 self._plan_routes_to(name)
         self._desired.take()
         self._holds_gateway = self._needs_gateway()
+        # Without a route, a packet for a pod would take the default route, which the VPN does not encrypt.
+        is_encrypted = local_node.is_on_vpn and not self._keep_foreign
+        self._unreachable = {str(each) for each in cluster} if is_encrypted else set()
         for family in self._families:
+            set_unreachable(set(family.select(self._unreachable)), family)
             ranges = local_node.ranges_of(family)
             hold_gateway(gateway_of(ranges) if ranges and self._holds_gateway else "", family)
         self._tunnel = resync_routes(local_node, self._desired.whole(), self._keep_foreign, self._families)
@@ -181,6 +187,8 @@ class Router:
                     return False
             elif entry := rtnetlink.parse_entry(kind, body, self._tunnel):
                 latest[entry.map, entry.key] = entry.value
+        if any((ROUTES, each) in latest for each in self._unreachable):
+            return False
         return all(self._desired.get(*key) == value for key, value in latest.items())
 
 
@@ -230,6 +238,16 @@ def hold_gateway(gateway: str, family: Family = IPV4) -> None:
     commands = [f"route delete local {each} {ours}" for each in held - {gateway}]
     if gateway and gateway not in held:
         commands.append(f"route append local {gateway} dev lo {ours}")
+    run_batch("ip", commands)
+
+
+def set_unreachable(ranges: set[str], family: Family) -> None:
+    """Reject packets to these ranges, and no earlier ones, unless they have a better route. Raises OSError."""
+    routes = ip_json(f"-{family.version}", "route", "show", "type", "unreachable", "proto", str(PROTOCOL))
+    found = {route["dst"] for route in routes}
+    ours = f"proto {PROTOCOL} metric {UNREACHABLE_METRIC}"
+    commands = [f"route replace unreachable {each} {ours}" for each in ranges - found]
+    commands += [f"route delete unreachable {each} {ours}" for each in found - ranges]
     run_batch("ip", commands)
 
 

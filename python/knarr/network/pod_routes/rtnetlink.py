@@ -31,6 +31,7 @@ CREATE = 0x200 | 0x400  # NLM_F_EXCL | NLM_F_CREATE
 
 ROUTE = struct.Struct("=BBBBBBBBI")
 MAIN_TABLE, UNICAST, ON_LINK = 254, 1, 0x4
+UNREACHABLE = 7  # a type of route, like UNICAST
 CLONED = 0x200  # The flag of what the kernel has learned about one destination, such as its path's MTU.
 ADDRESS_BYTES = {int(socket.AF_INET): 4, int(socket.AF_INET6): 16}
 UNIVERSE, ANY_SCOPE = 0, 255
@@ -92,8 +93,10 @@ def parse_entry(kind: int, body: bytes, tunnel: int) -> RoutingEntry | None:
 
 
 def _parse_route(kind: int, body: bytes, tunnel: int) -> RoutingEntry | None:
-    family, prefix, _, _, table, protocol, _, _, flags = ROUTE.unpack_from(body)
+    family, prefix, _, _, table, protocol, _, route_type, flags = ROUTE.unpack_from(body)
     if family not in ADDRESS_BYTES or table != MAIN_TABLE or flags & CLONED:
+        return None
+    if (kind, protocol, route_type) == (NEW_ROUTE, PROTOCOL, UNREACHABLE):  # It leads to no node.
         return None
     attributes = dict(parse_attributes(body[ROUTE.size :]))
     unspecified = bytes(ADDRESS_BYTES[family])

@@ -114,6 +114,7 @@ class FakeHost:
         self.links = {}
         self.routes = {}  # the gateway, link and protocol of each network
         self.local_routes = []
+        self.unreachable = set()
         self.neighbours = {}
         self.flows = []
         self.filter_rules = []

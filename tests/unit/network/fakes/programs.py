@@ -43,6 +43,8 @@ def _show(host, words):
             return [_describe(e) if any(ip_address(a) in network for a in e.addresses) else {} for e in links]
         case ["route", "show", "table", "local", "proto", "107"]:
             return [{"dst": each} for each in host.local_routes]
+        case ["route", "show", "type", "unreachable", "proto", "107"]:
+            return [{"dst": each} for each in host.unreachable]
         case ["route", "show", "dev", name]:
             return [{"dst": each} for each, route in host.routes.items() if route[1] == _link(host, name).index]
         case ["link" | "address", "show", *_, name]:
@@ -84,6 +86,10 @@ def ip(host, words, stdin=""):
             host.local_routes.append(address)
         case ["route", "delete", "local", address, *_]:
             host.local_routes.remove(address)
+        case ["route", "replace", "unreachable", network, *_]:
+            host.unreachable.add(network)
+        case ["route", "delete", "unreachable", network, *_]:
+            host.unreachable.remove(network)
         case ["route", "replace", network, *_]:
             if not any(options["src"] in each.addresses for each in host.links.values()):
                 raise ProgramFailed("Error: Invalid prefsrc address.")
