@@ -173,7 +173,12 @@ def test_packets_for_an_unknown_or_deleted_node_do_not_leave_the_vpn(vpn_router)
 
 def test_replies_do_not_leave_the_vpn_while_a_new_tunnel_has_no_routes(vpn_router, monkeypatch):
     seen = []
-    monkeypatch.setattr(routing, "make_tunnel", lambda node: (make_tunnel(node), seen.append(route_to("10.244.2.1"))))
+
+    def make_tunnel_and_record_route(node):
+        make_tunnel(node)
+        seen.append(route_to("10.244.2.1"))
+
+    monkeypatch.setattr(routing, "make_tunnel", make_tunnel_and_record_route)
     routing.remove()
     vpn_router.apply({}, ALL_PODS)
     assert seen == ["RTNETLINK answers: No route to host\n"]

@@ -187,6 +187,7 @@ class Router:
                     return False
             elif entry := rtnetlink.parse_entry(kind, body, self._tunnel):
                 latest[entry.map, entry.key] = entry.value
+        # Our unreachable routes appear in `latest` only when they are deleted.
         if any((ROUTES, each) in latest for each in self._unreachable):
             return False
         return all(self._desired.get(*key) == value for key, value in latest.items())
@@ -242,7 +243,7 @@ def hold_gateway(gateway: str, family: Family = IPV4) -> None:
 
 
 def set_unreachable(ranges: set[str], family: Family) -> None:
-    """Reject packets to these ranges, and no earlier ones, unless they have a better route. Raises OSError."""
+    """Give each range an unreachable route as a fallback, and delete our outdated ones. Raises OSError."""
     routes = ip_json(f"-{family.version}", "route", "show", "type", "unreachable", "proto", str(PROTOCOL))
     found = {route["dst"] for route in routes}
     ours = f"proto {PROTOCOL} metric {UNREACHABLE_METRIC}"

@@ -96,7 +96,7 @@ def _parse_route(kind: int, body: bytes, tunnel: int) -> RoutingEntry | None:
     family, prefix, _, _, table, protocol, _, route_type, flags = ROUTE.unpack_from(body)
     if family not in ADDRESS_BYTES or table != MAIN_TABLE or flags & CLONED:
         return None
-    if (kind, protocol, route_type) == (NEW_ROUTE, PROTOCOL, UNREACHABLE):  # It leads to no node.
+    if (kind, protocol, route_type) == (NEW_ROUTE, PROTOCOL, UNREACHABLE):  # a fallback, not a route to a node
         return None
     attributes = dict(parse_attributes(body[ROUTE.size :]))
     unspecified = bytes(ADDRESS_BYTES[family])
