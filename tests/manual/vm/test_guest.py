@@ -87,7 +87,8 @@ def cluster(guest, runtime, images):
         guest.ok("knarr apply -f -", (HERE / "workloads.yaml").read_text())
         wait(lambda: ready_containers(cluster))
         assert not has_second_shim(guest, cluster), "the machine is too busy for this test"
-    in_pod(cluster, "client", "echo kept >/data/index.html; sync")
+    # A client that was replaced above has recorded its shutdown on the volume.
+    in_pod(cluster, "client", "rm -f /data/shutdown; echo kept >/data/index.html; sync")
     return cluster
 
 
