@@ -44,6 +44,18 @@ KEPT_DIFFERENCES = {
         "pending of deployment-4: planned 2, happened 0",
         "readyAfter of deployment-4: planned 1, happened 3",
     ],
+    # Only if the two pods started in the same second. kube-scheduler then goes by the order of its cache.
+    86: [
+        "not named: pending of daemonset-1",
+        "not named: preemption of daemonset-1",
+        "did not happen: downtime of deployment-0",
+        "did not happen: no-endpoints of deployment-0",
+        "did not happen: preemption of deployment-0",
+        "stop of daemonset-1: planned 0, happened 1",
+        "pending of daemonset-1: planned 0, happened 1",
+        "move of deployment-0: planned 1, happened 0",
+        "readyLowest of deployment-0: planned 0, happened 1",
+    ],
 }
 
 
