@@ -27,6 +27,7 @@ from tests.support.processes import exit_on_sigterm
 
 AT_ONCE = 125
 REPEATS = 6
+CHANCE_ROUNDS = 5  # of REPEATS runs each; one round misses one of six outcomes a third of the time
 PATIENCE_SECONDS = 12.0  # more than the longest back-off of knarr's scheduler
 SAMPLE_SEQUENCES = 20
 
@@ -34,11 +35,17 @@ SAMPLE_SEQUENCES = 20
 def by_chance(found: Sequence[Difference]) -> set[int]:
     """The seeds for which another run of Kubernetes ends as knarr did."""
     by_seed = {each.history.seed: each for each in found}
-    return {
-        run.seed
-        for run in kubernetes.repeat([each.history for each in found] * REPEATS)
-        if run.steps == by_seed[run.seed].history.steps and not unexplained(run, by_seed[run.seed].ours)
-    }
+    matched: set[int] = set()
+    for _ in range(CHANCE_ROUNDS):
+        remaining = [each.history for each in found if each.history.seed not in matched]
+        if not remaining:
+            break
+        matched |= {
+            run.seed
+            for run in kubernetes.repeat(remaining * REPEATS)
+            if run.steps == by_seed[run.seed].history.steps and not unexplained(run, by_seed[run.seed].ours)
+        }
+    return matched
 
 
 def compare(seeds: range) -> int:
@@ -48,7 +55,7 @@ def compare(seeds: range) -> int:
         print(f"played {min(start + AT_ONCE, len(seeds))} of {len(seeds)} sequences", flush=True)
     kept = Counter(reason for each in found if (reason := final_reason(*each)))
     unlisted = [each for each in found if not final_reason(*each)]
-    chance = by_chance(unlisted) if unlisted else set()
+    chance = by_chance(unlisted)
     different = [each for each in unlisted if each.history.seed not in chance]
     for each in different:
         print(each)
