@@ -44,7 +44,7 @@ KEPT_DIFFERENCES = {
         "pending of deployment-4: planned 2, happened 0",
         "readyAfter of deployment-4: planned 1, happened 3",
     ],
-    # Only if the two pods started in the same second. kube-scheduler then goes by the order of its cache.
+    # Occurs when two pods started in the same second. kube-scheduler then goes by the order of its cache.
     86: [
         "not named: pending of daemonset-1",
         "not named: preemption of daemonset-1",

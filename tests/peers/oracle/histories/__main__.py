@@ -27,7 +27,7 @@ from tests.support.processes import exit_on_sigterm
 
 AT_ONCE = 125
 REPEATS = 6
-CHANCE_ROUNDS = 5  # of REPEATS runs each; one round misses one of six outcomes a third of the time
+CHANCE_ROUNDS = 5  # Each round has REPEATS runs. A single round often misses a rare outcome.
 PATIENCE_SECONDS = 12.0  # more than the longest back-off of knarr's scheduler
 SAMPLE_SEQUENCES = 20
 
