@@ -16,6 +16,8 @@ pub enum ConnectError {
     /// No member responds. The fields describe the first one.
     #[error("no etcd answers at {address}: {why}")]
     Unreachable { address: String, why: String },
+    #[error("this master cannot catch up with etcd: etcd is overloaded, or the link to it is too slow")]
+    Lagging,
     /// The member's certificate is not signed by the given CA, or is for another name.
     #[error("the etcd at {address} is not trusted: {why}")]
     Untrusted { address: String, why: String },

@@ -17,8 +17,10 @@ use crate::api::{
     WatchResponse,
 };
 use crate::client::{CallError, FailoverClient, require_leader, revision_of, to_record, to_store_error};
+use crate::error::ConnectError;
 use crate::layout::KeyKind;
 use crate::pages::Pager;
+use crate::preflight::to_connect_error;
 use crate::read_lease::RevisionQueue;
 use crate::shared::Shared;
 
@@ -113,8 +115,31 @@ impl Shared {
         Ok(now)
     }
 
+    /// Waits for `revision`, and then for what others have written meanwhile, until a read succeeds. Gives up if the lag
+    /// stops shrinking, because replaying history slows etcd down for the other masters.
+    pub async fn wait_until_current(self: &Arc<Self>, mut revision: Revision) -> Result<(), ConnectError> {
+        let failed = |failure| to_connect_error(&self.client, failure);
+        let mut previous_lag = u64::MAX;
+        loop {
+            self.catch_up(revision).await.map_err(failed)?;
+            if self.barrier().await.is_ok() {
+                return Ok(());
+            }
+            // A pager's timeout grows, so the response may queue behind the watch's data.
+            let marker = RangeRequest::count(self.layout.cluster_key());
+            let answer = Pager::new().read(&self.client, marker).await.map_err(failed)?;
+            revision = revision_of(answer.header.as_ref());
+            let lag = revision.0.saturating_sub(self.progress.applied().0);
+            if lag >= previous_lag {
+                return Err(ConnectError::Lagging);
+            }
+            previous_lag = lag;
+            self.request_progress(revision);
+        }
+    }
+
     /// Waits until the watch has delivered `revision`, for as long as it makes progress.
-    pub async fn catch_up(&self, revision: Revision) -> Result<(), CallError> {
+    async fn catch_up(&self, revision: Revision) -> Result<(), CallError> {
         let (mut applied, mut since) = (self.progress.applied(), Instant::now());
         while applied < revision && self.is_open() {
             sleep(PROGRESS_REQUEST_DELAY).await;

@@ -9,7 +9,7 @@ use knarr_store::{KeySpace, Lease, Machine, Standing, Store, StoreError, Txn, Tx
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::client::FailoverClient;
 use crate::connect::Options;
@@ -92,7 +92,7 @@ impl EtcdStore {
                 claim_prefix(&shared.client, &shared.layout, &options).await?;
             }
             let current = shared.load().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
-            spawn(Box::pin(shared.clone().run_feed()));
+            // Register first: the history that the watch replays can fill the link, and delay other calls.
             match shared.register().await {
                 // `run_elections` registers as soon as there is space.
                 Err(_) if shared.client.is_full() => {
@@ -101,17 +101,10 @@ impl EtcdStore {
                 }
                 registered => registered.map_err(|failure| to_connect_error(&shared.client, failure))?,
             }
+            spawn(Box::pin(shared.clone().run_feed()));
             spawn(Box::pin(shared.clone().run_elections()));
             spawn(Box::pin(shared.clone().maintain()));
-            shared.catch_up(current).await.map_err(|failure| to_connect_error(&shared.client, failure))?;
-            // Retry: if the only master has died, reads are blocked until its lease expires.
-            let begin = Instant::now();
-            while let Err(error) = shared.barrier().await {
-                if error != StoreError::NoLeader || begin.elapsed() > ELECTION_TIMEOUT {
-                    let address = options.members.join(",");
-                    return Err(ConnectError::Unreachable { address, why: error.to_string() });
-                }
-            }
+            shared.wait_until_current(current).await?;
             // Wait for a leader, because the server creates its first objects right after opening.
             if !shared.client.is_full() {
                 let led =

@@ -432,3 +432,24 @@ fn large_objects_are_loaded_over_a_slow_link() {
         assert_eq!(store.get(SPACE, key.as_bytes(), None).unwrap().unwrap().value.len(), 720_000);
     }
 }
+
+#[test]
+fn a_starting_master_waits_for_what_was_written_while_it_loaded() {
+    let (etcd, runtime) = (Etcd::start(1), runtime());
+    let running = etcd.open("a");
+    leading(&running);
+    let write = |number: u8| runtime.block_on(running.txn(put(SPACE, number.to_string(), vec![7; 720_000]))).unwrap();
+    for number in 0..3 {
+        write(number);
+    }
+    etcd.ctl(&["compact", &running.revision(SPACE).0.to_string()]);
+    let options = peer::options(&etcd.dir, vec![runtime.block_on(slow_link(etcd.address(0)))], "b");
+    let opening = std::thread::spawn(move || EtcdStore::open(options));
+    std::thread::sleep(Duration::from_secs(1)); // Loading takes over two seconds.
+    for number in 3..23 {
+        write(number);
+    }
+    let started = opening.join().unwrap().unwrap();
+    runtime.block_on(started.barrier()).unwrap();
+    assert_eq!(started.get(SPACE, b"22", None).unwrap().unwrap().value.len(), 720_000);
+}
