@@ -125,7 +125,9 @@ class Verbs(click.Group):
             with _history_entry(ctx.meta.get(COMMAND_WORDS, [])):
                 return super().invoke(ctx)
         except KeyboardInterrupt:
-            raise Refusal("interrupted", "run the command again to continue") from None
+            # Not every command is safe to repeat: a second restore replaces newer data.
+            hint = "the command may still take effect; repeat it only if you have checked that it did not"
+            raise Refusal("interrupted", hint) from None
         except (click.NoSuchOption, click.BadOptionUsage) as error:
             raise _with_k3s_hint(error) from None
 

@@ -2,6 +2,7 @@
 that print what they get, and the real commands against a control plane."""
 
 import io
+from unittest.mock import Mock
 
 import click
 import pytest
@@ -269,3 +270,11 @@ class Traefik:
 def test_only_repeated_crashes_of_the_current_traefik_end_the_wait(api, message):
     crash = finish(read_crash(api))
     assert (crash and crash.message) == message
+
+
+def test_ctrl_c_does_not_advise_repeating_a_command_that_may_have_taken_effect(monkeypatch):
+    monkeypatch.setattr("knarr.cli.verbs.volume._connect", lambda _: (None, "shop"))
+    monkeypatch.setattr("knarr.cli.verbs.volume._Cluster.run", Mock(side_effect=KeyboardInterrupt))
+    refusal = CliRunner().invoke(root, ["volume", "restore", "data"]).exception
+    assert refusal.message == "interrupted"
+    assert refusal.hint == "the command may still take effect; repeat it only if you have checked that it did not"
