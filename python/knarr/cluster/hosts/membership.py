@@ -131,7 +131,7 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
     offer_move(config, say)
     if config.master and config.volume_backup_dir:
         say(f"warning: this master backs up the cluster's volumes to {config.volume_backup_dir}")
-        say("Keep those backups and their password, and set volume-backup-dir on another master.")
+        say("Keep those backups and their password. Set volume-backup-dir on another master, and restart it.")
     confirm()
     drain(config, say)
     if config.master and not config.store:
