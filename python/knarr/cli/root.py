@@ -126,7 +126,7 @@ class Verbs(click.Group):
                 return super().invoke(ctx)
         except KeyboardInterrupt:
             # Not every command is safe to repeat: a second restore replaces newer data.
-            hint = "the command may still take effect; repeat it only if you have checked that it did not"
+            hint = "the work may go on, or be partly done; check that before you repeat the command"
             raise Refusal("interrupted", hint) from None
         except (click.NoSuchOption, click.BadOptionUsage) as error:
             raise _with_k3s_hint(error) from None

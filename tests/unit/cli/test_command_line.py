@@ -277,4 +277,11 @@ def test_ctrl_c_does_not_advise_repeating_a_command_that_may_have_taken_effect(m
     monkeypatch.setattr("knarr.cli.verbs.volume._Cluster.run", Mock(side_effect=KeyboardInterrupt))
     refusal = CliRunner().invoke(root, ["volume", "restore", "data"]).exception
     assert refusal.message == "interrupted"
-    assert refusal.hint == "the command may still take effect; repeat it only if you have checked that it did not"
+    assert refusal.hint == "the work may go on, or be partly done; check that before you repeat the command"
+
+
+def test_ctrl_c_advises_repeating_an_undo(monkeypatch):
+    monkeypatch.setattr("knarr.cli.verbs.undo.open_session", Mock())
+    monkeypatch.setattr("knarr.undo.run.undo", Mock(side_effect=KeyboardInterrupt))
+    refusal = CliRunner().invoke(root, ["undo", "--yes"]).exception
+    assert (refusal.message, refusal.hint) == ("interrupted", "run the same undo again to continue")

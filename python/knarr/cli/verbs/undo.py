@@ -73,6 +73,8 @@ def command(
             say=lambda text: click.echo(printable(text), err=True),
         )
         plan = session.finish(undo(session.http, request))
+    except KeyboardInterrupt:
+        raise Refusal("interrupted", "run the same undo again to continue") from None
     except UndoFailed as error:
         raise Refusal(printable(error.message), printable(error.hint)) from None
     except (ApiError, CommandError, ConfigError, InputError) as error:

@@ -12,7 +12,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Client
 from knarr.client.resources import CONFIG_MAPS
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import tasks
+from knarr.cluster.volumes import objects, tasks
 from knarr.cluster.volumes.tasks import Request, Task
 
 POLL_SECONDS: Final = 0.2
@@ -76,14 +76,22 @@ async def follow(client: Client, task: Task) -> Task:
                 await asyncio.sleep(1.0)
     except asyncio.CancelledError:
         progress.show("")
-        cancel = f", and `knarr volume cancel {task.request.claims[0]}` ends it" if task.request.claims else ""
-        advice = "The same command follows it again"
-        if task.request.operation == "restore":  # Once it has ended, the same command would replace newer data.
-            advice = "`knarr volume list` shows its progress"
-        print(f"\nThe {task.request} goes on. {advice}{cancel}.", file=sys.stderr)
+        print(f"\n{_advice_after_interrupt(task.request)}", file=sys.stderr)
         raise
     finally:
         progress.show("")
+
+
+def _advice_after_interrupt(request: Request) -> str:
+    cancel = f", and `knarr volume cancel {request.claims[0]}` ends it" if request.claims else ""
+    if request.operation != "restore":
+        return f"The {request} goes on. The same command follows it again{cancel}."
+    # Once a restore has ended, the same command would replace newer data.
+    namespace, name = objects.split_claim(request.claims[0])
+    return (
+        f"The {request} goes on. `knarr volume list` shows its progress{cancel}.\n"
+        f"`knarr events -n {namespace} --for pvc/{name}` will show whether it succeeded."
+    )
 
 
 async def _why_waiting(client: Client, task: Task) -> str:

@@ -112,6 +112,7 @@ async def test_an_interrupted_restore_does_not_advise_repeating_it(world, capsys
         await asyncio.sleep(3)
     advice = capsys.readouterr().err
     assert "goes on. `knarr volume list` shows its progress, and `knarr volume cancel shop/data` ends it" in advice
+    assert "`knarr events -n shop --for pvc/data` will show whether it succeeded" in advice
 
 
 @pytest.mark.parametrize("earlier", ["ended", "cancelled", "other"])
