@@ -34,7 +34,7 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(50);
 /// The delay before the first progress request. Most changes arrive sooner without a request.
 const PROGRESS_REQUEST_DELAY: Duration = Duration::from_millis(1);
 const PROGRESS_REQUEST_INTERVAL: Duration = Duration::from_millis(25);
-/// A watch that lags for this long is reopened at another member.
+/// A lagging watch that delivers no change for this long is reopened at another member.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The limit up to which the stall timeout doubles. A message with 1,000 revisions takes long on a slow link.
 const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(96);
@@ -190,7 +190,7 @@ impl Shared {
             self.client.fail_over(member);
             return Ok(());
         };
-        // While an awaited revision is missing: the start of the wait, and the time of the next progress request.
+        // While an awaited revision is missing: since when no change has arrived, and when to request progress.
         let mut behind: Option<(Instant, Instant)> = None;
         let mut queue = RevisionQueue::default();
         loop {
@@ -224,6 +224,10 @@ impl Shared {
                     return Err("etcd was compacted while this master could not reach it".into());
                 }
                 Ok(Some(message)) if !message.canceled => {
+                    if !message.events.is_empty() {
+                        // A busy watch can lag all the time. Reopening it would add a replay to etcd's load.
+                        behind = behind.map(|(_, ask_at)| (Instant::now(), ask_at));
+                    }
                     self.queue_revisions(message, &mut queue);
                     while let Some((revision, events)) = queue.pop_ready(self.has_foreign_read_lease()) {
                         self.apply(revision, events);

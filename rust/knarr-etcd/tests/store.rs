@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -393,7 +394,8 @@ fn a_user_with_access_to_the_prefix_only_opens_the_store() {
 }
 
 /// Forwards connections to `target`, and its responses at about 1 MB/s. Returns its own address.
-async fn slow_link(target: String) -> String {
+/// Adds the bytes of the responses to `forwarded`.
+async fn slow_link(target: String, forwarded: Arc<AtomicUsize>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -401,11 +403,13 @@ async fn slow_link(target: String) -> String {
             let (mut from_client, mut to_client) = client.into_split();
             let (mut from_etcd, mut to_etcd) = TcpStream::connect(&target).await.unwrap().into_split();
             tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_etcd).await });
+            let forwarded = Arc::clone(&forwarded);
             tokio::spawn(async move {
                 let mut buffer = vec![0; 64 << 10];
                 while let Ok(length @ 1..) = from_etcd.read(&mut buffer).await
                     && to_client.write_all(&buffer[..length]).await.is_ok()
                 {
+                    forwarded.fetch_add(length, Ordering::Relaxed);
                     tokio::time::sleep(Duration::from_micros(length as u64)).await;
                 }
             });
@@ -426,7 +430,7 @@ fn large_objects_are_loaded_over_a_slow_link() {
     // Otherwise they would arrive as history, through the watch.
     etcd.ctl(&["compact", &store.revision(SPACE).0.to_string()]);
     store.close();
-    let link = runtime.block_on(slow_link(etcd.address(0)));
+    let link = runtime.block_on(slow_link(etcd.address(0), Arc::default()));
     let store = etcd.open_with(&peer::options(&etcd.dir, vec![link], "a"));
     for key in keys {
         assert_eq!(store.get(SPACE, key.as_bytes(), None).unwrap().unwrap().value.len(), 720_000);
@@ -443,7 +447,7 @@ fn a_starting_master_waits_for_what_was_written_while_it_loaded() {
         write(number);
     }
     etcd.ctl(&["compact", &running.revision(SPACE).0.to_string()]);
-    let options = peer::options(&etcd.dir, vec![runtime.block_on(slow_link(etcd.address(0)))], "b");
+    let options = peer::options(&etcd.dir, vec![runtime.block_on(slow_link(etcd.address(0), Arc::default()))], "b");
     let opening = std::thread::spawn(move || EtcdStore::open(options));
     std::thread::sleep(Duration::from_secs(1)); // Loading takes over two seconds.
     for number in 3..23 {
@@ -452,4 +456,28 @@ fn a_starting_master_waits_for_what_was_written_while_it_loaded() {
     let started = opening.join().unwrap().unwrap();
     runtime.block_on(started.barrier()).unwrap();
     assert_eq!(started.get(SPACE, b"22", None).unwrap().unwrap().value.len(), 720_000);
+}
+
+#[test]
+fn a_lagging_watch_that_makes_progress_is_not_reopened() {
+    // etcd sends 1,000 revisions in a message, so each message takes under a second, and all take about seven.
+    const REVISIONS: usize = 9_000;
+    const VALUE_BYTES: usize = 700;
+    const CONCURRENT_WRITES: usize = 100;
+    let (etcd, runtime) = (Etcd::start(1), runtime());
+    let running = etcd.open("a");
+    leading(&running);
+    for _ in 0..REVISIONS / CONCURRENT_WRITES {
+        let write = |number: usize| runtime.spawn(running.txn(put(SPACE, number.to_string(), vec![7; VALUE_BYTES])));
+        let writes: Vec<_> = (0..CONCURRENT_WRITES).map(write).collect();
+        for write in writes {
+            runtime.block_on(write).unwrap().unwrap();
+        }
+    }
+    let forwarded = Arc::default();
+    let link = runtime.block_on(slow_link(etcd.address(0), Arc::clone(&forwarded)));
+    etcd.open_with(&peer::options(&etcd.dir, vec![link], "b"));
+    // A reopened watch gets again what was on its way. Keys and framing add less than a tenth.
+    let percent_of_values = forwarded.load(Ordering::Relaxed) * 100 / (REVISIONS * VALUE_BYTES);
+    assert!((100..110).contains(&percent_of_values), "{percent_of_values} %");
 }
