@@ -179,7 +179,10 @@ impl Shared {
 
     /// Follows one watch until it must be reopened. Fails with the reason if changes are missing.
     async fn follow_watch(&self, stall_timeout: &mut Duration) -> Result<(), String> {
-        self.check_not_rolled_back().await?;
+        // A restored etcd accepts a watch from a revision that it lacks, so never open one without this check.
+        if !self.confirm_not_rolled_back().await? {
+            return Ok(());
+        }
         let member = self.client.current_member().0;
         let opened = timeout(
             STALL_TIMEOUT,
@@ -242,13 +245,13 @@ impl Shared {
     }
 
     /// Checks that etcd still has the history that was applied here. A restore from a backup can lose it.
-    async fn check_not_rolled_back(&self) -> Result<(), String> {
+    /// Returns false if etcd gives no answer.
+    async fn confirm_not_rolled_back(&self) -> Result<bool, String> {
         let last = self.last_put.lock().clone();
         let applied = self.progress.applied();
         let key = last.as_ref().map_or_else(|| self.layout.cluster_key(), |(key, _)| key.clone());
         let request = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
-        // Skip the check while etcd is unreachable.
-        let Ok(answer) = self.client.range(STALL_TIMEOUT, request.clone()).await else { return Ok(()) };
+        let Ok(answer) = self.client.range(STALL_TIMEOUT, request.clone()).await else { return Ok(false) };
         let restored = || "etcd was restored from a backup, and has lost newer changes".to_owned();
         if revision_of(answer.header.as_ref()) < applied {
             return Err(restored());
@@ -256,15 +259,15 @@ impl Shared {
         if answer.header.is_some_and(|header| header.cluster_id != self.etcd_id.load(Ordering::Relaxed)) {
             return Err("another etcd cluster responds at the same address".to_owned());
         }
-        let Some((_, revision)) = last else { return Ok(()) };
+        let Some((_, revision)) = last else { return Ok(true) };
         let earlier = RangeRequest { revision: revision.0.cast_signed(), ..request };
         match self.client.range(STALL_TIMEOUT, earlier).await {
             Ok(answer) => {
                 let found = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
-                if found == revision.0.cast_signed() { Ok(()) } else { Err(restored()) }
+                if found == revision.0.cast_signed() { Ok(true) } else { Err(restored()) }
             }
-            // etcd is unreachable or the revision is compacted. The watch reports either if it matters.
-            Err(_) => Ok(()),
+            // The watch reports a compaction if it matters.
+            Err(failure) => Ok(matches!(StoreError::from(failure), StoreError::Compacted { .. })),
         }
     }
 

@@ -14,7 +14,7 @@ use knarr_etcd::EtcdStore;
 use knarr_store::{KeySpace, Store, StoreError, put};
 use tokio::runtime::Runtime;
 
-use crate::peer::{self, Etcd, wait};
+use crate::peer::{self, Etcd, signal, wait};
 
 const SPACE: KeySpace = KeySpace::Cluster;
 /// For the process of a master: the directory of etcd, and its address.
@@ -91,10 +91,6 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn signal(process: u32, name: &str) {
-    assert!(Command::new("kill").args(["-s", name, &process.to_string()]).status().unwrap().success());
 }
 
 /// The process of [`Process`]; nothing in an ordinary run of the tests.

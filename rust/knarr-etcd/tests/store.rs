@@ -193,10 +193,9 @@ fn a_slow_disk_delays_writes_and_nothing_else() {
 }
 
 #[test]
-fn a_compaction_by_somebody_else_and_a_restored_backup_are_noticed() {
+fn a_compaction_by_somebody_else_does_not_affect_a_running_master() {
     let etcd = Etcd::start(1);
-    let lost: Arc<Mutex<String>> = Arc::default();
-    let store = etcd.open_with(&etcd.options("a", &lost));
+    let store = etcd.open("a");
     let runtime = runtime();
     let write = |number: u64| runtime.block_on(store.txn(put(SPACE, "key", number.to_string()))).unwrap().revision;
     let first = write(1);
@@ -204,22 +203,38 @@ fn a_compaction_by_somebody_else_and_a_restored_backup_are_noticed() {
     etcd.ctl(&["compact", &last.0.to_string()]);
     assert!(write(3) > last, "the watch is not affected");
     assert!(store.get(SPACE, b"key", Some(first)).unwrap().is_some(), "the history in memory neither");
+}
 
-    // The owner of etcd goes back to an older state.
+/// Takes etcd back to an older state under a running master. etcd is down for at least `outage`.
+fn check_that_a_restore_is_noticed(outage: Duration) {
+    let (etcd, runtime) = (Etcd::start(1), runtime());
+    let lost: Arc<Mutex<String>> = Arc::default();
+    let store = etcd.open_with(&etcd.options("a", &lost));
     let saved = etcd.dir.join("saved");
     etcd.kill(0);
     copy(&etcd.data(0), &saved);
     etcd.run(0, &[]);
     wait("an answer", || runtime.block_on(store.txn(put(SPACE, "key", "x"))).is_ok());
-    for number in 4..30 {
-        write(number);
+    for number in 0..30 {
+        runtime.block_on(store.txn(put(SPACE, "key", number.to_string()))).unwrap();
     }
     etcd.kill(0);
+    let ready_at = Instant::now() + outage;
     std::fs::remove_dir_all(etcd.data(0)).unwrap();
     std::fs::rename(saved, etcd.data(0)).unwrap();
-    etcd.run(0, &[]);
+    etcd.run_ready_at(0, ready_at);
     wait("the end of the store", || !lost.lock().is_empty());
     assert!(runtime.block_on(store.barrier()).is_err());
+}
+
+#[test]
+fn a_restored_backup_is_noticed_whenever_etcd_returns() {
+    // The master's calls time out meanwhile, so each outage ends at another step of its attempts to reconnect.
+    std::thread::scope(|scope| {
+        for seconds in [0, 3, 4, 7, 8, 9] {
+            scope.spawn(move || check_that_a_restore_is_noticed(Duration::from_secs(seconds)));
+        }
+    });
 }
 
 #[test]

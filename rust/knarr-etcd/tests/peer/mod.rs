@@ -58,6 +58,10 @@ pub fn wait(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
+pub fn signal(process: u32, name: &str) {
+    assert!(Command::new("kill").args(["-s", name, &process.to_string()]).status().unwrap().success());
+}
+
 /// Reads a metric without labels from the port of etcd's `--listen-metrics-urls`.
 pub fn read_metric(port: u16, name: &str) -> f64 {
     let mut connection = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -116,6 +120,16 @@ impl Etcd {
         traced.args(["-e", "trace=fsync,fdatasync", "-e", &delay]);
         traced.arg(program("etcd"));
         self.spawn(member, traced, &[]);
+    }
+
+    /// Starts a member that accepts connections, but responds only after `ready_at`, as if it had much data to load.
+    pub fn run_ready_at(&self, member: usize, ready_at: Instant) {
+        self.run(member, &[]);
+        let process = self.running.lock()[member].as_ref().unwrap().id();
+        wait("an open port", || TcpStream::connect(self.address(member)).is_ok());
+        signal(process, "STOP");
+        std::thread::sleep(ready_at.saturating_duration_since(Instant::now()));
+        signal(process, "CONT");
     }
 
     fn spawn(&self, member: usize, mut command: Command, extra: &[&str]) {
