@@ -40,8 +40,8 @@ pub struct Options {
     pub history: Duration,
     /// Bytes of superseded versions in memory beyond which history is dropped early.
     pub history_bytes_max: usize,
-    /// Called after the store has closed because it cannot follow etcd, which was restored from a backup or compacted
-    /// during an outage. The default aborts the process, so that it restarts.
+    /// Called after the store has closed because it cannot follow etcd: after a restore, a deletion of the prefix, or a
+    /// compaction during an outage. The default aborts the process, so that it restarts.
     pub on_state_lost: Arc<dyn Fn(&str) + Send + Sync>,
 }
 

@@ -30,7 +30,7 @@ pub enum ConnectError {
     OtherCluster { prefix: String, cluster: String },
     #[error("{prefix} in etcd holds the data of a Kubernetes cluster")]
     Kubernetes { prefix: String },
-    /// The prefix is empty, although the cluster has used it.
+    /// The prefix has no marker, although the cluster has used it.
     #[error("{prefix} in etcd no longer holds the data of this cluster")]
     Missing { prefix: String },
     #[error("{prefix} in etcd holds keys that are not knarr's")]

@@ -165,11 +165,11 @@ impl Shared {
         }
     }
 
-    /// Follows etcd until the store is closed, or until it cannot be followed.
-    pub async fn run_feed(self: Arc<Self>) {
+    /// Follows etcd until the store is closed, or until it cannot be followed. Changes up to `opened_at` are history.
+    pub async fn run_feed(self: Arc<Self>, opened_at: Revision) {
         let mut stall_timeout = STALL_TIMEOUT;
         while self.is_open() {
-            if let Err(why) = self.follow_watch(&mut stall_timeout).await {
+            if let Err(why) = self.follow_watch(opened_at, &mut stall_timeout).await {
                 self.close_with_error(&why);
                 return;
             }
@@ -177,8 +177,8 @@ impl Shared {
         }
     }
 
-    /// Follows one watch until it must be reopened. Fails with the reason if changes are missing.
-    async fn follow_watch(&self, stall_timeout: &mut Duration) -> Result<(), String> {
+    /// Follows one watch until it must be reopened. Fails with the reason if etcd has lost changes or data.
+    async fn follow_watch(&self, opened_at: Revision, stall_timeout: &mut Duration) -> Result<(), String> {
         // A restored etcd accepts a watch from a revision that it lacks, so never open one without this check.
         if !self.confirm_not_rolled_back().await? {
             return Ok(());
@@ -226,6 +226,10 @@ impl Shared {
                 Ok(Some(message)) if message.canceled && message.compact_revision > 0 => {
                     return Err("etcd was compacted while this master could not reach it".into());
                 }
+                // Do not apply this: the nodes would stop all pods, and the server would set up an empty cluster.
+                Ok(Some(message)) if message.events.iter().any(|event| self.deletes_cluster(event, opened_at)) => {
+                    return Err(format!("{} was deleted in etcd", self.options.prefix));
+                }
                 Ok(Some(message)) if !message.canceled => {
                     if !message.events.is_empty() {
                         // A busy watch can lag all the time. Reopening it would add a replay to etcd's load.
@@ -242,6 +246,14 @@ impl Shared {
                 }
             }
         }
+    }
+
+    /// Whether the event deletes this cluster's marker. A deletion up to `opened_at` is that of an earlier cluster.
+    fn deletes_cluster(&self, event: &Event, opened_at: Revision) -> bool {
+        let Some(kv) = &event.kv else { return false };
+        event.r#type() == EventType::Delete
+            && Revision(kv.mod_revision.cast_unsigned()) > opened_at
+            && kv.key == self.layout.cluster_key()
     }
 
     /// Checks that etcd still has the history that was applied here. A restore from a backup can lose it.

@@ -105,10 +105,12 @@ pub async fn check_prefix(client: &FailoverClient, layout: &Layout, options: &Op
             return Err(ConnectError::Kubernetes { prefix: prefix() });
         }
     }
+    if options.must_exist {
+        return Err(ConnectError::Missing { prefix: prefix() });
+    }
     let (from, to) = layout.full_range();
     match read(from, to).await? {
         Some(_) => Err(ConnectError::Foreign { prefix: prefix() }),
-        None if options.must_exist => Err(ConnectError::Missing { prefix: prefix() }),
         None => Ok(false),
     }
 }

@@ -101,7 +101,7 @@ impl EtcdStore {
                 }
                 registered => registered.map_err(|failure| to_connect_error(&shared.client, failure))?,
             }
-            spawn(Box::pin(shared.clone().run_feed()));
+            spawn(Box::pin(shared.clone().run_feed(current)));
             spawn(Box::pin(shared.clone().run_elections()));
             spawn(Box::pin(shared.clone().maintain()));
             shared.wait_until_current(current).await?;

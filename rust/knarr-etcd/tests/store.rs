@@ -238,6 +238,32 @@ fn a_restored_backup_is_noticed_whenever_etcd_returns() {
 }
 
 #[test]
+fn a_deleted_prefix_closes_the_store_and_can_be_used_by_a_new_cluster() {
+    let (etcd, runtime) = (Etcd::start(1), runtime());
+    let lost: Arc<Mutex<String>> = Arc::default();
+    let options = etcd.options("a", &lost);
+    let store = etcd.open_with(&options);
+    runtime.block_on(store.txn(put(SPACE, "pod", "running"))).unwrap();
+
+    etcd.ctl(&["del", "--prefix", "/knarr/"]);
+    wait("the end of the store", || !lost.lock().is_empty());
+    assert!(runtime.block_on(store.barrier()).is_err());
+    assert_eq!(*lost.lock(), "/knarr was deleted in etcd");
+    assert!(store.get(SPACE, b"pod", None).unwrap().is_some(), "no watcher may see the deletion");
+    store.close();
+
+    // A write that was under way can arrive after the deletion.
+    etcd.ctl(&["put", "/knarr/objects/late", "x"]);
+    let restarted = EtcdStore::open(Options { must_exist: true, ..options.clone() });
+    assert_eq!(restarted.err(), Some(ConnectError::Missing { prefix: "/knarr".into() }));
+
+    // The new cluster replays the deletion as history.
+    etcd.ctl(&["del", "--prefix", "/knarr/"]);
+    let new = etcd.open_with(&Options { cluster: "new".into(), ..options });
+    runtime.block_on(new.txn(put(SPACE, "pod", "new"))).unwrap();
+}
+
+#[test]
 fn a_start_does_not_make_etcd_read_its_old_history() {
     let (etcd, runtime, port) = (Etcd::start(1), runtime(), peer::free_port());
     etcd.kill(0);
