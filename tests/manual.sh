@@ -72,6 +72,7 @@ test_addons() {
 
 test_backups() {
     use_containers
+    use_etcd
     install_packages age=age
     offline $PYTEST "$@"
 }
