@@ -1,4 +1,4 @@
-//! Regular expressions in Go's syntax. One that is accepted can be compiled, and a quoted text matches itself.
+//! Regular expressions in Go's syntax. An empty alternative matches any text, and a quoted text matches itself.
 
 use knarr_value::{Pattern, pattern};
 
@@ -11,9 +11,13 @@ pub fn run(data: &[u8]) {
     if text.len() > COMPILED_BYTES_MAX {
         return;
     }
-    if pattern::syntax_error(text).is_none() && !text.contains("\\Q") {
-        // An invalid pattern would match nothing.
-        assert!(text.contains("(?") || Pattern::new(&format!("|{text}")).is_match(text));
+    if pattern::syntax_error(text).is_none() && !text.contains("\\Q") && !text.contains("(?") {
+        let with_empty_alternative = format!("|{text}");
+        assert_eq!(pattern::syntax_error(&with_empty_alternative), None);
+        // A valid pattern can still exceed the memory limit, as `\pL{1000}\pL{1000}` does.
+        if let Ok(regex) = pattern::compile(&with_empty_alternative, pattern::COMPILED_BYTES_MAX) {
+            assert!(regex.is_match(text));
+        }
     }
     if !text.contains("\\E") {
         assert!(Pattern::new(&format!("^\\Q{text}\\E$")).is_match(text));
