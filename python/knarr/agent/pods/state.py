@@ -191,8 +191,8 @@ class PodState:
     def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         """Replace the pod's sandboxes and containers by the runtime's complete records."""
         if ("sandbox", "") in self._running_actions:
-            # Docker lists the new sandbox as running before it has an address. It must not be stopped as unusable.
-            sandboxes = {key: s for key, s in sandboxes.items() if key in self.sandboxes or s.ips or not s.ready}
+            # The action adds its sandbox itself. Docker lists it before it has an address, when it looks unusable.
+            sandboxes = {key: s for key, s in sandboxes.items() if key in self.sandboxes}
         # Keep the known IPs: lists omit them, and containers that outlive their sandbox still use them.
         known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}
         self.sandboxes = {key: replace(s, ips=s.ips or known.get(key, ())) for key, s in sandboxes.items()}

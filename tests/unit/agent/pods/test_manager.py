@@ -175,8 +175,9 @@ async def test_a_dead_sandbox_keeps_its_address_while_a_container_runs_in_it(nod
     assert [each.attempt for each in worker.connected_sandboxes()] == [1] and node.pod_status()["podIP"] != address
 
 
+@pytest.mark.parametrize("states", [[True], [False, True]], ids=["running", "created and then running"])
 @simulated
-async def test_a_sandbox_that_is_listed_before_it_has_an_address_is_not_stopped(node):
+async def test_a_sandbox_that_is_listed_before_it_has_an_address_is_not_stopped(node, states):
     worker = await node.run()
     (old,) = worker.sandboxes.values()
     node.runtime.seconds["run_sandbox"] = 5
@@ -184,8 +185,10 @@ async def test_a_sandbox_that_is_listed_before_it_has_an_address_is_not_stopped(
     await node.pleg.relist()
     await sleep(2)
     node.runtime.calls.clear()
-    unfinished = replace(old, id="unfinished", attempt=1, ips=())
-    worker.on_relist({**worker.sandboxes, unfinished.id: unfinished}, worker.containers)
+    for ready in states:
+        unfinished = replace(old, id="unfinished", attempt=1, ready=ready, ips=())
+        worker.on_relist({**worker.sandboxes, unfinished.id: unfinished}, worker.containers)
+        await sleep(1)
     await sleep(5)
     assert not node.runtime.calls["stop_sandbox"]
     assert [each.attempt for each in worker.connected_sandboxes()] == [1]
