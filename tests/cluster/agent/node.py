@@ -177,6 +177,15 @@ class TestNode:
     def reserved_addresses(self) -> set[str]:
         return {path.name for path in (self.config.cni_dir / "ipam" / self.config.bridge).glob("10.*")}
 
+    async def until_only_addresses_of(self, *pods: str) -> None:
+        """Wait until no other address is reserved. After a failed start, the agent's trial pod holds one briefly."""
+
+        def check() -> bool:
+            assert self.reserved_addresses() == {self.status(name)["podIP"] for name in pods}
+            return True
+
+        await until(check)
+
     # Pods
 
     def run(self, name: str, *containers: dict[str, Any], **spec: Any) -> None:

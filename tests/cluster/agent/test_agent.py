@@ -269,7 +269,7 @@ async def test_a_pod_whose_sandbox_is_killed_is_made_anew_with_its_containers(no
         lambda: node.container("p").get("restartCount") == 1 and "running" in node.container("p")["state"]
     )
     assert f" {node.status('p')['podIP']}/" in await node.until_logged("p", " inet ")
-    assert node.reserved_addresses() == {node.status("p")["podIP"]}
+    await node.until_only_addresses_of("p")
     await node.until_event("p", "Normal", "Killing", "Stopping container c0")
     await node.until_event("p", "Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.")
 

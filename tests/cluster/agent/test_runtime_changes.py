@@ -77,7 +77,7 @@ async def test_a_node_is_not_ready_while_a_program_is_broken(node, programs):
         (programs / "new").replace(path)
         await until(lambda: node.condition("Ready")[0] == "True")
     await node.until_sandboxes("old")
-    assert len(node.reserved_addresses()) == 1
+    await node.until_only_addresses_of("old")
 
 
 @pytest.mark.parametrize("runtime", ["cri", "docker"])

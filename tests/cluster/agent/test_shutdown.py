@@ -48,4 +48,4 @@ async def test_pods_stop_gracefully_at_shutdown_and_run_again_after_boot(tmp_pat
             log = node.config.pods_dir / uid / "volumes/kubernetes.io~empty-dir/d/log"
             assert log.read_text().split() == ["start", "hook", "term", "start"]
             assert node.container(name)["restartCount"] == 1
-        assert node.reserved_addresses() == {node.status(name)["podIP"] for name in ("always", "job")}
+        await node.until_only_addresses_of("always", "job")
