@@ -19,8 +19,9 @@ import pytest
 from knarr.agent.config import instance_id
 from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.host import mounts
+from knarr.agent.host.cgroups import Cgroups, pod_cgroup_path
 from knarr.agent.node.teardown import drain_and_remove
-from knarr.agent.runtime import Sandbox
+from knarr.agent.runtime import Limits, Sandbox
 from knarr.agent.server.handlers import Response, Upgrade
 from knarr.kits.api_level import KUBERNETES
 
@@ -272,6 +273,29 @@ async def test_a_pod_whose_sandbox_is_killed_is_made_anew_with_its_containers(no
     await node.until_only_addresses_of("p")
     await node.until_event("p", "Normal", "Killing", "Stopping container c0")
     await node.until_event("p", "Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.")
+
+
+async def test_pods_that_are_deleted_while_they_start_leave_no_cgroup_or_address(node: TestNode) -> None:
+    assert node.agent is not None
+    node.run("stays", SLEEP)
+    await node.until_ready("stays")
+    (kept,) = node.agent.workers
+    for number in range(10):
+        node.run(f"p{number}", SLEEP)
+        await asyncio.sleep(0.05 * number)
+        node.api.delete("pods", f"p{number}")
+    await until(lambda: set(node.agent.workers) == {kept})
+    instance = instance_id(node.config)
+    # A runtime that goes on with a cancelled start creates the group again, like this.
+    Cgroups.detect().create(pod_cgroup_path(instance, "BestEffort", "deleted"), Limits())
+
+    async def is_clean() -> bool:
+        await node.agent.orphans.sweep_cgroups()
+        return Cgroups.detect().pod_uids(instance, "cgroupfs") == {kept}
+
+    await until(is_clean)
+    await node.until_only_addresses_of("stays")
+    assert node.ready("stays") and node.container("stays")["restartCount"] == 0
 
 
 async def test_a_crashed_agent_is_followed_by_one_that_adopts_its_containerd(containerd_node: TestNode) -> None:

@@ -37,6 +37,7 @@ log = logging.getLogger(__name__)
 ROOT = Path("/sys/fs/cgroup")
 V1_CONTROLLERS = ("cpu", "memory", "pids", "cpuset")
 V2_CONTROLLERS = "+cpu +memory +pids +cpuset"
+QOS_CLASSES = ("Guaranteed", "Burstable", "BestEffort")
 LIMIT_FILES = ("cpu.max", "cpu.cfs_quota_us", "memory.max", "memory.limit_in_bytes", "pids.max")
 
 
@@ -135,8 +136,19 @@ class Cgroups:
         for _, folder in self._controller_directories(top):
             for group in (*folder.glob("*-pod*.slice"), *folder.glob("*/*-pod*.slice")):
                 if "-kubepods-" not in group.name:
-                    paths[group.stem.rpartition("-pod")[2].replace("_", "-")] = f"{top}/{group.relative_to(folder)}"
+                    paths[_slice_uid(group)] = f"{top}/{group.relative_to(folder)}"
         return paths
+
+    def pod_uids(self, instance: str, driver: CgroupDriver) -> set[str]:
+        """Find the pods that have a group below `kubepods`, in any hierarchy."""
+        uids: set[str] = set()
+        for qos in QOS_CLASSES:
+            for _, folder in self._controller_directories(qos_class_path(instance, qos, driver)):
+                if driver == "systemd":
+                    uids.update(_slice_uid(group) for group in folder.glob("*-pod*.slice"))
+                else:
+                    uids.update(group.name.removeprefix("pod") for group in folder.glob("pod*"))
+        return uids
 
     def limit_pod_huge_pages(self, path: str, limits: Mapping[int, int]) -> None:
         """Allow a pod these bytes by page size, and no pages of other sizes. systemd does not manage this controller,
@@ -355,6 +367,10 @@ def _write_setting(path: Path, value: str, required: bool = False) -> None:
         if required:
             raise OSError(f"could not set {path} to {value}: {error.strerror}") from None
         log.debug("could not write a cgroup setting", extra={"path": path, "value": value, "error": error})
+
+
+def _slice_uid(group: Path) -> str:
+    return group.stem.rpartition("-pod")[2].replace("_", "-")
 
 
 def _read_pids(group: Path) -> list[int]:

@@ -10,7 +10,7 @@ from functools import partial
 
 from knarr.kits.tasks import TaskSet
 
-from ..host.cgroups import Cgroups, pod_cgroup_path
+from ..host.cgroups import QOS_CLASSES, Cgroups, pod_cgroup_path
 from ..log_store.collector import LogCollector
 from ..pods.podspec import AGENT_LABEL, POD_UID, NodeFacts
 from ..pods.table import PodTable
@@ -65,14 +65,31 @@ class OrphanRemover:
         facts = self.facts()
         try:
             await in_disk_thread(partial(teardown, facts.pods_dir / uid, facts.real))
-            if self.cgroups is not None:
-                for qos in ("Guaranteed", "Burstable", "BestEffort"):
-                    path = pod_cgroup_path(facts.instance, qos, uid, facts.cgroup_driver)
-                    await asyncio.to_thread(self.cgroups.remove, path, True)
-                if uid in facts.legacy_slices:
-                    await asyncio.to_thread(self.cgroups.remove, facts.legacy_slices[uid], True)
         except OSError as error:
-            log.warning("could not remove a pod's directory or cgroup", extra={"uid": uid, "error": error})
+            log.warning("could not remove a pod's directory", extra={"uid": uid, "error": error})
+        await self._remove_cgroup(uid)
+
+    async def sweep_cgroups(self) -> None:
+        """Remove the cgroups of deleted pods. A runtime that goes on with a cancelled start creates them again."""
+        if self.cgroups is None:
+            return
+        facts = self.facts()
+        for uid in await asyncio.to_thread(self.cgroups.pod_uids, facts.instance, facts.cgroup_driver):
+            if self.is_orphan(uid):
+                await self._remove_cgroup(uid)
+
+    async def _remove_cgroup(self, uid: str) -> None:
+        if self.cgroups is None:
+            return
+        facts = self.facts()
+        paths = [pod_cgroup_path(facts.instance, qos, uid, facts.cgroup_driver) for qos in QOS_CLASSES]
+        if uid in facts.legacy_slices:
+            paths.append(facts.legacy_slices[uid])
+        try:
+            for path in paths:
+                await asyncio.to_thread(self.cgroups.remove, path, True)
+        except OSError as error:
+            log.warning("could not remove a pod's cgroup", extra={"uid": uid, "error": error})
 
     async def _release_volumes(self, uid: str) -> None:
         await self.csi.release(uid)

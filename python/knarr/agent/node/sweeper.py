@@ -1,4 +1,4 @@
-"""Removes what other programs leave behind on the node: stray shims, blocked commands, and restic's old caches."""
+"""Removes what other programs leave behind on the node: stray shims, blocked commands, cgroups and restic's caches."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from ..daemons.containerd import Containerd
 from ..daemons.stray_shims import StrayShims
 from ..local_volumes import LocalVolumes
 from ..volumes import in_disk_thread
+from .orphans import OrphanRemover
 
 SWEEP_SECONDS = 60.0
 
@@ -23,6 +24,7 @@ SWEEP_SECONDS = 60.0
 @dataclass(frozen=True)
 class Sweeper:
     containerd: Containerd | None
+    orphans: OrphanRemover
     volumes: LocalVolumes
     restic_caches: Path
 
@@ -34,5 +36,6 @@ class Sweeper:
                 await shims.sweep()
             if self.containerd is not None:
                 await end_blocked_commands(self.containerd)
+            await self.orphans.sweep_cgroups()
             await in_disk_thread(lambda: remove_other_caches(self.restic_caches, self.volumes.names(), time.time()))
             report_healthy()

@@ -106,7 +106,7 @@ def build_housekeeping(
         keeper=keeper,
         disk_monitor=disk_monitor,
         bin_reclaimer=bin_reclaimer,
-        sweeper=Sweeper(runtime.containerd, volumes.local_volumes, restic_caches(config)),
+        sweeper=Sweeper(runtime.containerd, pods.orphans, volumes.local_volumes, restic_caches(config)),
         log_files=LogFiles(config, runtime.runtime, runtime.logs, runtime.facts, workers),
     )
 

@@ -47,6 +47,7 @@ if TYPE_CHECKING:
 class PodParts:
     manager: PodManager
     shared: WorkerContext
+    orphans: OrphanRemover
     pod_watch: Informer
     qos: QosGroups | None
     pull_records: PullRecords | None
@@ -130,7 +131,9 @@ async def build_pods(
         pods_changed=pods_changed.set,
     )
     watch = _pod_watch(base, manager)
-    return PodParts(manager=manager, shared=shared, pod_watch=watch, qos=qos, pull_records=pull_records)
+    return PodParts(
+        manager=manager, shared=shared, orphans=orphans, pod_watch=watch, qos=qos, pull_records=pull_records
+    )
 
 
 def _lazy_claims(base: BaseParts) -> LazyClaims:

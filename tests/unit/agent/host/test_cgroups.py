@@ -3,6 +3,7 @@ Method: a folder instead of the kernel's hierarchy; tests/cluster/agent uses the
 
 from __future__ import annotations
 
+import itertools
 import os
 from pathlib import Path
 from unittest.mock import Mock
@@ -114,6 +115,18 @@ async def test_qos_groups_weigh_what_their_pods_request(tmp_path: Path) -> None:
     files = ("cpu.weight", "memory.max", "pids.max", "burstable/cpu.weight", "besteffort/cpu.weight")
     values = [(tmp_path / "knarr-id/kubepods" / name).read_text() for name in files]
     assert values == ["157", str(1 << 30), "900", "39", "1"]
+
+
+@pytest.mark.parametrize("driver", ["cgroupfs", "systemd"])
+@pytest.mark.parametrize("hierarchies", [[""], ["memory", "blkio", "systemd"]], ids=["v2", "v1"])
+def test_the_pods_of_an_agent_are_found_by_their_cgroups(tmp_path, driver, hierarchies):
+    cgroups = Cgroups(tmp_path, unified=hierarchies == [""])
+    assert cgroups.pod_uids("id", driver) == set()
+    pods = {"a-1": "Guaranteed", "b-1": "Burstable", "c-1": "BestEffort"}
+    for (uid, qos), hierarchy in zip(pods.items(), itertools.cycle(hierarchies)):
+        (tmp_path / hierarchy / pod_cgroup_path("id", qos, uid, driver)[1:] / "pod-container").mkdir(parents=True)
+        (tmp_path / hierarchy / pod_cgroup_path("other", qos, "d-1", driver)[1:]).mkdir(parents=True)
+    assert cgroups.pod_uids("id", driver) == set(pods)
 
 
 async def test_pods_of_an_earlier_release_keep_their_slices(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -51,7 +51,9 @@ async def test_a_full_log_is_stored_before_it_is_rotated_and_a_lost_one_is_reope
 
 
 @pytest.mark.parametrize(
-    ("containerd", "expected"), [(None, ["caches"]), (object(), ["shims", "commands", "caches"])], ids=["other", "own"]
+    ("containerd", "expected"),
+    [(None, ["cgroups", "caches"]), (object(), ["shims", "commands", "cgroups", "caches"])],
+    ids=["other", "own"],
 )
 @on_jumping_clock
 async def test_the_sweeper_leaves_another_runtime_alone(tmp_path, monkeypatch, containerd, expected):
@@ -59,7 +61,8 @@ async def test_the_sweeper_leaves_another_runtime_alone(tmp_path, monkeypatch, c
     monkeypatch.setattr(sweeper, "StrayShims", lambda _: Fake(sweep=steps.awaited("shims")))
     monkeypatch.setattr(sweeper, "end_blocked_commands", steps.awaited("commands"))
     monkeypatch.setattr(sweeper, "remove_other_caches", steps.of("caches"))
-    async with running(sweeper.Sweeper(containerd, Fake(names=list), tmp_path).run()):
+    orphans = Fake(sweep_cgroups=steps.awaited("cgroups"))
+    async with running(sweeper.Sweeper(containerd, orphans, Fake(names=list), tmp_path).run()):
         await asyncio.sleep(130)
     assert steps == expected * 2
 

@@ -215,6 +215,33 @@ async def test_an_orphan_loses_its_files_only_after_its_sandbox_and_its_csi_volu
 
 
 @on_jumping_clock
+async def test_a_sweep_removes_only_the_cgroups_of_unknown_pods_and_goes_on_after_an_error():
+    def remove(path, _kill):
+        if "stuck" in path:
+            raise OSError("systemd does not respond")
+        removed.add(path.rpartition("/pod")[2])
+
+    removed = set()
+    node = Fake(shutting_down=True)
+    remover = orphans.OrphanRemover(
+        runtime=None,
+        logs=None,
+        csi=None,
+        cgroups=Fake(pod_uids=lambda *_: ["known", "stuck", "deleted"], remove=remove),
+        facts=lambda: Fake(instance="i", cgroup_driver="cgroupfs", legacy_slices={}),
+        node=node,
+        table={"known"},
+        tasks=None,
+        pod_stopped=None,
+    )
+    await remover.sweep_cgroups()
+    assert removed == set()
+    node.shutting_down = False
+    await remover.sweep_cgroups()
+    assert removed == {"deleted"}
+
+
+@on_jumping_clock
 async def test_critical_pods_stop_last_and_nothing_delays_a_shutdown_for_ever():
     stopped = []
 
