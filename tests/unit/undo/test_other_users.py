@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from knarr.client.history import Entry, group_entries
 from knarr.undo import UndoFailed
+from knarr.undo.choice import single_entry
 from knarr.undo.facts import Facts
-from knarr.undo.run import single_entry
 
 from tests.unit.undo.stories import ENTRY, Story, check, key_of, new
 

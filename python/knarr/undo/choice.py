@@ -1,0 +1,108 @@
+"""Finds the entry of the history that an undo takes back."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+from urllib.parse import quote, unquote
+
+from knarr.client.history import Entry, Filters, History
+from knarr.client.http import HttpClient
+from knarr.client.moments import local_time
+from knarr.client.resources import CONFIG_MAPS, SELF_SUBJECT_REVIEWS
+from knarr.conventions import volume_tasks
+from knarr.kits.objects import at, labels_of
+from knarr.kits.text.wording import format_names
+from knarr.undo.objects import UNDO_COMMAND, Key
+from knarr.undo.plan import UndoFailed
+from knarr.undo.reading import read_current
+
+_EARLIER_UNDO: Final = re.compile(rf"{UNDO_COMMAND} ([0-9a-f]{{10}})(?: ([^./ ]+)\.?([^/ ]*)/(.+?)(?: -n (\S+))?)?")
+#: The manifests directory is applied with the administrator's certificate, but is nobody's last command.
+_MANIFESTS_PROGRAM: Final = "knarr-manifests"
+_RECENT_ENTRIES: Final = (3, 200)  # how many are searched for the user's last command, at first and at most
+
+
+def command_of(entry_id: str, only: Key | None) -> str:
+    """The command that the history shows. `choose` reads it."""
+    if only is None:
+        return f"{UNDO_COMMAND} {entry_id}"
+    name = quote(only.name, safe=":@")  # That of a role may have any character.
+    place = f" -n {only.namespace}" if only.namespace else ""
+    return f"{UNDO_COMMAND} {entry_id} {only.group_resource}/{name}{place}"
+
+
+async def choose(
+    client: HttpClient, entry_id: str, only: Key | None, namespace: str
+) -> tuple[str, str, Key | None, str]:
+    """The entry, its user if that is known, the object to undo, and the id of the undo that has begun with them.
+
+    If the user's last command was an undo, it is continued. So repeating an interrupted command does not reverse it.
+    """
+    if entry_id:
+        return entry_id, "", only, ""
+    last = await _last_entry(client, only, namespace)
+    if (match := _EARLIER_UNDO.fullmatch(last.command)) is None:
+        return last.id, last.user, only, ""
+    entry_id, plural, group, name, namespace = match.groups()
+    chosen = Key(group, plural, namespace or "", unquote(name)) if name else None
+    return entry_id, "", only or chosen, last.id
+
+
+async def _last_entry(client: HttpClient, only: Key | None, namespace: str) -> Entry:
+    review = {"apiVersion": SELF_SUBJECT_REVIEWS.api_version, "kind": SELF_SUBJECT_REVIEWS.kind}
+    user = at(await client.create(SELF_SUBJECT_REVIEWS, review), "status", "userInfo", "username")
+    filters: Filters = {"user": user, "namespace": namespace or None}
+    if only is not None:
+        filters |= {"group": only.group, "resource": only.plural, "namespace": only.namespace, "name": only.name}
+    for limit in _RECENT_ENTRIES:
+        history = await read_current(client, limit=limit, **filters)
+        for entry in history.entries:
+            if entry.id and entry.program != _MANIFESTS_PROGRAM and not _only_reads_volumes(entry):
+                _refuse_later_gap(history, entry)
+                return entry
+    what = f"no change to {only}" if only else f"no change in the namespace {namespace}" if namespace else "no change"
+    raise UndoFailed(f"the history has {what} by {user}", "name an entry; `knarr history` shows them")
+
+
+def _only_reads_volumes(entry: Entry) -> bool:
+    """Whether it only asked a master to list or make backups, as a user may between a mistake and its undo."""
+    return all(
+        (each.resource, each.namespace) == (CONFIG_MAPS.plural, volume_tasks.NAMESPACE)
+        and labels_of(each.after or each.before or {}).get(volume_tasks.LABEL) in volume_tasks.READING_OPERATIONS
+        for each in entry.changes
+    )
+
+
+def _refuse_later_gap(history: History, entry: Entry) -> None:
+    """The user may mean a change that was not recorded, and not this older one. Raises UndoFailed."""
+    if ends := [gap.until for gap in history.gaps if gap.until > entry.changes[-1].time]:
+        until = local_time(max(ends), round_up=True)
+        message = f"your last change may be missing, because the history has a gap until {until}"
+        raise UndoFailed(message, "name an entry; `knarr history` shows those that were recorded")
+
+
+async def read_entry(client: HttpClient, entry_id: str) -> History:
+    history = await read_current(client, entry=entry_id, include="lasting", secrets=True)
+    if history.entries:
+        return history
+    if history.hidden:
+        raise UndoFailed(f"you may not read the changes of the entry {entry_id}", "ask an administrator to undo it")
+    since = f", and begins at {local_time(history.begins, round_up=True)}" if history.begins else ""
+    raise UndoFailed(f"the history has no edit or deletion with the id {entry_id}{since}", "see `knarr history`")
+
+
+def single_entry(entries: Sequence[Entry], author: str, only: Key | None) -> Entry:
+    """The entry that is meant, of those with one id. Ids are short, so a user can search for another's.
+
+    Raises UndoFailed.
+    """
+    meant = [each for each in entries if each.user == author] if author else entries
+    if len(meant) > 1 and only is not None:
+        meant = [each for each in meant if only in map(Key.of_change, each.changes)]
+    if len(meant) == 1:
+        return meant[0]
+    users = format_names(sorted(each.user for each in entries))
+    hint = "`knarr history ID` shows them. To choose one, add an object that only this one has changed, as KIND/NAME"
+    raise UndoFailed(f"the id {entries[0].id} belongs to entries of several users: {users}", hint)
