@@ -45,6 +45,7 @@ class Paths:
     progress = _Entry("progress")  # That index, if it has grown since group.json was written.
     replaced = _Entry("replaced")  # The stores and keys that a restore or a join has replaced.
     backups = _Entry("backups")  # The default directory of backups.
+    kept_backups = _Entry("kept-backups")  # The paths that `reset` or `leave` has kept, separated by NUL bytes.
     backup_state = _Entry("backups.json")
     fallback_state = _Entry("backups-fallback.json")  # The backups that were made while snapshot-dir was unusable.
     volume_backup_target = _Entry("volume-backup-target")  # The id and the location of `volume-backup-dir`.

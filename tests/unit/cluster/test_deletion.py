@@ -11,7 +11,9 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from click.testing import CliRunner
 from knarr.agent.local_volumes import LocalVolumes, Record
+from knarr.cli.verbs import reset
 from knarr.client.errors import Forbidden
 from knarr.cluster.config import Config, load, resolve_config
 from knarr.cluster.hosts import deletion
@@ -31,14 +33,14 @@ def host(data_dir: Path, *volumes: str, **settings: Any) -> Config:
 
 def test_a_stopped_host_lists_what_it_would_lose(tmp_path: Path) -> None:
     config, said = host(tmp_path, "pvc-1"), list[str]()
-    for path in ("volumes/pvc-old", "backups/one.tar", "replaced/then"):
+    for path in ("volumes/pvc-old", "backups/knarr-one.tar", "replaced/then"):
         (tmp_path / path).mkdir(parents=True)
     config.paths.masters.write_text('["127.0.0.1:6443", "127.0.0.2:6443"]')
     deletion.report_impact(config, said.append)
     for expected in (
         "pvc-1: claim ns/pvc-1, size 1Gi, 0 KiB used, policy Delete when last mounted",
         "pvc-old: claim unknown",
-        "backups/one.tar",
+        "backups/knarr-one.tar",
         "replaced/then",
         "127.0.0.2:6443 (master",
     ):
@@ -87,6 +89,59 @@ def test_leave_deletes_only_volumes_whose_policy_is_delete_now(tmp_path: Path, m
     said.clear()
     deletion.purge(str(data_dir), said.append, None)
     assert "claim ns/retain" in "\n".join(said) and not data_dir.exists()
+
+
+def host_with_backups(data_dir: Path, *volumes: str) -> tuple[Config, list[Path]]:
+    settings = {"snapshot_dir": "own/snapshots", "volume_backup_dir": "restic", "volume_backup_password_file": "word"}
+    config = host(data_dir, *volumes, **{name: str(data_dir / path) for name, path in settings.items()})
+    backups = ("backups/knarr-a-1.tar", "own/snapshots/knarr-a-2.tar.age", "restic/ns/db/config", "word")
+    for path in (*backups, "own/other", "store/log"):
+        (data_dir / path).parent.mkdir(parents=True, exist_ok=True)
+        (data_dir / path).touch()
+    return config, [data_dir / each for each in backups]
+
+
+def files_in(directory: Path) -> set[Path]:
+    return {each for each in directory.rglob("*") if each.is_file()}
+
+
+def test_reset_keeps_the_backups_also_from_the_next_cluster_and_only_purge_deletes_them(tmp_path: Path) -> None:
+    data_dir = tmp_path / "data"
+    config, backups = host_with_backups(data_dir, "pvc-1")
+    kept = {*backups, config.paths.kept_backups}
+    done = CliRunner().invoke(reset.command, ["--yes", "--data-dir", config.data_dir])
+    assert files_in(data_dir) == kept
+    assert f"Backups that will be kept:\n  {backups[0]}" in done.output
+    assert f"`knarr down --purge --data-dir {data_dir}`" in done.output
+
+    assert CliRunner().invoke(reset.command, ["--yes", "--data-dir", config.data_dir]).exit_code == 0
+    make_data_dir(config.paths)  # as `up`, `join` and `snapshot restore` do
+    host(data_dir)
+    assert CliRunner().invoke(reset.command, ["--yes", "--data-dir", config.data_dir]).exit_code == 0
+    assert files_in(data_dir) == kept
+
+    said = list[str]()
+    deletion.purge(config.data_dir, said.append, None)
+    assert f"Backups that will be deleted:\n  {backups[0]}" in "\n".join(said)
+    assert not data_dir.exists()
+
+
+@pytest.mark.parametrize("doomed", [[], ["pvc-1"]])
+def test_leave_keeps_the_backups(tmp_path: Path, doomed: list[str]) -> None:
+    config, backups = host_with_backups(tmp_path, "pvc-1")
+    deletion.delete_after_leaving(config, doomed, Mock())
+    assert files_in(tmp_path) >= set(backups)
+    assert (tmp_path / "volumes/pvc-1/rows").exists() == (not doomed)
+    assert not config.paths.store.exists()
+    make_data_dir(config.paths)
+
+
+def test_a_foreign_directory_with_backups_is_not_taken_for_a_kept_one(tmp_path: Path) -> None:
+    (tmp_path / "backups").mkdir()
+    (tmp_path / "backups/photos.tar").touch()
+    with pytest.raises(Refusal):
+        deletion.purge(str(tmp_path), Mock(), None)
+    assert (tmp_path / "backups/photos.tar").exists()
 
 
 def test_volumes_outside_the_data_directory_are_kept(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from knarr.kits.log_format import log_to_stderr
 
 @click.command()
 @options.data_dir
-@click.option("--purge", is_flag=True, help="Delete the data too.")
+@click.option("--purge", is_flag=True, help="Delete the data too, with the backups in the data directory.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 def command(data_dir: str | None, purge: bool, yes: bool) -> None:
     """Stop the servers and the pods, and disable the systemd unit. Keeps the data, unless --purge is given.

@@ -1,4 +1,4 @@
-"""knarr reset: removes everything of knarr from this host."""
+"""knarr reset: removes everything of knarr from this host, except for backups."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ def command(data_dir: str | None, yes: bool) -> None:
     """Stop everything on this host and delete its data, without asking the cluster.
 
     Lists what is affected, and asks. The other hosts are not informed; use `knarr leave` for that. On a single master,
-    this deletes the whole cluster.
+    this deletes the whole cluster. Backups stay; `knarr down --purge` deletes those in the data directory too.
     """
 
     def confirm(question: str) -> None:
         click.confirm(question, abort=True, err=True)
 
     log_to_stderr("warning")
-    deletion.purge(resolve_data_dir(data_dir), lifecycle.say_on_stderr, None if yes else confirm)
+    deletion.purge(resolve_data_dir(data_dir), lifecycle.say_on_stderr, None if yes else confirm, keeps_backups=True)

@@ -1,6 +1,7 @@
 """Deletes a host's data for `reset`, `down --purge` and `leave`, and says beforehand what that affects.
 
 Nothing outside the data directory is deleted, not even a volume: a copy of the data directory may still use it.
+Only `down --purge` deletes the backups in it.
 """
 
 from __future__ import annotations
@@ -22,12 +23,15 @@ from knarr.cluster import data_disk, lifecycle
 from knarr.cluster.api import masters
 from knarr.cluster.api.admin_client import call
 from knarr.cluster.config import Config, load
-from knarr.cluster.pki.prepare import LOST_AND_FOUND, has_only_kept_volumes
+from knarr.cluster.hosts import inner_backups
+from knarr.cluster.paths import Paths
+from knarr.cluster.pki.prepare import LOST_AND_FOUND, has_only_kept_data
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.supervision.processes import supervisor_of
 from knarr.cluster.waiting import Say
 from knarr.kits import tree
+from knarr.kits.text.wording import command
 
 API_SECONDS_MAX = 5.0  # Short, because the cluster that is being deleted may be broken.
 MEASURED_FILES_MAX = 20_000  # The limit for each volume, which keeps the listing fast.
@@ -85,7 +89,7 @@ def _get(config: Config, path: str) -> dict[str, Any]:
     return call(config, "GET", f"/api/v1/{path}", seconds=API_SECONDS_MAX)
 
 
-def report_impact(config: Config, say: Say, leaving: bool = False) -> list[str]:
+def report_impact(config: Config, say: Say, leaving: bool = False, keeps_backups: bool = False) -> list[str]:
     """List what deleting this host's data affects. Returns the names of the volumes that are to be deleted."""
     may_query_api = leaving or supervisor_of(config) is not None
     volumes = volumes_in(config.paths.data_dir, config.volumes_dir)
@@ -96,7 +100,7 @@ def report_impact(config: Config, say: Say, leaving: bool = False) -> list[str]:
     say(f"This deletes {what}, its images and its logs in {config.data_dir}.")
     _report_volumes(volumes, doomed, say)
     _report_bin(config.paths.data_dir, config.volumes_dir, say)
-    _report_backups(config, say)
+    _report_backups(config.paths.data_dir, config, keeps_backups or leaving, say)
     if (replaced := config.paths.data_dir / "replaced").is_dir():
         _report_list(say, "Earlier stores and keys that will be deleted:", map(str, sorted(replaced.iterdir())))
     _report_hosts(config, may_query_api, leaving, say)
@@ -146,16 +150,11 @@ def _describe_disk_usage(path: Path) -> str:
     return f"{bound}{kibibytes >> 10} MiB used" if kibibytes >> 10 else f"{bound}{kibibytes} KiB used"
 
 
-def _report_backups(config: Config, say: Say) -> None:
-    directories = {config.paths.backups}
-    chosen = config.snapshot_dir or ""
-    if chosen.startswith("/"):
-        directories.add(Path(chosen))
-    inside = [each for each in directories if each.resolve().is_relative_to(config.paths.data_dir.resolve())]
-    files = sorted(file for directory in inside for file in directory.glob("*") if not file.name.startswith("."))
-    _report_list(say, "Backups that will be deleted:", map(str, files))
-    if chosen and Path(chosen) not in inside:
-        say(f"The backups in {chosen} will be kept.")
+def _report_backups(data_dir: Path, config: Config | None, keeps_backups: bool, say: Say) -> None:
+    fate = "kept" if keeps_backups else "deleted"
+    _report_list(say, f"Backups that will be {fate}:", map(str, inner_backups.listing(data_dir, config)))
+    for location in inner_backups.other_locations(config) if config else ():
+        say(f"The backups in {location} will be kept.")
 
 
 def _report_hosts(config: Config, may_query_api: bool, leaving: bool, say: Say) -> None:
@@ -186,72 +185,93 @@ def _report_hosts(config: Config, may_query_api: bool, leaving: bool, say: Say) 
         say("The API does not respond, so the cluster's other nodes are not listed.")
 
 
-def purge(directory: str, say: Say, confirm: Callable[[str], None] | None) -> None:
-    """List what is affected, then stop the host and delete its data directory, or what `leave` has kept of it.
+def purge(directory: str, say: Say, confirm: Callable[[str], None] | None, keeps_backups: bool = False) -> None:
+    """List what is affected, then stop the host and delete its data directory, or what has been kept of it.
     confirm(question): raises to cancel. Raises Refusal."""
     data_dir = Path(directory)
-    if not has_only_kept_volumes(data_dir):
+    if not has_only_kept_data(data_dir):
         config = load(directory)
-        report_impact(config, say)
+        report_impact(config, say, keeps_backups=keeps_backups)
         lifecycle.warn_of_lost_majority(config, say)
         if confirm is not None:
             what = "the cluster's data" if config.master else "this node"
             confirm(f"Delete {what} in {directory}?")
         lifecycle.down(config, say)
-        delete_data(config)
-        say(f"{directory} deleted")
+        _report_deletion(data_dir, delete_data(config, keeps_backups), say)
         return
     volumes = volumes_in(data_dir)
-    say(f"{directory} holds no cluster, only what `knarr leave` has kept.")
+    say(f"{directory} holds no cluster, only what `knarr leave` or `knarr reset` has kept.")
     _report_volumes(volumes, [each for each in volumes if each.is_inside], say)
     _report_bin(data_dir, None, say)
+    _report_backups(data_dir, None, keeps_backups, say)
     if confirm is not None:
         confirm(f"Delete {directory}?")
-    _refuse_mounts(data_dir, lambda _point: True)
-    _delete_entries(data_dir)
-    say(f"{directory} deleted")
+    backups = inner_backups.find(data_dir, None) if keeps_backups else []
+    _refuse_mounts(data_dir, backups)
+    _delete_entries(data_dir, backups)
+    _report_deletion(data_dir, backups, say)
 
 
-def delete_data(config: Config) -> None:
-    """Delete the data directory. Raises Refusal."""
-    _refuse_mounts(config.paths.data_dir, lambda _point: True)
+def delete_data(config: Config, keeps_backups: bool = False) -> list[Path]:
+    """Delete the data directory. Returns the places of backups that stay in it. Raises Refusal."""
+    data_dir = config.paths.data_dir
+    backups = inner_backups.find(data_dir, config) if keeps_backups else []
+    _refuse_mounts(data_dir, backups)
     _delete_kubeconfig(config)
-    _delete_entries(config.paths.data_dir)
+    _delete_entries(data_dir, backups)
+    return backups
+
+
+def _report_deletion(data_dir: Path, backups: Collection[Path], say: Say) -> None:
+    if not backups:
+        say(f"{data_dir} deleted")
+        return
+    _report_list(say, f"{data_dir} deleted, except for these backups:", map(str, backups))
+    _say_how_to_delete_backups(data_dir, say)
+
+
+def _say_how_to_delete_backups(data_dir: Path, say: Say) -> None:
+    purge_command = command("knarr down --purge --data-dir {}", str(data_dir))
+    say(f"Snapshots hold the cluster's private keys. `{purge_command}` deletes all that is left in the directory")
 
 
 def delete_after_leaving(config: Config, doomed: Collection[str], say: Say) -> None:
-    """Delete the data directory, except for the volumes that are not named in `doomed`. Raises Refusal."""
+    """Delete the data directory, except for its backups and the volumes that are not in `doomed`. Raises Refusal."""
     data_dir, local = config.paths.data_dir, LocalVolumes(config.paths.data_dir)
     volumes = volumes_in(data_dir, config.volumes_dir)
     kept = [each for each in volumes if not (each.is_inside and each.path.name in doomed)]
     if not kept:
-        delete_data(config)
-        say(f"{data_dir} deleted")
+        _report_deletion(data_dir, delete_data(config, keeps_backups=True), say)
         return
     deleted = [each.path for each in volumes if each not in kept]
     if not local.default.is_symlink():
         deleted.append(local.default / BIN_DIRECTORY)
-    _refuse_mounts(
-        data_dir, lambda point: not point.is_relative_to(local.default) or any(map(point.is_relative_to, deleted))
-    )
+    backups = inner_backups.find(data_dir, config)
+    _refuse_mounts(data_dir, [local.default, *backups], deleted)
     for path in deleted:
         tree.remove(path)
         if path.name != BIN_DIRECTORY and all(each.path.name != path.name for each in kept):
             local.forget(path.name)
     local.records.mkdir(0o700, exist_ok=True)  # it marks the directory as knarr's
     _delete_kubeconfig(config)
-    _delete_entries(data_dir, keep=(local.default.name, local.records.name))
+    _delete_entries(data_dir, backups, [local.default, local.records])
     _report_list(say, f"{data_dir} deleted, except for these volumes:", (str(each.path) for each in kept))
     say(
         f"`knarr join` with this data directory and the node name {config.node_name} uses them again;"
         " `knarr reset` deletes those in the data directory"
     )
+    if backups:
+        _report_list(say, "These backups stay too:", map(str, backups))
+        _say_how_to_delete_backups(data_dir, say)
 
 
-def _refuse_mounts(data_dir: Path, is_affected: Callable[[Path], bool]) -> None:
+def _refuse_mounts(data_dir: Path, kept: Collection[Path], deleted: Collection[Path] = ()) -> None:
+    """Refuse to delete a mount. deleted: the exceptions below `kept`."""
     directory = data_dir.resolve()
     for point in map(Path, mount_points(directory)):
-        if point != directory and is_affected(point):
+        path = data_dir / point.relative_to(directory)
+        is_kept = any(map(path.is_relative_to, kept)) and not any(map(path.is_relative_to, deleted))
+        if point != directory and not is_kept:
             raise Refusal(
                 f"nothing was deleted, because a file system is mounted at {point}",
                 "unmount it, then run `knarr reset`",
@@ -266,12 +286,24 @@ def _delete_kubeconfig(config: Config) -> None:
             copy.unlink()
 
 
-def _delete_entries(data_dir: Path, keep: Collection[str] = ()) -> None:
-    last = (RECORDS_DIRECTORY, *SETTINGS_FILES)
+def _delete_entries(data_dir: Path, backups: Collection[Path], volumes: Collection[Path] = ()) -> None:
+    """Delete all but these paths."""
+    kept = {*backups, *volumes}
+    if backups:
+        inner_backups.record(data_dir, backups)
+        kept.add(Paths(data_dir).kept_backups)
+    last = (RECORDS_DIRECTORY, Paths(data_dir).kept_backups.name, *SETTINGS_FILES)
     for name in (*(entry.name for entry in data_dir.iterdir() if entry.name not in last), *last):
-        if name not in keep:
-            tree.remove(data_dir / name)
+        _remove_except(data_dir / name, kept)
     data_disk.forget(data_dir)
     # Keep the directory itself if it is a mount or link, which the administrator set up.
-    if not keep and not mount_points(data_dir.resolve()) and not data_dir.is_symlink():
+    if not kept and not mount_points(data_dir.resolve()) and not data_dir.is_symlink():
         data_dir.rmdir()
+
+
+def _remove_except(path: Path, kept: Collection[Path]) -> None:
+    if not any(each.is_relative_to(path) for each in kept):
+        tree.remove(path)
+    elif path not in kept:
+        for child in list(path.iterdir()):
+            _remove_except(child, kept)

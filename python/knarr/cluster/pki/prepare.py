@@ -25,7 +25,7 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
-from knarr.kits.system.paths import make_directory
+from knarr.kits.system.paths import make_directory, read_if_present
 
 if TYPE_CHECKING:
     from knarr.cluster.documents import CertificateStamp
@@ -128,24 +128,36 @@ def make_data_dir(paths: Paths) -> None:
 def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
     """Whether a directory with these entries is empty or knarr's. `knarr reset` deletes all that is in it, and many
     other directories have a `pki` or a `config.json` too."""
-    names = [name for name in entries if name != LOST_AND_FOUND]
-    if (paths.data_dir / KEPT_VOLUMES[1]).is_dir():
-        names = [name for name in names if name not in KEPT_VOLUMES]
-    if not names or saved_settings(str(paths.data_dir)) or has_only_kept_volumes(paths.data_dir):
+    names = set(entries) - {LOST_AND_FOUND, *_kept_names(paths)}
+    if not names or saved_settings(str(paths.data_dir)) or has_only_kept_data(paths.data_dir):
         return True
     lost_its_settings = all(paths.kubeconfig(role).exists() for role in ("agent", "proxy"))
     return paths.pki.exists() and (lost_its_settings or all(map(PARTIAL_START_FILES.fullmatch, names)))
 
 
-def has_only_kept_volumes(directory: Path) -> bool:
-    """Whether this directory is what `knarr leave` has kept, perhaps with the first files of a join that failed."""
+def has_only_kept_data(directory: Path) -> bool:
+    """Whether this directory is what `leave` or `reset` has kept, perhaps with the first files of a failed join."""
     try:
         names = {entry.name for entry in directory.iterdir()}
     except OSError:
         return False
-    others = names - {*KEPT_VOLUMES, LOST_AND_FOUND}
-    is_a_host = bool(names & {"store", "config.json", "config.copy"})
-    return KEPT_VOLUMES[1] in names and not is_a_host and all(map(PARTIAL_START_FILES.fullmatch, others))
+    kept = _kept_names(Paths(directory))
+    others = names - {*kept, LOST_AND_FOUND}
+    is_a_host = bool(others & {"store", "config.json", "config.copy"})
+    return bool(kept) and not is_a_host and all(map(PARTIAL_START_FILES.fullmatch, others))
+
+
+def _kept_names(paths: Paths) -> set[str]:
+    names = set(KEPT_VOLUMES) if (paths.data_dir / KEPT_VOLUMES[1]).is_dir() else set()
+    if paths.kept_backups.is_file():
+        names |= {paths.kept_backups.name, *(each.parts[0] for each in read_kept_backups(paths))}
+    return names
+
+
+def read_kept_backups(paths: Paths) -> list[Path]:
+    """The backups of earlier clusters, relative to the data directory. Raises OSError."""
+    listed = read_if_present(paths.kept_backups).split(b"\0")
+    return [Path(os.fsdecode(each)) for each in listed if each]
 
 
 def user_name(uid: int) -> str:

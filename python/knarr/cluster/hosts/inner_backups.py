@@ -1,0 +1,55 @@
+"""The backups that lie inside a data directory. `reset` and `leave` keep them where they are.
+
+A file lists what was kept. It marks the directory as knarr's, and protects the backups from the next cluster's reset.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.paths import Paths
+from knarr.cluster.pki.prepare import read_kept_backups
+
+_SNAPSHOTS = "knarr-*.tar*"
+
+
+def find(data_dir: Path, config: Config | None) -> list[Path]:
+    """The directories and files with backups or their password. config: None if the directory holds no cluster."""
+    paths = Paths(data_dir)
+    places = [paths.backups, *data_dir.glob(_SNAPSHOTS), *(data_dir / each for each in read_kept_backups(paths))]
+    if config is not None:
+        settings = (config.snapshot_dir, config.volume_backup_dir, config.volume_backup_password_file)
+        places += [Path(each) for each in settings if each and os.path.isabs(each)]
+    inside = {each for place in places if (each := _inside(data_dir, place)) and each != data_dir}
+    return sorted(each for each in inside if each.is_file() or _contents(each))
+
+
+def listing(data_dir: Path, config: Config | None) -> list[Path]:
+    """Each snapshot, and each other place as a whole."""
+    return [each for place in find(data_dir, config) for each in sorted(place.glob(_SNAPSHOTS)) or [place]]
+
+
+def other_locations(config: Config) -> list[str]:
+    """The directories and buckets with backups that are outside the data directory."""
+    locations = filter(None, (config.snapshot_dir, config.volume_backup_dir))
+    return [each for each in locations if not (os.path.isabs(each) and _inside(config.paths.data_dir, Path(each)))]
+
+
+def record(data_dir: Path, places: Iterable[Path]) -> None:
+    """Raises OSError."""
+    names = (os.fsencode(each.relative_to(data_dir)) for each in places)
+    write_private(Paths(data_dir).kept_backups, b"\0".join(names))
+
+
+def _inside(data_dir: Path, place: Path) -> Path | None:
+    """The place below `data_dir` once links are followed; None if it is elsewhere."""
+    real = place.resolve()
+    directory = data_dir.resolve()
+    return data_dir / real.relative_to(directory) if real.is_relative_to(directory) else None
+
+
+def _contents(directory: Path) -> list[Path]:
+    return [each for each in directory.glob("*") if not each.name.startswith(".")]
