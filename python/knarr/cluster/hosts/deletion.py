@@ -7,6 +7,7 @@ Only `down --purge` deletes the backups in it.
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -31,7 +32,6 @@ from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.supervision.processes import supervisor_of
 from knarr.cluster.waiting import Say
 from knarr.kits import tree
-from knarr.kits.text.wording import command
 
 API_SECONDS_MAX = 5.0  # Short, because the cluster that is being deleted may be broken.
 MEASURED_FILES_MAX = 20_000  # The limit for each volume, which keeps the listing fast.
@@ -231,7 +231,7 @@ def _report_deletion(data_dir: Path, backups: Collection[Path], say: Say) -> Non
 
 
 def _say_how_to_delete_backups(data_dir: Path, say: Say) -> None:
-    purge_command = command("knarr down --purge --data-dir {}", str(data_dir))
+    purge_command = f"knarr down --purge --data-dir {shlex.quote(str(data_dir))}"
     say(f"Snapshots hold the cluster's private keys. `{purge_command}` deletes all that is left in the directory")
 
 
