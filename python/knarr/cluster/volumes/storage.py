@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-from knarr.cluster.backup.backup_s3 import Bucket
+from knarr.cluster.backup.backup_s3 import Bucket, ObjectExists
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings
@@ -151,13 +151,11 @@ class BucketStorage(Bucket):
             self._put(url.key, data, use_multipart=False)
 
     def create(self, key: str, data: bytes) -> None:
-        from obstore.exceptions import AlreadyExistsError
-
-        with suppress(FileNotFoundError):  # Some servers ignore the condition below.
+        with suppress(FileNotFoundError):  # Some servers ignore the condition of a write, or have none.
             self.size(key)
             return
-        with self._translate_errors("cannot write", url := self._url(key)), suppress(AlreadyExistsError):
-            self._put(url.key, data, mode="create")
+        with suppress(ObjectExists):
+            self._create(self._url(key), data)
 
     def remove(self, key: str) -> None:
         self.delete(self._url(key))

@@ -120,6 +120,15 @@ def test_a_directory_hides_unfinished_files_and_removes_old_ones(tmp_path):
         storage.read("file/below")
 
 
+@pytest.mark.parametrize("errors", [["501 Not Implemented"], ["400 Bad Request", "501 Not Implemented"]])
+def test_a_bucket_without_conditional_writes_gets_its_password_once(config, monkeypatch, errors):
+    MemoryBucket(monkeypatch).errors["put"] = [f"status code: {each}" for each in errors]
+    storage = open_storage(config, "s3://bucket/prefix")
+    for password in (b"first", b"second"):
+        storage.create("restic.password", password)
+    assert storage.read("restic.password") == b"first"
+
+
 def test_a_missing_bucket_is_no_empty_target_and_an_emptied_one_is_no_missing_disk(config, monkeypatch):
     bucket = MemoryBucket(monkeypatch)
     config = replace(config, volume_backup_dir="s3://bucket")
