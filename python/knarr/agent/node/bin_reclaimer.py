@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from knarr.conventions.bin_space import Disk, Limits
 from knarr.kits.tasks import Latch, TaskSet, report_healthy
 from knarr.kits.ticks import until_tick
 
@@ -51,10 +52,26 @@ class _Limit(NamedTuple):
         return capacity > 0 and available < pressure.threshold_value(self.threshold, capacity)
 
 
+def measure_disk(directory: Path, thresholds: Mapping[str, str] | None = None) -> Disk:
+    """The limits of a directory's file system. thresholds: for eviction, by the signals that are about it. Blocks."""
+
+    def limits(seen: pressure.Observation, counts_inodes: bool) -> Limits:
+        floor = pressure.threshold_value(OWN_THRESHOLD, seen.capacity)
+        reserves = [
+            pressure.threshold_value(threshold, seen.capacity)
+            for signal, threshold in (thresholds or {}).items()
+            if seen.capacity and (pressure.resource(signal) == "inodes") == counts_inodes
+        ]
+        return {"available": seen.available, "reserve": max([floor, *reserves]), "floor": floor}
+
+    space, inodes = disk_accounting.measure_filesystem(directory)
+    return {"space": limits(space, False), "inodes": limits(inodes, True)}
+
+
 class BinReclaimer:
     """remove_garbage(): frees what is cheaper to lose. reclaim_images(is_short): has unused loaded images removed,
     and returns whether to wait for that. find_hogs(directory, counts_inodes): the namespaces that hog that file system.
-    `bin_changed` is set when the bin changes."""
+    `bin_changed` is set when the bin changes. thresholds: for eviction, by signal."""
 
     def __init__(
         self,
@@ -62,12 +79,14 @@ class BinReclaimer:
         keeper: BinKeeper,
         bin_changed: Latch,
         *,
+        thresholds: Mapping[str, str],
         signal_directory: Callable[[str], Path],
         remove_garbage: Callable[[], Awaitable[object]],
         reclaim_images: Callable[[Callable[[], bool]], bool],
         find_hogs: Callable[[Path, bool], Awaitable[Collection[str]]],
     ) -> None:
         self._volumes, self._keeper, self._bin_changed = volumes, keeper, bin_changed
+        self._thresholds = thresholds
         self._signal_directory = signal_directory
         self._remove_garbage, self._find_hogs = remove_garbage, find_hogs
         self._reclaim_images = reclaim_images
@@ -78,6 +97,16 @@ class BinReclaimer:
     @property
     def is_busy(self) -> bool:
         return any(not task.done() for task in self._deletions.values())
+
+    def measure(self, directory: Path) -> Disk:
+        """The limits by which entries on this directory's file system are deleted. Blocks, and raises OSError."""
+        device = os.stat(directory).st_dev
+        thresholds = {
+            signal: threshold
+            for signal, threshold in self._thresholds.items()
+            if pressure.is_disk_signal(signal) and os.stat(self._signal_directory(signal)).st_dev == device
+        }
+        return measure_disk(directory, thresholds)
 
     async def close(self) -> None:
         await self._tasks.close()

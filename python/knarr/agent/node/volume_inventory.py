@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from knarr.conventions.bin_space import Disk
 
 from ..local_volumes import Lineage, LocalVolumes, Record
 from ..volume_bin import BinEntry
 from ..volumes import in_disk_thread
+from .bin_reclaimer import measure_disk
 from .volume_sizes import VolumeSizes
 
 if TYPE_CHECKING:
@@ -15,7 +20,14 @@ if TYPE_CHECKING:
 
 
 class VolumeInventory:
-    def __init__(self, volumes: LocalVolumes, sizes: VolumeSizes, retention_seconds: float) -> None:
+    def __init__(
+        self,
+        volumes: LocalVolumes,
+        sizes: VolumeSizes,
+        retention_seconds: float,
+        measure: Callable[[Path], Disk] = measure_disk,
+    ) -> None:
+        self._measure = measure
         self._volumes, self._sizes, self._retention = volumes, sizes, retention_seconds
 
     async def read(self, with_sizes: bool) -> Disks:
@@ -27,13 +39,34 @@ class VolumeInventory:
             sizes = await in_disk_thread(lambda: self._sizes.measure_quickly(Path(item["path"]) for item in items))
             for item, size in zip(items, sizes, strict=True):
                 item["used"] = None if size is None else size.bytes
+                if size is not None:
+                    item["files"] = size.files
         return disks
 
     def _list(self) -> Disks:
         local = self._volumes
         names = sorted({*local.names(), *(path.name for path in local.default.glob("pvc-*"))})
         entries = [entry for entry in local.bin.entries() if entry.reason != "purging"]
-        return {"volumes": list(map(self._describe_volume, names)), "bin": list(map(self._describe_entry, entries))}
+        disks: dict[str, Disk] = {}
+
+        def disk_of(directory: Path) -> str:
+            if (device := str(directory.stat().st_dev)) not in disks:
+                disks[device] = self._measure(directory)
+            return device
+
+        report: Disks = {
+            "volumes": list(map(self._describe_volume, names)),
+            "bin": list(map(self._describe_entry, entries)),
+            "disks": disks,
+            "retention_seconds": self._retention,
+        }
+        for item in (*report["volumes"], *report["bin"]):
+            with suppress(OSError):  # Its disk is not mounted.
+                item["disk"] = disk_of(Path(item["path"]).parent)
+        with suppress(OSError):
+            if not local.is_disk_absent():  # The default directory is created with the first volume.
+                report["new_disk"] = disk_of(local.directory if local.directory.exists() else local.directory.parent)
+        return report
 
     def _describe_volume(self, name: str) -> Directory:
         path = next(iter(self._volumes.copies(name)), self._volumes.expected(name))

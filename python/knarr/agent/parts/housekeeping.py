@@ -71,6 +71,7 @@ def build_housekeeping(
         volumes.local_volumes,
         volumes.bin_keeper,
         volumes.bin_changed,
+        thresholds=eviction_thresholds(config),
         signal_directory=disk.directory_of,
         remove_garbage=remove_garbage,
         reclaim_images=reclaim_images,

@@ -31,6 +31,7 @@ class Survey(NamedTuple):
     used: int = 0  # bytes on the disk
     files: int = 0
     length: int = 0  # bytes with the holes of sparse files
+    largest: int = 0  # the bytes that the largest file has on the disk
 
 
 def sync(directory: Path) -> int:
@@ -44,15 +45,16 @@ def sync(directory: Path) -> int:
 
 def survey(directory: Path) -> Survey:
     digest = directory.stat().st_ctime_ns
-    used = files = length = 0
+    used = files = length = largest = 0
     for _, _, status in _walk(directory):
         digest += _change_hash(status)
         is_directory = stat.S_ISDIR(status.st_mode)
         links = 1 if is_directory else max(status.st_nlink, 1)
         used += status.st_blocks * 512 // links
         length += status.st_size // links
+        largest = max(largest, status.st_blocks * 512)
         files += not is_directory
-    return Survey(digest, used, files, length)
+    return Survey(digest, used, files, length, largest)
 
 
 def mark_changed_files(directory: Path, before: Survey, since: int) -> bool:

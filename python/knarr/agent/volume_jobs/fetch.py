@@ -38,7 +38,9 @@ async def fetch(node: Node, job: Job[messages.FetchRequest]) -> messages.NoResul
     try:
         async with node.renewing((request["entry"], scratch_id), "restored"):
             scratch = await in_disk_thread(partial(volumes.begin_copy, scratch_id, request["claim"]))
-            await in_disk_thread(partial(node.require_room, scratch, request["used" if is_sparse else "length"]))
+            needed = request["used" if is_sparse else "length"]
+            is_checked = request.get("is_room_checked", False)
+            await in_disk_thread(partial(node.require_room, scratch, needed, request["claim"], is_checked))
             await _run_restic(node, job, scratch, is_sparse)
             copy = await in_disk_thread(partial(volumes.begin_copy, request["entry"], request["claim"]))
             await in_disk_thread(partial(_take_restored_directory, scratch, copy))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
+from knarr.conventions.bin_space import Disk
 from knarr.conventions.volume_backups import Consistency
 
 from ..volume_bin import Reason
@@ -29,6 +30,8 @@ class Directory(TypedDict):
     access_modes: str
     origin: str
     series: str
+    files: NotRequired[int]  # known if `used` is
+    disk: NotRequired[str]  # a key of `disks`
 
 
 class Entry(Directory):
@@ -43,6 +46,9 @@ class Entry(Directory):
 class Disks(TypedDict):
     volumes: list[Directory]
     bin: list[Entry]
+    disks: NotRequired[dict[str, Disk]]
+    new_disk: NotRequired[str]  # the one that gets new volumes and copies; missing while it is not mounted
+    retention_seconds: NotRequired[float]  # of the bin
 
 
 # POST /volumeJobs/NAME
@@ -91,6 +97,7 @@ class FetchRequest(TypedDict):
     token: str
     password: str
     length: int
+    is_room_checked: NotRequired[bool]  # The master knows what the bin would lose.
 
 
 class PrepareRequest(TypedDict):
@@ -100,6 +107,8 @@ class PrepareRequest(TypedDict):
 class Measurement(TypedDict):
     since: int  # nanoseconds, by the sender's clock
     used: int
+    files: NotRequired[int]
+    largest: NotRequired[int]  # the bytes of the largest file
 
 
 class BackdatedRequest(TypedDict):
@@ -135,6 +144,7 @@ class ReceiveRequest(CopyPass, BackdatedTimes):
     entry: str
     claim: str
     token: str
+    is_room_checked: NotRequired[bool]
 
 
 class UsersRequest(TypedDict):

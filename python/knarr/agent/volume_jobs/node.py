@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from knarr.conventions import bin_space
 from knarr.kits.text.byte_sizes import format_bytes
 
 from ..config import AgentConfig, restic_caches
 from ..host.cgroups import Cgroups
 from ..local_volumes import LocalVolumes
+from ..node.bin_reclaimer import measure_disk
 from ..pods.podspec import NodeFacts
 from ..pods.worker import PodWorker
 from ..runtime import Runtime
 from ..volume_holds import HOLD_SECONDS
 from ..volumes import in_disk_thread
 from .job import JobError
-
-FREE_FRACTION_MIN = 0.05
-"""A copy must leave this much of its disk free, for the volumes that are there already."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,6 +32,7 @@ class Node:
     cgroups: Cgroups | None
     facts: Callable[[], NodeFacts]
     workers: Callable[[], Sequence[PodWorker]]
+    measure: Callable[[Path], bin_space.Disk] = measure_disk
 
     @property
     def name(self) -> str:
@@ -83,12 +82,28 @@ class Node:
             raise JobError(f"the directory of {source} is missing on node {self.name}", hint)
         return await in_disk_thread(path.resolve)
 
-    def require_room(self, directory: Path, needed: int) -> None:
-        """Raises JobError unless this many more bytes fit. Blocks."""
-        disk = shutil.disk_usage(directory)
-        reserve = int(disk.total * FREE_FRACTION_MIN)
-        if needed > 0 and needed > disk.free - reserve:
-            sizes = f"{format_bytes(needed)} and a reserve of {format_bytes(reserve)} are needed"
-            sizes += f", but only {format_bytes(disk.free)}"
-            hint = "free some space there, for example with `knarr volume purge`, or choose another node"
+    def require_room(self, directory: Path, needed: int, claim: str, is_checked: bool) -> None:
+        """Raises JobError unless this many more bytes fit. Blocks.
+
+        is_checked: whether the master knows what the bin would lose. One of release 0.5 does not, so its copy may cost
+        nothing: no entry, and not the data that it replaces.
+        """
+        disk = self.measure(directory)
+        space = disk["space"]
+        hint = "free some space there, for example with `knarr volume purge`, or choose another node"
+        if not bin_space.fits(space, needed):
+            sizes = f"{format_bytes(needed)} and a reserve of {format_bytes(space['floor'])} are needed"
+            sizes += f", but only {format_bytes(space['available'])}"
             raise JobError(f"the disk of volumes on node {self.name} is too full: {sizes} are free", hint)
+        is_low = needed > 0 and bin_space.is_low(disk, bin_space.Amount(needed))
+        if is_low and not is_checked and self._has_data_at_stake(directory, claim):
+            message = f"the copy would leave so little space on node {self.name} that its bin would lose data"
+            raise JobError(message, f"{hint}. Once the masters are upgraded, the command lists that data")
+
+    def _has_data_at_stake(self, directory: Path, claim: str) -> bool:
+        volumes = self.volumes
+        paths = [entry.path for entry in volumes.bin.entries() if entry.is_whole]
+        for name in volumes.names():
+            if (record := volumes.record(name)) is not None and record.claim == claim:
+                paths += volumes.copies(name)
+        return any(path.stat().st_dev == directory.stat().st_dev for path in paths)

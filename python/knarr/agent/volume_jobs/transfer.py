@@ -54,7 +54,8 @@ async def prepare(node: Node, job: Job[messages.PrepareRequest]) -> messages.Mea
     _require_rsync(node)
     directory = await node.directory_of(job.request["source"])
     since = await in_disk_thread(partial(changes.sync, directory))
-    return {"since": since, "used": (await in_disk_thread(partial(changes.survey, directory))).used}
+    survey = await in_disk_thread(partial(changes.survey, directory))
+    return {"since": since, "used": survey.used, "files": survey.files, "largest": survey.largest}
 
 
 async def find_backdated(node: Node, job: Job[messages.BackdatedRequest]) -> messages.BackdatedTimes:
@@ -94,7 +95,9 @@ async def receive(node: Node, job: Job[messages.ReceiveRequest]) -> messages.NoR
         copy = await in_disk_thread(partial(node.volumes.begin_copy, request["entry"], request["claim"]))
         if request["used"]:
             present = await in_disk_thread(partial(changes.survey, copy))
-            await in_disk_thread(partial(node.require_room, copy, request["used"] - present.used))
+            needed = request["used"] - present.used
+            is_checked = request.get("is_room_checked", False)
+            await in_disk_thread(partial(node.require_room, copy, needed, request["claim"], is_checked))
         times = set(request.get("times", ()))
         earliest = request.get("earliest", math.inf)
         if times or earliest < math.inf:

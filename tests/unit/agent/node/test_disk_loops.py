@@ -35,7 +35,7 @@ def monitor():
 
 
 def reclaimer(entries):
-    parts = dict.fromkeys(("signal_directory", "remove_garbage", "reclaim_images", "find_hogs"))
+    parts = dict.fromkeys(("thresholds", "signal_directory", "remove_garbage", "reclaim_images", "find_hogs"))
     return BinReclaimer(Fake(bin=Fake(entries=lambda: [Fake(path=Path("a"))] * entries)), None, Latch(), **parts)
 
 

@@ -1,7 +1,6 @@
 """A node with real volumes for the jobs. Its pods, its freezer and the programs that jobs start are stand-ins."""
 
 import os
-import shutil
 import time
 from contextlib import asynccontextmanager, contextmanager
 from types import SimpleNamespace
@@ -27,16 +26,22 @@ class Host:
         self.gates = {}  # those of the open ports, by key
         self.version = (0, 15)
         self.free_bytes = 500
+        self.reserve_bytes = 50
         self.hook_result = ExecResult(0, b"", b"")
         self.freeze_error = None
         self.empty_cgroups = set()
         config = SimpleNamespace(node_name="a", data_dir=root, real=True)
         self.node = Node(
-            config=config, volumes=self.volumes, runtime=self, cgroups=self, facts=dict, workers=self.workers.copy
+            config=config,
+            volumes=self.volumes,
+            runtime=self,
+            cgroups=self,
+            facts=dict,
+            workers=self.workers.copy,
+            measure=self._measure,
         )
         monkeypatch.setattr(os, "fsync", lambda _: None)
         monkeypatch.setattr(changes, "sync", self._sync)
-        monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=1000, free=self.free_bytes))
         monkeypatch.setattr(restic, "require_version", self._version)
         monkeypatch.setattr(transfer, "find_program", str)
         monkeypatch.setattr(backup, "Freezer", SimpleNamespace(of=lambda _: self))
@@ -97,6 +102,10 @@ class Host:
 
     def has_processes(self, path):
         return path not in self.empty_cgroups
+
+    def _measure(self, _directory):
+        space = {"available": self.free_bytes, "reserve": self.reserve_bytes, "floor": 50}
+        return {"space": space, "inodes": dict.fromkeys(space, 0)}
 
     def _sync(self, _directory):
         self.log.append("sync")

@@ -176,11 +176,24 @@ async def test_a_transfer_needs_rsync_and_room_for_what_is_missing(host, program
     host.free_bytes = 0
     monkeypatch.setattr(changes, "survey", lambda _: changes.Survey(used=451))
     await receive(host, used=451)
-    assert await host.run("prepare", source="pvc-1") == {"since": 1 << 62, "used": 451}
+    assert await host.run("prepare", source="pvc-1") == {"since": 1 << 62, "used": 451, "files": 0, "largest": 0}
     monkeypatch.setattr(transfer, "find_program", lambda _: None)
     for job in (receive(host), host.run("prepare", source="pvc-1")):
         with pytest.raises(JobError, match="rsync is not installed on node a"):
             await job
+
+
+@on_jumping_clock
+async def test_the_copy_of_an_older_master_may_cost_the_bin_nothing(host, program):
+    host.reserve_bytes = 150
+    await restore(host, used=350)
+    with pytest.raises(JobError, match="its bin would lose data"):
+        await restore(host, used=351)
+    await receive(host, used=351, claim="shop/other")
+    host.volumes.remove("pvc-1", to_bin=True)
+    with pytest.raises(JobError, match="its bin would lose data"):
+        await receive(host, used=351, claim="shop/other")
+    await receive(host, used=351, is_room_checked=True)
 
 
 @on_jumping_clock

@@ -1,0 +1,61 @@
+"""What a node's bin would lose at a given use of its disk. Everything here is pure.
+
+A node deletes entries of its bin while their disk has less free than its reserve. `GET /volumes` reports each disk
+under `disks`, and names the `disk` of each volume and entry. An agent of release 0.5 reports neither.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple, TypedDict
+
+
+class Limits(TypedDict):
+    """Bytes or inodes of a file system. All are 0 if it does not count inodes."""
+
+    available: int
+    reserve: int  # The bin gives way while less than this is available.
+    floor: int  # No copy may leave less than this.
+
+
+class Disk(TypedDict):
+    space: Limits
+    inodes: Limits
+
+
+class Amount(NamedTuple):
+    bytes: int = 0
+    files: int = 0
+
+    def plus(self, other: Amount) -> Amount:
+        return Amount(self.bytes + other.bytes, self.files + other.files)
+
+    def minus(self, other: Amount) -> Amount:
+        return Amount(self.bytes - other.bytes, self.files - other.files)
+
+
+def lost_entries(disk: Disk, entries: Mapping[str, Amount], needed: Amount) -> list[str]:
+    """The entries that the bin loses if the disk gets `needed` more.
+
+    entries: the size of each that may be deleted, by any name, oldest first. Put what is about to enter the bin last.
+    Give an unknown size as 0, so that the result errs towards a loss. A namespace that hogs the disk loses its own
+    entries first, so the node may choose others than these, but it deletes something exactly if these are any.
+    """
+    lost = []
+    for name, size in entries.items():
+        if not is_low(disk, needed):
+            break
+        lost.append(name)
+        needed = needed.minus(size)
+    return lost
+
+
+def is_low(disk: Disk, needed: Amount) -> bool:
+    """Whether the disk is below its reserve once it has got `needed` more."""
+    pairs = ((disk["space"], needed.bytes), (disk["inodes"], needed.files))
+    return any(limits["reserve"] > 0 and limits["available"] - more < limits["reserve"] for limits, more in pairs)
+
+
+def fits(limits: Limits, needed: int) -> bool:
+    """Whether a copy may take this many more bytes or inodes."""
+    return needed <= 0 or limits["floor"] == 0 or limits["available"] - needed >= limits["floor"]

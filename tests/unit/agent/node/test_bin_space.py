@@ -1,0 +1,34 @@
+"""Goal: the forecast of what a bin loses is what its node then deletes.
+Method: asks a hollow node about its disk, fills that disk, and compares; see test_bin_reclaimer.py."""
+
+import pytest
+from knarr.agent.node.volume_inventory import VolumeInventory
+from knarr.agent.node.volume_sizes import VolumeSizes
+from knarr.conventions.bin_space import Amount, lost_entries
+
+from tests.unit.agent.node.test_bin_reclaimer import disk  # noqa: F401
+from tests.unit.agent.node.test_disk_shares import KIB
+from tests.unit.agent.volumes.test_volume_bin import binned
+
+CLAIMS = ["c/old", "b/middle", "a/new"]
+
+
+@pytest.mark.parametrize(("percent", "count"), [(20, 0), (25, 1), (29, 2), (33, 3)])
+async def test_the_forecast_names_the_entries_that_the_node_deletes(disk, percent, count):  # noqa: F811
+    for index, claim in enumerate(CLAIMS):
+        disk.discard(claim, 4, 2 - index)
+    measure = disk.node.agent.parts.housekeeping.bin_reclaimer.measure
+    report = await VolumeInventory(disk.local, VolumeSizes(), 86400, measure).read(with_sizes=True)
+    entries = {each["claim"]: Amount(each["used"]) for each in report["bin"]}
+    assert lost_entries(report["disks"][report["new_disk"]], entries, Amount(percent * 40 * KIB)) == CLAIMS[:count]
+    await disk.check(50 - percent)
+    assert sorted(binned(disk.local)) == sorted(CLAIMS[count:])
+
+
+@pytest.mark.parametrize(
+    ("reserve", "files", "lost"), [(10, 90, []), (10, 91, ["a"]), (10, 96, ["a", "b"]), (0, 200, [])]
+)
+def test_inodes_count_on_a_file_system_that_has_a_limit(reserve, files, lost):
+    limits = {"available": 100, "reserve": reserve, "floor": reserve}
+    entries = {"a": Amount(files=5), "b": Amount(files=5)}
+    assert lost_entries({"space": limits, "inodes": limits}, entries, Amount(files=files)) == lost
