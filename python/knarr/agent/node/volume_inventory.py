@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from knarr.conventions.bin_space import Disk
+from knarr.conventions.bin_space import Amount, Disk, is_low
 
 from ..local_volumes import Lineage, LocalVolumes, Record
 from ..volume_bin import BinEntry
@@ -58,11 +58,12 @@ class VolumeInventory:
             "volumes": list(map(self._describe_volume, names)),
             "bin": list(map(self._describe_entry, entries)),
             "disks": disks,
-            "retention_seconds": self._retention,
+            "has_bin": self._retention > 0,
         }
         for item in (*report["volumes"], *report["bin"]):
             with suppress(OSError):  # Its disk is not mounted.
                 item["disk"] = disk_of(Path(item["path"]).parent)
+                item["is_disk_low"] = is_low(disks[item["disk"]], Amount())
         with suppress(OSError):
             if not local.is_disk_absent():  # The default directory is created with the first volume.
                 report["new_disk"] = disk_of(local.directory if local.directory.exists() else local.directory.parent)

@@ -32,6 +32,7 @@ class Directory(TypedDict):
     series: str
     files: NotRequired[int]  # known if `used` is
     disk: NotRequired[str]  # a key of `disks`
+    is_disk_low: NotRequired[bool]  # whether the bin of that disk is being emptied
 
 
 class Entry(Directory):
@@ -48,7 +49,7 @@ class Disks(TypedDict):
     bin: list[Entry]
     disks: NotRequired[dict[str, Disk]]
     new_disk: NotRequired[str]  # the one that gets new volumes and copies; missing while it is not mounted
-    retention_seconds: NotRequired[float]  # of the bin
+    has_bin: NotRequired[bool]  # False if entries expire at once
 
 
 # POST /volumeJobs/NAME

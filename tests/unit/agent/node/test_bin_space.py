@@ -25,6 +25,16 @@ async def test_the_forecast_names_the_entries_that_the_node_deletes(disk, percen
     assert sorted(binned(disk.local)) == sorted(CLAIMS[count:])
 
 
+@pytest.mark.parametrize(("free_percent", "is_low"), [(16, False), (14, True)])
+async def test_a_disk_is_low_by_the_threshold_for_eviction(disk, free_percent, is_low):  # noqa: F811
+    disk.discard("a/b", 0)
+    disk.free_percent = free_percent
+    measure = disk.node.agent.parts.housekeeping.bin_reclaimer.measure
+    disk.local.holds.renew(disk.local.bin.entries()[0].id, "restored")
+    report = await VolumeInventory(disk.local, VolumeSizes(), 0, measure).read(with_sizes=False)
+    assert (report["bin"][0]["is_disk_low"], report["has_bin"]) == (is_low, False)
+
+
 @pytest.mark.parametrize(
     ("reserve", "files", "lost"), [(10, 90, []), (10, 91, ["a"]), (10, 96, ["a", "b"]), (0, 200, [])]
 )
