@@ -12,6 +12,7 @@ from knarr.agent.node.volume_report import has_unknown_claim, plan_annotations
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.controllers.storage._rows import SELECTED_NODE
 from knarr.conventions.volume_reports import UNCONFIRMED_MAX, UNCONFIRMED_PREFIX, unconfirmed_volumes
+from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.support import World
 from tests.unit.controllers.test_storage import MODULES, change, claim, state, world
@@ -34,6 +35,10 @@ class Cluster:
             changes = plan_annotations(self.annotations(node), self.disks[node], 0)
             change(self.w, NODES, node, metadata={"annotations": {key: text or None for key, text in changes.items()}})
         self.w.settle()
+
+    def set_ready(self, node: str) -> None:
+        ready = {"type": "Ready", "status": "True", "lastTransitionTime": format_time(self.w.now.timestamp())}
+        change(self.w, NODES, node, status={"conditions": [ready]})
 
     def create_claim(self, node: str) -> str:
         """Returns its phase."""
@@ -99,11 +104,39 @@ def test_a_node_that_is_newer_than_the_snapshot_has_time_to_return(cluster: Clus
 
 @pytest.mark.parametrize(("answering", "seconds"), [(["n1", "n2"], 30), (["n1"], 180)])
 def test_the_wait_ends_and_does_not_begin_again_with_the_controllers(cluster: Cluster, answering, seconds: int) -> None:
+    """A node that is ready, and does not answer, runs an earlier release."""
+    cluster.set_ready("n2")
     cluster.start_from(cluster.snapshot())
     cluster.report(*answering)
     assert cluster.create_claim("n1") == cluster.phase_after(seconds - 1) == "Pending"
     cluster.start_from(cluster.snapshot())
     assert cluster.phase_after(1) == "Bound"
+
+
+@pytest.mark.parametrize("outcome", ["has the data", "has nothing", "is removed"])
+def test_a_claim_waits_for_a_node_that_is_down_however_long_that_takes(cluster: Cluster, outcome: str) -> None:
+    snapshot = cluster.snapshot()
+    if outcome == "has the data":
+        cluster.use_claim("n2")
+    cluster.start_from(snapshot)
+    cluster.report("n1")
+    assert cluster.create_claim("n1") == cluster.phase_after(86400) == "Pending"
+    assert "`knarr host remove n2`" in cluster.w.events[-1][1]
+    if outcome == "is removed":
+        cluster.w.end(cluster.w.objects[NODES, "", "n2"], NODES)
+    else:
+        cluster.set_ready("n2")
+        assert cluster.phase_after(5) == "Pending"
+        cluster.report("n2")
+    assert cluster.phase_after(3600) == ("Pending" if outcome == "has the data" else "Bound")
+
+
+def test_a_node_that_joins_long_after_the_restore_holds_no_claim(cluster: Cluster) -> None:
+    cluster.start_from(cluster.snapshot())
+    cluster.report("n1", "n2")
+    cluster.w.now += timedelta(seconds=180)
+    cluster.w.put(NODES, {"metadata": {"name": "n3", "annotations": {"knarr.dev/volumes": "/v"}}})
+    assert cluster.create_claim("n1") == "Bound"
 
 
 def test_the_answers_of_an_earlier_restore_do_not_count(cluster: Cluster) -> None:

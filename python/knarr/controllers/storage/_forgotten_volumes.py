@@ -1,6 +1,6 @@
 """Keeps a claim from starting empty beside a directory that a restore has made the cluster forget.
 
-    restore --> each Node is asked for a report --> new claims wait for the answers, for a limited time
+    restore --> each Node is asked for a report --> new claims wait for the answers, also of nodes that are down
     a Node marks a volume of the claim's name, and no PersistentVolume has it --> the claim waits for its owner
 
 conventions/volume_reports.py explains the marks. In a cluster that was never restored, a Node can hold back only the
@@ -9,6 +9,7 @@ claims that were scheduled to it.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from contextlib import suppress
 from datetime import datetime
@@ -26,18 +27,20 @@ from knarr.conventions.volume_reports import (
     UnconfirmedVolume,
     unconfirmed_volumes,
 )
+from knarr.kits.text.timestamps import seconds_or_zero
+from knarr.kits.text.wording import format_names
 
 WAIT_SECONDS_MIN: Final = 30.0
 """Nodes that joined after the snapshot have this long to register again."""
 WAIT_SECONDS_MAX: Final = 180.0
-"""A node that has not answered by then may be lost, or may run an earlier release."""
-_NAMES_MAX: Final = 5
+"""Nodes that appear within this time are asked. One that is ready for so long, and silent, runs an earlier release."""
 
 
 class _Report(NamedTuple):
     node: str
     request: str  # "GROUP TIME", with the group of masters that the restore has founded
     is_answered: bool
+    ready_since: float  # infinite while it is not ready
 
 
 def find_forgotten(views: Views, claim: Claim, chosen_node: str) -> UnconfirmedVolume | None:
@@ -74,13 +77,22 @@ def awaited_reports(views: Views, now: datetime) -> str:
     prefix = f"{views.settings['restored_group']} "
     silent = [each.node for each in _reports(views) if not (each.is_answered and each.request.startswith(prefix))]
     if silent:
-        return f"these nodes have not yet reported their volumes: {', '.join(silent[:_NAMES_MAX])}"
+        return f"these nodes have not yet reported their volumes: {format_names(silent)}"
     return "nodes may still be returning" if now.timestamp() - began < WAIT_SECONDS_MIN else ""
 
 
+def overdue_nodes(views: Views, now: datetime) -> list[str]:
+    """The nodes that were asked after a restore, and have been down since. Any claim may have its data there."""
+    group = views.settings.get("restored_group")
+    if not group or _wait_began(views, now) is not None:
+        return []
+    silent = (each for each in _reports(views) if each.request.startswith(f"{group} ") and not each.is_answered)
+    return [each.node for each in silent if now.timestamp() - each.ready_since < WAIT_SECONDS_MAX]
+
+
 def _wait_began(views: Views, now: datetime) -> int | None:
-    """The Unix time of the first request since the restore, or None if the wait is over. The requests record it, so
-    it outlasts a restart of the controllers."""
+    """The Unix time of the first request since the restore, or None after WAIT_SECONDS_MAX. The requests record it,
+    so it outlasts a restart of the controllers."""
     group = views.settings.get("restored_group")
     if not group or not (reports := _reports(views)):
         return None
@@ -98,7 +110,9 @@ def _reports(views: Views) -> list[_Report]:
 
 def _report(node: Node) -> _Report | None:
     request = node.annotation(REPORT_REQUEST)
-    return _Report(node.name, request, node.annotation(REPORT_ANSWER) == request) if _has_disk(node) else None
+    is_answered = node.annotation(REPORT_ANSWER) == request
+    ready_since = seconds_or_zero(node.ready_since) if node.ready == "True" else math.inf
+    return _Report(node.name, request, is_answered, ready_since) if _has_disk(node) else None
 
 
 def _sorted_reports(reports: list[_Report | None]) -> list[_Report]:

@@ -119,6 +119,8 @@ class Node(ObjectRow):
     created_volumes: Annotated[str | None, "metadata.annotations['knarr.dev/created-volumes']"]
     runtime: Annotated[str | None, "status.nodeInfo.containerRuntimeVersion"]
     port: Annotated[int | None, "status.daemonEndpoints.kubeletEndpoint.Port"]
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
 
     def annotation(self, annotation: str) -> str:
         return (self.annotations or {}).get(annotation, "")

@@ -45,6 +45,7 @@ from knarr.controllers.storage._rows import (
 )
 from knarr.conventions.volume_reports import unconfirmed_volumes
 from knarr.kits.text.quantity import resource_amount
+from knarr.kits.text.wording import command, format_names
 
 NAME: Final = "knarr.dev/local-path"
 FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
@@ -235,8 +236,15 @@ def _reason_to_wait(views: Views, claim: Claim, node: Node, now: datetime) -> Ev
     if (earlier := _forgotten_volumes.find_forgotten(views, claim, node.name)) is not None:
         return Event(regarding, "EarlierVolumeFound", f"{earlier.problem}; {earlier.cure}", "Warning")
     if awaited := _forgotten_volumes.awaited_reports(views, now):
-        text = f"the cluster was just restored or recovered, and {awaited}. This takes at most three minutes"
+        text = f"the cluster was just restored or recovered, and {awaited}"
         return Event(regarding, "WaitingForNodes", text)
+    if overdue := _forgotten_volumes.overdue_nodes(views, now):
+        text = (
+            f"node {format_names(overdue)} has been down since the cluster was restored or recovered, and may have"
+            " earlier data of this claim; start that host. Only if it is lost for good,"
+            f" run `{command('knarr host remove {}', overdue[0])}`, and the claim starts empty"
+        )
+        return Event(regarding, "WaitingForNodes", text, "Warning")
     return None
 
 
