@@ -30,7 +30,7 @@ from knarr.diagnosis.nodes import check_budget, check_node, unreachable_agent_ca
 from knarr.diagnosis.object_refs import WEBHOOK_CONFIGURATIONS, ref_to, uid_or_name
 from knarr.diagnosis.operated_services import check_service_of_any_owner
 from knarr.diagnosis.pod_facts import PodFactReader
-from knarr.diagnosis.pod_index import PodIndex
+from knarr.diagnosis.pod_index import Pod, PodIndex
 from knarr.diagnosis.pod_troubles import trouble_causes
 from knarr.diagnosis.pods import check_pod
 from knarr.diagnosis.ports import unreachable_pod_causes
@@ -160,9 +160,13 @@ async def checked_restart_hint(http: HttpClient, pod: Object, hint: str) -> str:
 
 async def _running_pod_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
     pods = [PodIndex(inquiry.now).add(item)]
+    return await _causes_inside_pods(inquiry, pods) + await unreachable_pod_causes(inquiry, pods)
+
+
+async def _causes_inside_pods(inquiry: Inquiry, pods: list[Pod]) -> list[Cause]:
+    """The faults of running pods that their status does not show, for one pod and for the whole verdict alike."""
     causes = await next_start_causes(inquiry, pods) + await trouble_causes(inquiry, pods)
-    causes += await stale_causes(inquiry, pods) + await environment_causes(inquiry, pods)
-    return causes + await unreachable_pod_causes(inquiry, pods)
+    return causes + await stale_causes(inquiry, pods) + await environment_causes(inquiry, pods)
 
 
 def _check_names(*names: str) -> None:
@@ -194,9 +198,7 @@ async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) 
     if resource == resources.PODS:
         index = await inquiry.reader.all_pods(namespace)
         pods = [pod for pod in (index.pods if index else ()) if pod.owner not in inquiry.covered or pod.deleted]
-        problems = await inquiry.causes_of_pods(pods) + await next_start_causes(inquiry, pods)
-        problems += await trouble_causes(inquiry, pods)
-        return problems + await stale_causes(inquiry, pods) + await environment_causes(inquiry, pods)
+        return await inquiry.causes_of_pods(pods) + await _causes_inside_pods(inquiry, pods)
     causes: list[Cause] = []
     for item in await inquiry.reader.objects(resource, namespace) or ():
         is_covered = resource.kind in INTERMEDIATE_KINDS and controller_uid(item) in inquiry.covered

@@ -96,7 +96,7 @@ def test_a_missing_restic_stops_only_the_start_that_turns_backups_on(
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setenv("PATH", str(tmp_path))
     plain = dataclasses.replace(CONFIG, data_dir=str(tmp_path))
-    assert [result.status for _, result in checks.run(plain)] == ["warning", "warning"]
+    assert [result.status for _, result in checks.run(plain, select_checks(plain, False))] == ["warning", "warning"]
     warnings: list[str] = []
     checks.require_checks_pass(plain, warnings.append)
     plain.save()

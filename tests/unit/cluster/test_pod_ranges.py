@@ -36,7 +36,7 @@ class Server:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, nodes: list[dict[str, Any]]) -> None:
         self.system, self.nodes = {"metadata": {"annotations": {ANNOTATION: "10.250.0.0/24"}}}, nodes
         monkeypatch.setattr(pod_ranges, "call", self.call)
-        monkeypatch.setattr(network, "ip_json", lambda *_: ROUTES)
+        monkeypatch.setattr(network, "read_ip_json", lambda *_: ROUTES)
 
     def call(self, _config: object, method: str, path: str, body: Any = None, **_options: object) -> Any:
         if method == "PUT":

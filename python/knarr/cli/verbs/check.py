@@ -12,6 +12,7 @@ from knarr.cli.colors import highlight
 from knarr.cluster import checks, startup
 from knarr.cluster.checks.result import Result
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.status.sources import host_checks
 
 
 @click.command()
@@ -24,7 +25,8 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
     It changes nothing. The exit code is 1 if there is an error or a check cannot be made, and 0 if there are only
     warnings.
     """
-    results = checks.run(startup.preview_config(options.merge_settings(data_dir, given), options.warn))
+    config = startup.preview_config(options.merge_settings(data_dir, given), options.warn)
+    results = checks.run(config, host_checks(config))
     failed = list(dict.fromkeys(name for name, result in results if result.status == "error"))
     if output == "json":
         options.print_json({"ok": not failed, "checks": [_row(name, each) for name, each in results]})

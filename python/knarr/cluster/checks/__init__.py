@@ -1,25 +1,29 @@
 """`knarr check`: probes this host, and names each problem with its fix. No check changes a setting of the host.
 
-A check is a function of the settings and the host that yields results. `select_checks` lists them.
+A check is a function of the settings and the host that yields results. `select_checks` has those of what a host needs
+to start. The command takes these and the others from the list of sources (cluster/status/sources.py).
 """
 
 from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from knarr.agent import AgentError
 from knarr.agent.host.requirements import require_root
+from knarr.client.errors import ApiError
 from knarr.cluster.checks import kernel, network, ports, volumes
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, from_finding, warning
 from knarr.cluster.config import Config, load, saved_settings
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.faults import FaultType, host_ref
+from knarr.network.nft import NftError
 
 Check = Callable[[Config, Host], Iterable[Result]]
 CHECK_FAILED = FaultType("CheckFailed", "unknown")
+_FAILURES = (OSError, ValueError, LookupError, subprocess.SubprocessError, ApiError, Refusal, NftError)
 
 
 def check_root(_config: Config, _host: Host) -> Iterable[Result]:
@@ -37,7 +41,6 @@ def select_checks(config: Config, starting: bool) -> dict[str, Check]:
         "address": network.check_node_address,
         **({"virtual": network.check_virtual_addresses} if config.has_virtual_addresses else {}),
         **({"volumes": volumes.check_volumes_disk} if config.volumes_dir else {}),
-        **({} if starting else _shared_detectors()),
         "resolver": network.check_resolver,
         "proxy": network.check_proxy,
         "ports": ports.check_role_ports,
@@ -74,21 +77,16 @@ def select_checks(config: Config, starting: bool) -> dict[str, Check]:
     }
 
 
-def _shared_detectors() -> dict[str, Check]:
-    from knarr.cluster.checks import directories, node  # The supervisor, which runs the checks at a start, needs none.
-
-    return {"disks": directories.check_directories, "node": node.check_running_node}
-
-
-def run(config: Config, starting: bool = False) -> list[tuple[str, Result]]:
-    """The results of all checks, each with its check's name. A check that cannot be made is an error, but stops no
+def run(config: Config, selected: Mapping[str, Check], starting: bool = False) -> list[tuple[str, Result]]:
+    """The results of the checks, each with its check's name. A check that cannot be made is an error, but stops no
     start."""
     results: list[tuple[str, Result]] = []
-    for name, check in select_checks(config, starting).items():
+    for name, check in selected.items():
         try:
             results.extend((name, each) for each in check(config, Host()) if not _is_known(each, results))
-        except (OSError, ValueError, LookupError, subprocess.SubprocessError) as cause:
-            message, hint = f"could not check {name}: {cause}", "fix that, then run `knarr check`"
+        except _FAILURES as cause:
+            message = f"could not check {name}: {getattr(cause, 'message', cause)}"
+            hint = "fix that, then run `knarr check`"
             failure = CHECK_FAILED.finding(host_ref(config.node_name), message, hint, fields={"check": name})
             results.append((name, warning(message, hint) if starting else from_finding(failure)))
     return results
@@ -101,17 +99,21 @@ def _is_known(result: Result, earlier: Iterable[tuple[str, Result]]) -> bool:
     return found is not None and (found.reason, found.message) in known
 
 
+def _run_for_start(config: Config) -> list[tuple[str, Result]]:
+    return run(config, select_checks(config, starting=True), starting=True)
+
+
 def require_checks_pass(config: Config, say: Callable[[str], None]) -> None:
     """Report the problems before a start. Raises one Refusal with all that stop it.
 
     A host that has run before is stopped only by fatal errors, and by those that changed settings cause: a cluster that
     partly works is better than none.
     """
-    results = run(config, starting=True)
+    results = _run_for_start(config)
     tolerated = []
     if saved_settings(config.data_dir) and any(result.status == "error" for _, result in results):
         before = load(config.data_dir)
-        tolerated = results if before == config else run(before, starting=True)
+        tolerated = results if before == config else _run_for_start(before)
     errors = []
     for name, result in results:
         if result.fatal or (result.status == "error" and (name, result) not in tolerated):

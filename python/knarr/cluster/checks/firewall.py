@@ -28,19 +28,27 @@ FIREWALLD_TABLE = "inet firewalld"
 
 
 def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
-    problems = list(check_ufw(config, iptables_rules()))
+    problems: list[Result] = []
     for table, rules in nftables_rules().items():
         problems += (
             check_firewalld(config, rules) if table == FIREWALLD_TABLE else check_dropping_chains(config, table, rules)
         )
-    yield from problems or [ok("no rule is known to block the cluster")]
+    yield from problems  # They count even if iptables fails.
+    of_ufw = list(check_ufw(config, iptables_rules()))
+    yield from of_ufw
+    if not problems and not of_ufw:
+        yield ok("no rule is known to block the cluster")
 
 
 def iptables_rules(family: Family = IPV4) -> str:
+    """Raises OSError and SubprocessError."""
     if shutil.which(family.iptables) is None:
         return ""
     command = [family.iptables, "-w", "-S"]
-    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=IPTABLES_SECONDS_MAX).stdout
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=IPTABLES_SECONDS_MAX)
+    if done.returncode:
+        raise OSError(f"{' '.join(command)}: {' '.join(done.stderr.split())}")
+    return done.stdout
 
 
 def nftables_rules(family: Family = IPV4) -> dict[str, str]:

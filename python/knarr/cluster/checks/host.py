@@ -30,10 +30,10 @@ class Host:
         return self.root / Path(name).relative_to("/")
 
     def read(self, name: str | Path) -> str:
-        """The text of a file; "" if it cannot be read."""
+        """The text of a file; "" if there is none. Raises OSError."""
         try:
             return self.path(name).read_text(errors="replace").strip()
-        except OSError:
+        except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
             return ""
 
     def is_read_only(self, name: str | Path) -> bool:
@@ -44,8 +44,12 @@ class Host:
         return user_namespace.is_in_user_namespace(self.path(user_namespace.ID_MAP))
 
     def release(self, key: str) -> str:
-        """A value of os-release(5)."""
-        found = re.search(rf"^{key}=(.*)", self.read("/etc/os-release") or self.read("/usr/lib/os-release"), re.M)
+        """A value of os-release(5); "" if it is unknown. It only words messages, so it fails no check."""
+        try:
+            text = self.read("/etc/os-release") or self.read("/usr/lib/os-release")
+        except OSError:
+            return ""
+        found = re.search(rf"^{key}=(.*)", text, re.M)
         return found[1].strip("\"' ") if found else ""
 
     @property

@@ -4,21 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from ipaddress import IPv6Network
 from typing import Final
 
 from knarr.agent import AgentConfig
-from knarr.client.errors import ApiError
 from knarr.cluster import address
 from knarr.cluster.checks import firewall
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.network import overlapping_routes
 from knarr.cluster.checks.result import Result, error, ok, warning
-from knarr.cluster.config import Config, saved_settings
+from knarr.cluster.config import Config, load
 from knarr.cluster.ipv6_ranges import read_ranges
-from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.dual_stack import configured_ranges
+from knarr.cluster.supervision.processes import role_process
 from knarr.conventions.ipv6 import Ipv6Ranges, networks
 from knarr.network.family import IPV6
 from knarr.network.linux.ipv6 import why_unsupported
@@ -32,11 +30,8 @@ def check_settings(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def check_cluster(config: Config, _host: Host) -> Iterator[Result]:
-    """Check the ranges of the running cluster, or else those of the settings."""
-    stored = Ipv6Ranges()
-    if saved_settings(config.data_dir):
-        with suppress(ApiError, Refusal):
-            stored = read_ranges(config)
+    """Check the ranges of the running cluster, or else those of the settings. Raises ApiError, Refusal."""
+    stored = read_ranges(load(config.data_dir)) if role_process(config, "agent") else Ipv6Ranges()
     ranges = stored if stored.pods else configured_ranges(config)
     yield from check_ranges(config, ranges)
     if config.real and not ranges.pods:

@@ -16,7 +16,7 @@ from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import RENUMBERED_HINT, Refusal
 from knarr.network.family import IPV4, Family
-from knarr.network.linux.links import LINK, ip_json
+from knarr.network.linux.links import LINK, read_ip_json
 from knarr.network.pod_routes.routes import PROTOCOL, TUNNEL
 
 OWN_LINKS = (AgentConfig.bridge, LINK, TUNNEL)
@@ -69,8 +69,8 @@ def check_routes(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def overlapping_routes(ranges: Mapping[str, str], family: Family = IPV4) -> list[Result]:
-    """Report the host's routes that overlap `ranges`, which maps a display name to a CIDR."""
-    foreign = [route for route in ip_json(f"-{family.version}", "route", "show") if is_foreign_route(route)]
+    """Report the host's routes that overlap `ranges`, which maps a display name to a CIDR. Raises OSError."""
+    foreign = [route for route in read_ip_json(f"-{family.version}", "route", "show") if is_foreign_route(route)]
     return [found for flag, cidr in ranges.items() for route in foreign if (found := check_overlap(flag, cidr, route))]
 
 

@@ -16,7 +16,7 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, ok, warning
 from knarr.cluster.config import Config, bracket_ipv6
 from knarr.cluster.supervision.processes import role_process
-from knarr.network.linux.links import list_links
+from knarr.network.linux.links import read_ip_json
 from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT
 
 SSH_PORT = 22
@@ -78,7 +78,9 @@ def check_node_ports(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def check_tunnel_port(config: Config, _host: Host) -> Iterator[Result]:
-    if config.cri is not None or "pod-network" in config.disable or list_links("show", TUNNEL):
+    if config.cri is not None or "pod-network" in config.disable:
+        return
+    if any(each.get("ifname") == TUNNEL for each in read_ip_json("link", "show")):
         return
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
@@ -89,6 +91,8 @@ def check_tunnel_port(config: Config, _host: Host) -> Iterator[Result]:
                     f"UDP port {VXLAN_PORT} is in use, so tunnels to other nodes may fail",
                     f"remove what `ip -d link show type vxlan` or `ss -ulpn sport {VXLAN_PORT}` shows",
                 )
+            elif cause.errno != errno.EADDRNOTAVAIL:  # The check `ports` reports a lost address.
+                raise
 
 
 def describe_listener(address: str, port: int) -> str:

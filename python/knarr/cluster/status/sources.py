@@ -1,19 +1,23 @@
-"""The one list of the sources of faults. `knarr status`, the dashboard and notifications take theirs from it.
+"""The one list of the sources of faults. `knarr status`, `knarr check`, the dashboard and notifications take theirs
+from it.
 
-`knarr check` and `knarr why` work without a running host, so they call some of these detectors directly.
+`knarr why` works on any cluster, with a kubeconfig alone. All that it finds is one source here, `_objects`.
 """
 
 from __future__ import annotations
 
 import gc
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from enum import Flag, auto
 from typing import Final, NamedTuple
 
 from knarr.cluster.api.admin_client import send_to_master
-from knarr.cluster.checks.directories import directory_findings
+from knarr.cluster.checks import Check, select_checks
+from knarr.cluster.checks.directories import check_directories, directory_findings
+from knarr.cluster.checks.node import check_running_node
+from knarr.cluster.config import Config
 from knarr.cluster.pod_ranges import shortage_findings
 from knarr.cluster.status import (
     address_status,
@@ -51,12 +55,24 @@ class Scope(Flag):
     STATUS = auto()  # `knarr status`
     ALL = auto()  # `knarr status --all`
     PEER = auto()  # `knarr status --all` on another master, which wants what only this host can see
+    CHECK = auto()  # `knarr check`
+
+
+Find = Callable[[Survey], Iterable[Finding]]
 
 
 class Source(NamedTuple):
-    subject: str  # for "not checked"
+    """subject: for "not checked".
+
+    checks: its form for `knarr check`, by name. That command has settings, but perhaps no running host to survey.
+    covered_by: for a source that the whole verdict does not ask, the sources that report its faults there.
+    """
+
+    subject: str
     scopes: Scope
-    find: Callable[[Survey], Iterable[Finding]]
+    find: Find = lambda _: ()
+    checks: Callable[[Config], Mapping[str, Check]] = lambda _: {}
+    covered_by: tuple[Find, ...] = ()
 
 
 def _nodes(survey: Survey) -> Iterator[Finding]:
@@ -106,15 +122,33 @@ _HOST: Final = Scope.STATUS | Scope.ALL | Scope.PEER
 _CLUSTER: Final = Scope.STATUS | Scope.ALL
 #: Causes come before their effects. Where two sources report the same fault, the first counts.
 SOURCES: Final = (
-    Source("this host's directories", _HOST, lambda survey: directory_findings(survey.config)),
+    Source(  # These read settings, to predict. A start that fails and the node's own probes show the outcome.
+        "what this host needs to start",
+        Scope.CHECK,
+        checks=lambda config: select_checks(config, starting=False),
+        covered_by=(host_faults.root_causes, _objects),
+    ),
+    Source(
+        "this host's directories",
+        _HOST | Scope.CHECK,
+        lambda survey: directory_findings(survey.config),
+        checks=lambda _: {"disks": check_directories},
+    ),
     Source("this host's address, clock and files", _HOST, host_faults.root_causes),
     Source("this host's processes", _HOST, host_faults.processes),
     Source("the API", _HOST, host_faults.api),
     Source("this host's Node", _HOST, host_faults.deleted_node),
-    Source(VOLUMES, Scope.STATUS, _volumes),  # The cures of other faults may stop a pod whose claim is deleted.
+    # The volumes come early: the cures of other faults may stop a pod whose claim is deleted.
+    Source(VOLUMES, Scope.STATUS, _volumes, covered_by=(_objects,)),
     Source("the store", _CLUSTER, host_faults.store),
     Source("the store's disk", _HOST, host_faults.slow_disk),
-    Source("the nodes", Scope.STATUS, _nodes),
+    Source(
+        "the nodes",
+        Scope.STATUS | Scope.CHECK,
+        _nodes,
+        checks=lambda _: {"node": check_running_node},
+        covered_by=(_objects,),
+    ),
     Source("the other masters", _CLUSTER, lambda survey: master_status.faults(survey.masters)),
     Source("the other masters", _HOST, lambda survey: master_status.silent_members(survey.group)),
     Source("the number of masters", Scope.ALL, _too_few_masters),
@@ -136,3 +170,9 @@ SOURCES: Final = (
     Source("the nodes and applications", Scope.ALL, _objects),
     Source("the other masters", Scope.ALL, other_masters.faults),
 )
+
+
+def host_checks(config: Config) -> dict[str, Check]:
+    """The checks of `knarr check`, by name."""
+    sources = (each for each in SOURCES if Scope.CHECK in each.scopes)
+    return {name: check for each in sources for name, check in each.checks(config).items()}

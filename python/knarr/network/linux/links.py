@@ -74,9 +74,19 @@ def run_batch(tool: str, lines: list[str]) -> None:
         raise OSError(f"{tool}: {'; '.join(done.stderr.split(chr(10))).strip('; ')}")
 
 
+def read_ip_json(*arguments: str) -> list[dict[str, Any]]:
+    """Like `ip_json`, for a query that always has a result. Raises OSError if it fails."""
+    done = run("ip", "-json", *arguments)
+    if done.returncode:
+        raise OSError(f"ip {' '.join(arguments)}: {done.stderr.strip()}")
+    return _entries(done.stdout)
+
+
 def ip_json(*arguments: str, tool: str = "ip") -> list[dict[str, Any]]:
     """The output of ip or bridge; empty if it fails, for example because the name does not exist."""
     done = run(tool, "-json", *arguments)
-    if done.returncode != 0 or not done.stdout.strip():
-        return []
-    return [each for each in json.loads(done.stdout) if each]
+    return [] if done.returncode else _entries(done.stdout)
+
+
+def _entries(output: str) -> list[dict[str, Any]]:
+    return [each for each in json.loads(output.strip() or "[]") if each]

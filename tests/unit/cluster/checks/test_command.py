@@ -3,48 +3,33 @@ runs on a made-up host: a directory tree, with fake programs, sockets, routes an
 
 import errno
 import json
-import os
 import re
-import shutil
-import socket
-import subprocess
 from dataclasses import replace
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner
 from knarr.agent import AgentError
 from knarr.agent.daemons import drop_ins
 from knarr.agent.runtime import RuntimeCallError
-from knarr.cli.verbs import check
 from knarr.cluster import address, checks
-from knarr.cluster.checks import firewall, kernel, network, node, pod_start, ports, programs
+from knarr.cluster.checks import firewall, kernel, node, pod_start, ports, programs
 from knarr.cluster.checks.host import Host
-from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.node_reports import KEY, Report, encode
 from knarr.kits.system.directory_probe import Directory, DirectoryProbe, Trouble
-from knarr.network.linux.kernel import MODULES, SYSCTLS, sysctl_path
+from knarr.network.linux.kernel import SYSCTLS, sysctl_path
 from knarr.network.nft import NftError
+from knarr.network.pod_routes.routes import TUNNEL
 
-IP = "192.168.1.10"
+from tests.unit.cluster.checks.machine import CONTROLLERS, DROPPING, FILES, IP, MODULES_DEP, READY, UID_MAP, machine
+
+__all__ = ["machine"]
+
 CRI = {"cri": "unix:///run/crio.sock"}
 DOCKER = {"runtime": "docker"}
 HOLLOW = {"runtime": "hollow"}
-CONTROLLERS = "/sys/fs/cgroup/cgroup.controllers"
-UID_MAP = "/proc/self/uid_map"
-MODULES_DEP = "/lib/modules/6.1/modules.dep"
 LOADED = "/sys/module/br_netfilter/refcnt"
-FILES = {
-    "/etc/os-release": 'ID=debian\nPRETTY_NAME="Debian 13"',
-    "/etc/resolv.conf": "nameserver 192.168.1.1",
-    UID_MAP: "0 0 4294967295",
-    MODULES_DEP: "".join(f"kernel/net/{name}.ko:\n" for name in MODULES),
-    CONTROLLERS: "cpu memory pids",
-}
-DROPPING = "table inet {} {{\n\tchain {} {{\n\t\ttype filter hook {} priority 0; policy drop;\n{}\n\t}}\n}}\n"
-READY = [{"type": "Ready", "status": "True"}]
+API_DOWN = ("error ipv6: could not check", "error node: could not check")
 UFW = "-P INPUT DROP\n-A INPUT -j ufw-before-input\n"
 
 
@@ -53,121 +38,6 @@ def fails(error):
         raise error
 
     return call
-
-
-class Machine:
-    """Without arguments, it has no fault."""
-
-    def __init__(self, root, monkeypatch):
-        self.root = root
-        self.patch = monkeypatch.setattr
-        self.config = Config(str(root / "data"), "m1", IP)
-        self.files = dict(FILES)
-        self.user = 0
-        self.missing = ()  # programs
-        self.outputs = {"restic": "restic 0.18.0 compiled", "iptables": "", "unshare": ""}
-        self.bind_errors = {}  # by port
-        self.running = ()
-        self.routes = []
-        self.links = []
-        self.ruleset = ""
-        self.read_only = ()
-
-    def install(self):
-        this_os = SimpleNamespace(**vars(os) | {"geteuid": lambda: self.user})
-        self.patch(checks, "os", this_os)
-        self.patch("knarr.agent.host.requirements.os", this_os)
-        self.patch(check.options, "merge_settings", lambda *_: None)
-        self.patch(check.startup, "preview_config", lambda *_: self.config)
-        self.patch(checks, "Host", lambda: Host(self.root, "6.1"))
-        self.patch(Host, "is_read_only", lambda _, name: str(name).startswith(self.read_only))
-        self.patch(shutil, "which", lambda name: None if name in self.missing else f"/bin/{name}")
-        self.patch(subprocess, "run", self._run)
-        self.patch(ports, "socket", SimpleNamespace(**vars(socket) | {"socket": lambda *_: _Socket(self)}))
-        self.patch(ports, "Path", lambda path: self.root / path[1:])
-        self.patch(ports, "os", SimpleNamespace(path=os.path, listdir=self._list, readlink=self._read))
-        self.patch(ports, "list_links", lambda *_: self.links)
-        self.patch(network, "ip_json", lambda *_: self.routes)
-        addresses = [{"local": "10.9.0.1", "prefixlen": 16}, {"local": IP, "prefixlen": 24}]
-        self.patch(firewall, "ip_json", lambda *_: [{"addr_info": addresses}])
-        tables = SimpleNamespace(run=self._nft, close=lambda: None)
-        self.patch(firewall, "Nft", lambda: tables)
-        self.patch(programs.nft, "Nft", lambda: tables)
-        self.patch(programs.nft, "check_nftables_support", lambda: None)
-        self.patch(programs.port_guard.PortGuardTable, "is_supported", lambda _: True)
-        self.patch(programs, "cni_bin_dir", lambda directories: directories[0])
-        self.patch(programs, "require_cri", str)
-        self.patch("knarr.cluster.checks.ipv6.why_unsupported", lambda *_: "")
-        self.patch(programs, "require_docker", str)
-        self.patch(pod_start, "require_working_program", lambda name, _: name)
-        for module in (ports, pod_start):
-            self.patch(module, "role_process", lambda _, role: role in self.running or None)
-
-    def _run(self, command, **_):
-        output = self.outputs[Path(command[0]).name]
-        return subprocess.CompletedProcess(command, int(command[0] == "unshare" and bool(output)), output, output)
-
-    def _list(self, path):
-        return os.listdir(self.root / path[1:])
-
-    def _read(self, path):
-        return (self.root / path[1:]).read_text()
-
-    def _nft(self, command):
-        tables = re.findall(r"(?ms)^table .*?^\}\n", self.ruleset)
-        return "".join(each for each in tables if command == "list chains" or each.startswith(command[5:]))
-
-    def run(self, *flags):
-        for name, text in self.files.items():
-            path = self.root / name[1:]
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.unlink(missing_ok=True) if text is None else path.write_text(text)
-        return CliRunner().invoke(check.command, flags)
-
-    def results(self, settings=(), files=(), **state):
-        vars(self).update(state)
-        self.config = replace(self.config, **dict(settings))
-        self.files.update(files)
-        result = self.run("-o", "json")
-        assert result.output, result.exception
-        report = json.loads(result.output)
-        assert report["ok"] == (result.exit_code == 0) == all(each["status"] != "error" for each in report["checks"])
-        return [f"{each['status']} {each['name']}: {each['message']} | {each['fix']}" for each in report["checks"]]
-
-    def expect(self, *patterns, **changes):
-        """These are all the results of the checks that they name. All other checks pass."""
-        named = {pattern.split()[1] for pattern in patterns}
-        shown = [each for each in self.results(**changes) if not each.startswith("ok") or each.split()[1] in named]
-        assert len(shown) == len(patterns) and all(map(re.match, patterns, shown)), shown
-
-
-class _Socket:
-    def __init__(self, machine):
-        self.machine = machine
-        self.reuses = False
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        pass
-
-    def setsockopt(self, *_):
-        self.reuses = True
-
-    def bind(self, endpoint):
-        lingers = endpoint[1] == 6443 and not self.reuses  # as after a restart
-        if number := self.machine.bind_errors.get(endpoint[1], errno.EADDRINUSE * lingers):
-            raise OSError(number, os.strerror(number))
-
-
-@pytest.fixture
-def machine(tmp_path, monkeypatch):
-    for name in ("HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"):
-        monkeypatch.delenv(name, raising=False)
-    machine = Machine(tmp_path, monkeypatch)
-    machine.install()
-    return machine
 
 
 @pytest.fixture(autouse=True)
@@ -198,8 +68,8 @@ def runtime(machine):
 def test_a_healthy_host_and_the_text_of_an_error(machine):
     names = dict.fromkeys(each.split()[1][:-1] for each in machine.results() if each.startswith("ok"))
     assert " ".join(names) == (
-        "system disks resolver proxy ports ipv6 runtime runc programs restic rsync cni modules sysctls cgroups"
-        " cgroup-driver nftables routes firewall"
+        "system resolver proxy ports ipv6 runtime runc programs restic rsync cni modules sysctls cgroups"
+        " cgroup-driver nftables routes firewall disks"
     )
     machine.missing = ("ip",)
     result = machine.run()
@@ -277,11 +147,11 @@ def test_a_start_is_stopped_by_what_is_fatal_even_if_the_host_has_run(machine):
         ({"bind_errors": {6444: errno.EACCES}, "running": ["server"]}, ["ok ports:"]),
         ({"bind_errors": {6444: errno.EACCES}, "settings": {"role": "node"}}, ["ok ports:"]),
         ({"bind_errors": {10250: errno.EADDRNOTAVAIL}}, [f"error ports: {IP} is not an address of this host"]),
-        ({"bind_errors": {10250: errno.EACCES}, "running": ["agent"]}, ["ok ports:"]),
+        ({"bind_errors": {10250: errno.EACCES}, "running": ["agent"]}, ["ok ports:", *API_DOWN]),
         ({"settings": {"service_node_port_range": "6444-10249"}}, ["warning node-ports: .*port 6444, which"]),
         ({"bind_errors": {4789: errno.EADDRINUSE}}, ["warning tunnel: UDP port 4789 is in use"]),
         ({"bind_errors": {4789: errno.EADDRNOTAVAIL}}, []),
-        ({"bind_errors": {4789: errno.EADDRINUSE}, "links": [{}]}, []),
+        ({"bind_errors": {4789: errno.EADDRINUSE}, "links": [{"ifname": TUNNEL}]}, []),
         ({"bind_errors": {4789: errno.EADDRINUSE}, "settings": CRI}, []),
         ({"bind_errors": {4789: errno.EADDRINUSE}, "settings": {"disable": ("pod-network",)}}, []),
         # routes
@@ -472,11 +342,13 @@ def test_the_files_of_the_runtime(machine):
 
 def test_the_last_trial_pod_counts_while_the_agent_runs(machine):
     record = f"/data/{pod_start.START_CHECK_RECORD}"
-    machine.expect(running=["agent"])
+    machine.patch(pod_start, "role_process", lambda *_: True)
+    machine.expect()
     machine.expect("error pod-start: .*no pause image", files={record: '{"failure": "no pause image"}'})
     machine.patch("knarr.agent.runtime.trial.is_slowness", lambda _: True)
     machine.expect("warning pod-start: .*the host's load")
-    machine.expect(running=[])
+    machine.patch(pod_start, "role_process", lambda *_: None)
+    machine.expect()
 
 
 @pytest.mark.parametrize(
