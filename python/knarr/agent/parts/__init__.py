@@ -40,5 +40,5 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     pods = await build_pods(base, runtime, volumes, network, stack)
     housekeeping = build_housekeeping(base, runtime, volumes, network, pods, stack)
     stack.push_async_callback(base.tasks.close)
-    server = build_server(base, runtime, volumes, network, pods, stack)
+    server = build_server(base, runtime, volumes, network, pods, housekeeping, stack)
     return Parts(base, runtime, volumes, network, pods, housekeeping, server)

@@ -21,6 +21,7 @@ from ..server.handlers import Handlers, Jobs
 from ..server.pod_facts import PodFacts
 from ..server.pod_troubles import PodTroubles, find_troubles
 from .base import BaseParts
+from .housekeeping import HousekeepingParts
 from .network import NetworkParts
 from .pods import PodParts
 from .runtime import RuntimeParts
@@ -46,6 +47,7 @@ def build_server(
     volumes: VolumeParts,
     network: NetworkParts,
     pods: PodParts,
+    housekeeping: HousekeepingParts,
     stack: AsyncExitStack,
 ) -> ServerParts:
     config = base.config
@@ -53,6 +55,7 @@ def build_server(
     searches = LogSearches(runtime.logs, config.node_name)
     stack.callback(searches.close)
     troubles = PodTroubles(partial(find_troubles, runtime.cgroups, config.data_dir)) if runtime.cgroups else None
+    measure = housekeeping.bin_reclaimer.measure
     handlers = Handlers(
         runtime.runtime,
         runtime.facts,
@@ -69,8 +72,8 @@ def build_server(
         pod_facts=PodFacts(pods.shared, base.table.all_workers, partial(_removed_images, config), troubles).read,
         export_image=None if network.loaded_images is None else network.loaded_images.export,
         has_bin=config.volume_bin_seconds > 0,
-        list_volumes=VolumeInventory(volumes.local_volumes, volumes.sizes, config.volume_bin_seconds).read,
-        volume_jobs=cache(partial(_volume_jobs, base, runtime, volumes)),
+        list_volumes=VolumeInventory(volumes.local_volumes, volumes.sizes, config.volume_bin_seconds, measure).read,
+        volume_jobs=cache(partial(_volume_jobs, base, runtime, volumes, housekeeping)),
     )
     api = NodeApi(config, handlers, Access(client, config.node_name))
     stack.push_async_callback(api.close)
@@ -92,7 +95,7 @@ def _render_metrics(base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts
     return of_node + render_text([volumes.certificates.metrics(), *volumes.volume_meter.metrics()])
 
 
-def _volume_jobs(base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts) -> Jobs:
+def _volume_jobs(base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts, housekeeping: HousekeepingParts) -> Jobs:
     from ..volume_jobs.jobs import VolumeJobs  # Imported late, because many nodes never need it.
     from ..volume_jobs.node import Node
 
@@ -103,5 +106,6 @@ def _volume_jobs(base: BaseParts, runtime: RuntimeParts, volumes: VolumeParts) -
         cgroups=runtime.cgroups,
         facts=runtime.facts,
         workers=base.table.all_workers,
+        measure=housekeeping.bin_reclaimer.measure,
     )
     return VolumeJobs(node)
