@@ -157,6 +157,7 @@ def _kubectl_change(action: str, command: Command, session: Session, line: Line)
             return
         rehearsal.mirror.awaits_deletion = lambda resource: action == "apply" and line.flags.force
         session.http = rehearsal.client
+        session.is_rehearsal = True
         command.run(session, line)
 
     return make_change

@@ -38,10 +38,12 @@ def _delete_and_wait(stored: Stored, items: Sequence[Object], seconds: float) ->
     wait_until("the deletion", lambda: ", ".join(map(reference_to, stored.remaining(items))), Deadline(seconds), hint)
 
 
-def down(stored: Stored, confirm: Callable[[list[str]], None] | None, show: Show, seconds: float) -> list[str] | None:
+def down(
+    stored: Stored, confirm: Callable[[list[Object]], None] | None, show: Show, seconds: float
+) -> list[str] | None:
     """Remove a project, and return the claims that stay; None if it has nothing. Raises Refusal, ApiError.
 
-    confirm: None keeps the claims. Otherwise it gets their names first, and may raise.
+    confirm: None keeps the claims. Otherwise it gets them first, and may raise.
     """
     claims = stored.own(CLAIM)
     workloads = stored.own(*WORKLOADS)
@@ -49,7 +51,7 @@ def down(stored: Stored, confirm: Callable[[list[str]], None] | None, show: Show
     if not (claims or workloads or others):
         return None
     if confirm and claims:
-        confirm(list(map(name_of, claims)))
+        confirm(claims)
     stop_workloads(stored, workloads, show, seconds)
     _delete_and_wait(stored, others, seconds)
     if confirm is None:

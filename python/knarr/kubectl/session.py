@@ -100,6 +100,7 @@ class Session:
         self.program = program
         self._fallback = fallback
         self._warnings: set[str] = set()
+        self.is_rehearsal = False  # The command runs on the copy of `knarr plan`.
         self.change_cause = ""  # with --record: the command line
         self.hints: list[str] = []  # printed after the command's error
         self.manifests: dict[str, bytes] = {}  # the content of the files that were read, for hints

@@ -8,6 +8,7 @@ from dataclasses import asdict
 from typing import Final
 
 from knarr.client import resources
+from knarr.client.bin_forecast import bin_problems
 from knarr.client.http import HttpClient
 from knarr.client.wire import Wire, finish
 from knarr.kits.text.wording import format_names
@@ -69,7 +70,12 @@ class Rehearsal:
         self._child.call("complete_jobs", namespace=namespace, names=names)
 
     def report(self, change: str, stuck: CommandStuck | None) -> PlanReport:
-        found = self._child.call("finish", blocked_pods=sorted(self.mirror.blocked_pods) if stuck else [])
+        problems = finish(bin_problems(self.real, self._child.call("deleted_volumes")))
+        found = self._child.call(
+            "finish",
+            blocked_pods=sorted(self.mirror.blocked_pods) if stuck else [],
+            bin_problems={name: str(problem) for name, problem in problems.items()},
+        )
         harms = self.harms + [Harm(**each) for each in found["harms"]]
         if stuck and not any(each.type == "budget" for each in harms):
             message = f"the command does not finish: {str(stuck) or 'what it waits for never happens'}"

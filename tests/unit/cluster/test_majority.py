@@ -74,7 +74,7 @@ def test_only_the_stop_that_ends_the_majority_has_a_warning(monkeypatch, states,
 def test_down_asks_only_on_a_terminal(monkeypatch, states, has_terminal, flags, typed, is_asked, is_stopped):
     stopped = []
     set_masters(monkeypatch, states)
-    monkeypatch.setattr(confirmation, "_is_interactive", lambda: has_terminal)
+    monkeypatch.setattr(confirmation, "is_interactive", lambda: has_terminal)
     monkeypatch.setattr(down, "log_to_stderr", lambda _: None)
     monkeypatch.setattr(down, "saved_settings", lambda _: {"format": 1})
     monkeypatch.setattr(down, "load", lambda _: CONFIG)

@@ -134,7 +134,7 @@ STORAGE = {
 @pytest.mark.parametrize("case", STORAGE)
 def test_the_harm_to_data(case):
     before, after, expected, phrase = STORAGE[case]
-    harms = list(storage_harms(before, after))
+    harms = list(storage_harms(before, after, {}))
     assert [each.type for each in harms] == expected
     assert all(phrase in each.message for each in harms[:1])
 

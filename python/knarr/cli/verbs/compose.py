@@ -13,6 +13,7 @@ from knarr.cli.colors import highlight
 from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cli.global_flags import Decorated, given_flags, open_session, session_flags
 from knarr.cluster.refusal import Refusal
+from knarr.kits.objects import Object, name_of
 from knarr.kits.text.color import Style, paint
 
 if TYPE_CHECKING:
@@ -156,16 +157,20 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
     """Stop and remove the project's services. Its volumes stay.
 
     With -p, it needs no Compose file."""
+    from knarr.client.bin_forecast import warnings_of_loss
+    from knarr.client.wire import finish
     from knarr.compose import removal
     from knarr.compose.identity import check_directory
     from knarr.compose.reader import read_project_name
 
     deleted: list[str] = []
 
-    def confirm(claims: list[str]) -> None:
-        deleted.extend(claims)
+    def confirm(claims: list[Object]) -> None:
+        deleted.extend(map(name_of, claims))
+        for line in finish(warnings_of_loss(stored.client, claims)):
+            click.echo(line, err=True)
         if not yes:
-            confirm_on_terminal(f"Delete the data of {', '.join(claims)} in the namespace {stored.namespace}?")
+            confirm_on_terminal(f"Delete the data of {', '.join(deleted)} in the namespace {stored.namespace}?")
 
     selection, namespace = given
     name = read_project_name(selection)

@@ -16,6 +16,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN_SUFFIXES, dry_run_mode
 from knarr.kubectl.resource.builder import Item, fetch_items, find_targets
+from knarr.kubectl.resource.data_at_stake import confirm_loss_of_data
 from knarr.kubectl.resource.mutation import require_name, with_source
 from knarr.kubectl.resource.watch import FOREVER_SECONDS, seconds_left, wait_until_gone
 from knarr.kubectl.session import Object, Place, Session
@@ -86,6 +87,8 @@ def delete_objects(
     """Delete objects and report each deletion. Failures are appended to `errors`. Returns each object's place and uid,
     which is "" if unknown."""
     found = []
+    places = list(places)
+    confirm_deletion(session, [place for place, _ in places], how)
     for place, source in places:
         uid = ""
         try:
@@ -96,6 +99,12 @@ def delete_objects(
             errors.append(with_source(error, "deleting", source))
         found.append((place, uid))
     return found
+
+
+def confirm_deletion(session: Session, places: Iterable[Place], how: DeleteOptions) -> None:
+    """Raises CommandError if data would be lost for good, and the user declines."""
+    if how.dry == "none":
+        confirm_loss_of_data(session, places, orphans=how.propagation == "Orphan")
 
 
 def delete_object(session: Session, place: Place, how: DeleteOptions) -> str:

@@ -163,9 +163,13 @@ class ControlPlane:
     def complete_jobs(self, namespace: str, names: list[str]) -> None:
         self._steps.kubelets.completing_jobs.update(Ref("Job", namespace, name) for name in names)
 
-    def finish(self, blocked_pods: list[list[str]]) -> Object:
-        """Let the copy come to rest, and return the parts of the report."""
+    def deleted_volumes(self) -> list[str]:
+        """Let the copy come to rest, and return the volumes that are to go to a bin."""
         self._steps.settle()
+        return list(harms.binned_volumes(self._course.before, self._inventory.state))
+
+    def finish(self, blocked_pods: list[list[str]], bin_problems: dict[str, str]) -> Object:
+        """Return the parts of the report, after `deleted_volumes`. bin_problems: the texts, by volume."""
         course, after = self._course, self._inventory.state
         pending = new_pending_pods(course.before, after)
         findings = Findings(
@@ -175,7 +179,7 @@ class ControlPlane:
             rolled_back={ref: self._stall_reasons.get(ref, "") for ref in self._creation.rolled_back},
         )
         workloads, found = assess_workloads(course, after, findings)
-        found += harms.storage_harms(course.before, after)
+        found += harms.storage_harms(course.before, after, bin_problems)
         found += harms.service_harms(course, after)
         found += harms.control_plane_harms(course.before, after)
         found += explanations.budget_harms(self._inventory, [(namespace, name) for namespace, name in blocked_pods])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from knarr.kits.text.wording import format_names
 from knarr.planning.report import Harm
@@ -12,7 +12,17 @@ from knarr.testing.rehearsal.records import Key, Node, Ref, Service, State, Volu
 from knarr.testing.rehearsal.workloads import harm
 
 
-def storage_harms(before: State, after: State) -> Iterator[Harm]:
+def binned_volumes(before: State, after: State) -> Iterator[str]:
+    for key, volume in before.volumes.items():
+        current = after.volumes.get(key)
+        claim = after.claims.get(volume.claim) if volume.claim else None
+        is_doomed = current is None or current.is_terminating or claim is None or claim.is_terminating
+        if volume.has_bin and is_doomed:
+            yield key[1]
+
+
+def storage_harms(before: State, after: State, bin_problems: Mapping[str, str]) -> Iterator[Harm]:
+    """bin_problems: what happens to the data of the volumes that a bin would not keep, by their names."""
     for key, claim in before.claims.items():
         now = after.claims.get(key)
         is_gone = now is None or now.uid != claim.uid
@@ -22,7 +32,8 @@ def storage_harms(before: State, after: State) -> Iterator[Harm]:
             and (is_gone or (now and now.is_terminating))
         ):
             when = "it is deleted" if is_gone else "it is deleted as soon as no pod uses it"
-            message = f"{when}; {_fate_of_data(before.volumes.get(('', claim.volume)))}"
+            fate = bin_problems.get(claim.volume) or _fate_of_data(before.volumes.get(("", claim.volume)))
+            message = f"{when}; {fate}"
             yield harm("claim-deleted", Ref("PersistentVolumeClaim", *key), message)
     usable = _usable_nodes(after)
     withdrawn = {key: node for key, node in _usable_nodes(before).items() if key not in usable}
@@ -33,7 +44,8 @@ def storage_harms(before: State, after: State) -> Iterator[Harm]:
         ref, current = Ref("PersistentVolume", *key), after.volumes.get(key)
         of_claim = f" of the claim {'/'.join(volume.claim)}" if volume.claim else ""
         if current is None or current.is_terminating:
-            yield harm("volume-deleted", ref, f"this volume{of_claim} is deleted; {_fate_of_data(current or volume)}")
+            fate = bin_problems.get(key[1]) or _fate_of_data(current or volume)
+            yield harm("volume-deleted", ref, f"this volume{of_claim} is deleted; {fate}")
         elif volume.phase == "Bound" and current.phase != "Bound":
             message = (
                 f"this volume{of_claim} keeps its data, but no new claim can bind it (reclaim policy {current.policy})"

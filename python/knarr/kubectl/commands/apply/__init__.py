@@ -20,7 +20,13 @@ from knarr.kubectl.errors import CommandError, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer, without_metadata
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, hinting, read_manifests, require_only_files
-from knarr.kubectl.resource.delete import DELETE_FLAGS, DeleteOptions, delete_object, wait_for_deletions
+from knarr.kubectl.resource.delete import (
+    DELETE_FLAGS,
+    DeleteOptions,
+    confirm_deletion,
+    delete_object,
+    wait_for_deletions,
+)
 from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
     RECORD,
@@ -181,7 +187,9 @@ def _create(session: Session, item: Item, wanted: Object, params: Mapping[str, s
 def _recreate(session: Session, item: Item, live: Object, wanted: Object, params: Mapping[str, str]) -> Object:
     """Delete and recreate the object. If the server rejects the new version, restore the old one."""
     flags = session.flags
-    uid = delete_object(session, item.place, DeleteOptions.of(session, flags))
+    how = DeleteOptions.of(session, flags)
+    confirm_deletion(session, [item.place], how)
+    uid = delete_object(session, item.place, how)
     wait_for_deletions(session, [(item.place, uid)], flags.timeout or _DELETE_TIMEOUT_SECONDS)
     try:
         return _create(session, item, wanted, params)
@@ -208,7 +216,9 @@ def _prune(session: Session, items: list[Item], results: list[Object], kinds: li
     uids = {result["metadata"].get("uid", "") for result in results}
     show = result_printer(session, "pruned")
     pruned = []
-    for item in find_stale(session, kinds, sorted(namespaces), uids):
+    stale = list(find_stale(session, kinds, sorted(namespaces), uids))
+    confirm_deletion(session, [item.place for item in stale], how)
+    for item in stale:
         if how.dry != "client":
             pruned.append((item.place, delete_object(session, item.place, how)))
         show(item.object)

@@ -1,0 +1,89 @@
+"""Asks the nodes whether their bins would keep the data of claims that are about to be deleted."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Final, Literal, NamedTuple
+
+from knarr.client.errors import ApiError
+from knarr.client.http import HttpClient
+from knarr.client.resources import NODES, PERSISTENT_VOLUMES
+from knarr.conventions.volume_backups import host_of, is_local_path
+from knarr.kits.objects import Object, annotations_of, at, is_ready, name_of, namespaced_name
+
+_NODE_SECONDS_MAX: Final = 10.0
+
+
+class BinProblem(NamedTuple):
+    """Why a volume's data would not stay in the bin. `unknown`: its node cannot be asked."""
+
+    cause: Literal["low-disk", "no-bin", "unknown"]
+    host: str
+
+    def __str__(self) -> str:
+        return {
+            "low-disk": f"its data is deleted for good, because the disk on {self.host} is too full for the bin",
+            "no-bin": f"its data is deleted for good, because the bin of {self.host} is switched off",
+            "unknown": f"its data goes to the bin unless the disk on {self.host} is nearly full, which is not known",
+        }[self.cause]
+
+
+async def bin_problems(client: HttpClient, volume_names: Iterable[str]) -> dict[str, BinProblem]:
+    """The problems of those volumes that are meant to go to a bin, by name. It omits those that cannot be read."""
+    inventories: dict[str, Object] = {}
+    problems = {}
+    for name in volume_names:
+        try:
+            volume = await client.get(PERSISTENT_VOLUMES, name)
+        except ApiError:
+            continue
+        if not _is_meant_for_bin(volume):
+            continue
+        host = host_of(volume)
+        if host not in inventories:
+            inventories[host] = await _read_inventory(client, host)
+        if problem := _judge(name, host, inventories[host]):
+            problems[name] = problem
+    return problems
+
+
+def _is_meant_for_bin(volume: Object) -> bool:
+    is_deleted = at(volume, "spec", "persistentVolumeReclaimPolicy") == "Delete"
+    return is_deleted and is_local_path(volume) and annotations_of(volume).get("knarr.dev/bin") != "false"
+
+
+def _judge(name: str, host: str, inventory: Object) -> BinProblem | None:
+    if "has_bin" not in inventory:  # An agent of 0.5 does not say either.
+        return BinProblem("unknown", host)
+    if not inventory["has_bin"]:
+        return BinProblem("no-bin", host)
+    is_low = any(each["name"] == name and each["is_disk_low"] for each in inventory["volumes"])
+    return BinProblem("low-disk", host) if is_low else None
+
+
+async def _read_inventory(client: HttpClient, host: str) -> Object:
+    """Empty if the node does not answer."""
+    try:
+        nodes = await client.list(NODES, label_selector=f"kubernetes.io/hostname={host}")
+        node = next(filter(is_ready, nodes["items"]), None)
+        if node is None:
+            return {}
+        if not at(node, "status", "daemonEndpoints", "kubeletEndpoint", "Port"):  # A hollow node has no disk.
+            return {"has_bin": True, "volumes": []}
+        path = NODES.path("", name_of(node), "proxy/volumes")
+        answer = await client.request("GET", path, params={"sizes": "false"}, timeout_seconds=_NODE_SECONDS_MAX)
+    except ApiError:
+        return {}
+    return dict(json.loads(answer))
+
+
+async def warnings_of_loss(client: HttpClient, claims: Iterable[Object]) -> list[str]:
+    """One line for each of these claims whose data a full disk would push out of the bin at once."""
+    by_volume = {name: each for each in claims if (name := at(each, "spec", "volumeName"))}
+    problems = await bin_problems(client, by_volume)
+    return [
+        f"warning: claim {namespaced_name(by_volume[name])}: {problem}"
+        for name, problem in problems.items()
+        if problem.cause == "low-disk"
+    ]

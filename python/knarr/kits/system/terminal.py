@@ -1,0 +1,17 @@
+"""Whether a command can ask its user a question."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+
+def is_interactive() -> bool:
+    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr)):
+        return False
+    if sys.platform == "win32":  # It has no job control.
+        return True
+    try:
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()  # a background job would be stopped by reading
+    except OSError:  # not the controlling terminal, so there is no job control
+        return True

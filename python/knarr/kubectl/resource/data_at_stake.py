@@ -1,0 +1,69 @@
+"""Before a deletion, says which claims' data could not be brought back, and asks on a terminal."""
+
+from __future__ import annotations
+
+import sys
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from knarr.client.bin_forecast import warnings_of_loss
+from knarr.client.errors import ApiError
+from knarr.client.pages import read_items
+from knarr.client.resources import CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, PERSISTENT_VOLUME_CLAIMS
+from knarr.kits.objects import name_of, owners_of
+from knarr.kits.system.terminal import is_interactive
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.session import Object, Place, Session
+
+_BUILT_IN_WITH_CLAIMS: Final = ("namespaces", "persistentvolumeclaims", "statefulsets", "customresourcedefinitions")
+
+
+def confirm_loss_of_data(session: Session, places: Iterable[Place], orphans: bool) -> None:
+    """orphans: whether dependents stay. Raises CommandError if the user declines."""
+    if session.is_rehearsal:
+        return
+    lines = session.finish(warnings_of_loss(session.http, _doomed_claims(session, places, orphans)))
+    for line in lines:
+        session.warn(line)
+    if lines and not session.is_kubectl and is_interactive():
+        print("`knarr undo` cannot bring that data back. Delete it? [y/N]: ", end="", file=sys.stderr, flush=True)
+        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+            raise CommandError("the deletion is cancelled. Free some space on that disk, or back the claims up first")
+
+
+def _doomed_claims(session: Session, places: Iterable[Place], orphans: bool) -> list[Object]:
+    by_namespace: defaultdict[str, list[Place]] = defaultdict(list)
+    for place in filter(_may_take_claims, places):
+        by_namespace[place.name if _is(place, NAMESPACES.group_resource) else place.namespace].append(place)
+    doomed = []
+    for namespace, deleted in by_namespace.items():
+        path = PERSISTENT_VOLUME_CLAIMS.path(namespace)
+        with suppress(ApiError):  # A user may delete what they may not list.
+            claims = read_items(partial(session.ask, "GET", path))
+            doomed += [claim for claim in claims if any(_takes(each, claim, orphans) for each in deleted)]
+    return doomed
+
+
+def _is(place: Place, group_resource: str) -> bool:
+    return place.served.resource.group_resource == group_resource
+
+
+def _may_take_claims(place: Place) -> bool:
+    resource = place.served.resource
+    is_custom = "." in resource.group and not resource.group.endswith(".k8s.io")
+    return is_custom or resource.plural in _BUILT_IN_WITH_CLAIMS
+
+
+def _takes(place: Place, claim: Object, orphans: bool) -> bool:
+    if _is(place, NAMESPACES.group_resource):
+        return True
+    if _is(place, PERSISTENT_VOLUME_CLAIMS.group_resource):
+        return place.name == name_of(claim)
+    owners = {(each["apiVersion"].rpartition("/")[0], each["kind"], each["name"]) for each in owners_of(claim)}
+    if _is(place, CUSTOM_RESOURCE_DEFINITIONS.group_resource):
+        return any(group == place.name.partition(".")[2] for group, _, _ in owners)
+    resource = place.served.resource
+    return not orphans and (resource.group, resource.kind, place.name) in owners

@@ -1,0 +1,78 @@
+"""Goal: a plan and a deletion say when a full disk would push a claim's data out of the bin at once. Method: a cluster
+with hollow nodes, whose answers about their disks are made up."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+from knarr import Cluster, kubectl
+from knarr.cli.plan_commands import run as plan_command
+from knarr.client import bin_forecast
+from knarr.kubectl.resource import data_at_stake
+
+from tests.support import plans
+from tests.support.polling import DEADLINE_SECONDS
+
+TOO_FULL = "its data is deleted for good, because the disk on"
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster() as cluster:
+        cluster.add_nodes(1)
+        for name, policy in (("db", "Delete"), ("keeper", "Retain")):
+            database = plans.database(name)
+            database["spec"]["persistentVolumeClaimRetentionPolicy"] = {"whenDeleted": policy}
+            cluster.client.apply(database)
+            cluster.client.wait(f"statefulset/{name}", timeout=DEADLINE_SECONDS)
+        yield cluster
+
+
+@pytest.fixture
+def disk(cluster, monkeypatch):
+    """The node's answer, which a test may change."""
+    volumes = [{"name": each.metadata.name, "is_disk_low": True} for each in cluster.client.list("pv")]
+    inventory = {"has_bin": True, "volumes": volumes}
+
+    async def read(_client, _host):
+        return inventory
+
+    monkeypatch.setattr(bin_forecast, "_read_inventory", read)
+    monkeypatch.setenv("KUBECONFIG", str(cluster.kubeconfig))
+    return inventory
+
+
+@pytest.mark.parametrize("command", ["delete pvc data-db-0", "delete pvc --all", "delete statefulset db"])
+def test_a_deletion_on_a_terminal_asks_first(cluster, disk, monkeypatch, capsys, command):
+    monkeypatch.setattr(data_at_stake, "is_interactive", lambda: True)
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    assert kubectl.main(command.split(), "knarr") == 1
+    assert f"warning: claim default/data-db-0: {TOO_FULL}" in capsys.readouterr().err
+    for name in ("pvc/data-db-0", "statefulset/db"):
+        assert "deletionTimestamp" not in cluster.client.get(name)["metadata"]
+
+
+def test_a_script_is_warned_and_goes_on_and_a_deletion_without_claims_is_quiet(cluster, disk, capsys):
+    assert kubectl.main(["delete", "statefulset", "keeper"], "knarr") == 0
+    assert capsys.readouterr().err == ""
+    assert kubectl.main(["delete", "pvc", "data-keeper-0"], "knarr") == 0
+    assert f"warning: claim default/data-keeper-0: {TOO_FULL}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("answer", "expected"),
+    [
+        ({}, TOO_FULL),
+        ({"volumes": []}, "goes to the node's bin for a while"),
+        ({"has_bin": False}, "is switched off"),
+        (None, "is nearly full, which is not known"),
+    ],
+)
+def test_a_plan_promises_the_bin_only_if_it_would_keep_the_data(disk, capsys, answer, expected):
+    if answer is None:
+        disk.clear()
+    else:
+        disk.update(answer)
+    assert plan_command(["delete", "statefulset", "db"]) == 2
+    assert expected in " ".join(capsys.readouterr().out.split())
