@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from knarr.client.kubeconfig import Connection
-from knarr.client.resources import NODES
+from knarr.client.resources import NODES, SECRETS
 from knarr.client.tunnel import server_time
 from knarr.cluster.api import admin_client, group_record, masters, peers
 from knarr.cluster.config import Config
@@ -18,7 +19,7 @@ from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 from knarr.cluster.status.findings import CLUSTER
 from knarr.cluster.status.reads import find
 from knarr.conventions.faults import FaultType, Finding, host_ref
-from knarr.kits.objects import at
+from knarr.kits.objects import Object, at, condition
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 PATH: Final = "/knarr/v1/masters"
 CLOCK_SECONDS_MAX: Final = 60.0  # A join has the same limit.
 CLOCK_RESPONSE_SECONDS_MAX: Final = 6.0  # Longer than the timeout of `peers.probe`, so that it finds slow masters.
+JOIN_GRACE_SECONDS: Final = 300.0  # A new master copies the store before it serves.
 SET_CLOCK: Final = "set the clock that is wrong, preferably with NTP on all hosts"
 MASTER_DOWN: Final = FaultType("MasterDown")
 MASTER_STOPPING: Final = FaultType("MasterStopping", "progressing")
@@ -63,6 +65,17 @@ def faults(probed: Sequence[Master]) -> Iterator[Finding]:
             removal = f"Only if it is lost for good: `knarr host remove {name}` on another master"
             hint = f"run `knarr status` on {name}. {removal}"
             yield MASTER_DOWN.finding(host_ref(name), f"master {name} is down: {each['problem']}", hint)
+
+
+def is_joining(config: Config, name: str, node: Object, now: float) -> bool:
+    """Whether a master has just joined, and has not started yet. Its agent starts only once its server is ready.
+    node: empty if there is none. Raises ApiError, Refusal, ValueError."""
+    from knarr.apiserver import hosts  # `knarr status` starts faster without it
+
+    record = find(config, SECRETS.path(hosts.NAMESPACE, hosts.SECRET_PREFIX + name))
+    joined = int(base64.b64decode(at(record, "data", "valid-from") or "") or 0)
+    has_started = seconds_or_zero(condition(node, "Ready").get("lastHeartbeatTime")) >= joined
+    return not has_started and -CLOCK_SECONDS_MAX < now - joined < JOIN_GRACE_SECONDS
 
 
 def stopping_finding(name: str) -> Finding:

@@ -10,6 +10,7 @@ from functools import partial
 from knarr.client.resources import NODES
 from knarr.cluster.config import Config
 from knarr.cluster.status.findings import CLUSTER
+from knarr.cluster.status.master_status import is_joining
 from knarr.cluster.status.reads import find
 from knarr.cluster.status.sources import SOURCES, Scope, Source
 from knarr.cluster.status.survey import Survey
@@ -75,10 +76,14 @@ def _without_consequences(findings: Sequence[Finding]) -> list[Finding]:
 
 
 def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef]:
-    """Those of the absent hosts that were stopped on purpose a moment ago."""
+    """Those of the absent hosts that were stopped on purpose a moment ago, or are masters that are just joining."""
 
     def is_planned(host: ObjectRef) -> bool:
-        return planned_stops.is_recent(find(survey.config, NODES.path("", host.name)), time.time())
+        node = find(survey.config, NODES.path("", host.name))
+        if planned_stops.is_recent(node, time.time()):
+            return True
+        is_master = any(each["name"] == host.name for each in survey.masters)
+        return is_master and is_joining(survey.config, host.name, node, time.time())
 
     absent = {each.object for each in findings if each.reason in planned_stops.ABSENCES and is_lasting(each)}
     if not survey.is_ready or len(absent) > planned_stops.HOSTS_MAX:

@@ -4,13 +4,14 @@ Method: the whole command runs on the healthy master of conftest.py, after one c
 
 import json
 import time
+from base64 import b64encode
 from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
 from knarr.cli.verbs import down
 from knarr.client.errors import ConnectionFailed
-from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PODS
+from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PODS, SECRETS
 from knarr.cluster import encryption
 from knarr.cluster.status import history_status
 from knarr.conventions import node_reports, planned_stops
@@ -189,6 +190,30 @@ def test_a_master_that_was_stopped_on_purpose_is_excused_for_a_while(host, stopp
     del host.servers["192.0.2.3:6443"]
     assert whole(host) == (code, [f"{severity} MasterDown m3", f"{severity} NodeNotReady m3"], [])
     assert "master m3 is down" in host.problem()
+
+
+@pytest.mark.parametrize(
+    ("joined_seconds_ago", "heartbeat_seconds_ago", "severity"),
+    [
+        (100, None, "progressing"),
+        (100, 9000, "progressing"),  # It replaces a lost master.
+        (100, 50, "error"),  # It has started, and failed since.
+        (400, None, "error"),
+        (-4000, None, "error"),
+    ],
+)
+def test_a_joining_master_has_time_for_its_first_start(host, joined_seconds_ago, heartbeat_seconds_ago, severity):
+    add_master(host, "m2")
+    host.add_member("m3", heard=False)
+    del host.servers["192.0.2.3:6443"]
+    joined = str(int(time.time() - joined_seconds_ago))
+    host.api.put(SECRETS, "knarr-host-m3", "kube-system", data={"valid-from": b64encode(joined.encode()).decode()})
+    expected = [f"{severity} MasterDown m3"]
+    if heartbeat_seconds_ago:
+        ready = condition("Ready", "Unknown") | {"lastHeartbeatTime": format_time(time.time() - heartbeat_seconds_ago)}
+        host.api.put(NODES, "m3", status={"conditions": [ready]})
+        expected.append(f"{severity} NodeNotReady m3")
+    assert whole(host) == (int(severity == "error"), expected, [])
 
 
 @pytest.mark.parametrize(
