@@ -24,11 +24,11 @@ async def held_claim_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
         return None
     text = f"{title(claim)} gets no volume, so that it does not start empty beside its earlier data"
     if (forgotten := await inquiry.once(_forgotten_by_claim)) is None:
-        event = next((each for each in await inquiry.reader.events(claim) if each.reason == HELD.code), None)
-        if event is None:
+        if not any(each.reason == HELD.code for each in await inquiry.reader.events(claim)):
             return None
         hint = "ask an administrator to restore or discard that directory with `knarr volume`"
-        return inquiry.adopt(HELD.finding(ref_of(claim), text, hint, evidence=[event.message.partition("; ")[0]]))
+        evidence = f"its Event {HELD.code} names the node and the directory"
+        return inquiry.adopt(HELD.finding(ref_of(claim), text, hint, evidence=[evidence]))
     if (volume := forgotten.get((namespace_of(claim), name_of(claim)))) is None:
         return None
     return inquiry.adopt(HELD.finding(ref_of(claim), text, volume.cure, evidence=[volume.problem]))

@@ -30,6 +30,7 @@ from knarr.diagnosis.failures import describe_or_raise
 from knarr.diagnosis.labels import LabelIndex, selector_size
 from knarr.diagnosis.object_refs import ref_to, uid_or_name
 from knarr.diagnosis.pod_index import Pod, PodIndex, index_by_labels
+from knarr.diagnosis.route_faults import DETAIL_ANNOTATION
 from knarr.diagnosis.trimming import MESSAGE_MAX, drop_unused_fields
 from knarr.kits.objects import at, name_of, namespace_of, resource_version_of
 from knarr.kits.text.timestamps import seconds_or_zero
@@ -65,6 +66,7 @@ class Event(NamedTuple):
     reason: str
     message: str
     container: str  # "" if it is about the whole object
+    detail: str = ""  # only in knarr's Events about routes
 
 
 class Reader:
@@ -521,4 +523,6 @@ def _summarize_event(item: Object) -> Event:
     container = (at(item, "involvedObject", "fieldPath") or "").partition("{")[2].removesuffix("}")
     message = (item.get("message") or "").removeprefix("(combined from similar events): ").strip()
     message = shorten(message, MESSAGE_MAX)
-    return Event(seconds_or_zero(time), item.get("type") == "Warning", item.get("reason") or "", message, container)
+    detail = shorten(at(item, "metadata", "annotations", DETAIL_ANNOTATION) or "", MESSAGE_MAX)
+    is_warning = item.get("type") == "Warning"
+    return Event(seconds_or_zero(time), is_warning, item.get("reason") or "", message, container, detail)

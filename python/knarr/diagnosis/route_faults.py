@@ -14,6 +14,8 @@ from knarr.kits.objects import at, is_outdated, reason_and_message
 from knarr.kits.text.wording import format_names, shorten
 
 ACME: Final = "kubernetes.io/tls-acme"
+DETAIL_ANNOTATION: Final = "knarr.dev/detail"
+"""On an Event: the fault's text alone. The message has the hint too."""
 GATEWAY_GROUP: Final = "gateway.networking.k8s.io"
 FAULTS_MAX: Final = 8  # for one object
 #: The reasons that `why` takes from Events, each with a headline and a hint. A namespace's users can write Events, so
@@ -90,15 +92,18 @@ class Fault(NamedTuple):
     text: str
     hint: str = ""
 
+    def to_detail(self) -> str:
+        return shorten(self.text, _TEXT_CHARACTERS_MAX)
+
     def to_message(self) -> str:
         """The message of its Event."""
-        text = shorten(self.text, _TEXT_CHARACTERS_MAX)
+        text = self.to_detail()
         hint = REPORTED[self.reason][1] if self.reason in REPORTED else shorten(self.hint, _HINT_CHARACTERS_MAX)
         return f"{text}{_HINT}{hint}" if hint else text
 
     @classmethod
-    def from_event(cls, reason: str, message: str) -> Fault:
-        return cls(reason, message.partition(_HINT)[0])
+    def from_event(cls, reason: str, message: str, detail: str) -> Fault:
+        return cls(reason, detail or message.partition(_HINT)[0])  # A master of release 0.5 writes no detail.
 
 
 def is_route_reason(reason: str) -> bool:

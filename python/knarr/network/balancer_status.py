@@ -6,6 +6,10 @@ The load balancer keeps a record in a condition, because the owner of a Service 
 
 The ports stay there while the Service has no address. The checksum tells knarr's addresses from another controller's.
 Release 0.4 and earlier ones neither write nor update the record.
+
+A condition has no room for fields, and any annotation could be forged. So the load balancer's messages carry them in
+fixed places, and readers ignore the words: the value follows the last colon, and ports are PROTOCOL/NUMBER anywhere.
+The words must stay as they are while hosts of release 0.5 are supported, because those still match them.
 """
 
 from __future__ import annotations
@@ -25,10 +29,17 @@ CONFLICT_CONDITION: Final = "knarr.dev/LoadBalancerConflict"
 EXCLUDED_LABEL: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
 _OWN_MANAGER: Final = "knarr-controllers"
 _PORT: Final = re.compile(r"(TCP|UDP|SCTP)/([0-9]{1,5})")
+_VALUES: Final = re.compile(r": ([^\s,]+(?:, [^\s,]+)*)\Z")
 
 Port = tuple[str, int]
 """The protocol in upper case, and the number."""
 Entries = Sequence[Object] | None
+
+
+def listed_in(condition: Mapping[str, Any] | None) -> list[str]:
+    """The values at the end of a condition's message, as in `Any words: a, b`; none if it is only a sentence."""
+    found = _VALUES.search((condition or {}).get("message", ""))
+    return found[1].split(", ") if found else []
 
 
 def new_record(conditions: Entries, ports: Iterable[Port], addresses: Iterable[str], now: datetime) -> Object:
@@ -50,7 +61,7 @@ def recorded_ports(conditions: Entries) -> set[Port]:
 def matches_record(ingress: Entries, conditions: Entries) -> bool:
     """Whether the record was written together with these addresses."""
     checksum = _checksum(each.get("ip", "") for each in ingress or ())
-    return bool(_record(conditions).get("message", "").endswith(checksum))
+    return listed_in(_record(conditions)) == [checksum]
 
 
 def is_foreign(

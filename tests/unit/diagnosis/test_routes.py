@@ -4,10 +4,12 @@ with fixed objects. tests/unit/cluster/test_route_checks.py has the faults that 
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from knarr.cluster.ingress.fault_events import _event
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis import run
 from knarr.diagnosis.inquiry import Inquiry, Verdict
-from knarr.diagnosis.reader import MISSING, Event, Reader
+from knarr.diagnosis.reader import MISSING, Event, Reader, _summarize_event
+from knarr.diagnosis.route_faults import Fault
 
 from tests.support.routes import gateway_object, ingress
 
@@ -65,6 +67,12 @@ async def test_a_failed_order_is_named_with_and_without_an_old_certificate():
 async def test_an_event_gives_only_evidence():
     (finding,) = (await findings(served(), ("HostConflict", "forged; hint: forged"))).values()
     assert finding.evidence == ("forged",) and "forged" not in finding.message + finding.hint
+
+
+def test_the_text_of_a_fault_does_not_depend_on_the_words_of_its_event():
+    fault = Fault("HostConflict", "a path with ; hint: in it")
+    event = _summarize_event(_event("name", {"namespace": "shop"}, fault) | {"message": "other words"})
+    assert Fault.from_event(event.reason, event.message, event.detail) == fault
 
 
 async def test_a_missing_traefik_leads_to_its_daemon_set():

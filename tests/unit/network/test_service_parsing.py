@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 from knarr.network import services
-from knarr.network.balancer_status import is_foreign, new_record
+from knarr.network.balancer_status import is_foreign, matches_record, new_record, recorded_ports
 from knarr.network.services import Backends, ServicePort, parse_service, parse_slice, usable_endpoints
 from knarr.network.virtual import pool
 
@@ -24,6 +24,34 @@ def record(*ingress):
 
 def status(*ingress, conditions=()):
     return {"status": {"loadBalancer": {"ingress": list(ingress)}, "conditions": list(conditions)}}
+
+
+@pytest.mark.parametrize(
+    ("message", "nodes"),
+    [
+        ("Held by one of these nodes: a, b.example", ("a", "b.example")),
+        ("Other words: they may change: a", ("a",)),
+        (pool.NO_ENDPOINTS, ()),
+        ("fd00:: is in use", ()),
+        ("Held by one of these nodes: a, b, x is not in the pool of addresses", ()),
+    ],
+)
+def test_the_candidates_do_not_depend_on_the_words_of_their_condition(message, nodes):
+    found = pool.parse_assignment(status(OURS, conditions=[ASSIGNED | {"message": message}]))
+    assert found == (OURS["ip"], nodes)
+
+
+def test_former_addresses_and_the_record_do_not_depend_on_words():
+    former = {"type": pool.FORMER_CONDITION, "message": "Other words: fd00::, 192.0.2.9"}
+    assert pool.former_addresses([former]) == ["fd00::", "192.0.2.9"]
+    reworded = [record(OURS) | {"message": f"TCP/80 and other words: {record(OURS)['message'][-8:]}"}]
+    assert matches_record([OURS], reworded) and recorded_ports(reworded) == {("TCP", 80)}
+
+
+def test_hosts_of_release_0_5_still_find_their_words():
+    assert pool.CANDIDATES_PREFIX == "Held by one of these nodes: "
+    assert pool.FORMER_PREFIX == "It lost these addresses when they left the pool: "
+    assert pool.NO_ENDPOINTS == "no node in the subnet of the pool has a ready pod of this Service"
 
 
 def test_a_record_keeps_the_time_of_the_first_one():

@@ -10,6 +10,7 @@ import asyncio
 import base64
 import dataclasses
 import socket
+import ssl
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
 
 CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; certificates are valid from 5 minutes ago
 RESPONSE_SECONDS_MAX = 60.0
+HANDSHAKE_SECONDS_MAX = 10.0
 BUSY_SECONDS_MAX = 120.0  # longer than an election, and than the Lease of a node that was reset
 # An older master does not send the settings that it lacks.
 SHARED_DEFAULTS = {name: DEFAULTS[name] for name in (*SHARED, *FOLLOWED)}
@@ -206,6 +208,18 @@ def check_clock(server_now: datetime | None) -> None:
         raise Refusal(f"this host's clock is {how} the master's", "set the clock, preferably with NTP on all hosts")
 
 
+def _certificate_problem(url: str, authority: str) -> str:
+    """Why the server's certificate is not trusted; "" if it is, or if there is no response. ConnectionFailed has no
+    reason, so this tries another handshake, without the token."""
+    try:
+        asyncio.run(server_time(Connection((url,), ca=authority.encode()), HANDSHAKE_SECONDS_MAX))
+    except ssl.SSLCertVerificationError as error:
+        return f"its certificate is not trusted ({error.verify_message})"
+    except (OSError, EOFError, ValueError):
+        pass
+    return ""
+
+
 def post_join_request(url: str, authority: str, token: str, body: JoinRequest, say: Say | None) -> JoinReply:
     """Send a join request, and retry while the cluster is busy. Raises Refusal, ApiError."""
     connection = Connection((url,), ca=authority.encode(), token=token)
@@ -216,8 +230,7 @@ def post_join_request(url: str, authority: str, token: str, body: JoinRequest, s
             reply = send(connection, lambda http: http.call("POST", "/knarr/v1/join", None, body), RESPONSE_SECONDS_MAX)
             response.update(cast("JoinReply", reply))
         except ConnectionFailed as cause:
-            if "the server's certificate" in cause.message:
-                reason = cause.message.split(": ")[1]
+            if reason := _certificate_problem(url, authority):
                 raise Refusal(
                     f"{url} could not prove that it belongs to that cluster: {reason}", NEW_COMMAND_HINT
                 ) from None

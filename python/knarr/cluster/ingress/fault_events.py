@@ -20,7 +20,7 @@ from knarr.client.informer import Informer, VersionSink
 from knarr.client.protocol import Object
 from knarr.client.resources import EVENTS
 from knarr.cluster.ingress.settings import MANAGED_BY, MANAGER, own_object
-from knarr.diagnosis.route_faults import Fault
+from knarr.diagnosis.route_faults import DETAIL_ANNOTATION, Fault
 from knarr.kits import clock
 from knarr.kits.objects import name_of, namespace_of
 from knarr.kits.system.paths import short_id
@@ -85,7 +85,9 @@ class FaultEvents:
 
 def _event(name: str, route: Object, fault: Fault) -> Object:
     now = format_time(clock.now())
-    return own_object("Event", name, route["namespace"]) | {
+    event = own_object("Event", name, route["namespace"])
+    event["metadata"]["annotations"] = {DETAIL_ANNOTATION: fault.to_detail()}
+    return event | {
         "involvedObject": route,
         "type": "Warning",
         "reason": fault.reason,

@@ -15,7 +15,7 @@ from knarr.conventions.faults import FaultType, Finding
 from knarr.kits.objects import find_condition
 from knarr.network.linux.addresses import virtual_addresses
 from knarr.network.virtual.election import OVERLAP_SECONDS, RENEW_SECONDS
-from knarr.network.virtual.pool import CONDITIONS, NO_ENDPOINTS, parse_assignment
+from knarr.network.virtual.pool import CONDITIONS, parse_assignment
 from knarr.network.virtual.record import API_LABEL, API_NAMESPACE, API_PREFIX, NODE_NAMESPACE, Record, parse_record
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ def _service_entries(service: dict[str, Any]) -> Iterator[VirtualAddress]:
             address, nodes = parse_assignment(service, family)
             entry = _entry(address, "Service {namespace}/{name}".format_map(service["metadata"]), list(nodes))
             # What a tenant can cause is no fault of the cluster.
-            if not address or condition["message"] == NO_ENDPOINTS:
+            if not nodes:
                 entry["waiting"] = condition["message"]
             yield entry
 

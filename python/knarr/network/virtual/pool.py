@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from knarr.kits.objects import condition_status, find_condition
+from knarr.network.balancer_status import listed_in
 from knarr.network.family import FAMILIES, IPV4, IPV6, Address, Family
 
 ADDRESSES_MAX: Final = 512  # of each family
@@ -69,8 +70,7 @@ def _parse_ends(item: str) -> tuple[Address, Address]:
 
 
 def former_addresses(conditions: Entries) -> list[str]:
-    listed = (find_condition(conditions, FORMER_CONDITION) or {}).get("message", "").removeprefix(FORMER_PREFIX)
-    return listed.split(", ") if listed else []
+    return listed_in(find_condition(conditions, FORMER_CONDITION))
 
 
 def assigned_address(ingress: Entries, conditions: Entries, family: Family) -> str:
@@ -86,5 +86,4 @@ def parse_assignment(service: Mapping[str, Any], family: Family = IPV4) -> tuple
     conditions = status.get("conditions")
     if not (address := assigned_address((status.get("loadBalancer") or {}).get("ingress"), conditions, family)):
         return "", ()
-    names = (find_condition(conditions, CONDITIONS[family]) or {}).get("message", "").partition(CANDIDATES_PREFIX)[2]
-    return address, tuple(names.split(", ")) if names else ()
+    return address, tuple(listed_in(find_condition(conditions, CONDITIONS[family])))

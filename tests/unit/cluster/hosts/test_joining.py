@@ -6,6 +6,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import json
+import ssl
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
@@ -203,12 +204,25 @@ def test_a_store_without_settings_is_not_overwritten(cluster):
         ("GET /ca.crt", b"<html>", "is not a knarr server"),
         ("GET /ca.crt", ConnectionFailed("reset"), "does not respond: reset"),
         (JOIN, ConnectionFailed("reset"), "does not respond: reset"),
-        (JOIN, ConnectionFailed("url: the server's certificate is wrong"), "could not prove that it belongs"),
     ],
 )
 def test_a_server_that_is_no_master_is_named(cluster, world, route, response, message):
     world.api.routes[route] = response
     with refused(message, "knarr"):
+        cluster.join()
+
+
+def test_a_server_with_the_ca_but_without_its_key_is_named(cluster, world):
+    async def server_time(connection, _seconds):
+        assert not connection.token
+        if not connection.insecure:
+            error = ssl.SSLCertVerificationError()
+            error.verify_message = "self-signed certificate"
+            raise error
+
+    world.api.routes[JOIN] = ConnectionFailed("any words")
+    join_request.server_time.side_effect = server_time
+    with refused("could not prove that it belongs.*self-signed certificate", "knarr"):
         cluster.join()
 
 
