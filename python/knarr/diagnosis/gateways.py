@@ -8,6 +8,9 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import SECRETS, SERVICES
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis.certificates import certificate_causes, unless_renewal_fails
+from knarr.diagnosis.entrances.objects import ROUTE_KINDS
+from knarr.diagnosis.entrances.routes import listener_secrets, rule_backends
+from knarr.diagnosis.entrances.rows import Backend
 from knarr.diagnosis.ingresses import backend_route_causes
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
 from knarr.diagnosis.reader import MISSING
@@ -16,7 +19,7 @@ from knarr.diagnosis.route_reports import TRAEFIK, fault_causes, reported_faults
 from knarr.diagnosis.traefik_rules import gateway_route_faults
 from knarr.kits.objects import at, is_outdated, namespace_of, title
 
-_KINDS: Final = ("Gateway", "ListenerSet", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute")
+_KINDS: Final = ("Gateway", "ListenerSet", *ROUTE_KINDS)
 
 
 def is_gateway_or_route(item: Object) -> bool:
@@ -54,13 +57,7 @@ async def check_gateway_or_route(inquiry: Inquiry, item: Object) -> Verdict:
 
 def _secrets_of(item: Object) -> list[tuple[str, str]]:
     """The namespace and name of each Secret that its listeners serve."""
-    found = (
-        (str(ref.get("namespace") or namespace_of(item)), str(ref.get("name")))
-        for listener in entries_at(item, "spec", "listeners")
-        if at(listener, "tls", "mode") != "Passthrough"
-        for ref in entries_at(listener, "tls", "certificateRefs")
-        if (ref.get("group") or "", ref.get("kind", "Secret")) == ("", "Secret")
-    )
+    found = (each for listener in entries_at(item, "spec", "listeners") for each in listener_secrets(item, listener))
     return list(dict.fromkeys(found))
 
 
@@ -68,7 +65,7 @@ async def _mark_missing_reference(inquiry: Inquiry, item: Object, causes: list[C
     """Conditions and Events say only in words which object is missing."""
     references = [(_resource_of(parent), parent.namespace, parent.name) for parent, _ in parents_of(item)]
     references += [(SECRETS, *each) for each in _secrets_of(item)]
-    references += [(SERVICES, namespace_of(item), name) for _, name, _ in _backends(item)]
+    references += [(SERVICES, each.namespace, each.name) for _, each in _backends(item)]
     for resource, namespace, name in references:
         if await inquiry.reader.get(resource, name, namespace, metadata=True, optional=True) is MISSING:
             for cause in causes:
@@ -91,17 +88,10 @@ def _is_accepted(item: Object) -> bool:
     )
 
 
-def _backends(route: Object) -> list[tuple[str, str, int | str]]:
+def _backends(route: Object) -> list[tuple[str, Backend]]:
     """Services of other namespaces are left to the conditions, because the user may not read them."""
-    return [
-        ("requests", str(ref.get("name")), ref["port"])
-        for rule in entries_at(route, "spec", "rules")
-        for ref in entries_at(rule, "backendRefs")
-        if (ref.get("group") or "", ref.get("kind", "Service")) == ("", "Service")
-        and ref.get("namespace") in (None, namespace_of(route))
-        and isinstance(ref.get("port"), int)
-        and ref.get("weight") != 0
-    ]
+    found = (each for rule in entries_at(route, "spec", "rules") for each in rule_backends(route, rule))
+    return [("requests", each) for each in found if each and each.namespace == namespace_of(route)]
 
 
 async def _parent_causes(inquiry: Inquiry, item: Object, is_accepted: bool) -> list[Cause]:

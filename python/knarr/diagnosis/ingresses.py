@@ -12,6 +12,8 @@ from knarr.client.resources import INGRESS_CLASSES, SECRETS, SERVICES
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis import traefik_rules
 from knarr.diagnosis.certificates import certificate_causes, unless_renewal_fails
+from knarr.diagnosis.entrances.routes import CLASS_ANNOTATION, ingress_paths
+from knarr.diagnosis.entrances.rows import Backend
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, has_error
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.route_faults import (
@@ -20,7 +22,6 @@ from knarr.diagnosis.route_faults import (
     Fault,
     acme_faults,
     is_route_reason,
-    paths_of,
     secrets_of,
     tls_host_faults,
     wants_certificate,
@@ -33,7 +34,6 @@ from knarr.kits.text.wording import format_names
 _ENABLE_HINT: Final = (
     "install an ingress controller; on a master of knarr: sudo knarr ingress enable (docs/guides/ingress.md)"
 )
-_CLASS_ANNOTATION: Final = "kubernetes.io/ingress.class"
 _CERTIFICATE_REASONS: Final = ("AcmeWithoutTls", "CertificateFailed", "InvalidCertificate", "TlsHostMismatch")
 
 
@@ -69,7 +69,7 @@ async def _mark_missing_class(inquiry: Inquiry, ingress: Object, causes: list[Ca
 
 async def _faults(inquiry: Inquiry, ingress: Object) -> list[Fault]:
     faults = [*await reported_faults(inquiry, ingress), *acme_faults(ingress), *tls_host_faults(ingress)]
-    name = ingress["spec"].get("ingressClassName") or at(ingress, "metadata", "annotations", _CLASS_ANNOTATION)
+    name = ingress["spec"].get("ingressClassName") or at(ingress, "metadata", "annotations", CLASS_ANNOTATION)
     if name == TRAEFIK or (not name and traefik_rules.options_of(ingress, "router")):
         faults += islice(traefik_rules.ingress_faults(ingress), FAULTS_MAX)
     has_address = at(ingress, "status", "loadBalancer", "ingress")
@@ -79,13 +79,13 @@ async def _faults(inquiry: Inquiry, ingress: Object) -> list[Fault]:
 
 
 async def backend_route_causes(
-    inquiry: Inquiry, item: Object, backends: Iterable[tuple[str, str, int | str]]
+    inquiry: Inquiry, item: Object, backends: Iterable[tuple[str, Backend]]
 ) -> tuple[list[Cause], list[Cause]]:
     """The causes that keep a route from working, and the other causes of its Services.
     backends: which requests go to which Service and port."""
     namespace, blocking, found = namespace_of(item), list[Cause](), list[Cause]()
     seen = set()
-    for route, name, port in backends:
+    for route, (_, name, port) in backends:
         if (name, port) in seen:
             continue
         seen.add((name, port))
@@ -107,7 +107,7 @@ async def _has_ready_endpoint(inquiry: Inquiry, service: Object) -> bool:
     return bool(ready)
 
 
-def _blocks_route(cause: Cause, port: int | str, has_endpoints: bool) -> bool:
+def _blocks_route(cause: Cause, port: int | str | None, has_endpoints: bool) -> bool:
     if cause.port is not None:
         return port in (cause.port["port"], cause.port.get("name"))
     return cause.reason == "MissingPort" or (not has_endpoints and cause.reason != "NoLoadBalancer")
@@ -162,8 +162,7 @@ async def _address_cause(inquiry: Inquiry, ingress: Object) -> Cause:
     return inquiry.cause(severity, "NoAddress", text, ref_of(ingress), evidence, hint=hint)
 
 
-def _backends(ingress: Object) -> Iterator[tuple[str, str, int | str]]:
-    routes = [(f"{host}{path.get('path') or '/'}", path.get("backend")) for host, path in paths_of(ingress)]
-    for route, backend in (("unmatched requests", ingress["spec"].get("defaultBackend")), *routes):
-        if service := at(backend, "service"):
-            yield route, service["name"], at(service, "port", "number") or at(service, "port", "name")
+def _backends(ingress: Object) -> Iterator[tuple[str, Backend]]:
+    for host, path, match, backend in ingress_paths(ingress):
+        if backend:
+            yield "unmatched requests" if match == "default" else f"{host}{path}", backend

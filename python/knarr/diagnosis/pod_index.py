@@ -56,8 +56,10 @@ class Pod:
     deleted: bool
     drained: bool  # whether a drain evicts it
     ports: tuple[tuple[str, int, str], ...]  # (name, number, protocol)
+    host_ports: tuple[tuple[str, int, int, str], ...]  # (hostIP, hostPort, containerPort, protocol)
     probed_ports: frozenset[int]  # the TCP ports that must accept connections for it to be ready
     uses_host_network: bool
+    address: str  # its first one, or ""
     has_ipv6: bool
     controller: tuple[str, ...]  # apiVersion, kind and name; empty without one
     started: float  # when its oldest running container started, or 0
@@ -87,6 +89,7 @@ class _SpecSummary(NamedTuple):
     """The fields of `Pod` that the replicas of a workload share."""
 
     ports: tuple[tuple[str, int, str], ...]
+    host_ports: tuple[tuple[str, int, int, str], ...]
     probed_ports: frozenset[int]
     read_once: tuple[tuple[str, str, bool], ...]
     environment: tuple[Address | Unfilled, ...]
@@ -114,6 +117,7 @@ class PodIndex:
         starts = filter(None, (at(each, "state", "running", "startedAt") for each in statuses))
         shared = self._summarize_spec(item)
         claims = tuple(claim_names(item))
+        addresses = [each.get("ip", "") for each in at(item, "status", "podIPs") or ()]
         pod = Pod(
             namespace=self._intern(metadata["namespace"]),
             name=metadata["name"],
@@ -126,9 +130,11 @@ class PodIndex:
             deleted="deletionTimestamp" in metadata,
             drained=owner.get("kind") != "DaemonSet" and _MIRROR not in (metadata.get("annotations") or ()),
             ports=shared.ports,
+            host_ports=shared.host_ports,
             probed_ports=shared.probed_ports,
             uses_host_network=bool(spec.get("hostNetwork")),
-            has_ipv6=any(":" in each.get("ip", "") for each in at(item, "status", "podIPs") or ()),
+            address=addresses[0] if addresses else "",
+            has_ipv6=any(":" in each for each in addresses),
             controller=self._intern((owner["apiVersion"], owner["kind"], owner["name"]) if owner else ()),
             started=seconds_or_zero(min(starts, default=None)),
             is_hollow=all(each.get("containerID", "hollow:").startswith("hollow:") for each in statuses),
@@ -153,10 +159,17 @@ class PodIndex:
         sidecars = (each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always")
         containers = [*spec["containers"], *sidecars]
         ports = tuple((each.get("name", ""), each["containerPort"], each["protocol"]) for each in container_ports(item))
+        host_ports = tuple(
+            (each.get("hostIP", ""), each["hostPort"], each["containerPort"], each["protocol"])
+            for container in containers
+            for each in container.get("ports") or ()
+            if each.get("hostPort")
+        )
         read_once = tuple(dict.fromkeys(_objects_read_once(spec, containers)))
         has_odd_volume = bool(mounts.unmounted_claims(spec) or mounts.relative_host_paths(spec))
         summary = _SpecSummary(
             ports=self._intern(ports),
+            host_ports=self._intern(host_ports),
             probed_ports=self._intern(frozenset(filter(None, (probed_port(each, "readiness") for each in containers)))),
             read_once=self._intern(read_once),
             environment=self._intern(tuple(islice(read_environment(spec, containers), _ENVIRONMENT_MAX))),

@@ -14,6 +14,7 @@ from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import SERVICES
 from knarr.conventions.faults import ObjectRef, Severity, ref_of
+from knarr.diagnosis.entrances.backends import TargetPorts
 from knarr.diagnosis.inquiry import Cause, Inquiry
 from knarr.diagnosis.labels import LabelIndex
 from knarr.diagnosis.pod_facts import Facts, Listener
@@ -81,7 +82,7 @@ class _Backends:
         self.pods = pods
         self._budget = inquiry.reader.budget
         self._ports = service["spec"].get("ports") or ()
-        self._numbers: dict[str, dict[tuple[str, str], int]] = {}  # by uid, then by name and protocol
+        self.target_number = TargetPorts().number
         self._sockets: dict[str, dict[tuple[str, int], list[Listener]]] = {}  # by uid, then by protocol and number
         self._unused: dict[str, list[Listener]] = {}  # by uid
 
@@ -93,14 +94,6 @@ class _Backends:
     def declared_targets(self) -> set[tuple[str | int, str]]:
         """Each declared name and number, with its protocol."""
         return {(target, protocol) for name, number, protocol in self.declared for target in (name, number)}
-
-    def target_number(self, port: Object, pod: Pod) -> int:
-        """The number of a Service port's target, or 0 if the pod lacks a port of that name."""
-        if isinstance(target := port["targetPort"], int):
-            return target
-        if pod.uid not in self._numbers:
-            self._numbers[pod.uid] = {(name, protocol): number for name, number, protocol in reversed(pod.ports)}
-        return self._numbers[pod.uid].get((target, port["protocol"]), 0)
 
     def sockets(self, pod: Pod, listeners: list[Listener], protocol: str, number: int) -> list[Listener]:
         """Those of the pod's listeners that have this port."""

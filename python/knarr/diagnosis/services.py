@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import (
     ENDPOINT_SLICES,
@@ -13,6 +11,7 @@ from knarr.client.resources import (
 from knarr.client.workload_resources import workload_resources
 from knarr.conventions.faults import Severity, ref_of
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS
+from knarr.diagnosis.entrances.backends import SERVICE_NAME, SYSTEM_SERVICES, PortsByKey, ports_by_key
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
 from knarr.diagnosis.labels import LabelIndex, Labelled
 from knarr.diagnosis.pod_index import Pod, PodIndex
@@ -24,13 +23,9 @@ from knarr.kits.objects import at, name_of, namespace_of, title
 from knarr.kits.text.wording import command, format_count, format_fraction, format_names
 from knarr.values import selector_text
 
-_SERVICE_NAME: Final = "kubernetes.io/service-name"
-#: These have no endpoints if the API server has a loopback address, or if each node serves DNS itself.
-_SYSTEM_SERVICES: Final = (("default", "kubernetes"), ("kube-system", "kube-dns"))
-
 
 def _service_of(endpoint_slice: Object) -> str:
-    return str(at(endpoint_slice, "metadata", "labels", _SERVICE_NAME))
+    return str(at(endpoint_slice, "metadata", "labels", SERVICE_NAME))
 
 
 async def ready_endpoints(inquiry: Inquiry, service: Object) -> int | None:
@@ -39,7 +34,7 @@ async def ready_endpoints(inquiry: Inquiry, service: Object) -> int | None:
 
 
 async def _count_ready_endpoints(inquiry: Inquiry, namespace: str, name: str) -> int | None:
-    slices = await inquiry.reader.grouped(ENDPOINT_SLICES, namespace, _service_of, name, f"{_SERVICE_NAME}={name}")
+    slices = await inquiry.reader.grouped(ENDPOINT_SLICES, namespace, _service_of, name, f"{SERVICE_NAME}={name}")
     if slices is None:
         return None
     families = {each["addressType"] for each in slices}
@@ -54,7 +49,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     ready = await ready_endpoints(inquiry, service)
     summary = "its endpoints cannot be read" if ready is None else f"it has {format_count(ready, 'ready endpoint')}"
     if not spec.get("selector"):
-        if (where.namespace, where.name) in _SYSTEM_SERVICES:
+        if (where.namespace, where.name) in SYSTEM_SERVICES:
             return Verdict(summary, causes, conclusive=bool(ready))
         if ready == 0:
             text, hint = f"{title(service)} has no ready endpoint", "give it a selector, or an EndpointSlice"
@@ -169,9 +164,9 @@ async def has_port(inquiry: Inquiry, service: Object, port: int | str | None) ->
     return port in await inquiry.once(_port_numbers_and_names, namespace_of(service), name_of(service))
 
 
-async def _port_numbers_and_names(inquiry: Inquiry, namespace: str, name: str) -> set[int | str | None]:
-    ports = at(await inquiry.reader.get(SERVICES, name, namespace), "spec", "ports") or ()
-    return {key for each in ports for key in (each["port"], each.get("name"))}
+async def _port_numbers_and_names(inquiry: Inquiry, namespace: str, name: str) -> PortsByKey:
+    service = await inquiry.reader.get(SERVICES, name, namespace)
+    return ports_by_key(service) if service else {}
 
 
 async def _load_balancer_causes(inquiry: Inquiry, service: Object) -> list[Cause]:

@@ -48,8 +48,16 @@ def drop_unused_fields(resource: Resource, item: Object) -> Object:
             for field in ("containers", "initContainers", "volumes", "affinity"):
                 (at(item, "spec", "template", "spec") or {}).pop(field, None)
         case "endpointslices.discovery.k8s.io":
-            item["ready"] = sum(at(each, "conditions", "ready") is not False for each in item.pop("endpoints", 0) or ())
+            item["ready"] = count_ready_endpoints(item)
+            item.pop("endpoints", None)
     return item
+
+
+def count_ready_endpoints(endpoint_slice: Object) -> int:
+    """The slice may be whole or trimmed."""
+    if "ready" in endpoint_slice:
+        return int(endpoint_slice["ready"])
+    return sum(at(each, "conditions", "ready") is not False for each in endpoint_slice.get("endpoints") or ())
 
 
 def _is_volume_task(config_map: Object) -> bool:

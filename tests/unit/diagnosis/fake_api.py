@@ -15,6 +15,8 @@ READY = [{"type": "Ready", "status": "True"}]
 _CLUSTER_KINDS = (
     "Namespace",
     "Node",
+    "IngressClass",
+    "GatewayClass",
     "PersistentVolume",
     "APIService",
     "PriorityClass",
@@ -60,6 +62,8 @@ class FakeApi:
 
 
 def plural_of(kind):
+    if kind.endswith("Policy"):
+        return kind.lower().removesuffix("y") + "ies"
     return kind.lower() + ("es" if kind.endswith("s") else "s")
 
 

@@ -1,0 +1,185 @@
+"""Where a port of a Service, or of a node, leads."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from functools import cached_property
+from typing import Final
+
+from knarr.diagnosis.entrances.objects import Objects
+from knarr.diagnosis.entrances.policies import DNS_SERVICE, Policies, Source
+from knarr.diagnosis.entrances.rows import Backend, Obstacle, Replicas, Target, Way, obstacle, port_text, shared_between
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.trimming import count_ready_endpoints
+from knarr.kits.objects import Object, labels_of, name_of, namespace_of
+
+SERVICE_NAME: Final = "kubernetes.io/service-name"
+#: These have no endpoints if the API server has a loopback address, or if each node serves DNS itself.
+SYSTEM_SERVICES: Final = (("default", "kubernetes"), DNS_SERVICE)
+
+PortsByKey = dict[int | str | None, Object]
+
+
+def ports_by_key(service: Object, protocol: str = "TCP") -> PortsByKey:
+    """The ports of a Service by their numbers and names. Of two with one number, that of `protocol` counts."""
+    ports = sorted(service["spec"].get("ports") or (), key=lambda each: each.get("protocol") == protocol)
+    return {key: each for each in ports for key in (each.get("port"), each.get("name"))}
+
+
+class TargetPorts:
+    """Finds the container's port that a Service's port leads to."""
+
+    def __init__(self) -> None:
+        self._numbers: dict[str, dict[tuple[str, str], int]] = {}  # by uid, then by name and protocol
+
+    def number(self, port: Object, pod: Pod) -> int:
+        """0 if the pod lacks a port of that name."""
+        if isinstance(target := port["targetPort"], int):
+            return target
+        if pod.uid not in self._numbers:
+            self._numbers[pod.uid] = {(name, protocol): number for name, number, protocol in reversed(pod.ports)}
+        return self._numbers[pod.uid].get((target, port["protocol"]), 0)
+
+
+class Backends:
+    """Its methods raise TooMuchWork."""
+
+    def __init__(self, objects: Objects, policies: Policies) -> None:
+        self._objects = objects
+        self._policies = policies
+        self._target_ports = TargetPorts()
+        self._ports: dict[tuple[str, str, str], PortsByKey] = {}
+        self._ways: dict[tuple[Backend, Source, str], Way] = {}
+        self._selected: dict[tuple[str, str], list[Replicas]] = {}
+
+    def way_to(self, backend: Backend, source: Source, protocol: str = "TCP") -> Way:
+        key = (backend, source, protocol)
+        if key not in self._ways:
+            self._ways[key] = Way(end=obstacle("service", "NoEndpoints"))  # Aliases can form a cycle.
+            try:
+                found = self._follow(backend, source, protocol)
+            finally:
+                del self._ways[key]
+            self._ways[key] = found
+        return self._ways[key]
+
+    def _follow(self, backend: Backend, source: Source, protocol: str) -> Way:
+        namespace, name, wanted = backend
+        service = self._objects.get("Service", namespace, name)
+        if service is None:
+            doubt = self._objects.doubt_if_unread("Service")
+            missing = obstacle("service", "MissingService", namespace=namespace, name=name)
+            return Way(doubt=doubt) if doubt else Way(end=missing)
+        if service["spec"].get("type") == "ExternalName":
+            return self._follow_alias(service["spec"]["externalName"], backend, source, protocol)
+        if wanted is None:
+            return self.way_of(service, None, source)
+        if (namespace, name, protocol) not in self._ports:
+            self._ports[namespace, name, protocol] = ports_by_key(service, protocol)
+        port = self._ports[namespace, name, protocol].get(wanted)
+        if port is None or port["protocol"] != protocol:
+            return Way(end=obstacle("service", "MissingPort", port=port_text(wanted, protocol)))
+        return self.way_of(service, port, source)
+
+    def _follow_alias(self, host: str, backend: Backend, source: Source, protocol: str) -> Way:
+        """Only an ingress controller's options tell whether it serves an alias."""
+        match host.split("."):
+            case [name, namespace, "svc", *_] if source == "cluster" and self._objects.namespaces is None:
+                return self.way_to(Backend(namespace, name, backend.port), source, protocol)
+        return Way(doubt=obstacle("service", "ExternalName", name=host))
+
+    def way_of(self, service: Object, port: Object | None, source: Source) -> Way:
+        """port: one of the Service's, or None for its name alone."""
+        spec, key = service["spec"], (namespace_of(service), name_of(service))
+        if not spec.get("selector"):
+            return self._way_to_slices(key, port)
+        if doubt := self._objects.doubt_if_unread("Pod"):
+            return Way(doubt=doubt)
+        if key not in self._selected:
+            self._selected[key] = self._objects.selected(key[0], {"matchLabels": spec["selector"]})
+        if not (selected := self._selected[key]):
+            return Way(end=obstacle("service", "NoEndpoints"))
+        self._objects.budget.spend(key[0], sum(len(each.pods) for each in selected))
+        if port is None:
+            ready = [pod for each in selected for pod in _ready(each)]
+            return _way_to_pods(ready) if ready else Way(end=obstacle("pod", "NoReadyPod"))
+        numbers = ((each, self._target_ports.number(port, each.sample)) for each in selected)
+        targets = [Target(each, port["protocol"], number) for each, number in numbers if number]
+        if not targets:
+            return Way(end=obstacle("pod", "PortMismatch", port=port_text(port["targetPort"], port["protocol"])))
+        service_ports = tuple(filter(None, (port["port"], port.get("nodePort"))))
+        return self.way_to_targets(targets, source, service_ports, needs_ipv6=spec.get("ipFamilies") == ["IPv6"])
+
+    def way_to_targets(
+        self,
+        targets: Iterable[Target],
+        source: Source,
+        service_ports: tuple[int, ...] = (),
+        *,
+        needs_ipv6: bool = False,
+    ) -> Way:
+        ways = []
+        end = obstacle("pod", "NoReadyPod")
+        for target in targets:
+            ready = _ready(target.replicas)
+            if ready and needs_ipv6:
+                ready = [pod for pod in ready if pod.has_ipv6]
+                end = obstacle("pod", "NoIPv6Address")
+            if ready:
+                ruling = self._policies.ruling(target, source, service_ports)
+                ways.append(self._way_to_sockets(target, ready).behind(Way(end=ruling.end, doubt=ruling.doubt)))
+        return shared_between(ways) if ways else Way(end=end)
+
+    def _way_to_sockets(self, target: Target, ready: list[Pod]) -> Way:
+        """A pod whose sockets are not known is taken at its word."""
+        port = port_text(target.port, target.protocol)
+        serving = []
+        end: Obstacle | None = None
+        is_seen = target.protocol == "TCP" and target.port in target.replicas.sample.probed_ports
+        read = self._objects.listeners if target.protocol != "SCTP" else None
+        for pod in ready:
+            if read is None or (sockets := read(pod)) is None:
+                serving.append(pod)
+                continue
+            is_seen = True
+            bound = [each for each in sockets if (each.protocol, each.port) == (target.protocol, target.port)]
+            if all(each.is_loopback for each in bound):
+                end = obstacle("pod", "LoopbackOnly" if bound else "NotListening", port=port)
+            else:
+                serving.append(pod)
+        declared = target.replicas.sample.ports
+        is_odd = not is_seen and declared and not any(each[1:] == (target.port, target.protocol) for each in declared)
+        doubt = obstacle("pod", "PortMismatch", port=port) if is_odd else None
+        return _way_to_pods(serving)._replace(end=end, doubt=doubt, targets=(target,))
+
+    def _way_to_slices(self, service: tuple[str, str], port: Object | None) -> Way:
+        if doubt := self._objects.doubt_if_unread("EndpointSlice"):
+            return Way(doubt=doubt)
+        by_family: Counter[str] = Counter()
+        slices = self._slices.get(service, [])
+        self._objects.budget.spend(service[0], len(slices))
+        for each in slices:
+            names = {(known.get("name") or "", known.get("protocol")) for known in each.get("ports") or ()}
+            if port is None or (port.get("name") or "", port["protocol"]) in names:
+                by_family[each["addressType"]] += count_ready_endpoints(each)
+        if ready := max(by_family.values(), default=0):
+            return Way(ready)
+        if service in SYSTEM_SERVICES:
+            return Way(doubt=obstacle("service", "ServedByHosts"))
+        return Way(end=obstacle("service", "NoEndpoints"))
+
+    @cached_property
+    def _slices(self) -> dict[tuple[str, str], list[Object]]:
+        found = defaultdict(list)
+        for each in self._objects.of_kind("EndpointSlice"):
+            found[namespace_of(each), labels_of(each).get(SERVICE_NAME, "")].append(each)
+        return found
+
+
+def _ready(replicas: Replicas) -> list[Pod]:
+    return [pod for pod in replicas.pods if pod.ready and not pod.deleted]
+
+
+def _way_to_pods(pods: list[Pod]) -> Way:
+    return Way(len(pods), nodes=frozenset(pod.node for pod in pods))

@@ -1,0 +1,284 @@
+"""Who may connect to a port of a pod. A connection needs the consent of the policies at both of its ends.
+
+network/policy/ enforces the same rules, and a test compares the two. Traffic between a pod and its own node is always
+allowed, so it says nothing about an entrance, and is left out.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property, lru_cache
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
+from typing import Final, Literal, NamedTuple
+
+from knarr.diagnosis.entrances.objects import Objects, client_of
+from knarr.diagnosis.entrances.rows import OUTSIDE, Client, Code, Obstacle, Replicas, Target, obstacle, port_text
+from knarr.kits.objects import Object, at, labels_of, name_of, namespace_of
+from knarr.pods import selects
+
+Direction = Literal["ingress", "egress"]
+#: Who uses an entrance: any client in the cluster, one outside, a controller that is not known, or these pods.
+Source = Literal["cluster", "outside", "unknown"] | tuple[Replicas, ...]
+
+DNS_SERVICE: Final = ("kube-system", "kube-dns")
+_DNS_PORT: Final = 53
+_PEERS: Final = {"ingress": "from", "egress": "to"}
+_NAMESPACE_LABEL: Final = "kubernetes.io/metadata.name"
+
+
+class Rule(NamedTuple):
+    """Without peers it allows everybody, and without ports all ports."""
+
+    policy: Object
+    peers: Sequence[Object]
+    ports: Sequence[Object]
+
+    def covers(self, target: Target) -> bool:
+        return not self.ports or any(_is_port_of(each, target) for each in self.ports)
+
+
+class Ruling(NamedTuple):
+    end: Obstacle | None = None
+    doubt: Obstacle | None = None
+
+
+class Policies:
+    """Its methods raise TooMuchWork."""
+
+    def __init__(self, objects: Objects) -> None:
+        self._objects = objects
+        self._selecting: dict[str, dict[tuple[Replicas, Direction], list[Object]]] = {}
+        self._namespaces: dict[str, list[str]] = {}  # by the text of a selector
+        self._rulings: dict[tuple[Target, Source, tuple[int, ...]], Ruling] = {}
+
+    def selecting(self, replicas: Replicas, direction: Direction) -> Sequence[Object]:
+        """The policies that isolate these pods."""
+        namespace = replicas.sample.namespace
+        if namespace not in self._selecting:
+            found = defaultdict(list)
+            for policy in self._objects.of_kind("NetworkPolicy", namespace):
+                types = at(policy, "spec", "policyTypes") or ["Ingress"]
+                for each in self._objects.selected(namespace, at(policy, "spec", "podSelector") or {}):
+                    for kind in () if each.sample.uses_host_network else types:
+                        found[each, kind.lower()].append(policy)
+            self._selecting[namespace] = found
+        return self._selecting[namespace].get((replicas, direction), ())
+
+    def _rules(self, replicas: Replicas, direction: Direction) -> list[Rule]:
+        rules = [
+            Rule(policy, each.get(_PEERS[direction]) or (), each.get("ports") or ())
+            for policy in self.selecting(replicas, direction)
+            for each in at(policy, "spec", direction) or ()
+        ]
+        self._objects.budget.spend(
+            replicas.sample.namespace, sum(1 + len(each.peers) + len(each.ports) for each in rules)
+        )
+        return rules
+
+    # ---- one connection ----
+
+    def allows(self, client: Replicas, target: Target) -> bool:
+        return self._lets_in(client, target) and self._lets_out(client, target)
+
+    def _lets_in(self, client: Replicas, target: Target) -> bool:
+        return self._consents(target.replicas, "ingress", client, target)
+
+    def _lets_out(self, client: Replicas, target: Target) -> bool:
+        return self._consents(client, "egress", target.replicas, target)
+
+    def _consents(self, own: Replicas, direction: Direction, other: Replicas, target: Target) -> bool:
+        if not self.selecting(own, direction):
+            return True
+        rules = (each for each in self._rules(own, direction) if each.covers(target))
+        return any(not rule.peers or any(self._is_peer(rule, peer, other) for peer in rule.peers) for rule in rules)
+
+    def _is_peer(self, rule: Rule, peer: Object, replicas: Replicas) -> bool:
+        pod = replicas.sample
+        if block := peer.get("ipBlock"):
+            return any(_is_in_block(each.address, block) for each in replicas.pods if each.address)
+        if pod.uses_host_network or not selects(peer.get("podSelector") or {}, pod.labels):
+            return False
+        if (selector := peer.get("namespaceSelector")) is None:
+            return pod.namespace == namespace_of(rule.policy)
+        return self._may_select(selector, pod.namespace)
+
+    def _may_select(self, selector: Object, namespace: str) -> bool:
+        """A label that is not known may match."""
+        item = self._objects.get("Namespace", "", namespace)
+        if item is None and "Namespace" in self._objects.unread:
+            keys = {
+                *(selector.get("matchLabels") or ()),
+                *(each["key"] for each in selector.get("matchExpressions") or ()),
+            }
+            if keys - {_NAMESPACE_LABEL}:
+                return True
+        return selects(selector, labels_of(item) | {_NAMESPACE_LABEL: namespace})
+
+    def _resolves_names(self, client: Replicas) -> bool:
+        """Without pods of the DNS Service, each node answers its own pods. So may a cache at an address."""
+        if not self._dns_targets or any(self._lets_out(client, each) for each in self._dns_targets):
+            return True
+        rules = (each for each in self._rules(client, "egress") if each.covers(self._dns_targets[0]))
+        return any(peer.get("ipBlock") for rule in rules for peer in rule.peers)
+
+    @cached_property
+    def _dns_targets(self) -> list[Target]:
+        selector = at(self._objects.get("Service", *DNS_SERVICE), "spec", "selector")
+        servers = self._objects.selected(DNS_SERVICE[0], {"matchLabels": selector}) if selector else ()
+        return [Target(each, "UDP", _DNS_PORT) for each in servers]
+
+    # ---- whether anybody gets through ----
+
+    def ruling(self, target: Target, source: Source, service_ports: tuple[int, ...] = ()) -> Ruling:
+        """service_ports: the numbers that clients use, which a policy may have by mistake."""
+        key = (target, source, service_ports)
+        if key not in self._rulings:
+            found = self._judge(target, source, service_ports)
+            if kind := self._objects.foreign_policy:
+                found = Ruling(doubt=obstacle("policy", "NotJudged", kind=kind))
+            elif "NetworkPolicy" in self._objects.unread:
+                found = Ruling(doubt=obstacle("policy", "NotRead", kind="NetworkPolicy"))
+            self._rulings[key] = found
+        return self._rulings[key]
+
+    def _judge(self, target: Target, source: Source, service_ports: tuple[int, ...]) -> Ruling:
+        if not self.selecting(target.replicas, "ingress"):
+            return self._judge_pods(target, source) if isinstance(source, tuple) else Ruling()
+        every_rule = self._rules(target.replicas, "ingress")
+        rules = [each for each in every_rule if each.covers(target)]
+        if not every_rule:
+            return Ruling(self._obstacle("Isolated", target))
+        if not rules:
+            for number in service_ports:
+                if wrong := [each.policy for each in every_rule if each.covers(target._replace(port=number))]:
+                    return Ruling(self._obstacle("PortNotAllowed", target, wrong, servicePort=number))
+            return Ruling(self._obstacle("PortNotAllowed", target))
+        if isinstance(source, tuple):
+            return self._judge_pods(target, source)
+        if any(not each.peers for each in rules):
+            return Ruling()
+        unknown = Ruling(doubt=self._obstacle("UnknownClient", target))
+        if source == "unknown":
+            return unknown
+        if _admits_addresses(rules):
+            return Ruling()
+        if source == "outside":
+            return Ruling(self._obstacle("ClientNotAllowed", target))
+        found = self._judge_pods(target, self._peers(rules), needs_dns=True)
+        has_strangers = any(peer.get("namespaceSelector") is not None for each in rules for peer in each.peers)
+        return unknown if found.end and has_strangers and self._objects.namespaces is not None else found
+
+    def _judge_pods(self, target: Target, clients: Iterable[Replicas], *, needs_dns: bool = False) -> Ruling:
+        found = Ruling(self._obstacle("ClientNotAllowed", target))
+        for client in clients:
+            if not self._lets_in(client, target):
+                if client.sample.uses_host_network:  # It reaches the pods of its own node.
+                    found = Ruling(doubt=self._obstacle("UnknownClient", target))
+                continue
+            code: Code = "EgressNotAllowed"
+            if self._lets_out(client, target):
+                if not needs_dns or self._resolves_names(client):
+                    return Ruling()
+                code = "DnsNotAllowed"
+            if found.end and (found.end.code == "ClientNotAllowed" or code == "DnsNotAllowed"):
+                found = Ruling(self._obstacle(code, target, self.selecting(client, "egress"), client=client_of(client)))
+        return found
+
+    def _obstacle(self, code: Code, target: Target, policies: Sequence[Object] = (), **fields: object) -> Obstacle:
+        policies = policies or self.selecting(target.replicas, "ingress")
+        return obstacle(
+            "policy",
+            code,
+            namespace=namespace_of(policies[0]) if policies else "",
+            policies=",".join(sorted(set(map(name_of, policies)))),
+            port=port_text(target.port, target.protocol),
+            **fields,
+        )
+
+    def _peers(self, rules: Iterable[Rule]) -> Iterator[Replicas]:
+        """The pods that the selectors of these rules match."""
+        for rule in rules:
+            for peer in (each for each in rule.peers if not each.get("ipBlock")):
+                selector = peer.get("namespaceSelector")
+                for namespace in [namespace_of(rule.policy)] if selector is None else self._matching(selector):
+                    found = self._objects.selected(namespace, peer.get("podSelector") or {})
+                    yield from (each for each in found if not each.sample.uses_host_network)
+
+    def _matching(self, selector: Object) -> list[str]:
+        if name := at(selector, "matchLabels", _NAMESPACE_LABEL):
+            return [name] if self._may_select(selector, name) else []
+        if (key := repr(selector)) not in self._namespaces:
+            known = self._objects.namespaces_with_pods
+            self._namespaces[key] = [each for each in known if self._may_select(selector, each)]
+        return self._namespaces[key]
+
+    # ---- who gets through ----
+
+    def clients(self, target: Target) -> frozenset[Client]:
+        """The workloads that can look up a name and connect, and OUTSIDE if some address is let in."""
+        rules = [each for each in self._rules(target.replicas, "ingress") if each.covers(target)]
+        if not self.selecting(target.replicas, "ingress") or any(not each.peers for each in rules):
+            stopped = {client_of(each) for each in self._restricted if not self._gets_through(each, target)}
+            return self._everybody - stopped if stopped else self._everybody
+        has_addresses = _admits_addresses(rules)
+        candidates = self._all_replicas if has_addresses else self._peers(rules)
+        found = frozenset(client_of(each) for each in candidates if self._gets_through(each, target))
+        return found | {OUTSIDE} if has_addresses else found
+
+    def _gets_through(self, client: Replicas, target: Target) -> bool:
+        return self.allows(client, target) and self._resolves_names(client)
+
+    @cached_property
+    def _all_replicas(self) -> list[Replicas]:
+        return [each for namespace in self._objects.namespaces_with_pods for each in self._objects.replicas(namespace)]
+
+    @cached_property
+    def _restricted(self) -> list[Replicas]:
+        return [each for each in self._all_replicas if self.selecting(each, "egress")]
+
+    @cached_property
+    def _everybody(self) -> frozenset[Client]:
+        return frozenset((OUTSIDE, *map(client_of, self._all_replicas)))
+
+    def misled_client(self, target: Target, service_port: int) -> Obstacle | None:
+        """A client whose policy names these pods, but allows the Service's port instead of theirs."""
+        for client, rule in self._naming.get(target.replicas, ()):
+            if rule.covers(target._replace(port=service_port)) and not self._lets_out(client, target):
+                fields = {"client": client_of(client), "servicePort": service_port}
+                return self._obstacle("EgressNotAllowed", target, [rule.policy], **fields)
+        return None
+
+    @cached_property
+    def _naming(self) -> dict[Replicas, list[tuple[Replicas, Rule]]]:
+        """For pods, the egress rules that select them by their labels, each after its client."""
+        found = defaultdict(list)
+        for client in self._restricted:
+            for rule in (each for each in self._rules(client, "egress") if each.ports):
+                named = rule._replace(peers=[each for each in rule.peers if each.get("podSelector")])
+                for server in self._peers([named]):
+                    found[server].append((client, rule))
+        return found
+
+
+def _admits_addresses(rules: Iterable[Rule]) -> bool:
+    return any(peer.get("ipBlock") for rule in rules for peer in rule.peers)
+
+
+def _is_port_of(port: Object, target: Target) -> bool:
+    if (port.get("protocol") or "TCP") != target.protocol:
+        return False
+    first = port.get("port")
+    if isinstance(first, str):
+        return (first, target.port, target.protocol) in target.replicas.sample.ports
+    return first is None or bool(first <= target.port <= (port.get("endPort") or first))
+
+
+def _is_in_block(address: str, block: Object) -> bool:
+    parsed = ip_address(address)
+    return parsed in _network(block["cidr"]) and not any(parsed in _network(each) for each in block.get("except") or ())
+
+
+@lru_cache(maxsize=1024)
+def _network(text: str) -> IPv4Network | IPv6Network:
+    return ip_network(text, strict=False)

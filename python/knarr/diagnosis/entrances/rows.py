@@ -1,0 +1,176 @@
+"""The rows of the table of entrances."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, Literal, NamedTuple
+
+from knarr.conventions.faults import ObjectRef
+from knarr.diagnosis.pod_index import Pod
+
+Link = Literal["controller", "route", "certificate", "address", "service", "policy", "pod"]
+Code = Literal[
+    "UnknownClass",  # class
+    "ControllerDown",  # cause: the code with which the controller's own port ends
+    "MissingGateway",  # name
+    "NoListener",  # name: of the parent, none of whose listeners takes the route
+    "RefNotPermitted",  # kind, namespace, name
+    "MissingSecret",  # namespace, name
+    "NoBackend",
+    "NoLoadBalancer",
+    "MissingService",  # namespace, name
+    "MissingPort",  # port
+    "NoEndpoints",  # It selects no pod, or has no ready address in its EndpointSlices.
+    "NoReadyPod",
+    "NoIPv6Address",
+    "PortMismatch",  # port: a name that the pods lack. As a doubt: a number that they do not declare.
+    "NotListening",  # port
+    "LoopbackOnly",  # port
+    # The codes of policies have the fields `namespace`, `policies` and `port`.
+    "Isolated",  # The policies have no rule at all.
+    "PortNotAllowed",  # They allow only other ports. servicePort: if that is the Service's port or nodePort.
+    "ClientNotAllowed",  # The rules for the port match no client of this entrance.
+    "EgressNotAllowed",  # client. Its own policies stop each client that the pod would let in.
+    "DnsNotAllowed",  # client. Such a client could connect, but cannot look up the name.
+    # These are only doubts.
+    "NotRead",  # kind
+    "NotJudged",  # kind: of a backend, a filter or a policy
+    "ExternalName",  # name
+    "ServedByHosts",
+    "CertificatePending",  # namespace, name
+    "HostConflict",  # other: the route that has the same host and path
+    "UnknownClient",  # policies, port: which let in only some clients, and it is not known who connects
+    "TooComplex",
+]
+
+
+class Obstacle(NamedTuple):
+    """Where and why a way ends, or cannot be followed. `Code` lists the fields."""
+
+    link: Link
+    code: Code
+    fields: Mapping[str, str]
+
+
+def obstacle(link: Link, code: Code, **fields: object) -> Obstacle:
+    return Obstacle(link, code, {name: str(value) for name, value in fields.items()})
+
+
+class Client(NamedTuple):
+    """A workload, which stays the same in a rollout, or a pod without one."""
+
+    namespace: str
+    kind: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.namespace}/{self.name}" if self.kind else "the outside"
+
+
+OUTSIDE: Final = Client("", "", "")
+
+
+@dataclass(eq=False, slots=True)
+class Replicas:
+    """Pods that no selector or port can tell apart. None of them has ended."""
+
+    sample: Pod
+    pods: list[Pod] = field(default_factory=list)
+
+
+class Target(NamedTuple):
+    """A port of pods."""
+
+    replicas: Replicas
+    protocol: str
+    port: int
+
+
+class Way(NamedTuple):
+    """Where requests lead.
+
+    ready: the ready pods, or other endpoints, that have the port and that a client may reach.
+    end: why requests fail; only some of them if `ready` is not 0.
+    doubt: what could not be judged. `ready` assumes that it works.
+    targets: the ports of ready pods, whatever the policies say.
+    nodes: those of the pods that `ready` counts.
+    """
+
+    ready: int = 0
+    end: Obstacle | None = None
+    doubt: Obstacle | None = None
+    targets: tuple[Target, ...] = ()
+    nodes: frozenset[str] = frozenset()
+
+    @property
+    def state(self) -> Literal["open", "partial", "closed", "unknown"]:
+        if self.end:
+            return "partial" if self.ready else "closed"
+        return "unknown" if self.doubt else "open"
+
+    def behind(self, earlier: Way) -> Way:
+        """This way, for requests that must pass another one first."""
+        if earlier.state == "closed":
+            return Way(end=earlier.end, targets=self.targets)
+        return self._replace(end=self.end or earlier.end, doubt=earlier.doubt or self.doubt)
+
+
+def shared_between(ways: Sequence[Way]) -> Way:
+    """The way of requests of which each of these ways gets a part."""
+    if len(ways) == 1:
+        return ways[0]
+    return Way(
+        ready=sum(each.ready for each in ways),
+        end=next((each.end for each in ways if each.end), None),
+        doubt=next((each.doubt for each in ways if each.doubt), None),
+        targets=tuple(target for each in ways for target in each.targets),
+        nodes=frozenset().union(*(each.nodes for each in ways)),
+    )
+
+
+class Key(NamedTuple):
+    """The identity of an entrance. It does not depend on the object that provides it.
+
+    name: such as `https://shop.example/api`, `port 8080 of the nodes`, `192.0.2.7:443` or `db.shop:5432`.
+    match: what else a route asks of a request; "" for a prefix of the path.
+    """
+
+    kind: Literal["route", "published", "service"]
+    name: str
+    match: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.match})" if self.match else self.name
+
+
+class Backend(NamedTuple):
+    """A Service, and the number or name of its port."""
+
+    namespace: str
+    name: str
+    port: int | str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Entrance:
+    """A row.
+
+    source: the Ingress, route or Service; for a hostPort, a pod.
+    addresses: of a load balancer.
+    is_local: whether it answers only at `way.nodes`, because of a traffic policy or a hostPort.
+    """
+
+    key: Key
+    source: ObjectRef
+    way: Way
+    backends: tuple[Backend, ...] = ()
+    addresses: tuple[str, ...] = ()
+    is_local: bool = False
+
+    def doubted(self, doubt: Obstacle) -> Entrance:
+        return replace(self, way=self.way._replace(doubt=self.way.doubt or doubt))
+
+
+def port_text(number: int | str, protocol: str) -> str:
+    return str(number) if protocol == "TCP" else f"{number}/{protocol}"

@@ -1,0 +1,142 @@
+"""Collects the rows of routes, Services and host ports."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from functools import cached_property
+
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.diagnosis.budget import TooMuchWork
+from knarr.diagnosis.entrances.backends import Backends
+from knarr.diagnosis.entrances.objects import ROUTE_KINDS, Objects
+from knarr.diagnosis.entrances.policies import Policies
+from knarr.diagnosis.entrances.routes import Routes
+from knarr.diagnosis.entrances.rows import Backend, Client, Entrance, Key, Target, Way, obstacle, port_text
+from knarr.kits.objects import Object, at, name_of, namespace_of
+
+#: What an object of an unexpected shape raises. With other CRDs, a route can have any.
+_SHAPE_ERRORS = (AttributeError, KeyError, TypeError, ValueError, RuntimeError)
+
+
+class Entrances:
+    """The table for one state of the objects. It computes only what is asked for."""
+
+    def __init__(self, objects: Objects) -> None:
+        self._objects = objects
+        self.policies = Policies(objects)
+        self._backends = Backends(objects, self.policies)
+        self._routes = Routes(objects, self._backends)
+
+    def rows(self) -> dict[Key, Entrance]:
+        """Of several objects that offer one entrance, the oldest has it. An object that cannot be judged has one row
+        with a doubt, which is named after it."""
+        found: dict[Key, Entrance] = {}
+        items = (item for kind in ("Ingress", *ROUTE_KINDS, "Service") for item in self._objects.of_kind(kind))
+        for item in sorted(items, key=_seniority):
+            for row in self._guarded(ref_of(item), self.rows_of(item)):
+                found[row.key] = _winner(found[row.key], row) if row.key in found else row
+        for row in self._host_port_rows():
+            found.setdefault(row.key, row)
+        return found
+
+    def rows_of(self, item: Object) -> Iterator[Entrance]:
+        """The rows of a Service, an Ingress or a route, whatever others offer. Raises TooMuchWork."""
+        if item["kind"] == "Service":
+            return self._service_rows(item)
+        return self._routes.of_ingress(item) if item["kind"] == "Ingress" else self._routes.of_route(item)
+
+    def clients(self, row: Entrance) -> frozenset[Client]:
+        """Whom the policies let through to all pods of a row. This takes a step for each workload that has an egress
+        policy or that a rule lets in, so compare it only if policies or labels have changed. Raises TooMuchWork."""
+        first, *others = [self.policies.clients(each) for each in row.way.targets] or [frozenset()]
+        return first.intersection(*others) if others else first
+
+    def _guarded(self, source: ObjectRef, rows: Iterable[Entrance]) -> list[Entrance]:
+        try:
+            return list(rows)
+        except TooMuchWork:
+            doubt = obstacle("service", "TooComplex")
+        except _SHAPE_ERRORS:
+            doubt = obstacle("route", "NotJudged", kind=source.kind)
+        return [
+            Entrance(Key("service" if source.kind == "Service" else "route", str(source)), source, Way(doubt=doubt))
+        ]
+
+    def _service_rows(self, service: Object) -> Iterator[Entrance]:
+        spec, source = service["spec"], ref_of(service)
+        host = f"{source.name}.{source.namespace}"
+        if not spec.get("ports"):
+            backend = Backend(source.namespace, source.name, None)
+            yield Entrance(Key("service", host), source, self._backends.way_to(backend, "cluster"), (backend,))
+        for port in spec.get("ports") or ():
+            backend = Backend(source.namespace, source.name, port["port"])
+            key = Key("service", f"{host}:{port_text(port['port'], port['protocol'])}")
+            way = self._backends.way_to(backend, "cluster", port["protocol"])
+            yield Entrance(key, source, way, (backend,), is_local=spec.get("internalTrafficPolicy") == "Local")
+            if spec.get("type") in ("NodePort", "LoadBalancer") or spec.get("externalIPs"):
+                way = self._backends.way_to(backend, "outside", port["protocol"])
+                row = Entrance(key, source, way, (backend,), is_local=spec.get("externalTrafficPolicy") == "Local")
+                yield from self._published_rows(service, port, row)
+
+    def _published_rows(self, service: Object, port: Object, row: Entrance) -> Iterator[Entrance]:
+        spec, number, protocol = service["spec"], port["port"], port["protocol"]
+        if port.get("nodePort"):
+            yield replace(row, key=_published_key("", port["nodePort"], protocol))
+        addresses = list(spec.get("externalIPs") or ())
+        if spec.get("type") == "LoadBalancer":
+            entries = at(service, "status", "loadBalancer", "ingress") or ()
+            given = [each.get("ip") or each.get("hostname", "") for each in entries]
+            if not given:
+                name = f"port {port_text(number, protocol)} of load balancer {name_of(service)}.{namespace_of(service)}"
+                way = row.way.behind(Way(end=obstacle("address", "NoLoadBalancer")))
+                yield replace(row, key=Key("published", name), way=way)
+            if of_nodes := tuple(each for each in given if each in self._node_addresses):
+                yield replace(row, key=_published_key("", number, protocol), addresses=of_nodes)
+            addresses += (each for each in given if each not in self._node_addresses)
+        self._objects.budget.spend(namespace_of(service), len(addresses))
+        for address in addresses:
+            yield replace(row, key=_published_key(address, number, protocol), addresses=(address,))
+
+    @cached_property
+    def _node_addresses(self) -> set[str]:
+        nodes = self._objects.of_kind("Node")
+        return {each["address"] for node in nodes for each in at(node, "status", "addresses") or ()}
+
+    def _host_port_rows(self) -> Iterator[Entrance]:
+        found = defaultdict(list)
+        for namespace in self._objects.namespaces_with_pods:
+            for replicas in self._objects.replicas(namespace):
+                for address, published, number, protocol in replicas.sample.host_ports:
+                    found[_published_key(address, published, protocol)].append(Target(replicas, protocol, number))
+        for key, targets in found.items():
+            try:
+                way = self._backends.way_to_targets(targets, "outside")
+            except TooMuchWork:
+                way = Way(doubt=obstacle("policy", "TooComplex"))
+            yield Entrance(key, ref_of(targets[0].replicas.sample.stub()), way, is_local=True)
+
+
+def _published_key(address: str, port: int, protocol: str) -> Key:
+    text = port_text(port, protocol)
+    if address in ("", "0.0.0.0", "::"):
+        return Key("published", f"port {text} of the nodes")
+    return Key("published", f"[{address}]:{text}" if ":" in address else f"{address}:{text}")
+
+
+def _seniority(item: Object) -> tuple[str, str, str]:
+    return str(item["metadata"].get("creationTimestamp") or "~"), namespace_of(item), name_of(item)
+
+
+def _winner(older: Entrance, newer: Entrance) -> Entrance:
+    """A route that no controller takes is no rival. Between others, controllers choose in different ways."""
+    if _is_unserved(older) or _is_unserved(newer):
+        return older if _is_unserved(newer) else newer
+    if older.source == newer.source or older.backends == newer.backends:
+        return older
+    return older.doubted(obstacle("route", "HostConflict", other=newer.source))
+
+
+def _is_unserved(row: Entrance) -> bool:
+    return row.way.end is not None and row.way.end.code in ("UnknownClass", "MissingGateway", "NoListener")
