@@ -12,11 +12,12 @@ from knarr.apiserver.audit.log_file import LogFile
 from knarr.apiserver.bootstrap import policy
 from knarr.apiserver.history.options import EXPORT_PATH, PATH
 from knarr.apiserver.http import User
+from knarr.conventions.tenants import TENANT_OPTIONS
 
 from tests.support.history_server import ADMIN, history_server
 from tests.support.polling import eventually
 
-ALICE, BOB = (User(name, groups=("system:authenticated",)) for name in ("alice", "bob"))
+ALICE, BOB, CAROL = (User(name, groups=("system:authenticated",)) for name in ("alice", "bob", "carol"))
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 WORD = base64.b64encode(b"a password").decode()
@@ -149,6 +150,71 @@ def test_the_next_owner_sees_nothing_of_the_last(api):
     assert api.call("GET", f"{PATH}/at/{now}{path}/nodes", user=ALICE)[0] == 404
     assert api.call("DELETE", f"{PATH}?resource=configmaps&namespace=reused&name=mine", user=ALICE)[0] == 403
     assert api.call("GET", f"{EXPORT_PATH}?upto={now}", user=ALICE)[0] == 403
+
+
+def hand_over(api, path: str, **people: list[str]) -> None:
+    api.ok("PATCH", path, {"metadata": {"annotations": {TENANT_OPTIONS: json.dumps(people)}}})
+
+
+def secrets_seen(api, user: User, name: str) -> list[str]:
+    """The same with and without a namespace in the request."""
+    found = api.changes(user, resource="secrets", namespace=name, secrets="true")
+    assert found == [
+        each for each in api.changes(user, resource="secrets", secrets="true") if each["namespace"] == name
+    ]
+    return names(found)
+
+
+def test_a_tenant_sees_nothing_from_before_the_handover(api):
+    path = namespace(api, "handed", CAROL, "cluster-admin")
+    earlier = create(api, f"{path}/secrets", "owners", {"k": WORD})
+    api.ok("DELETE", f"{path}/secrets/owners", **{"kubectl-session": "cleaning"})
+    entry = api.changes(namespace="handed")[0]["entry"]
+    hand_over(api, path, users=["carol"])
+    later = create(api, f"{path}/secrets", "teams", {})
+    api.ok("PATCH", path, {"metadata": {"labels": {"later": "edit"}}})
+    assert secrets_seen(api, CAROL, "handed") == ["teams"]
+    page = api.page(CAROL, entry=entry)
+    assert (page["changes"], page["hidden"]) == ([], False)
+    code, status = api.call("GET", f"{PATH}/at/{earlier}{path}/secrets", user=CAROL)
+    assert code == 400 and "the namespace handed was handed over later" in status["message"]
+    assert api.call("GET", f"{PATH}/at/{later}{path}/secrets", user=CAROL)[0] == 200
+    assert secrets_seen(api, ADMIN, "handed") == ["teams", "owners", "owners"]
+
+
+def test_each_tenant_has_its_own_start_and_others_have_the_latest(api):
+    member = User("dan", groups=("devs", "system:authenticated"))
+    account = User("system:serviceaccount:shared:default", groups=("system:authenticated",))
+    path = namespace(api, "shared")
+    subjects = [{"kind": "User", "name": each.name} for each in (CAROL, member, account)]
+    binding = {"metadata": {"name": "all"}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}}
+    api.ok("POST", f"{RBAC}/namespaces/shared/rolebindings", binding | {"subjects": subjects})
+    create(api, f"{path}/secrets", "owners", {})
+    hand_over(api, path, users=["carol", account.name])
+    create(api, f"{path}/secrets", "first", {})
+    hand_over(api, path, users=["carol", account.name], groups=["devs"])
+    create(api, f"{path}/secrets", "second", {})
+    assert secrets_seen(api, CAROL, "shared") == ["second", "first"]
+    assert secrets_seen(api, member, "shared") == secrets_seen(api, account, "shared") == ["second"]
+
+    hand_over(api, path)
+    create(api, f"{path}/secrets", "between", {})
+    assert secrets_seen(api, account, "shared") == ["between", "second"]
+    hand_over(api, path, users=["carol"])
+    assert secrets_seen(api, CAROL, "shared") == []
+
+
+@pytest.mark.parametrize("loss", ["erased", "unmarked"])
+def test_the_limit_outlasts_the_record_of_the_handover(api, loss):
+    path = namespace(api, f"limit-{loss}", CAROL, "cluster-admin")
+    create(api, f"{path}/secrets", "owners", {})
+    hand_over(api, path, users=["carol"])
+    if loss == "erased":
+        api.ok("DELETE", f"{PATH}?resource=namespaces&name=limit-erased")
+    else:
+        api.ok("PATCH", path, {"metadata": {"annotations": None}})
+    create(api, f"{path}/secrets", "teams", {})
+    assert secrets_seen(api, CAROL, f"limit-{loss}") == ["teams"]
 
 
 def test_values_of_secrets_are_shown_only_on_an_audited_request(api, folder):

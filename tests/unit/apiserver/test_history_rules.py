@@ -10,14 +10,14 @@ from types import SimpleNamespace
 
 import pytest
 from knarr.apiserver.history import pages, past, turns
-from knarr.apiserver.history.access import Access, Creation, Right, Sources
+from knarr.apiserver.history.access import Access, Right, Sources, Start
 from knarr.apiserver.history.coverage import STALE, inexactness
 from knarr.apiserver.history.query import LIMIT_MAX, Query, parse_query
 from knarr.apiserver.history.secrets import CHANGED, HIDDEN, blank_values, hide_values
 from knarr.apiserver.http import User
 from knarr.errors import StatusError
 
-CREATED = {"a": Creation(10, 100.0), "b": Creation(20, 200.0), "other": Creation(1, 1.0)}
+CREATED = {"a": Start(10, 100.0), "b": Start(20, 200.0), "other": Start(1, 1.0)}
 
 
 def access(*grants: str) -> Access:

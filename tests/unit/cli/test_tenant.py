@@ -11,6 +11,7 @@ from knarr.cli.root import root
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.discovery import discover
 from knarr.client.errors import ApiError
+from knarr.client.history import read_changes
 from knarr.client.impersonation import with_impersonation
 from knarr.client.protocol import Resource
 from knarr.client.wire import Blocking, finish
@@ -358,3 +359,27 @@ def test_a_tenant_cannot_free_a_device_that_its_pod_still_uses(admin, alice):
         patch(alice, {"metadata": {"finalizers": None}})
     patch(admin, {"status": {"allocation": None}}, subresource="status")
     assert "finalizers" not in patch(alice, {"metadata": {"finalizers": None}})["metadata"]
+
+
+def test_the_history_opens_when_access_is_given_and_not_at_a_refused_attempt(knarr_cluster, admin):
+    tenant(knarr_cluster, "past", "--user=alice")
+    admin.create(resources.SECRETS, "past", "alices")
+    subjects = [{"kind": "User", "name": "bob"}]
+    role = {"kind": "ClusterRole", "name": "cluster-admin"}
+    admin.create(resources.ROLE_BINDINGS, "past", "excess", roleRef=role, subjects=subjects)
+    assert "is not safe" in refusal_of(knarr_cluster, "past", "--user=alice", "--user=bob")
+    finish(admin.client.delete(resources.SECRETS, "alices", "past"))
+    finish(admin.client.delete(resources.ROLE_BINDINGS, "excess", "past"))
+    tenant(knarr_cluster, "past", "--user=alice", "--user=bob")
+    admin.create(resources.SECRETS, "past", "common")
+    tenant(knarr_cluster, "past", "--pods=30")
+
+    def seen(user):
+        client = Api(knarr_cluster.kubeconfig, user).client
+        try:
+            return [each.name for each in finish(read_changes(client, resource="secrets", namespace="past"))]
+        finally:
+            client.transport.close()
+
+    assert (seen("alice"), seen("bob")) == (["common", "alices", "alices"], ["common"])
+    assert not admin.may("bob", "past", "patch", "", "namespaces")

@@ -2,7 +2,7 @@
 
 Reading needs two rights: `get` on history.knarr.dev, and the right to read the object. If either comes only from a
 namespace, it reaches back only to the creation of that Namespace, because an earlier one of the same name may have had
-another owner.
+another owner. In a tenant's namespace, it reaches back only to the hand-over.
 """
 
 from __future__ import annotations
@@ -24,9 +24,12 @@ class Right(NamedTuple):
     name: str = ""
 
 
-class Creation(NamedTuple):
+class Start(NamedTuple):
+    """From when on a namespace's roles open its history to a user."""
+
     revision: int
     time: float
+    is_handover: bool = False  # Otherwise it is the creation of the live Namespace.
 
 
 READ_HISTORY: Final = Right("get", "knarr.dev", "history")
@@ -44,7 +47,7 @@ class Sources:
     """What `Access` asks the server."""
 
     is_allowed: Callable[[Right, str], bool]  # In this namespace; "" is the whole cluster.
-    creation: Callable[[str], Creation | None]  # Of the live Namespace.
+    start: Callable[[str], Start | None]  # None if the Namespace does not exist.
     namespaces: Callable[[], Iterable[str]]
 
 
@@ -54,7 +57,7 @@ class Access:
     def __init__(self, user: str, sources: Sources) -> None:
         self._user = user
         self._namespaces = sources.namespaces
-        self._creation = functools.cache(sources.creation)
+        self.start = functools.cache(sources.start)
         self.is_allowed = functools.cache(sources.is_allowed)
 
     def first_revision(self, home: str, *rights: Right) -> int | None:
@@ -64,8 +67,8 @@ class Access:
             return 0
         if not home or not all(self.is_allowed(right, home) for right in rights):
             return None
-        creation = self._creation(home)
-        return None if creation is None else creation.revision
+        start = self.start(home)
+        return None if start is None else start.revision
 
     def require(self, home: str, *rights: Right) -> int:
         """Like `first_revision`, but raises StatusError (403)."""
@@ -103,8 +106,8 @@ class Access:
             first = 0 if namespace is None else self.first_revision(namespace)
             if first is None or gap["upto"] < first:
                 continue
-            creation = self._creation(namespace) if first and namespace else None
-            visible.append(gap | {"since": min(max(gap["since"], creation.time), gap["until"])} if creation else gap)
+            start = self.start(namespace) if first and namespace else None
+            visible.append(gap | {"since": min(max(gap["since"], start.time), gap["until"])} if start else gap)
         return visible
 
     def _reaches(self, change: Object, *rights: Right) -> bool:

@@ -8,8 +8,9 @@ from typing import Final
 from knarr import _core, codec
 from knarr.apiserver.context import RouteContext
 from knarr.apiserver.history import past
-from knarr.apiserver.history.access import ERASE_HISTORY, NAMESPACES, Access, Creation, Right, Sources
+from knarr.apiserver.history.access import ERASE_HISTORY, NAMESPACES, Access, Right, Sources, Start
 from knarr.apiserver.history.coverage import STALE, describe_coverage, inexactness
+from knarr.apiserver.history.handover import find_handover
 from knarr.apiserver.history.pages import encode_page, read_page
 from knarr.apiserver.history.query import OBJECT_PARAMETERS, check_names, parse_query, whole_number
 from knarr.apiserver.history.secrets import SECRETS, blank_values
@@ -18,6 +19,7 @@ from knarr.apiserver.http import JSON, Request, Response, User, answer, wants_ta
 from knarr.apiserver.local import ANY_REVISION
 from knarr.errors import Conflict, NotFound, StatusError, qualified
 from knarr.kits import clock
+from knarr.kits.objects import Object, name_of, resource_version_of
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
 
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io"
@@ -48,7 +50,7 @@ def read_past(context: RouteContext, request: Request, target: past.Target) -> R
         past.check_kind(target, context.registry.kinds)
         moment = past.find_moment(history, request.params["when"], clock.now().timestamp(), is_stale)
         if moment.revision < first:
-            raise _before_creation(context, history, target.home)
+            raise _too_early(target.home, access.start(target.home))
         response = _read_objects(history, request, target, moment)
     state = history.state()  # After the read, which may have found damage.
     warnings = inexactness(state, access.visible_gaps(state["gaps"], target.home or None), moment.revision, is_stale)
@@ -60,10 +62,10 @@ def read_past(context: RouteContext, request: Request, target: past.Target) -> R
     return Response(response.code, response.body, response.content_type, headers)
 
 
-def _before_creation(context: RouteContext, history: _core.History, namespace: str) -> StatusError:
-    creation = _creation(context, history, namespace)
-    when = f", at {format_time(creation.time)}" if creation else ""
-    return StatusError.bad_request(f"the namespace {namespace} was created later{when}")
+def _too_early(namespace: str, start: Start | None) -> StatusError:
+    event = "handed over" if start and start.is_handover else "created"
+    when = f", at {format_time(start.time)}" if start else ""
+    return StatusError.bad_request(f"the namespace {namespace} was {event} later{when}")
 
 
 def _read_objects(history: _core.History, request: Request, target: past.Target, moment: past.Moment) -> Response:
@@ -146,15 +148,35 @@ def _access(context: RouteContext, history: _core.History, user: User) -> Access
     def namespaces() -> list[str]:
         return [name for name, _ in context.registry.machinery.revisions("", "v1", "namespaces")]
 
-    return Access(user.name, Sources(is_allowed, lambda name: _creation(context, history, name), namespaces))
+    return Access(user.name, Sources(is_allowed, lambda name: _start(context, history, user, name), namespaces))
 
 
-def _creation(context: RouteContext, history: _core.History, namespace: str) -> Creation | None:
+def _start(context: RouteContext, history: _core.History, user: User, namespace: str) -> Start | None:
     revision = history.creation_revision(*NAMESPACES, "", namespace)
     if revision is None:
         return None
     try:
-        found = context.local.request("get", "", "v1", "namespaces", name=namespace, query=ANY_REVISION)
+        live = context.local.request("get", "", "v1", "namespaces", name=namespace, query=ANY_REVISION)
     except NotFound:
         return None
-    return Creation(revision, seconds_or_zero(found["metadata"].get("creationTimestamp")))
+    creation = Start(revision, seconds_or_zero(live["metadata"].get("creationTimestamp")))
+    handover = find_handover(_versions(history, live, creation), user.name, user.groups)
+    return handover if handover and handover.revision > creation.revision else creation
+
+
+def _versions(history: _core.History, live: Object, creation: Start) -> list[tuple[Start, Object]]:
+    """The known versions of a Namespace, oldest first. One whose write is not recorded has the time of the creation."""
+    versions = {resource_version_of(live): live}
+    times: dict[int, float] = {}
+    before = 0
+    while True:
+        found, before = history.changes(
+            plural="namespaces", namespace="", name=name_of(live), include="all", after=creation.revision, before=before
+        )
+        for change in found:
+            times[change["revision"]] = change["time"]
+            states = (codec.json_loads(change[state]) for state in ("before", "after") if change[state])
+            versions |= {resource_version_of(each): each for each in states}
+        if not before:
+            break
+    return [(Start(each, times.get(each, creation.time), True), versions[each]) for each in sorted(versions)]

@@ -58,7 +58,7 @@ def install(client: HttpClient, name: str, changes: Mapping[str, Any]) -> tuple[
     _require_enforced_hosts(client, name, existing)
     is_safe = False
     try:
-        _apply_guards(client, tenant)
+        _apply_guards(client, _without_new_people(client, tenant, stored))
         _apply(client, _without_new_subjects(client, objects.role_bindings(tenant)) if existing else [])
         problems = list(_problems(client, tenant, route_resources))
         is_safe = not problems
@@ -66,7 +66,7 @@ def install(client: HttpClient, name: str, changes: Mapping[str, Any]) -> tuple[
         if not is_safe and existing and OPTIONS not in (existing["metadata"].get("annotations") or {}):
             _remove_guards(client, tenant, existing)
     if is_safe:
-        _apply(client, objects.role_bindings(tenant))
+        _apply(client, [objects.namespace(tenant), *objects.role_bindings(tenant)])
     return tenant, problems
 
 
@@ -145,6 +145,15 @@ def _remove_guards(client: HttpClient, tenant: Tenant, before: Object) -> None:
         earlier = before["metadata"].get(field) or {}
         restored[field] = {key: earlier.get(key) for key in marks[field]}
     finish(client.patch(NAMESPACES, tenant.namespace, {"metadata": restored}))
+
+
+def _without_new_people(client: HttpClient, tenant: Tenant, stored: Tenant) -> Tenant:
+    """The history opens to people when the Namespace names them, so that must wait until they get access."""
+    binding = _find(client, ROLE_BINDINGS, NAME, tenant.namespace) or {}
+    bound = {(each["kind"], each["name"]) for each in binding.get("subjects") or ()}
+    users = [name for name in tenant.users if name in stored.users and ("User", name) in bound]
+    groups = [name for name in tenant.groups if name in stored.groups and ("Group", name) in bound]
+    return replace(tenant, users=users, groups=groups)
 
 
 def _without_new_subjects(client: HttpClient, bindings: list[Object]) -> Iterator[Object]:

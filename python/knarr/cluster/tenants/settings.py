@@ -12,12 +12,13 @@ from knarr.cluster.ingress.settings import NAMESPACE as INGRESS_NAMESPACE
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.parsing import DNS_1123_SUBDOMAIN
 from knarr.cluster.settings.setting import split_items
+from knarr.conventions.tenants import TENANT_OPTIONS
 from knarr.kits.objects import Object
 from knarr.kits.text.quantity import quantity
 
 NAME: Final = "knarr-tenant"  # of the objects in the namespace, and of their field manager
 HOSTS: Final = "knarr.dev/hosts"  # The server enforces this annotation.
-OPTIONS: Final = "knarr.dev/tenant"  # An annotation with the other options, and a label with the namespace's name.
+OPTIONS: Final = TENANT_OPTIONS  # has the other options
 POD_SECURITY: Final = "pod-security.kubernetes.io/"
 LEVELS: Final = ("baseline", "restricted")
 _QUANTITIES_MIN: Final = {"cpu": "100m", "memory": "128Mi", "ephemeral_storage": "128Mi", "storage": "0"}

@@ -1,0 +1,46 @@
+"""Finds when a namespace was handed to a tenant, from the versions of its Namespace. No I/O.
+
+The limit is not stored, so it also holds for a tenant that came from a manifest or from an undo. If the history lacks
+the hand-over itself, the oldest known version that names the tenant counts, which is never earlier.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Final
+
+from knarr.apiserver.history.access import Start
+from knarr.conventions.tenants import TENANT_OPTIONS
+from knarr.kits.objects import Object, annotations_of
+
+Subject = tuple[str, str]  # `users` or `groups`, and a name
+
+_ANYBODY: Final = ("", "")  # Every tenant's Namespace has this subject, also when it names nobody.
+_ACCOUNTS: Final = "system:serviceaccount"  # A later tenant can act as any of them, so they get no earlier start.
+
+
+def find_handover(versions: Iterable[tuple[Start, Object]], user: str, groups: Iterable[str]) -> Start | None:
+    """The last time that this user became a tenant. For anybody else, whom a tenant may have given a role, it is the
+    last time that somebody did. None if the namespace never had a tenant. versions: oldest first."""
+    added: dict[Subject, Start] = {}
+    latest = None
+    for start, namespace in versions:
+        subjects = _subjects(namespace)
+        if subjects - added.keys():
+            latest = start
+        added = {subject: added.get(subject, start) for subject in subjects}
+    own = [("users", user), *(("groups", name) for name in groups)]
+    starts = [added[each] for each in own if each in added and not each[1].startswith(_ACCOUNTS)]
+    return min(starts) if starts else latest
+
+
+def _subjects(namespace: Object) -> set[Subject]:
+    text = annotations_of(namespace).get(TENANT_OPTIONS)
+    if text is None:
+        return set()
+    try:
+        options = dict(json.loads(text))
+        return {_ANYBODY, *((field, str(name)) for field in ("users", "groups") for name in options.get(field, ()))}
+    except (ValueError, TypeError):
+        return {_ANYBODY}
