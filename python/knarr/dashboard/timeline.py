@@ -8,6 +8,7 @@ from typing import Final
 from knarr.client.field_diff import FieldChange
 from knarr.client.field_diff_text import change_lines
 from knarr.client.history import Change, Entry, Filters, History, HistoryUnavailable, read_latest
+from knarr.client.history_commands import join_commands
 from knarr.client.history_words import action_of, program_of, undo_command
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
@@ -24,7 +25,7 @@ _WIDTH: Final = 500  # characters of one value
 async def read_timeline(http: HttpClient, filters: Filters) -> Object:
     """Raises ApiError, but not for a cluster that keeps no history."""
     try:
-        history = await read_latest(http, limit=CHANGES_MAX, **filters)
+        history = await join_commands(http, await read_latest(http, limit=CHANGES_MAX, **filters))
     except HistoryUnavailable as error:
         return timeline_json(History(), filters) | {"unavailable": str(error)}
     return timeline_json(history, filters)

@@ -70,14 +70,14 @@ class HistoryReading:
         limit: the number of entries; None for all.
         Raises HistoryUnavailable if the cluster keeps no history.
         """
-        from knarr.client.history import read_history
+        from knarr.client.history_commands import read_commands
 
         if isinstance(target, str) and re.fullmatch("[0-9a-f]{10}", target):
             raise InputError(f"{target!r} is the id of an entry, not a kind: write entry={target!r}")
         filters = await select_changes(self._http, self._kinds, target, name, namespace, entry=entry, all=all)
         filters |= period(since, until)
         filters |= {"user": user, "label_selector": label_selector(labels), "secrets": bool(secrets)}
-        return await read_history(self._http, limit=int(limit or 0) or None, **filters)
+        return await read_commands(self._http, limit=int(limit or 0) or None, **filters)
 
     @asynccontextmanager
     async def _reading(self, at: Moment | None, namespace: str) -> AsyncIterator[HttpClient]:

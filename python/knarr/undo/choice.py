@@ -3,25 +3,33 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from datetime import timedelta
+from typing import Final, Unpack
 from urllib.parse import quote, unquote
 
-from knarr.client.history import Entry, Filters, History
+from knarr.client.history import STALE_TEXT, Entry, Filters, History
+from knarr.client.history_commands import read_commands
+from knarr.client.history_words import program_of
 from knarr.client.http import HttpClient
 from knarr.client.moments import local_time
+from knarr.client.origin import origin_of, own_origin
 from knarr.client.resources import CONFIG_MAPS, SELF_SUBJECT_REVIEWS
 from knarr.conventions import volume_tasks
 from knarr.kits.objects import at, labels_of
 from knarr.kits.text.wording import format_names
+from knarr.undo.boundaries import describe_entry
+from knarr.undo.hooks import without_former_hooks
 from knarr.undo.objects import UNDO_COMMAND, Key
 from knarr.undo.plan import UndoFailed
-from knarr.undo.reading import read_current
 
 _EARLIER_UNDO: Final = re.compile(rf"{UNDO_COMMAND} ([0-9a-f]{{10}})(?: ([^./ ]+)\.?([^/ ]*)/(.+?)(?: -n (\S+))?)?")
 #: The manifests directory is applied with the administrator's certificate, but is nobody's last command.
 _MANIFESTS_PROGRAM: Final = "knarr-manifests"
 _RECENT_ENTRIES: Final = (3, 200)  # how many are searched for the user's last command, at first and at most
+#: If the user's entry before the last is this close to it, two people may have been at work.
+_SAME_TIME: Final = timedelta(minutes=30)
 
 
 def command_of(entry_id: str, only: Key | None) -> str:
@@ -34,15 +42,22 @@ def command_of(entry_id: str, only: Key | None) -> str:
 
 
 async def choose(
-    client: HttpClient, entry_id: str, only: Key | None, namespace: str
+    client: HttpClient,
+    entry_id: str,
+    only: Key | None,
+    namespace: str,
+    say: Callable[[str], object] = lambda text: None,
 ) -> tuple[str, str, Key | None, str]:
     """The entry, its user if that is known, the object to undo, and the id of the undo that has begun with them.
 
     If the user's last command was an undo, it is continued. So repeating an interrupted command does not reverse it.
+    say: gets a note if the last entry may be that of another person with the same kubeconfig.
     """
     if entry_id:
         return entry_id, "", only, ""
-    last = await _last_entry(client, only, namespace)
+    last, *earlier = await _last_entries(client, only, namespace)
+    if note := _check_origin(last, earlier):
+        say(note)
     if (match := _EARLIER_UNDO.fullmatch(last.command)) is None:
         return last.id, last.user, only, ""
     entry_id, plural, group, name, namespace = match.groups()
@@ -50,20 +65,51 @@ async def choose(
     return entry_id, "", only or chosen, last.id
 
 
-async def _last_entry(client: HttpClient, only: Key | None, namespace: str) -> Entry:
+async def _last_entries(client: HttpClient, only: Key | None, namespace: str) -> list[Entry]:
+    """The user's last entry, and some before it."""
     review = {"apiVersion": SELF_SUBJECT_REVIEWS.api_version, "kind": SELF_SUBJECT_REVIEWS.kind}
     user = at(await client.create(SELF_SUBJECT_REVIEWS, review), "status", "userInfo", "username")
     filters: Filters = {"user": user, "namespace": namespace or None}
     if only is not None:
         filters |= {"group": only.group, "resource": only.plural, "namespace": only.namespace, "name": only.name}
     for limit in _RECENT_ENTRIES:
-        history = await read_current(client, limit=limit, **filters)
-        for entry in history.entries:
-            if entry.id and entry.program != _MANIFESTS_PROGRAM and not _only_reads_volumes(entry):
-                _refuse_later_gap(history, entry)
-                return entry
+        history = await _read_current(client, limit=limit, **filters)
+        commands = (each for each in history.entries if each.id and each.program != _MANIFESTS_PROGRAM)
+        if entries := [each for each in commands if not _only_reads_volumes(each)]:
+            _refuse_later_gap(history, entries[0])
+            return entries
     what = f"no change to {only}" if only else f"no change in the namespace {namespace}" if namespace else "no change"
     raise UndoFailed(f"the history has {what} by {user}", "name an entry; `knarr history` shows them")
+
+
+async def _read_current(client: HttpClient, *, limit: int | None = None, **filters: Unpack[Filters]) -> History:
+    history = await read_commands(client, limit=limit, **filters)
+    if history.stale:
+        raise UndoFailed(f"cannot undo now: {STALE_TEXT}", "run it again; if this lasts, see `knarr status`")
+    return history
+
+
+def _check_origin(last: Entry, earlier: Sequence[Entry]) -> str:
+    """A note if the last entry may be another person's, or "". Raises UndoFailed if that is likely."""
+    own = own_origin()
+    origin = origin_of(last.program)
+    if origin == own:
+        return ""
+    near = [each for each in earlier if last.time - each.changes[-1].time < _SAME_TIME]
+    if origin is None or origin.login == own.login:
+        if not near:
+            return ""
+        previous = f"{program_of(near[0])}, {describe_entry(near[0])}"
+        return f"This is the last entry of anybody who acts as {last.user}. The one before it is {previous}."
+    elsewhere = f"the last entry of {last.user}, {describe_entry(last)}, came from another host or login"
+    logins = {each.id: getattr(origin_of(each.program), "login", "") for each in earlier}
+    others = [each for each in earlier if logins[each.id] == own.login or (each in near and not logins[each.id])]
+    if not others:
+        return f"warning: {elsewhere}"
+    hint = (
+        f"somebody else may use the same kubeconfig, so name the entry. An earlier one is {describe_entry(others[0])}"
+    )
+    raise UndoFailed(elsewhere, hint)
 
 
 def _only_reads_volumes(entry: Entry) -> bool:
@@ -84,9 +130,11 @@ def _refuse_later_gap(history: History, entry: Entry) -> None:
 
 
 async def read_entry(client: HttpClient, entry_id: str) -> History:
-    history = await read_current(client, entry=entry_id, include="lasting", secrets=True)
+    history = await _read_current(client, entry=entry_id, include="lasting", secrets=True)
     if history.entries:
-        return history
+        # What is left of a stored entry beside Helm's commands has only this id, and they have their own.
+        entries = [each for each in history.entries if each.id == entry_id] or history.entries
+        return replace(history, entries=tuple(map(without_former_hooks, entries)))
     if history.hidden:
         raise UndoFailed(f"you may not read the changes of the entry {entry_id}", "ask an administrator to undo it")
     since = f", and begins at {local_time(history.begins, round_up=True)}" if history.begins else ""
@@ -94,7 +142,8 @@ async def read_entry(client: HttpClient, entry_id: str) -> History:
 
 
 def single_entry(entries: Sequence[Entry], author: str, only: Key | None) -> Entry:
-    """The entry that is meant, of those with one id. Ids are short, so a user can search for another's.
+    """The entry that is meant, of those with one id. Ids are short, so a user can search for another's. And a stored
+    entry may have parts of several commands of Helm.
 
     Raises UndoFailed.
     """
@@ -103,6 +152,9 @@ def single_entry(entries: Sequence[Entry], author: str, only: Key | None) -> Ent
         meant = [each for each in meant if only in map(Key.of_change, each.changes)]
     if len(meant) == 1:
         return meant[0]
+    if len({each.user for each in entries}) == 1:
+        names = format_names([describe_entry(each) for each in entries])
+        raise UndoFailed(f"this id belongs to several commands: {names}", "name one of them")
     users = format_names(sorted(each.user for each in entries))
     hint = "`knarr history ID` shows them. To choose one, add an object that only this one has changed, as KIND/NAME"
     raise UndoFailed(f"the id {entries[0].id} belongs to entries of several users: {users}", hint)

@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 from knarr.client.protocol import Object
+from knarr.conventions.helm import Release, release_of
 from knarr.kits.objects import annotations_of, find_controller, labels_of, owners_of
 from knarr.kits.text.wording import format_names
 from knarr.undo.field_managers import manager_names
 from knarr.undo.plan import Note, Step
+from knarr.undo.releases import record_in
 
 _CHANGE_GIT = "make the same change in Git, or suspend it first"
 
 
-def overwriter_warnings(steps: Iterable[Step]) -> list[Note]:
+def overwriter_warnings(steps: Sequence[Step]) -> list[Note]:
     """One warning for each release, application or controller."""
+    recorded = {record.release for step in steps if (record := record_in(step))}
     objects: dict[Note, list[str]] = {}
     for step in steps:
-        if step.action in ("create", "update", "delete") and (tool := _tool(step.live or step.before, step.action)):
+        item = step.live or step.before
+        if step.action in ("create", "update", "delete") and (tool := _tool(item, step.action, recorded)):
             objects.setdefault(tool, []).append(str(step.key))
     return [Note(f"{tool.text}: {format_names(names, 3)}", tool.hint) for tool, names in objects.items()]
 
 
-def _tool(item: Object, action: str) -> Note | None:
-    """Flux and Argo CD come first, because they may install a Helm chart."""
+def _tool(item: Object, action: str, recorded: set[Release]) -> Note | None:
+    """Flux and Argo CD come first, because they may install a Helm chart. recorded: the releases whose records change
+    back too, so that Helm agrees with the result."""
     labels, annotations, managers = labels_of(item), annotations_of(item), manager_names(item)
     is_ignored = (labels | annotations).get("kustomize.toolkit.fluxcd.io/reconcile") == "disabled"
     if (name := labels.get("kustomize.toolkit.fluxcd.io/name")) and not is_ignored:
@@ -35,9 +40,9 @@ def _tool(item: Object, action: str) -> Note | None:
         name = name or labels.get("argocd.argoproj.io/instance") or labels.get("app.kubernetes.io/instance", "")
         tool = f"Argo CD's Application {name}" if name else "Argo CD"
         return Note(f"the next sync of {tool} may overwrite the result", "make the same change in Git")
-    if name := annotations.get("meta.helm.sh/release-name"):
-        hint = "make the same change in its values. To take back a `helm upgrade`, prefer `helm rollback`"
-        return Note(f"the next upgrade of the Helm release {name} may overwrite the result", hint)
+    if (release := release_of(item)) and release not in recorded:
+        hint = "make the same change in its values"
+        return Note(f"the next upgrade of the Helm release {release.name} may overwrite the result", hint)
     if "knarr-manifests" in managers:
         text = "the manifests directory may overwrite the result when its file changes or a master starts"
         return Note(text, "make the same change in that file")

@@ -161,14 +161,14 @@ def _show(session: Session, request: _Request, filters: Filters) -> None:
     import json
 
     from knarr.cli import history_report
-    from knarr.client.history import read_history
+    from knarr.client.history_commands import read_commands
     from knarr.codec import yaml_dump
     from knarr.kits.text.color import paint
 
-    history = session.finish(read_history(session.http, limit=request.limit or None, **filters))
+    history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
     if request.entry and not history.entries and filters["include"] != "all":  # It may be a controller's.
         filters["include"] = "all"
-        history = session.finish(read_history(session.http, limit=request.limit or None, **filters))
+        history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
     causes = _deletion_causes(session, history) if filters["name"] or filters["entry"] else {}
     if request.output == "json":
         session.say(json.dumps(history_report.document(history, causes), indent=2))

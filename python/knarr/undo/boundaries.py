@@ -1,0 +1,89 @@
+"""Says in a plan where its entry may be more or less than one command, and guards Helm's releases."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import timedelta
+from typing import Final
+
+from knarr.client.history import Entry
+from knarr.client.history_commands import HelmEntry, read_commands
+from knarr.client.history_words import program_of
+from knarr.client.http import HttpClient
+from knarr.client.moments import local_time
+from knarr.kits.text.wording import format_names
+from knarr.undo.hooks import ran_hooks
+from knarr.undo.objects import Key
+from knarr.undo.plan import Note, UndoPlan
+from knarr.undo.releases import guard_releases
+
+#: A program may wait this long in the middle of a command, as for a rollout.
+_PAUSE_MAX: Final = timedelta(minutes=10)
+_SEARCHED_ENTRIES: Final = 20  # on each side
+
+
+async def check_entry(client: HttpClient, plan: UndoPlan) -> None:
+    """Add warnings and refusals to a plan, before a partial undo leaves out what is refused. Raises ApiError."""
+    entry = plan.entry
+    await guard_releases(client, plan)
+    if isinstance(entry, HelmEntry):
+        plan.warnings += _helm_warnings(entry)
+    elif not entry.command:
+        plan.warnings += _guess_warnings(entry, await _neighbors(client, entry))
+
+
+def describe_entry(entry: Entry) -> str:
+    """Such as `3f2a91c07e at 2026-01-31 10:02:11 (Deployment shop/web)`."""
+    if isinstance(entry, HelmEntry):
+        what = f"helm {entry.helm.verb} of {entry.helm.release}"
+    else:
+        what = format_names(list(dict.fromkeys(str(Key.of_change(each)) for each in entry.changes)), 2)
+    return f"{entry.id} at {local_time(entry.time)} ({what})"
+
+
+async def _neighbors(client: HttpClient, entry: Entry) -> list[Entry]:
+    """The other entries of the same user and program around this one, the nearest first."""
+    first, last = entry.changes[0], entry.changes[-1]
+    earlier = await read_commands(
+        client, limit=_SEARCHED_ENTRIES, user=entry.user, since=first.time - _PAUSE_MAX, before=first.revision
+    )
+    found = list(earlier.entries)
+    period = _PAUSE_MAX
+    while True:  # The history is read backwards, so the nearest later entries need a period that has few.
+        later = await read_commands(
+            client, limit=_SEARCHED_ENTRIES, user=entry.user, after=last.revision, until=last.time + period
+        )
+        found += later.entries
+        period /= 4
+        if not later.more or period < timedelta(seconds=5):
+            break
+    alike = {each.id: each for each in found if each.program == entry.program and not each.command}
+    return sorted(alike.values(), key=lambda each: max(each.time - last.time, first.time - each.changes[-1].time))
+
+
+def _guess_warnings(entry: Entry, neighbors: Sequence[Entry]) -> Iterator[Note]:
+    """A single request with no other one near it leaves nothing to guess."""
+    program = program_of(entry) or "its program"
+    guess = f"{program} does not mark its commands, so this entry is a guess from the pauses between its writes"
+    if neighbors:
+        names = format_names([describe_entry(each) for each in neighbors], 4)
+        hint = "`knarr history ID` shows each. Undo those of the same command too, the newest first"
+        yield Note(f"{guess}. The same command may include {names}", hint)
+    elif len(entry.changes) > 1:
+        yield Note(f"{guess}, and may hold several commands")
+
+
+def _helm_warnings(entry: HelmEntry) -> Iterator[Note]:
+    command = entry.helm
+    what = f"the helm {command.verb} of {command.release}"
+    if not command.has_ended:
+        yield Note(f"{what} has not ended: it was killed, or is still running", "if it is running, stop it first")
+    if command.has_rolled_back:
+        way_back = "rollback" if command.verb == "upgrade" else "uninstall"
+        yield Note(f"{what} did not succeed, and the {way_back} that followed is taken for a part of it")
+    if entry.unsure:
+        names = format_names(list(dict.fromkeys(str(Key.of_change(each)) for each in entry.unsure)), 3)
+        others = format_names(sorted(f"{each.id} (helm {each.verb} of {each.release})" for each in entry.rivals), 3)
+        yield Note(f"it is a guess that this command changed {names}, because {others} ran at the same time")
+    if hooks := ran_hooks(entry):
+        yield Note(f"what Helm's hooks did is not taken back: {format_names(hooks, 3)}")
