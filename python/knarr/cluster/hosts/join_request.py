@@ -10,7 +10,6 @@ import asyncio
 import base64
 import dataclasses
 import socket
-import ssl
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -35,6 +34,7 @@ from knarr.cluster.settings.declarations import FOLLOWED, SHARED
 from knarr.cluster.settings.setting import describe_value, flag_of
 from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.crypto.pem import pem_blocks
+from knarr.kits.crypto.tls import UntrustedCertificate
 from knarr.kits.deadline import Deadline
 
 if TYPE_CHECKING:
@@ -213,7 +213,7 @@ def _certificate_problem(url: str, authority: str) -> str:
     reason, so this tries another handshake, without the token."""
     try:
         asyncio.run(server_time(Connection((url,), ca=authority.encode()), HANDSHAKE_SECONDS_MAX))
-    except ssl.SSLCertVerificationError as error:
+    except UntrustedCertificate as error:
         return f"its certificate is not trusted ({error.verify_message})"
     except (OSError, EOFError, ValueError):
         pass

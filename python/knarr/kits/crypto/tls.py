@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import ssl
 
+UntrustedCertificate = ssl.SSLCertVerificationError
+"""The error of a handshake in which the server's certificate was rejected. `verify_message` says why."""
+
 
 def client_context(*, ca_file: str = "", ca_data: str = "") -> ssl.SSLContext:
     """A context that trusts the given CAs, or else the host's. Raises OSError.
