@@ -236,7 +236,7 @@ def _reason_to_wait(views: Views, claim: Claim, node: Node, now: datetime) -> Ev
     if (earlier := _forgotten_volumes.find_forgotten(views, claim, node.name)) is not None:
         return Event(regarding, "EarlierVolumeFound", f"{earlier.problem}; {earlier.cure}", "Warning")
     if awaited := _forgotten_volumes.awaited_reports(views, now):
-        text = f"the cluster was just restored or recovered, and {awaited}"
+        text = f"the cluster was just restored or recovered, and {awaited}. The claim waits for them"
         return Event(regarding, "WaitingForNodes", text)
     if overdue := _forgotten_volumes.overdue_nodes(views, now):
         text = (
