@@ -48,6 +48,8 @@ class Change:
     namespace: str = ""
     name: str = ""
     values_lost: bool = False  # a Secret whose values were not kept, or can no longer be decrypted
+    #: The uid of the deleted object that this creation by an undo has brought back. A master of 0.5 gives None.
+    recreates: str | None = None
     before: Object | None = None
     after: Object | None = None
 
@@ -293,6 +295,7 @@ def _parse_change(record: Object) -> Change:
         operation=record["operation"],
         name=record["name"],
         values_lost=bool(record.get("valuesLost")),
+        recreates=record.get("recreates"),
         before=record.get("before"),
         after=record.get("after"),
         **{name: record.get(name, "") for name in texts},

@@ -22,8 +22,11 @@ const VALUES_LOST: u8 = 16;
 const EVENTS: &str = "core/events/";
 const NAMESPACES: &str = "core/namespaces/";
 /// Controllers replace these objects all day, and can make them again from their owner.
-const REPLACEABLE: [&str; 5] =
-    ["core/pods/", "apps/replicasets/", "apps/controllerrevisions/", "batch/jobs/", "discovery.k8s.io/endpointslices/"];
+const REPLACEABLE: [&str; 4] =
+    ["core/pods/", "apps/replicasets/", "apps/controllerrevisions/", "discovery.k8s.io/endpointslices/"];
+/// A Job is replaceable only if a CronJob owns it. An operator would run a finished one again.
+const JOBS: &str = "batch/jobs/";
+const CRON_JOB_OWNER: &[u8] = br#""kind":"CronJob""#;
 
 /// The parts of an object's key, `GROUP/PLURAL/NAMESPACE/NAME`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,6 +92,10 @@ impl Version {
         out
     }
 
+    fn is_terminating(&self) -> bool {
+        stored::decode(&self.value).is_ok_and(|header| header.is_deleting())
+    }
+
     pub fn into_record(self) -> Record {
         Record { value: self.value, create_revision: self.created, mod_revision: self.modified, version: 1, lease: 0 }
     }
@@ -123,7 +130,9 @@ impl RecordedChange {
         let known = Author::decode(&author).unwrap_or(Author { time: now, ..Author::default() });
         let time = known.time;
         let is_edit = known.class == Class::Edit;
-        let is_lasting = is_edit || (after.is_none() && is_deletion_worth_keeping(&key, before.as_ref()));
+        // The steps of a deletion show the object as it was before its finalizers ran, and who has removed them.
+        let is_deletion = after.as_ref().is_none_or(|after| known.class != Class::Status && after.is_terminating());
+        let is_lasting = is_edit || (is_deletion && is_deletion_worth_keeping(&key, before.as_ref()));
         Self { revision, time, key, author, before, after, is_edit, is_lasting, values_lost: false }
     }
 
@@ -209,6 +218,9 @@ fn is_deletion_worth_keeping(key: &[u8], before: Option<&Version>) -> bool {
         let header = before.and_then(|version| stored::decode(&version.value).ok());
         header.is_some_and(|header| header.owner_uids().len() > 0)
     };
-    let is_replaceable = REPLACEABLE.iter().any(|prefix| key.starts_with(prefix.as_bytes())) && is_owned();
+    let is_scheduled = |job: &Version| job.value.windows(CRON_JOB_OWNER.len()).any(|part| part == CRON_JOB_OWNER);
+    let has_replaceable_kind = REPLACEABLE.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+        || (key.starts_with(JOBS.as_bytes()) && before.is_some_and(is_scheduled));
+    let is_replaceable = has_replaceable_kind && is_owned();
     !is_replaceable && !key.starts_with(EVENTS.as_bytes())
 }

@@ -2,10 +2,11 @@
 //! every master in the same revision. `knarr-history` reads it.
 //!
 //! ```text
-//! format | class | time i64 | entry u64 | user | program | command | verb | subresource | kind
+//! format | class | time i64 | entry u64 | user | program | command | verb | subresource | kind | recreates
 //! ```
 //!
 //! Numbers are little-endian. Each text has a length byte, and is cut to fit. A later release may append fields.
+//! Release 0.5 ends with `kind`.
 
 use bytes::Bytes;
 use knarr_base::WallTime;
@@ -47,6 +48,8 @@ pub struct Author<'a> {
     pub subresource: &'a str,
     /// The written object's kind, which must be known even after its definition is deleted.
     pub kind: &'a str,
+    /// The uid of the deleted object that a creation brings back.
+    pub recreates: &'a str,
 }
 
 impl<'a> Author<'a> {
@@ -57,7 +60,7 @@ impl<'a> Author<'a> {
     }
 
     pub fn encode(&self) -> Bytes {
-        let texts = [self.user, self.program, self.command, self.verb, self.subresource, self.kind];
+        let texts = [self.user, self.program, self.command, self.verb, self.subresource, self.kind, self.recreates];
         let texts = texts.map(|text| &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
         let mut out = Vec::with_capacity(18 + texts.iter().map(|text| 1 + text.len()).sum::<usize>());
         out.extend([FORMAT, self.class as u8]);
@@ -90,6 +93,7 @@ impl<'a> Author<'a> {
             verb: text()?,
             subresource: text()?,
             kind: text()?,
+            recreates: text().unwrap_or_default(),
         })
     }
 }
@@ -144,7 +148,15 @@ mod tests {
         let author = Author { class: Class::Edit, time: WallTime(7), entry: 9, user: "ann", ..Author::default() };
         let encoded = Author { program: &program, ..author }.encode();
         assert_eq!(Author::decode(&encoded), Some(Author { program: &program[..254], ..author }));
-        assert_eq!(Author::decode(&encoded[..encoded.len() - 1]), None);
+        assert_eq!(Author::decode(&encoded[..encoded.len() - 2]), None);
+    }
+
+    #[test]
+    fn an_author_of_release_0_5_recreates_nothing() {
+        let author = Author { user: "ann", kind: "Pod", ..Author::default() };
+        let encoded = Author { recreates: "uid", ..author }.encode();
+        assert_eq!(Author::decode(&encoded), Some(Author { recreates: "uid", ..author }));
+        assert_eq!(Author::decode(&encoded[..encoded.len() - 4]), Some(author));
     }
 
     #[test]

@@ -107,6 +107,11 @@ pub struct Options {
     pub changed_fields: Str,
     /// An extension of knarr for lists and watches. See [`knarr_watch::NamespaceSet`].
     pub namespaces: Str,
+    /// An extension of knarr for creates: the uid of the deleted object that comes back. The history records it, and the
+    /// object keeps the managedFields of the body.
+    pub recreates: Str,
+    /// An extension of knarr for creates: a custom object keeps the status and the generation of the body.
+    pub keep_status: bool,
     pub send_initial_events: Option<bool>,
     pub pretty: bool,
     /// `includeObject` of a Table: None, Metadata (default) or Object.
@@ -167,6 +172,8 @@ impl Options {
             "allowWatchBookmarks" => self.allow_watch_bookmarks = parse_query_bool(value),
             "namespaces" => self.namespaces = value.into(),
             "changedFields" => self.changed_fields = value.into(),
+            "recreates" => self.recreates = value.into(),
+            "keepStatus" => self.keep_status = parse_query_bool(value),
             "sendInitialEvents" => self.send_initial_events = Some(parse_query_bool(value)),
             "pretty" => self.pretty = parse_query_bool(value),
             "includeObject" => self.include_object = value.into(),

@@ -25,7 +25,7 @@ SCAN_SECONDS_MAX: Final = 1.0  # After this time, a page ends where the scan is.
 _STATES: Final = ("before", "after")
 _COPIED: Final = (
     *("revision", "entry", "user", "program", "command", "verb", "subresource", "class", "operation"),
-    *("group", "kind", "namespace", "name", "valuesLost"),
+    *("group", "kind", "namespace", "name", "valuesLost", "recreates"),
 )
 
 

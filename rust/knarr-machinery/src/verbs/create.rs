@@ -20,6 +20,7 @@ use crate::write::body;
 use crate::write::commit::{CommitOutcome, ReadSet, WRITE_ATTEMPTS_MAX, invalid_object_status, keep_if_needed};
 use crate::write::identity::NewIdentity;
 use crate::write::meta;
+use crate::write::recreate;
 use crate::write::result::{WriteKind, WriteResult};
 
 /// Number of names that are tried for one generateName before the client must retry (apiserver's
@@ -42,12 +43,23 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     };
     let (mut value, mut warnings) = decode()?;
     machinery.audit_object(entry, &value);
-    let revision = meta::text(&value, "resourceVersion").parse::<u64>().unwrap_or(0);
+    let mut revision = meta::text(&value, "resourceVersion").parse::<u64>().unwrap_or(0);
+    if recreate::keeps_status(request) {
+        machinery.authorize_kept_status(request, meta::name(&value))?;
+        // The client sends a resourceVersion so that a server without this option fails, instead of dropping the status.
+        revision = 0;
+    }
     warnings.extend(clean_metadata(request, &mut value)?);
     let manager = Manager::new(request.options.manager(), "", entry.api_version.clone());
     let now = state.identity.created;
-    let own = |value: Value| entry.with_schema(|schema| ownership::update(schema, None, value, &manager, now));
-    let has_webhook = entry.custom_kind_with_webhook().is_some();
+    let is_recreation = !request.options.recreates.is_empty();
+    let own = |value: Value| {
+        if is_recreation {
+            return recreate::keep_managers(entry, value, &manager, now);
+        }
+        entry.with_schema(|schema| ownership::update(schema, None, value, &manager, now))
+    };
+    let has_webhook = !is_recreation && entry.custom_kind_with_webhook().is_some();
     let mut value =
         if has_webhook { machinery.update_managed_fields(entry, None, value, &manager).await } else { own(value) };
     if revision != 0 {
@@ -227,7 +239,7 @@ async fn admit_and_validate(
             meta::set(value, "name", state.identity.generated_name(machinery, &prefix));
         }
     }
-    compiled.prepare_create(value);
+    recreate::prepare(request, value);
     errors.extend(compiled.gates.enforce(machinery.store.standing().level, value, None));
     let step = HookSteps::PREPARE_CREATE;
     errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (&mut state.hooks, warnings)).await?);
@@ -244,6 +256,9 @@ async fn admit_and_validate(
     warnings.extend(compiled.warnings(value, None));
     machinery.validate_admission(request, Operation::Create, value, None, reads)?;
     machinery.run_validating_webhooks(request, Some(value), None, warnings).await?;
+    if recreate::keeps_status(request) {
+        Box::pin(machinery.admit_kept_status(request, value, warnings)).await?;
+    }
     warnings.extend(machinery.admission_warnings(request, Operation::Create, value, None, reads)?);
     Ok(claims)
 }

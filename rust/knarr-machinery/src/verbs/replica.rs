@@ -72,6 +72,8 @@ fn is_eligible(machinery: &Machinery, request: &Request) -> bool {
     request.kind.prefix == PODS
         && request.body.len() <= INLINE_BYTES_MAX
         && request.options.dry_run.is_empty()
+        && request.options.recreates.is_empty()
+        && !request.options.keep_status
         && compiled.hooks.is_empty()
         && !machinery.is_audited()
         && !machinery.admission_config().may_match(&compiled.group, &compiled.plural)

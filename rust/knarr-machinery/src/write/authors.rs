@@ -42,6 +42,7 @@ pub(crate) struct Origin {
     verb: Verb,
     subresource: Str,
     kind: Str,
+    recreates: Str,
     has_editing_manager: bool,
 }
 
@@ -59,6 +60,7 @@ impl Origin {
             verb: request.verb,
             subresource: request.subresource.clone(),
             kind: request.kind.stored_kind().1.into(),
+            recreates: if request.verb == Verb::Create { options.recreates.clone() } else { Str::default() },
             has_editing_manager: EDITING_MANAGERS.contains(&options.field_manager.as_str()),
         }
     }
@@ -72,6 +74,7 @@ impl Origin {
             verb: Verb::Create,
             subresource: Str::default(),
             kind: Str::default(),
+            recreates: Str::default(),
             has_editing_manager: false,
         }
     }
@@ -143,6 +146,7 @@ impl Machinery {
                 verb: origin.verb.as_str(),
                 subresource: &origin.subresource,
                 kind: &origin.kind,
+                recreates: if old.is_none() { &origin.recreates } else { "" },
             },
             None => {
                 let verb = if new.is_some() { Verb::Update } else { Verb::Delete };

@@ -10,6 +10,7 @@ pub(crate) mod identity;
 pub(crate) mod meta;
 pub(crate) mod mutating_policies;
 pub(crate) mod patch;
+pub(crate) mod recreate;
 pub(crate) mod result;
 mod strict_order;
 pub(crate) mod webhooks;

@@ -110,6 +110,7 @@ impl PyHistory {
             ("command", author.command),
             ("verb", author.verb),
             ("subresource", author.subresource),
+            ("recreates", author.recreates),
             ("class", class),
             ("operation", operation),
             ("group", object.group),
