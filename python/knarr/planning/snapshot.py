@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final
 
 from knarr.client import resources
+from knarr.client.built_in_groups import BUILT_IN_GROUPS
 from knarr.client.discovery import ServedResource, discover
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, NotFound
 from knarr.client.http import HttpClient
@@ -27,7 +28,6 @@ _LARGE_OBJECTS_PAGE: Final = 50
 _DEFAULT_SERVICE_RANGE: Final = "10.96.0.0/12"
 #: No pod uses these. Helm's are large, and the controller that restarts workloads writes its records anew.
 _SKIPPED_SECRETS: Final = ("helm.sh/release.v1", "knarr.dev/restart-record")
-_BUILT_IN_GROUPS: Final = frozenset(each.group for each in vars(resources).values() if isinstance(each, Resource))
 
 Batch = tuple[Resource, list[Object]]
 
@@ -61,7 +61,7 @@ class Snapshot:
         self._custom = {
             (each.resource.group, each.resource.kind): each
             for each in self.served
-            if each.preferred and each.resource.group not in _BUILT_IN_GROUPS and "list" in each.verbs
+            if each.preferred and each.resource.group not in BUILT_IN_GROUPS and "list" in each.verbs
         }
         self.is_knarr = "knarr" in self._get("/version").get("gitVersion", "")
 
@@ -169,7 +169,7 @@ class Snapshot:
     def _is_owner_copied(self, owner: Object, namespace: str) -> bool:
         """A custom kind counts as copied: if it turns out to be unreadable, the copy does not serve it."""
         key = owner.get("apiVersion", "").rpartition("/")[0], owner["kind"]
-        if key[0] not in _BUILT_IN_GROUPS:
+        if key[0] not in BUILT_IN_GROUPS:
             self._referenced.add(key)
             return True
         return key in self._by_kind and self.coverage.has(self._by_kind[key], namespace)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import math
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -13,6 +13,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.kits.objects import at, is_terminating, owners_of, uid_of
 from knarr.kits.text.timestamps import seconds_or_zero
+from knarr.undo.finalizers import finalizer_deletions, find_finalizations
 from knarr.undo.objects import Key
 from knarr.undo.reversal import editable, reverse
 
@@ -58,35 +59,45 @@ def own_effects(changes: Iterable[Change]) -> list[Effect]:
 
 
 def with_taken_along(own: Sequence[Effect], later: Sequence[Change]) -> list[Effect]:
-    """Add the contents of deleted namespaces, the objects of deleted definitions, and the dependents of all these."""
+    """Add the contents of deleted namespaces, the objects of deleted definitions, what finalizers have deleted, and the
+    dependents of all these."""
     effects = {each.key: each for each in own}
-    roots = [each for each in own if each.deleted]
-    namespaces = {each.key.name: _next_creation(each, later) for each in roots if each.key.is_a(NAMESPACES)}
-    kinds = {each.key.name: _next_creation(each, later) for each in roots if each.key.is_a(CUSTOM_RESOURCE_DEFINITIONS)}
-    gone = {uid_of(each.deleted) for each in roots} - {""}
+    gone = {uid_of(each.deleted) for each in own} - {""}
     deletions = [change for change in later if change.operation == "delete"]
     # The last state of a pod says that it has ended, and that of any object may have lost finalizers.
     first_states = {uid_of(each.before): each for each in reversed(later) if _is_deletion(each)}
+    beginnings = [each for uid, each in first_states.items() if uid and not is_terminating(each.before)]
+    beginnings += [each for each in deletions if not uid_of(each.before)]
+    finalizations = find_finalizations(later)
     ends = {uid_of(change.before): change for change in deletions}
     births = {uid_of(change.after): change.revision for change in later if change.operation == "create"}
+
+    def take_along(change: Change) -> None:
+        key = Key.of_change(change)
+        uid = uid_of(change.before)
+        gone.update({uid} - {""})
+        if key not in effects:
+            effects[key] = replace(_compose([first_states[uid] if uid else change, change]), is_taken_along=True)
+        elif uid_of(effects[key].after) == uid:
+            effects[key] = replace(effects[key], after=None)
+
     count = -1
     while count != len(gone):  # In the foreground, dependents go before their owners.
         count = len(gone)
+        for change in finalizer_deletions(finalizations, beginnings, gone):
+            take_along(change)
+        namespaces = _lifetimes(effects.values(), NAMESPACES, later)
+        kinds = _lifetimes(effects.values(), CUSTOM_RESOURCE_DEFINITIONS, later)
         for change in deletions:
-            key = Key.of_change(change)
-            uid = uid_of(change.before)
-            end = max(namespaces.get(key.namespace, 0), kinds.get(key.group_resource, 0))
+            if (uid := uid_of(change.before)) in gone:
+                continue
+            periods = (namespaces.get(change.namespace, ()), kinds.get(Key.of_change(change).group_resource, ()))
             if uid:
                 is_dependent = is_orphaned(change.before, gone) and _was_owned(change, births.get(uid, 0), ends)
             else:
                 is_dependent = _follows(change, deletions, gone)
-            if uid in gone or not (change.revision < end or is_dependent):
-                continue
-            gone |= {uid} - {""}
-            if key not in effects:
-                effects[key] = replace(_compose([first_states[uid] if uid else change, change]), is_taken_along=True)
-            elif uid_of(effects[key].after) == uid:
-                effects[key] = replace(effects[key], after=None)
+            if is_dependent or any(change.revision in period for period in periods):
+                take_along(change)
     return [each for each in effects.values() if each.before or each.after]
 
 
@@ -121,10 +132,19 @@ def _is_deletion(change: Change) -> bool:
     return change.operation == "delete" or change.verb.startswith("delete") or has_begun
 
 
-def _next_creation(effect: Effect, later: Iterable[Change]) -> float:
+def _lifetimes(effects: Iterable[Effect], resource: Resource, later: Sequence[Change]) -> dict[str, range]:
+    """For each deleted namespace or definition, the revisions in which its deletion has removed its contents."""
+    deleted = (each for each in effects if each.key.is_a(resource) and each.deleted)
+    return {
+        each.key.name: range(each.revision if each.is_taken_along else 0, _next_creation(each, later))
+        for each in deleted
+    }
+
+
+def _next_creation(effect: Effect, later: Iterable[Change]) -> int:
     """The revision at which another object got the name of a deleted one."""
     creations = (each for each in later if each.operation == "create" and Key.of_change(each) == effect.key)
-    return next((each.revision for each in creations if each.revision > effect.revision), math.inf)
+    return next((each.revision for each in creations if each.revision > effect.revision), sys.maxsize)
 
 
 def _compose(changes: Sequence[Change]) -> Effect:
@@ -163,6 +183,8 @@ def _has_changed(effect: Effect) -> bool:
         return bool(effect.before or effect.after)
     if not effect.is_edit or effect.values_lost or effect.subresources - {"status"}:
         return True
+    if effect.key.is_custom and effect.before.get("status") != effect.after.get("status"):
+        return True  # Its kind has no subresource for the status, which is then a field like any other.
     has_new_annotations = at(effect.before, "metadata", "annotations") != at(effect.after, "metadata", "annotations")
     return has_new_annotations or editable(effect.before) != editable(effect.after)
 

@@ -4,9 +4,10 @@ decided on."""
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
 from knarr.client import resources as kinds
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, Forbidden, Invalid, NotFound
@@ -15,16 +16,26 @@ from knarr.client.protocol import Object, Preconditions, Resource
 from knarr.conventions import volume_tasks
 from knarr.kits.objects import at, find_controller, owners_of, uid_of
 from knarr.undo import bin, recreation
-from knarr.undo.field_managers import MANAGER, former_managers, manager_names
+from knarr.undo.field_managers import MANAGER, former_managers, manager_names, managers_at_creation
 from knarr.undo.objects import Key
 from knarr.undo.plan import Note, Step, UndoFailed, UndoPlan
 from knarr.undo.reversal import merge_patch, path_text, reverse
+from knarr.undo.rights import Rights
+from knarr.undo.webhooks import is_webhook_starting
 
 POLL_SECONDS: Final = 0.2
+_WEBHOOK_POLL_SECONDS: Final = 0.5
 _ATTEMPTS_MAX: Final = 20  # for an object whose status keeps changing
 _SERVED_SECONDS_MAX: Final = 30.0  # how long an object waits for the kind of its new definition
 _VERBS: Final = {"create": "create", "update": "patch", "finish": "patch", "delete": "delete"}
 _AGAIN: Final = "what was done so far stays; run the same undo again to continue"
+_GUARD_FAILURE: Final = "resourceVersion should not be set"  # A master of 0.5 gives no reason.
+
+_Result = TypeVar("_Result")
+
+
+class _Replaced(UndoFailed):
+    """Another object has the name of one that the undo has written."""
 
 
 class StalePlan(Exception):
@@ -62,26 +73,32 @@ class Executor:
         self._seconds = seconds
         self._say = say
         self._created = {step.key for step in plan.steps if step.action == "create"}
-        self._allowed: dict[tuple[str, ...], bool] = {}
+        self._owner_uids = {owner["uid"] for step in plan.steps for owner in step.owners}
 
     # Before the first write
 
     async def check(self) -> None:
         """Add a refusal for each step that the server would not accept. Raises ApiError if it cannot tell."""
         steps = self._plan.steps
+        lacks = Rights(self._client).lacks
+        left_out: set[Key] = set()
         for step, is_dependent in zip(steps, dependent_steps(steps), strict=True):
             key = step.key
             if step.action == "restore":
-                problem = await self._lacks("create", kinds.CONFIG_MAPS, volume_tasks.NAMESPACE)
+                problem = await lacks("create", kinds.CONFIG_MAPS, volume_tasks.NAMESPACE)
             elif step.action == "finish" or is_dependent:
                 name = "" if step.action == "create" else key.name
-                problem = await self._lacks(_VERBS[step.action], step.resource, key.namespace, name)
+                problem = await lacks(_VERBS[step.action], step.resource, key.namespace, name)
             else:
                 problem = await self._try(step)
             if step.owners and not problem:
-                problem = await self._lacks("patch", step.resource, key.namespace)
-            if problem:
+                problem = await lacks("patch", step.resource, key.namespace)
+            if problem and step.action == "create" and recreation.is_replaceable(key, step.before):
+                left_out.add(key)
+                self._plan.warnings.append(Note(f"{key} is left to the operator that owns it: {problem}", key=key))
+            elif problem:
                 self._plan.refusals.append(_refusal(step, problem))
+        self._plan.steps = [each for each in steps if each.key not in left_out]
 
     async def _try(self, step: Step) -> str:
         try:
@@ -89,44 +106,70 @@ class Executor:
         except UndoFailed as error:
             return error.message
         except ApiError as error:
+            if is_webhook_starting(error, self._plan.steps, step):
+                return ""
             if not 400 <= error.code < 500 or error.code in (401, 429):
                 raise
             return error.message
         return ""
-
-    async def _lacks(self, verb: str, resource: Resource, namespace: str, name: str = "") -> str:
-        """What the user may not do, or ""."""
-        question = (verb, resource.group, resource.plural, namespace, name)
-        if question not in self._allowed:
-            attributes = dict(zip(("verb", "group", "resource", "namespace", "name"), question, strict=True))
-            reviews = kinds.SELF_SUBJECT_ACCESS_REVIEWS
-            body = {"apiVersion": reviews.api_version, "kind": reviews.kind, "spec": {"resourceAttributes": attributes}}
-            self._allowed[question] = bool(at(await self._client.create(reviews, body), "status", "allowed"))
-        place = f" in the namespace {namespace}" if namespace else ""
-        return "" if self._allowed[question] else f"you may not {verb} {resource.group_resource}{place}"
 
     # Writing
 
     async def run(self) -> None:
         """Raises UndoFailed."""
         plan = self._plan
-        dependents: list[tuple[Step, Object]] = []
+        dependents: list[tuple[Step, Object]] = []  # that wait for an owner
         step = None
         try:
-            for step in plan.steps:
-                if (written := await self._carry_out(step)) is None:
+            for current in plan.steps:
+                step = current
+                if (written := await self._with_webhooks(current, partial(self._carry_out, current))) is None:
                     continue
-                if step.owners:
-                    dependents.append((step, written))
-                else:
-                    await self._finish(step, written)
+                dependents.append((current, written))
+                # An operator looks for the dependents as soon as it sees their owner, so they get it at once.
+                for step, written in self._take_adoptable(dependents, current):
+                    await self._with_webhooks(current, partial(self._adopt, step, written))
             for step, written in dependents:
-                await self._finish(step, written)
+                await self._with_webhooks(plan.steps[-1], partial(self._adopt, step, written))
         except ApiError as error:
             raise UndoFailed(f"the undo has stopped at {step and step.key}: {error.message}", _AGAIN, plan) from error
         except UndoFailed as error:
             raise UndoFailed(error.message, error.hint or _AGAIN, plan) from None
         plan.is_done = True
+
+    def _take_adoptable(self, dependents: list[tuple[Step, Object]], current: Step) -> list[tuple[Step, Object]]:
+        """Remove and return those whose owners all exist now. Claims come first."""
+
+        def is_adoptable(step: Step) -> bool:
+            return all(owner["uid"] in self._plan.new_uids for owner in step.owners)
+
+        if uid_of(current.before) not in self._owner_uids:
+            return [dependents.pop()] if is_adoptable(current) else []
+        found = [each for each in dependents if is_adoptable(each[0])]
+        dependents[:] = [each for each in dependents if not is_adoptable(each[0])]
+        return sorted(found, key=lambda each: not each[0].key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS))
+
+    async def _with_webhooks(self, step: Step, write: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Repeat a write until the webhooks answer that the steps before this one have brought back."""
+        end = time.monotonic() + self._seconds
+        is_announced = False
+        while True:
+            try:
+                return await write()
+            except ApiError as error:
+                if not is_webhook_starting(error, self._plan.steps, step) or time.monotonic() >= end:
+                    raise
+            if not is_announced:
+                is_announced = True
+                self._say(f"waiting until the webhook for {step.key} answers")
+            await self._client.wire.sleep(_WEBHOOK_POLL_SECONDS)
+
+    async def _adopt(self, step: Step, written: Object) -> None:
+        try:
+            await self._finish(step, written)
+        except (NotFound, _Replaced):
+            if not recreation.is_replaceable(step.key, step.before):
+                raise
 
     async def _carry_out(self, step: Step) -> Object | None:
         """Returns the object, if it needs its owners set."""
@@ -135,7 +178,12 @@ class Executor:
             return None
         if step.action == "finish":
             return step.live
-        written = await self._write(step, is_dry=False)
+        try:
+            written = await self._write(step, is_dry=False)
+        except AlreadyExists:
+            if not recreation.is_replaceable(step.key, step.before):
+                raise
+            return None  # Its operator was faster.
         if step.action == "create":
             self._plan.new_uids[uid_of(step.before)] = uid_of(written)
         if step.action != "delete":
@@ -179,19 +227,39 @@ class Executor:
     async def _create(self, step: Step, params: dict[str, str]) -> Object:
         definition = Key.of(kinds.CUSTOM_RESOURCE_DEFINITIONS, "", step.key.group_resource)
         end = time.monotonic() + _SERVED_SECONDS_MAX
+        body = self._with_owners_and_managers(step)
+        options = params | {"recreates": uid_of(step.before)} | ({"keepStatus": "true"} if "status" in body else {})
         while True:
             try:
-                return await self._client.call("POST", step.resource.path(step.key.namespace), params, step.body)
+                return await self._client.call("POST", step.resource.path(step.key.namespace), options, body)
             except AlreadyExists:
                 if not recreation.is_default_account(step.key):
                     raise
                 live = await self._client.get(step.resource, step.key.name, step.key.namespace)
                 return await self._update(_replanned(step, live), params)
-            except ApiError as error:  # The server may still have the old definition, which was terminating.
+            except ApiError as error:
+                if error.code == 500 and _GUARD_FAILURE in error.message:
+                    hint = "run the undo again through a master that is upgraded"
+                    raise UndoFailed(f"a master of release 0.5 would drop the status of {step.key}", hint) from error
+                # The server may still have the old definition, which was terminating.
                 is_early = error.code == 404 or (error.code in (403, 405) and "terminating" in error.message)
                 if not is_early or definition not in self._created or time.monotonic() > end:
                     raise
                 await self._client.wire.sleep(POLL_SECONDS)
+
+    def _existing_owners(self, step: Step) -> list[Object]:
+        uids = self._plan.new_uids
+        return [each | {"uid": uids[each["uid"]]} for each in step.owners if each["uid"] in uids]
+
+    def _with_owners_and_managers(self, step: Step) -> Object:
+        """A second write could make that of the object's controller fail."""
+        uids = self._plan.new_uids
+        owner_uids = {each["uid"]: uids[each["uid"]] for each in step.owners if each["uid"] in uids}
+        added = {
+            "ownerReferences": self._existing_owners(step),
+            "managedFields": managers_at_creation(step.before, step.body, owner_uids),
+        }
+        return step.body | {"metadata": step.body["metadata"] | {name: each for name, each in added.items() if each}}
 
     async def _update(self, step: Step, params: dict[str, str]) -> Object:
         for _ in range(_ATTEMPTS_MAX):
@@ -203,9 +271,9 @@ class Executor:
 
     async def _finish(self, step: Step, written: Object) -> None:
         """Set the owners, and give the fields back to their managers."""
-        uids = self._plan.new_uids
-        former = [each | {"uid": uids[each["uid"]]} for each in step.owners if each["uid"] in uids]
         for _ in range(_ATTEMPTS_MAX):
+            present = {each["uid"] for each in owners_of(written)}
+            former = [each for each in self._existing_owners(step) if each["uid"] not in present]
             if not former and MANAGER not in manager_names(written):
                 return
             # An empty list would be taken for no change, and one empty entry clears the list.
@@ -233,7 +301,7 @@ class Executor:
     async def _read_again(self, step: Step, known: Object) -> Object:
         live = await self._client.get(step.resource, step.key.name, step.key.namespace)
         if uid_of(live) != uid_of(known):
-            raise UndoFailed(f"{step.key} has just been replaced")
+            raise _Replaced(f"{step.key} has just been replaced")
         return live
 
 

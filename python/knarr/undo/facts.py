@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from knarr.client.history import Change, Entry, Gap
 from knarr.client.protocol import Object, Resource
-from knarr.kits.objects import uid_of
+from knarr.kits.objects import is_terminating, uid_of
+from knarr.undo import recreation
 from knarr.undo.effects import Effect, own_effects, with_taken_along
-from knarr.undo.objects import Key, is_by_undo
+from knarr.undo.finalizers import Finalization, find_finalizations
+from knarr.undo.objects import Key, is_by_undo, undone_entry
 
 
 class Listed(NamedTuple):
@@ -41,6 +43,11 @@ class Facts:
     listed: list[Listed] = field(default_factory=list)  # possible dependents and contents
     volumes: dict[str, Object] | None = None  # all PersistentVolumes, if they matter and the user may read them
     bins: dict[Key, BinSearch] = field(default_factory=dict)  # by claim; lacks those that the user may not search for
+    entry_starts: dict[str, int] = field(default_factory=dict)  # the first revisions of entries that 0.5 has undone
+    early_states: dict[str, Object] = field(default_factory=dict)  # custom objects before the deletion began, by uid
+    late_statuses: set[str] = field(default_factory=set)  # the uids of those whose early state is not known
+    #: For each deleted custom object whose status is a subresource: why it cannot come back with it, or "".
+    status_obstacles: dict[Key, str] = field(default_factory=dict)
 
     def add_changes(self, changes: list[Change]) -> None:
         added: dict[Key, dict[int, Change]] = {}
@@ -57,11 +64,37 @@ class Facts:
 
     def effects(self) -> list[Effect]:
         own = self.own_effects()
-        later = sorted((each for changes in self.later.values() for each in changes), key=lambda each: each.revision)
-        effects = with_taken_along(own, later)
+        effects = self.all_effects()
         if self.only is None or any(each.key == self.only for each in own):
             return effects
         return [each for each in effects if each.key == self.only]
+
+    def all_effects(self) -> list[Effect]:
+        """Also those of the deletion that took the chosen object along."""
+        return list(map(self._as_before_deletion, with_taken_along(self.own_effects(), self._all_changes())))
+
+    def finalizations(self) -> list[Finalization]:
+        return find_finalizations(self._all_changes())
+
+    def _all_changes(self) -> list[Change]:
+        return sorted((each for changes in self.later.values() for each in changes), key=lambda each: each.revision)
+
+    def _as_before_deletion(self, effect: Effect) -> Effect:
+        """What an operator writes while its object or namespace is torn down is not the state to go back to."""
+        if effect.deleted is None or (early := self.early_states.get(uid_of(effect.deleted))) is None:
+            return effect
+        if is_terminating(effect.deleted):
+            return replace(effect, before=early)
+        return replace(effect, before=effect.deleted | {"status": early.get("status")})
+
+    def was_made_anew(self, effect: Effect) -> bool:
+        """Whether an operator has already replaced a deleted object that it owned."""
+        live = self.live.get(effect.key)
+        if effect.deleted is None or live is None or is_terminating(live) or uid_of(live) == uid_of(effect.deleted):
+            return False
+        is_derived = all(recreation.is_derived(effect.key, each) for each in (effect.deleted, live))
+        creation = self.last(effect.key, "create")
+        return is_derived and not (creation and is_by_undo(creation))
 
     def others_changes(self, key: Key) -> list[Change]:
         """The later changes of an object that are not the entry's, oldest first."""
@@ -84,4 +117,22 @@ class Facts:
         creations = [each for each in self.others_changes(key) if each.operation == "create"]
         if not uid_of(former):  # Of a Secret whose key was rotated, only the name is known.
             return all(map(is_by_undo, creations))
-        return any(is_by_undo(each) and uid_of(each.after) in (uid, "") for each in creations)
+        for creation in reversed(creations):
+            if uid_of(creation.after) not in (uid, ""):
+                continue
+            uid = self._recreated_uid(creation)
+            if uid in (uid_of(former), ""):
+                return bool(uid)
+        return False
+
+    def _recreated_uid(self, creation: Change) -> str:
+        """The uid of the object that a creation has brought back, or ""."""
+        if creation.recreates or not is_by_undo(creation):
+            return creation.recreates or ""
+        # Release 0.5 has not recorded it. It is the object that went first once the undone entry had begun.
+        first = self.entry.changes[0].revision
+        start = (self.entry_starts | {self.entry.id: first}).get(undone_entry(creation), 0)
+        if start < first:
+            return ""
+        deletions = (each for each in self.later[Key.of_change(creation)] if each.operation == "delete")
+        return next((uid_of(each.before) for each in deletions if start <= each.revision < creation.revision), "")

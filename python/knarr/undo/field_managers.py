@@ -2,18 +2,20 @@
 
 The server makes the writer the owner of each field that it changes, so the next server-side apply would conflict with
 the undo. Therefore a second write, which changes no field, replaces `managedFields`. While an object still has the
-undo's manager, that write is due.
+undo's manager, that write is due. A creation needs none, except on a master of 0.5: the server keeps its managers.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import json
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.kits.objects import at
 
 MANAGER: Final = "knarr-undo"
+_OWNERS: Final = ("f:metadata", "f:ownerReferences")
 
 _Field = tuple[str, ...]
 _Identity = tuple[str, ...]
@@ -21,6 +23,33 @@ _Identity = tuple[str, ...]
 
 def manager_names(item: Object | None) -> set[str]:
     return {entry.get("manager", "") for entry in at(item, "metadata", "managedFields") or ()}
+
+
+def managers_at_creation(before: Object, body: Object, new_uids: Mapping[str, str]) -> list[Object]:
+    """The managedFields with which a deleted object comes back. new_uids: of the owners that it has from the start."""
+    subresources = ("", "scale", "status") if "status" in body else ("", "scale")
+    entries = []
+    for entry in at(before, "metadata", "managedFields") or ():
+        if entry.get("manager") == MANAGER or entry.get("subresource", "") not in subresources:
+            continue
+        if at(entry, "fieldsV1", *_OWNERS) is None:
+            entries.append(entry)
+        elif fields := [new for field in _fields(entry) if (new := _with_new_owner(field, new_uids))]:
+            entries.append(entry | {"fieldsV1": _tree(fields)})
+    return entries
+
+
+def _with_new_owner(field: _Field, new_uids: Mapping[str, str]) -> _Field | None:
+    """An owner reference is known by its uid. Returns None for one that the object does not have."""
+    if field[:2] != _OWNERS:
+        return field
+    if len(field) == len(_OWNERS):
+        return field if new_uids else None
+    return next(((*_OWNERS, _owner_key(new), *field[3:]) for old, new in new_uids.items() if old in field[2]), None)
+
+
+def _owner_key(uid: str) -> str:
+    return "k:" + json.dumps({"uid": uid}, separators=(",", ":"))
 
 
 def former_managers(before: Object, after: Object, written: Object) -> list[Object]:

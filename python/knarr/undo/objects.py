@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
+from knarr.client.built_in_groups import BUILT_IN_GROUPS
 from knarr.client.history import Change
 from knarr.client.moments import local_time
 from knarr.client.protocol import Resource
@@ -35,6 +36,10 @@ class Key:
         return any((self.group, self.plural) == (each.group, each.plural) for each in resources)
 
     @property
+    def is_custom(self) -> bool:
+        return self.group not in BUILT_IN_GROUPS
+
+    @property
     def group_resource(self) -> str:
         return f"{self.plural}.{self.group}" if self.group else self.plural
 
@@ -54,6 +59,11 @@ class Key:
 
 def is_by_undo(change: Change) -> bool:
     return change.command.startswith(f"{UNDO_COMMAND} ")
+
+
+def undone_entry(change: Change) -> str:
+    """The id of the entry that was undone with this change, or ""."""
+    return change.command.removeprefix(f"{UNDO_COMMAND} ").partition(" ")[0] if is_by_undo(change) else ""
 
 
 def author_of(change: Change | None) -> str:

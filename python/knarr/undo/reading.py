@@ -13,23 +13,25 @@ from datetime import timedelta
 from typing import Final, Unpack
 
 from knarr.client import resources as kinds
-from knarr.client.discovery import discover
+from knarr.client.discovery import ServedResource, discover
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, NotFound
-from knarr.client.history import STALE_TEXT, Filters, History, read_history
+from knarr.client.history import STALE_TEXT, Filters, History, read_changes, read_history
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.conventions.volume_backups import is_local_path
-from knarr.kits.objects import owners_of
+from knarr.kits.objects import at, is_terminating, owners_of, resource_version_of, uid_of
 from knarr.undo import recreation, volumes
 from knarr.undo.bin import Bins, running_restores, source_of
 from knarr.undo.effects import Effect
 from knarr.undo.facts import BinSearch, Facts, Listed
-from knarr.undo.objects import Key
+from knarr.undo.objects import Key, undone_entry
 from knarr.undo.plan import UndoFailed
+from knarr.undo.rights import Rights
 
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
 #: Dependents in other namespaces are looked for until this long after their owner was gone.
 _DEPENDENTS_PERIOD: Final = timedelta(hours=1)
+_TEARDOWN_CHANGES_MAX: Final = 2000  # that are searched for the state of an object before its deletion
 _NEVER_LISTED: Final = ("events", "leases", "controllerrevisions", "endpointslices")
 
 
@@ -50,7 +52,7 @@ class Reader:
         self.facts = Facts(history.entries[-1], only, is_partial, gaps=set(history.gaps), is_hidden=history.hidden)
         self.facts.add_changes(list(self.facts.entry.changes))
         self._after = self.facts.entry.changes[0].revision - 1
-        self._served: list[Resource] | None = None
+        self._served: list[ServedResource] | None = None
         self._lists: set[tuple[Resource, str]] = set()
         self._followed: set[Key | str] = set()  # the objects and the namespaces whose later changes are known
 
@@ -62,12 +64,16 @@ class Reader:
         for effect in own:
             await self._list_dependents(effect)
         await self._follow_deletions([each for each in own if each.deleted and not _is_made_anew(each)])
+        await self._follow_finalizers()
+        await self._read_early_states()
         effects = [each for each in facts.effects() if each.is_edit or each.created or not _is_made_anew(each)]
         for effect in effects:
             await self._get(effect.key, effect.resource)
             await self._read_surroundings(effect)
         for key in list(facts.live):
             await self._follow(key)
+        await self._read_undone_entries()
+        await self._read_status_obstacles(effects)
         await self._read_volumes(effects)
         return facts
 
@@ -91,11 +97,13 @@ class Reader:
         except Forbidden:
             return
 
-    async def _resources(self) -> list[Resource]:
+    async def _discover(self) -> list[ServedResource]:
         if self._served is None:
-            served, _ = await discover(self._client)
-            self._served = [each.resource for each in served if each.preferred and "delete" in each.verbs]
+            self._served, _ = await discover(self._client)
         return self._served
+
+    async def _resources(self) -> list[Resource]:
+        return [each.resource for each in await self._discover() if each.preferred and "delete" in each.verbs]
 
     async def _list_dependents(self, effect: Effect) -> None:
         """List what the entry's deletion may still take along, or what the undo's deletion would."""
@@ -186,6 +194,104 @@ class Reader:
             ends += [each.time for each in self.facts.later[key] if each.operation == "delete"][:1]
         if ends:
             await self._read_changes(until=max(ends) + _DEPENDENTS_PERIOD)
+
+    async def _follow_finalizers(self) -> None:
+        """Read what operators deleted for their finalizers, in any namespace, and what that took along in turn."""
+        facts = self.facts
+        covered = range(0)  # the revisions that were read last
+        seen: set[int] = set()
+        while found := [each for each in facts.finalizations() if each.removal.revision not in seen]:
+            known = {uid_of(each.deleted) for each in facts.all_effects()}
+            if not (ours := [each for each in found if each.uid in known]):
+                return
+            seen.update(each.removal.revision for each in ours)
+            after = max(self._after, min(each.after for each in ours))
+            before = max(each.removal.revision for each in ours)
+            if after not in covered or before not in covered:
+                covered = range(after, before + 1)
+                await self._read_changes(after=after, before=before)
+            # The rest of the others' deletions tells what is theirs.
+            for key in [key for key, changes in facts.later.items() if is_terminating(changes[-1].after)]:
+                await self._follow(key)
+            deleted = [each for each in facts.all_effects() if each.deleted and not _is_made_anew(each)]
+            added = [each for each in deleted if uid_of(each.deleted) not in known]
+            for effect in added:
+                await self._list_dependents(effect)
+            await self._follow_deletions(added)
+
+    async def _read_undone_entries(self) -> None:
+        facts = self.facts
+        creations = (each for changes in facts.later.values() for each in changes if each.operation == "create")
+        for entry in {undone_entry(each) for each in creations if not each.recreates} - {"", facts.entry.id}:
+            if changes := await read_changes(self._client, entry=entry, include="lasting"):
+                facts.entry_starts[entry] = changes[-1].revision
+
+    # The status of custom objects
+
+    async def _read_early_states(self) -> None:
+        """Find the states that deleted custom objects had before the entry's first deletion."""
+        facts = self.facts
+        if not any(key.is_custom for key in facts.later):
+            return
+        deleted = [each for each in facts.effects() if each.deleted and each.key.is_custom]
+        start = min((each.revision for each in facts.own_effects() if each.deleted), default=self._after + 1)
+        changed: dict[tuple[Resource, str], list[Effect]] = {}
+        for effect in deleted:
+            if effect.is_taken_along and resource_version_of(effect.deleted or {}) > start:
+                changed.setdefault((effect.resource, effect.key.namespace), []).append(effect)
+            elif is_terminating(effect.deleted):
+                await self._read_beginning(effect)
+        for effects in changed.values():
+            filters = _filters(effects[0].key) | {"name": "", "after": start}
+            await self._read_first_states(effects, filters | {"before": max(each.revision for each in effects) + 1})
+
+    async def _read_first_states(self, effects: list[Effect], filters: Filters) -> None:
+        with suppress(Forbidden):
+            changes = await read_changes(self._client, **filters | {"include": "all"})
+            firsts = {uid_of(each.before or each.after): each for each in changes}  # They come newest first.
+            for effect in effects:
+                uid = uid_of(effect.deleted)
+                if (state := firsts[uid].before if uid in firsts else None) is None:
+                    continue  # It was created during the deletion.
+                self.facts.early_states[uid] = state
+                if resource_version_of(state) > filters["after"]:  # The details of that time have expired.
+                    self.facts.late_statuses.add(uid)
+
+    async def _read_beginning(self, effect: Effect) -> None:
+        """An earlier entry has begun this deletion."""
+        uid = uid_of(effect.deleted)
+        self.facts.late_statuses.add(uid)
+        with suppress(Forbidden):
+            filters = _filters(effect.key) | {"include": "all", "before": effect.revision}
+            for change in await read_changes(self._client, limit=_TEARDOWN_CHANGES_MAX, **filters):
+                if change.before and uid_of(change.before) == uid and not is_terminating(change.before):
+                    self.facts.early_states[uid] = change.before
+                    self.facts.late_statuses.discard(uid)
+                    return
+
+    async def _read_status_obstacles(self, effects: list[Effect]) -> None:
+        facts = self.facts
+        rights = Rights(self._client)
+        definitions = {each.key: each.deleted for each in effects if each.key.is_a(kinds.CUSTOM_RESOURCE_DEFINITIONS)}
+        for effect in (each for each in effects if each.key.is_custom and at(each.deleted, "status")):
+            key = effect.key
+            definition = definitions.get(Key.of(kinds.CUSTOM_RESOURCE_DEFINITIONS, "", key.group_resource))
+            if not await self._has_status_subresource(effect.resource, definition):
+                continue
+            if facts.entry.changes[0].recreates is None:
+                facts.status_obstacles[key] = "a master of release 0.5 cannot create it with one"
+            else:
+                problem = await rights.lacks("update", effect.resource, key.namespace, key.name, "status")
+                facts.status_obstacles[key] = problem
+
+    async def _has_status_subresource(self, resource: Resource, deleted_definition: Object | None) -> bool:
+        for each in await self._discover():
+            if (each.resource.api_version, each.resource.plural) == (resource.api_version, resource.plural):
+                return "status" in each.subresources
+        versions = (each for each in at(deleted_definition, "spec", "versions") or ())
+        return any(
+            at(each, "subresources", "status") is not None for each in versions if each["name"] == resource.version
+        )
 
     # Volumes
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from knarr.client import resources as kinds
+from knarr.client.built_in_groups import BUILT_IN_GROUPS
 from knarr.client.protocol import Object
 from knarr.kits.objects import at, find_controller, has_ended, is_condition_true, labels_of, owners_of
 from knarr.undo.objects import Key
@@ -16,9 +17,9 @@ from knarr.undo.reversal import COUNTERS
 
 ACCOUNT_TOKEN: Final = "kubernetes.io/service-account-token"
 _BOOTSTRAP_TOKEN: Final = "bootstrap.kubernetes.io/token"
-#: What an object needs comes first. Workloads and custom objects follow, so that no pod starts without its policies,
-#: and no operator makes a new Secret or claim. A quota could refuse what was there before it. A tenant gets its
-#: rights only after its limits.
+#: What an object needs comes first. Workloads follow, so that no pod starts without its policies. Then come custom
+#: objects, so that their webhooks can start, and no operator makes anew what is about to come back. A quota could
+#: refuse what was there before it. A tenant gets its rights only after its limits.
 _FIRST: Final = (
     (kinds.CUSTOM_RESOURCE_DEFINITIONS, kinds.NAMESPACES),
     (kinds.STORAGE_CLASSES, kinds.PRIORITY_CLASSES, kinds.RUNTIME_CLASSES, kinds.INGRESS_CLASSES, kinds.DEVICE_CLASSES),
@@ -31,6 +32,7 @@ _FIRST: Final = (
     (kinds.VALIDATING_ADMISSION_POLICY_BINDINGS,),
     (kinds.CLUSTER_ROLE_BINDINGS, kinds.ROLE_BINDINGS),
 )
+_RANKS: Final = {(each.group, each.plural): index for index, group in enumerate(_FIRST) for each in group}
 #: These could refuse the other objects while their own server is missing.
 _LAST: Final = (kinds.MUTATING_WEBHOOK_CONFIGURATIONS, kinds.VALIDATING_WEBHOOK_CONFIGURATIONS, kinds.API_SERVICES)
 _MADE_BY_THE_CLUSTER: Final = (
@@ -44,6 +46,9 @@ _MADE_BY_THE_CLUSTER: Final = (
     kinds.VOLUME_ATTACHMENTS,
 )
 _HOLDING_DATA: Final = (kinds.PERSISTENT_VOLUME_CLAIMS, kinds.PERSISTENT_VOLUMES, kinds.SECRETS, kinds.CONFIG_MAPS)
+#: The history does not keep the deletions of these for long, if they had an owner.
+_SHORT_LIVED: Final = (kinds.PODS, kinds.REPLICA_SETS, kinds.CONTROLLER_REVISIONS, kinds.ENDPOINT_SLICES)
+_AUTOMANAGED_LABEL: Final = "kube-aggregator.kubernetes.io/automanaged"
 _OWNERS_WITHOUT_CONTROLLER: Final = ("ConfigMap", "Namespace", "Secret", "ServiceAccount")
 _KEPT_METADATA: Final = ("name", "namespace", "labels", "annotations", "finalizers")
 _DELETION_FINALIZERS: Final = ("foregroundDeletion", "orphan", "customresourcecleanup.apiextensions.k8s.io")
@@ -60,8 +65,8 @@ _JOB_ENDS: Final = ("Complete", "Failed", "SuccessCriteriaMet", "FailureTarget")
 
 def rank(key: Key) -> int:
     """Objects are created in this order, and deleted in the opposite one."""
-    default = len(_FIRST) + key.is_a(*_LAST)
-    return next((index for index, group in enumerate(_FIRST) if key.is_a(*group)), default)
+    default = len(_FIRST) + (2 if key.is_a(*_LAST) else key.is_custom)
+    return _RANKS.get((key.group, key.plural), default)
 
 
 def is_automatic(key: Key, item: Object) -> bool:
@@ -70,11 +75,24 @@ def is_automatic(key: Key, item: Object) -> bool:
         return True
     if key.is_a(kinds.ENDPOINTS):
         return labels_of(item).get("endpoints.kubernetes.io/managed-by") == "endpoint-controller"
-    return False
+    return key.is_a(kinds.API_SERVICES) and _AUTOMANAGED_LABEL in labels_of(item)
 
 
 def is_made_anew(key: Key, item: Object) -> bool:
-    """Whether a controller makes a new one. It would make a claim or a Secret too, but not with the same data."""
+    """Whether a controller is sure to make a new one. An operator is not: it may have recorded that its work is done,
+    and cannot make a record of the past again."""
+    owner = find_controller(owners_of(item)) or {}
+    is_built_in = owner.get("apiVersion", "").rpartition("/")[0] in BUILT_IN_GROUPS
+    return is_derived(key, item) and (is_built_in or key.is_a(*_SHORT_LIVED))
+
+
+def is_replaceable(key: Key, item: Object) -> bool:
+    """Whether nothing is lost if an operator makes this object anew, instead of the undo."""
+    return is_derived(key, item) and not key.is_custom and not key.is_a(kinds.JOBS)
+
+
+def is_derived(key: Key, item: Object) -> bool:
+    """Whether a controller has made it from its owner. That does not hold for the data of a claim or a Secret."""
     owner = find_controller(owners_of(item))
     if owner is None or (owner.get("apiVersion") == "v1" and owner.get("kind") in _OWNERS_WITHOUT_CONTROLLER):
         return False
@@ -130,6 +148,9 @@ def new_body(key: Key, item: Object) -> tuple[Object, Note | None]:
         _drop(body["spec"], ("ephemeralContainers", *([] if _has_chosen_node(item) else ["nodeName"])))
     elif key.is_a(kinds.JOBS):
         note = _prepare_job(key, item, body)
+    elif key.is_custom and item.get("status"):
+        body["status"] = copy.deepcopy(item["status"])
+        metadata["generation"] = item["metadata"].get("generation")  # The status says which one it describes.
     body["metadata"] = {name: value for name, value in metadata.items() if value}
     return body, note
 

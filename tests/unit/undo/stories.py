@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -69,9 +70,8 @@ class Story:
             name=key.name,
             before=before,
             after=after,
-            **fields,
         )
-        self.changes.append(change)
+        self.changes.append(replace(change, **fields))
         self.live[key] = after
         return self
 
@@ -86,6 +86,9 @@ class Story:
         return self.delete("controller", *contents, terminating(namespace))
 
     def plan(self, **known: Any) -> UndoPlan:
+        return make_plan(self.facts(**known))
+
+    def facts(self, **known: Any) -> Facts:
         (entry,) = group_entries(each for each in reversed(self.changes) if each.entry == ENTRY)
         items = [each for each in self.live.values() if each is not None]
         facts = Facts(entry, live=dict(self.live), **known)
@@ -95,7 +98,7 @@ class Story:
             each.before["metadata"]["uid"]: key_of(each.before) for each in self.changes if each.before
         }
         facts.add_changes(self.changes)
-        return make_plan(facts)
+        return facts
 
 
 def check(plan: UndoPlan, *expected: str) -> None:

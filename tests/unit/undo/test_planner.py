@@ -130,15 +130,18 @@ CASES = {
         "create Database",
         "warning: the controller of Database main",
     ),
-    "an owned object": (deleted(SET), "warning: left to the controllers that own them: 1 StatefulSet"),
+    "an owned object": (
+        deleted(new("ReplicaSet", "web-x", WEB)),
+        "left to the controllers that own them: 1 ReplicaSet",
+    ),
     "a definition": (
         Story()
         .write("ann", DEFINITION, terminating(DEFINITION))
         .delete("controller", PASSWORD, SET, DATABASE, DEFINITION),
         "create CustomResourceDefinition",
         "create Secret shop/password",
+        "create StatefulSet shop/main",
         "create Database shop/main",
-        "warning: Secret shop/password comes back without its owner StatefulSet main",
     ),
     "a namespace": (
         Story().delete_namespace(

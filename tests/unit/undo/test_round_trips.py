@@ -114,7 +114,7 @@ def test_generated_changes_and_their_undos(client: SyncClient) -> None:
 
 
 def test_a_namespace_comes_back_although_the_undo_is_interrupted(client: SyncClient, monkeypatch: Any) -> None:
-    """Each run fails at its seventh write, and the next one is started without an id."""
+    """Each run fails at its fourth write, and the next one is started without an id."""
     client.apply([manifest(kind, Random(0), client.namespace) for kind in KINDS])
     client.patch("serviceaccount/default", patch={"automountServiceAccountToken": False})
     owner = client.get("Database", client.namespace)
@@ -125,7 +125,8 @@ def test_a_namespace_comes_back_although_the_undo_is_interrupted(client: SyncCli
     call, writes = HttpClient.call, itertools.count(1)
 
     async def failing(self: HttpClient, method: str, path: str, params: Any = None, *rest: Any) -> Any:
-        if (params or {}).keys() == {"fieldManager"} and client.namespace in path and next(writes) % 7 == 0:
+        is_write = "fieldManager" in (params or {}) and "dryRun" not in params
+        if is_write and client.namespace in path and next(writes) % 4 == 0:
             raise ConnectionFailed("the cable was pulled")
         return await call(self, method, path, params, *rest)
 

@@ -1,0 +1,10 @@
+"""Tells the API groups of Kubernetes from those of custom resources."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client import resources
+from knarr.client.protocol import Resource
+
+BUILT_IN_GROUPS: Final = frozenset(each.group for each in vars(resources).values() if isinstance(each, Resource))

@@ -1,0 +1,126 @@
+"""Adapts a plan to the operators that watch its custom objects. Pure.
+
+An operator acts as soon as it sees its object. So the object comes after all that it owned or deleted, and it has its
+status from the first moment. Without the status, it would count as new, and finished work would run again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from knarr.kits.objects import controller_of, controller_uid, find_controller, owners_of, resource_version_of, uid_of
+from knarr.kits.text.wording import command
+from knarr.undo import recreation
+from knarr.undo.effects import Effect
+from knarr.undo.facts import Facts
+from knarr.undo.field_managers import MANAGER, manager_names
+from knarr.undo.plan import Note, Step, UndoPlan
+
+
+def plan_custom_objects(facts: Facts, plan: UndoPlan, effects: Sequence[Effect]) -> None:
+    """Call it when the steps are complete and in order."""
+    _order(plan, effects)
+    _leave_out_ownerless(facts, plan)
+    left_deleted: set[str] = set()
+    without_status: set[str] = set()
+    steps = []
+    for step in plan.steps:
+        if not _is_custom_creation(step) or step.key not in facts.status_obstacles:
+            steps.append(step)
+        elif not (obstacle := facts.status_obstacles[step.key]):
+            steps.append(_with_status_guard(step))
+            plan.warnings += [_late_status(step)] if uid_of(step.before) in facts.late_statuses else []
+        elif step.key == facts.only:
+            steps.append(replace(step, body={name: value for name, value in step.body.items() if name != "status"}))
+            without_status.add(uid_of(step.before))
+            plan.dangers.append(Note(f"the operator of {step.key} will treat it as new, and may repeat its work"))
+            plan.missing.append(Note(f"{step.key} comes back without its status, because {obstacle}", key=step.key))
+        else:
+            left_deleted.add(uid_of(step.before))
+            plan.missing.append(_stays_deleted(facts, step, obstacle))
+    # An operator that lacks the status may still adopt claims without an owner, as after the restore of a backup.
+    owners = left_deleted | without_status
+    steps = [_without_owners(step, owners) for step in steps if not _is_left_to_operator(step, owners)]
+    plan.steps = [
+        step for step in steps if step.action != "finish" or step.owners or MANAGER in manager_names(step.live)
+    ]
+
+
+def _is_custom_creation(step: Step) -> bool:
+    return step.action == "create" and step.key.is_custom
+
+
+def _order(plan: UndoPlan, effects: Sequence[Effect]) -> None:
+    """Among custom objects, dependents come before their owners, and what a deletion took along before its cause."""
+    deleted = {uid_of(each.deleted): each for each in effects if each.deleted and each.key.is_custom}
+
+    def position(step: Step) -> tuple[int, int]:
+        effect = deleted[uid_of(step.before)]
+        return -_depth(effect, deleted), -effect.revision if effect.is_taken_along else effect.revision
+
+    places = [index for index, step in enumerate(plan.steps) if _is_custom_creation(step)]
+    for index, step in zip(places, sorted((plan.steps[index] for index in places), key=position), strict=True):
+        plan.steps[index] = step
+
+
+def _leave_out_ownerless(facts: Facts, plan: UndoPlan) -> None:
+    """What an operator has derived from an object must not run without it, unless the user asks for that."""
+    ownerless = {
+        step.key
+        for step in plan.steps
+        if step.action == "create"
+        and recreation.is_replaceable(step.key, step.before)
+        and find_controller(list(step.owners)) is None
+        and step.key != facts.only
+    }
+    plan.warnings = [each for each in plan.warnings if each.key not in ownerless]
+    for step in (each for each in plan.steps if each.key in ownerless):
+        owner = controller_of(step.before)
+        text = f"{step.key} stays deleted, because its owner {owner.get('kind')} {owner.get('name')} is gone"
+        plan.warnings.append(Note(text, key=step.key))
+    plan.steps = [each for each in plan.steps if each.key not in ownerless]
+
+
+def _depth(effect: Effect, deleted: dict[str, Effect]) -> int:
+    """The number of generations of owners above an object. Owners may form a cycle."""
+    seen: set[str] = set()
+    generation = [effect]
+    depth = 0
+    while uids := {owner["uid"] for each in generation for owner in owners_of(each.deleted)} & deleted.keys() - seen:
+        seen |= uids
+        generation = [deleted[uid] for uid in uids]
+        depth += 1
+    return depth
+
+
+def _with_status_guard(step: Step) -> Step:
+    """A master that would drop the status refuses a creation with a resourceVersion. Masters may differ in release."""
+    version = str(resource_version_of(step.before))
+    return replace(step, body=step.body | {"metadata": step.body["metadata"] | {"resourceVersion": version}})
+
+
+def _is_left_to_operator(step: Step, owners: set[str]) -> bool:
+    """A workload must not start while its operator does not know what it has done before."""
+    is_owned = step.action == "create" and controller_uid(step.before) in owners
+    return is_owned and recreation.is_replaceable(step.key, step.before)
+
+
+def _without_owners(step: Step, uids: set[str]) -> Step:
+    kept = tuple(each for each in step.owners if each["uid"] not in uids)
+    return step if kept == step.owners else replace(step, owners=kept)
+
+
+def _stays_deleted(facts: Facts, step: Step, obstacle: str) -> Note:
+    text = f"{step.key} stays deleted, because its operator would take it for new without its status, and {obstacle}"
+    undo = command("knarr undo {}", facts.entry.id)
+    hint = (
+        f"an administrator can bring it back with `{undo}`, once all masters run this release. "
+        f"If the operator may repeat its work, run `{undo} {step.key.arguments}`"
+    )
+    return Note(text, hint, step.key)
+
+
+def _late_status(step: Step) -> Note:
+    text = f"{step.key} gets the status that it had during its deletion, because the history has no earlier one"
+    return Note(text, key=step.key)

@@ -1,0 +1,91 @@
+"""Finds what an operator deleted while it finalized an object. Pure.
+
+Nothing links these objects to the finalized one. But the operator deleted them between the object's deletionTimestamp
+and the removal of its finalizer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from knarr.client.history import Change
+from knarr.client.protocol import Object
+from knarr.kits.objects import annotations_of, at, controller_uid, is_terminating, labels_of, uid_of
+from knarr.kits.text.timestamps import seconds_or_zero
+
+_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
+#: The cluster's own controllers remove these, and delete only what owners, namespaces and definitions explain.
+_OWN_FINALIZERS: Final = ("foregroundDeletion", "orphan", "kubernetes", "customresourcecleanup.apiextensions.k8s.io")
+_OWN_DOMAINS: Final = (".kubernetes.io", ".knarr.dev")
+
+
+class Finalization(NamedTuple):
+    """The time in which an operator worked on one deletion."""
+
+    after: int  # the revision at which the deletion began, or 0 if that is not known
+    removal: Change  # of the operator's finalizer
+
+    @property
+    def uid(self) -> str:
+        return uid_of(self.removal.before)
+
+    @property
+    def seconds(self) -> float:
+        """The deletionTimestamp. That of a pod is the end of its grace period."""
+        metadata = at(self.removal.before, "metadata")
+        return seconds_or_zero(metadata["deletionTimestamp"]) - float(metadata.get("deletionGracePeriodSeconds") or 0)
+
+    def covers(self, deletion: Change) -> bool:
+        removal = self.removal
+        if not self.after < deletion.revision < removal.revision or deletion.time.timestamp() < self.seconds:
+            return False
+        if deletion.program != removal.program:
+            return False
+        # Flux deletes in the name of a tenant's ServiceAccount. Many operators have one program name, so ask for more.
+        return deletion.user == removal.user or (deletion.user.startswith(_ACCOUNT_PREFIX) and self.is_named(deletion))
+
+    def is_named(self, deletion: Change) -> bool:
+        """Whether a label or an annotation of the deleted object has the name of the finalized one."""
+        values = (*labels_of(deletion.before).values(), *annotations_of(deletion.before).values())
+        return any(value.partition(":")[0] == self.removal.name for value in values)  # Argo CD appends to the name.
+
+
+def find_finalizations(changes: Iterable[Change]) -> list[Finalization]:
+    """changes: oldest first."""
+    beginnings: dict[str, int] = {}
+    found = []
+    for change in changes:
+        if not is_terminating(change.before):
+            if is_terminating(change.after):
+                beginnings[uid_of(change.after)] = change.revision
+        elif _foreign_finalizers(change.before) - _foreign_finalizers(change.after) and _is_by_operator(change):
+            found.append(Finalization(beginnings.get(uid_of(change.before), 0), change))
+    return found
+
+
+def finalizer_deletions(
+    finalizations: list[Finalization], deletions: Iterable[Change], gone: Container[str]
+) -> Iterator[Change]:
+    """The deletions that operators made for the objects with the uids in `gone`."""
+    programs = {each.removal.program for each in finalizations if each.uid in gone}
+    for deletion in deletions:
+        if deletion.program not in programs or uid_of(deletion.before) in gone:
+            continue
+        covering = [each for each in finalizations if each.covers(deletion)]
+        named = [each for each in covering if each.is_named(deletion)]  # The operator may work on several at once.
+        owner = controller_uid(deletion.before or {})
+        if any(each.uid in gone for each in named or covering) and (not owner or owner in gone):
+            yield deletion
+
+
+def _foreign_finalizers(item: Object | None) -> set[str]:
+    names = at(item, "metadata", "finalizers") or ()
+    return {
+        name for name in names if name not in _OWN_FINALIZERS and not f".{name}".split("/")[0].endswith(_OWN_DOMAINS)
+    }
+
+
+def _is_by_operator(change: Change) -> bool:
+    """A person who removes a finalizer by hand may have deleted anything else meanwhile."""
+    return change.user.startswith(_ACCOUNT_PREFIX) or (bool(change.user) and not change.command)
