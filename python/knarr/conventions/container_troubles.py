@@ -13,15 +13,29 @@ State = Literal[
     "locked",  # The user's files are in a directory that was closed to it while it ran.
     "unwritable-empty",
     "unwritable",
+    "data-beside-claim",  # Its claims are empty, and it has written data elsewhere.
+    "files-beside-claim",  # The same with files that may be a cache.
     "no-pids",
+    "killed",  # A process was killed for memory, and the container lives on.
+    "killed-and-missing",  # No process of that name has started since.
+    "killed-often",
+    "api-unreachable",
+    "dead-address",  # It keeps connecting to a cluster IP that no Service has.
+    "no-cluster-dns",  # Its DNS servers do not know a Service that it is configured with.
+    "wildcard-search",  # A search domain has an address for every name.
+    "empty-wildcard-search",  # It says that every name exists, but has no address.
+    "network-untried",  # The node has failed to make these checks.
     "slow",  # The examination has not ended yet.
     "hanging",  # It has not ended for a long time.
+    "unexamined",  # It has failed, with the error in `detail`.
+    "denied",  # The mount's file server admits the container's user, perhaps, but not the node's root.
 ]
 
 
 class Trouble(NamedTuple):
-    """path: in the container. claim: the name, if the volume is one. detail: the path on the host, the user, or the
-    limit of processes. A reader ignores states that it does not know."""
+    """path: in the container. claim: the name, if the volume is one. detail: the path on the host, the user, the
+    limit of processes, or the file, process, address or name concerned.
+    A reader ignores states that it does not know."""
 
     state: State
     container: str = ""

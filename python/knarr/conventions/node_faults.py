@@ -31,15 +31,17 @@ BEYOND_SHARE: Final = FaultType("NamespaceBeyondShare")
 TASKS_FAILING: Final = FaultType("TasksFailing")
 PODS_MISROUTED: Final = FaultType("PodsMisrouted")
 DEFAULT_ROUTE_TO_PODS: Final = FaultType("DefaultRouteToPods")
+DEFAULT_ROUTE_LOST: Final = FaultType("DefaultRouteLost")
 PODS_UNREACHABLE: Final = FaultType("PodsUnreachable", explained_by=("PodsMisrouted",))
 FORWARDING_DROPPED: Final = FaultType("ForwardingDropped")
-DNS_UPSTREAM_DOWN: Final = FaultType("DnsUpstreamDown", explained_by=("DefaultRouteToPods",))
+DNS_UPSTREAM_DOWN: Final = FaultType("DnsUpstreamDown", explained_by=("DefaultRouteToPods", "DefaultRouteLost"))
 DISK_FULL: Final = FaultType("DiskFull")
 DISK_OUT_OF_INODES: Final = FaultType("DiskOutOfInodes")
 DISK_READ_ONLY: Final = FaultType("DiskReadOnly")
 DISK_FAILING: Final = FaultType("DiskFailing")
 DISK_HANGING: Final = FaultType("DiskHanging")
 DISK_NEARLY_FULL: Final = FaultType("DiskNearlyFull", "warning")
+DISK_NOT_CHECKED: Final = FaultType("DiskNotChecked", "unknown")
 CLOCK_DIFFERS: Final = FaultType("ClockDiffers")  # A host's own status finds it too, even if the API rejects the host.
 REPORT_DAMAGED: Final = FaultType("NodeReportDamaged", "unknown")
 
@@ -50,6 +52,7 @@ DIRECTORY_FAULTS: Final = {
     "failing": DISK_FAILING,
     "hanging": DISK_HANGING,
     "nearly-full": DISK_NEARLY_FULL,
+    "unchecked": DISK_NOT_CHECKED,
 }
 """The fault for each state that `kits/system/directory_probe.py` finds."""
 DISK_SHARE_HINT: Final = (
@@ -277,6 +280,12 @@ def _describe_default_route(fields: Fields) -> Sentences:
     return Sentences("has a default route that leads to its own pods", hint, evidence)
 
 
+def _describe_lost_route(fields: Fields) -> Sentences:
+    evidence = f"it had one through {fields['link'] or 'several links'}; now its pods reach no other network"
+    hint = "check its link, its DHCP lease and its network manager; if it is offline on purpose, restart knarr on it"
+    return Sentences("has lost its default route", hint, evidence)
+
+
 def _describe_dns(fields: Fields) -> Sentences:
     evidence = f"no answer from {fields['servers']}" if fields["servers"] else f"{fields['file']} names no server"
     if fields["domain"]:
@@ -305,14 +314,19 @@ _DESCRIPTIONS: Final[dict[FaultType, Callable[[Fields], Sentences]]] = {
     FORWARDING_DROPPED: _describe_forwarding,
     PODS_MISROUTED: _describe_misrouting,
     DEFAULT_ROUTE_TO_PODS: _describe_default_route,
+    DEFAULT_ROUTE_LOST: _describe_lost_route,
     DNS_UPSTREAM_DOWN: _describe_dns,
     DISK_FULL: _disk("is full", f"enlarge it or free some space there, but {_KEEP}"),
     DISK_OUT_OF_INODES: _disk("has no inodes left", f"delete files that are not needed there, but {_KEEP}"),
     DISK_READ_ONLY: _disk("is read-only", f"{_SEE_KERNEL}; repair any errors of the disk, then mount it writable"),
-    DISK_FAILING: _disk("cannot be written", f"check the directory's permissions and quota, and {_SEE_KERNEL}"),
+    DISK_FAILING: _disk(
+        "cannot be written",
+        f"{_SEE_KERNEL}; after I/O errors, copy its data elsewhere. Otherwise check its permissions and quota",
+    ),
     DISK_HANGING: _disk(
         "does not respond", f"check the disk, its file server, or a backup that has left it frozen, and {_SEE_KERNEL}"
     ),
+    DISK_NOT_CHECKED: _disk("it cannot check for a freeze", "let its agent start rmdir: check its PATH and limits"),
     DISK_NEARLY_FULL: _disk("is nearly out of space or inodes", f"enlarge it or free some space there, but {_KEEP}"),
 }
 _REPORTED: Final = {fault.code: (fault, describe) for fault, describe in _DESCRIPTIONS.items()}

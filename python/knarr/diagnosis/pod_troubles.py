@@ -1,4 +1,4 @@
-"""What is wrong inside running pods, as their nodes report it: mounts, process ids and tokens."""
+"""What is wrong inside running pods, as their nodes report it: mounts, data, processes, connections and tokens."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Final
 from knarr.client.resources import PODS, SERVICE_ACCOUNTS
 from knarr.conventions.container_troubles import Trouble
 from knarr.conventions.faults import ObjectRef, Severity, ref_of
+from knarr.diagnosis import connection_troubles as connections
 from knarr.diagnosis.inquiry import CAUSES_MAX, Cause, Inquiry
 from knarr.diagnosis.object_refs import ref_to
 from knarr.diagnosis.pod_index import Pod
@@ -56,10 +57,28 @@ async def _trouble_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause 
                 f"node's pod-max-pids. For relief now: {await _replace_hint(inquiry, pod)}"
             )
             return inquiry.cause("error", "ProcessLimitReached", text, where, evidence, hint=hint)
+        case "data-beside-claim" | "files-beside-claim":
+            return await _stray_data_cause(inquiry, pod, trouble, where)
+        case "killed" | "killed-and-missing" | "killed-often":
+            return await _killed_process_cause(inquiry, pod, trouble, where)
+        case "api-unreachable":
+            return await connections.api_cause(inquiry, pod, trouble, where)
+        case "dead-address":
+            return await connections.dead_address_cause(inquiry, pod, trouble, where)
+        case "no-cluster-dns":
+            return await connections.cluster_dns_cause(inquiry, pod, trouble, where)
+        case "wildcard-search" | "empty-wildcard-search":
+            return connections.search_domain_cause(inquiry, pod, trouble)
+        case "network-untried":
+            inquiry.reader.record_unchecked(f"node {pod.node} cannot try the network of its pods: {trouble.detail}")
         case "slow":
             inquiry.reader.record_note(f"node {pod.node} has not yet examined the mounts of all pods; ask again")
         case "hanging":
             inquiry.reader.record_unchecked(f"a mount of pod {pod.namespace}/{pod.name} does not respond")
+        case "unexamined":
+            inquiry.reader.record_unchecked(f"a mount of pod {pod.namespace}/{pod.name}: {trouble.detail}")
+        case "denied":
+            inquiry.reader.record_note("some mounts were not examined, because their file servers deny access to root")
     return None
 
 
@@ -100,13 +119,42 @@ def _full_mount_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: Objec
     return inquiry.cause("error", "MountFull", text, where, f"in pod {pod.name} on node {pod.node}", hint=hint)
 
 
+async def _is_shared(inquiry: Inquiry, pod: Pod, claim: str) -> bool:
+    """Whether a pod of another workload has the claim too."""
+    index = await inquiry.reader.all_pods(pod.namespace)
+    users = (each for each in (index.by_namespace.get(pod.namespace, ()) if index else ()) if claim in each.claims)
+    return any((each.owner or each.uid) != (pod.owner or pod.uid) for each in users)
+
+
+async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
+    """A Job may work in its own layer, and store only the result. A shared claim may wait for another's files."""
+    is_certain = trouble.state == "data-beside-claim" and not pod.runs_once and pod.controller[1:2] != ("Job",)
+    severity: Severity = "error" if is_certain and not await _is_shared(inquiry, pod, trouble.claim) else "warning"
+    text = f"container {trouble.container} writes outside its volumes, while claim {trouble.claim} has no data"
+    evidence = f"pod {pod.name} has written {trouble.detail}, but the claim is mounted at {trouble.path}"
+    hint = (
+        "any restart loses those files, and so does an edit of the pod, so first copy them out with `knarr cp`. Then "
+        "mount the claim at their directory and copy them back; or mount an emptyDir there if they may be lost"
+    )
+    return inquiry.cause(severity, "DataBesideClaim", text, where, evidence, hint=hint)
+
+
+async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
+    text = f"container {trouble.container} runs on, but a process of it was killed because memory ran out"
+    evidence = f"the kernel has killed {trouble.detail or 'a process'} in pod {pod.name}"
+    hint = "raise resources.limits.memory, or make it use less"
+    if trouble.state == "killed-often":
+        evidence += ", with several kills in the last ten minutes"
+    elif trouble.state == "killed-and-missing":
+        evidence += ", and no process of that name has started since"
+        hint += f". To start the process again now: {await _replace_hint(inquiry, pod)}"
+    severity: Severity = "warning" if trouble.state == "killed" else "error"
+    return inquiry.cause(severity, "ProcessOutOfMemory", text, where, evidence, hint=hint)
+
+
 async def _unwritable_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
     """Content that is only read is no fault, least of all if another workload may write it."""
-    index = await inquiry.reader.all_pods(pod.namespace)
-    users = [
-        each for each in (index.by_namespace.get(pod.namespace, ()) if index else ()) if trouble.claim in each.claims
-    ]
-    is_shared = any((each.owner or each.uid) != (pod.owner or pod.uid) for each in users)
+    is_shared = await _is_shared(inquiry, pod, trouble.claim)
     if is_shared and trouble.state == "unwritable":
         return None
     is_certain = trouble.state == "locked" or (trouble.state == "unwritable-empty" and not is_shared)

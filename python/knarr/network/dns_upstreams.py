@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from knarr.conventions.node_reports import Fields
 from knarr.kits.system.load import stretch
@@ -31,13 +31,19 @@ ROUNDS: Final = 3
 RESPONSE_SECONDS: Final = 2.0  # as in the forwarder
 UNASKED_SECONDS: Final = 3600.0
 """Servers that have never answered are no fault once no pod has needed them for this long."""
-HEADER: Final = struct.Struct("!2sBBH6x")  # id, two bytes of flags, number of questions; see RFC 1035, 4.1.1
-RECURSION_DESIRED, IS_RESPONSE, SERVFAIL = 0x01, 0x80, 2
-TYPE_AND_CLASS: Final = struct.pack("!HH", 2, 1)  # NS, IN
+HEADER: Final = struct.Struct("!2sBBHH4x")  # id, two bytes of flags, questions, answers; see RFC 1035, 4.1.1
+RECURSION_DESIRED, IS_RESPONSE = 0x01, 0x80
+NOERROR, SERVFAIL = 0, 2
+TYPE_A, TYPE_NS, CLASS_IN = 1, 2, 1
 _PUBLIC_NAME: Final = re.compile(r".+\.([a-z]{2}|com|net|org|edu|gov|info|biz|app|dev|cloud|tech|xyz)")
 _MEMBER_NAME: Final = re.compile(r"[^.]+-\d+\.[^.]+")  # such as db-0.db, of a StatefulSet
 
 Server = tuple[str, int]
+
+
+class Response(NamedTuple):
+    code: int
+    records: int  # in the answer section
 
 
 class Forwarder(Protocol):
@@ -66,19 +72,26 @@ def is_public_name(name: str, search_domains: Collection[str], namespaces: Colle
     return public is not None and public[1] not in namespaces and not _MEMBER_NAME.fullmatch(name)
 
 
-def answers(server: Server, domain: str) -> bool:
-    """Whether a server responds to a query for the domain's name servers, with anything but SERVFAIL. Blocks."""
-    labels = [each.encode() for each in domain.split(".") if each]
+def query(server: Server, name: str, record_type: int, seconds: float) -> Response | None:
+    """Send one query by UDP. Returns None without a response. Blocks."""
+    labels = [each.encode() for each in name.split(".") if each]
     identifier = os.urandom(2)
-    name = b"".join(bytes([len(each)]) + each for each in labels) + b"\0"
+    question = b"".join(bytes([len(each)]) + each for each in labels) + struct.pack("!xHH", record_type, CLASS_IN)
     family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
     with suppress(OSError, struct.error), socket.socket(family, socket.SOCK_DGRAM) as connection:
-        connection.settimeout(stretch(RESPONSE_SECONDS))
+        connection.settimeout(seconds)
         connection.connect(socket.getaddrinfo(*server, family, flags=socket.AI_NUMERICHOST)[0][4])
-        connection.send(HEADER.pack(identifier, RECURSION_DESIRED, 0, 1) + name + TYPE_AND_CLASS)
-        echoed, flags, code, _ = HEADER.unpack(connection.recv(HEADER.size))
-        return bool(echoed == identifier and flags & IS_RESPONSE and code & 0x0F != SERVFAIL)
-    return False
+        connection.send(HEADER.pack(identifier, RECURSION_DESIRED, 0, 1, 0) + question)
+        echoed, flags, code, _, records = HEADER.unpack(connection.recv(HEADER.size))
+        if echoed == identifier and flags & IS_RESPONSE:
+            return Response(code & 0x0F, records)
+    return None
+
+
+def answers(server: Server, domain: str) -> bool:
+    """Whether a server responds to a query for the domain's name servers, with anything but SERVFAIL. Blocks."""
+    response = query(server, domain, TYPE_NS, stretch(RESPONSE_SECONDS))
+    return response is not None and response.code != SERVFAIL
 
 
 class UpstreamWatch:
@@ -90,6 +103,11 @@ class UpstreamWatch:
         self._have_answered: set[str] = set()
         self._suspicions: dict[str, Suspicion] = {}
         self._has_result = False  # Until then, the report of the previous agent stands.
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether the servers for outside names have ever answered."""
+        return "" in self._have_answered
 
     async def run(self) -> None:
         while True:

@@ -94,6 +94,7 @@ class NodeNetwork:
         self._report = report
         self._report_fault = report_fault
         self._dns_due = Latch()
+        self._upstreams: UpstreamWatch | None = None
         self._kube_proxy_rules = ""
         self._dns_replacement: Key | None = None
         names_here = bool(config.dns_address) and "dns" not in config.disabled
@@ -180,6 +181,15 @@ class NodeNetwork:
         """Pass each changed Service to `handler` too. Call it before `run`, and run the informer that it returns."""
         return self._proxy.share_services(handler)
 
+    def may_connect_anywhere(self, pod: LocalPod) -> bool:
+        """Whether a pod is on knarr's own network, and no policy limits its connections."""
+        is_limited = self._enforcer.has_egress_policy(pod.pod["metadata"]["namespace"], pod.address)
+        return bool(pod.address) and not is_limited and not self._is_replaced()
+
+    def forwards_names(self) -> bool:
+        """Whether the upstream DNS servers have answered a query of a pod."""
+        return self._upstreams is not None and self._upstreams.is_in_use
+
     def _put_namespace(self, namespace: Object, warn: Warn) -> None:
         if self._names is not None:
             self._names.put_namespace(namespace["metadata"]["name"])
@@ -246,8 +256,8 @@ class NodeNetwork:
             start("connection-shares", self._connections.run, critical=False)
             if self._dns is not None:
                 start("cluster-dns", partial(self._serve_dns, self._dns))
-                upstreams = UpstreamWatch(self._dns, partial(self._report_fault, node_faults.DNS_UPSTREAM_DOWN))
-                start("dns-upstreams", upstreams.run, critical=False)
+                self._upstreams = UpstreamWatch(self._dns, partial(self._report_fault, node_faults.DNS_UPSTREAM_DOWN))
+                start("dns-upstreams", self._upstreams.run, critical=False)
                 start("service-routes", self._service_routes.run, critical=False)
             start("replacements", partial(reconcile, self._report_replacements, nft.HINT), critical=False)
             start("nftables-cache", partial(reconcile, self._tables.close_if_unused, nft.HINT), critical=False)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from knarr.conventions.faults import FaultType
-from knarr.conventions.node_faults import DEFAULT_ROUTE_TO_PODS, PODS_MISROUTED
+from knarr.conventions.node_faults import DEFAULT_ROUTE_LOST, DEFAULT_ROUTE_TO_PODS, PODS_MISROUTED
 from knarr.conventions.node_reports import Fields
 from knarr.kits.tasks import report_healthy
 from knarr.kits.ticks import until_tick
@@ -81,6 +81,7 @@ class RouteWatch:
         self._attachments = attachments
         self._report = report
         self._rounds: Counter[FaultType] = Counter()
+        self._uplink: str | None = None  # the link of the last default route
 
     async def run(self) -> None:
         while True:
@@ -91,10 +92,20 @@ class RouteWatch:
     async def step(self) -> None:
         """One round. If it raises OSError, the last result stays."""
         attached = self._attachments()
-        for fault, find in ((PODS_MISROUTED, misrouted_pods), (DEFAULT_ROUTE_TO_PODS, default_route_to_pods)):
-            fields = await asyncio.to_thread(find, attached) if attached else None
+        found = await asyncio.to_thread(self._find, attached) if attached else {}
+        for fault in (PODS_MISROUTED, DEFAULT_ROUTE_TO_PODS, DEFAULT_ROUTE_LOST):
+            fields = found.get(fault)
             self._rounds[fault] = self._rounds[fault] + 1 if fields else 0
             if not fields:
                 self._report(fault, [])
             elif self._rounds[fault] >= ROUNDS:
                 self._report(fault, [fields])
+
+    def _find(self, attached: Sequence[Attachment]) -> dict[FaultType, Fields | None]:
+        """A host that has never had a default route is offline on purpose."""
+        outside = _route_to(OUTSIDE_ADDRESS)
+        to_pods = default_route_to_pods(attached)
+        if outside is not None and not to_pods:
+            self._uplink = _link_name(outside)
+        lost = {"link": self._uplink} if outside is None and self._uplink is not None else None
+        return {PODS_MISROUTED: misrouted_pods(attached), DEFAULT_ROUTE_TO_PODS: to_pods, DEFAULT_ROUTE_LOST: lost}

@@ -7,6 +7,7 @@ import os
 import shutil
 from pathlib import Path
 
+from tests.cluster.diagnosis.manifests import deployment, mounting
 from tests.manual.faults.applications import await_rollout, runs
 from tests.manual.faults.site import Host, check
 from tests.manual.faults.trial import Trial
@@ -121,3 +122,21 @@ def volumes_disk_is_read_only(trial: Trial) -> None:
     trial.expect_fault("DiskReadOnly", "Node", master.node, harm=lambda: not _can_write(master))
     _remount(disk, "rw")
     trial.expect_end(lambda: _can_write(master))
+
+
+def volume_has_io_errors(trial: Trial) -> None:
+    """A loop device fails its writes when its sparse image cannot grow. The file system on it still looks healthy."""
+    disk, backing = trial.site.add_block_disk()
+    master = trial.site.add_host()
+    master.apply(deployment(**mounting({"hostPath": {"path": str(disk)}})))
+    await_rollout(master)
+    trial.site.observe(master)
+    trial.begin()
+
+    def can_sync() -> bool:
+        return runs(master, "deployment/web", "dd if=/dev/urandom of=$(mktemp -p /files) bs=1M count=2 conv=fsync")
+
+    run("dd", "if=/dev/zero", f"of={backing / 'fill'}", "bs=1M", "count=64")
+    trial.expect_fault("DiskFailing", "Node", master.node, harm=lambda: not can_sync())
+    master.ok("delete", "deployment/web")
+    trial.expect_end()

@@ -63,7 +63,7 @@ class _QueryHandler(BaseRequestHandler):
             return
         question = query[DNS_HEADER_BYTES : query.index(b"\0", DNS_HEADER_BYTES) + 5]
         record_type = int.from_bytes(question[-4:-2])
-        exists = not question[:-4].endswith(b"\x05local\0")
+        exists = any(question[:-4].endswith(each) for each in self.server.zones)
         records = []
         if exists and record_type == TYPE_A:
             name = 0xC000 | DNS_HEADER_BYTES  # a pointer to the question's name
@@ -74,11 +74,12 @@ class _QueryHandler(BaseRequestHandler):
 
 
 class Upstream(UDPServer):
-    """Resolves every name outside of .local to its own address. is_dead: whether it ignores all queries."""
+    """Resolves every name in `zones` to its own address. is_dead: whether it ignores all queries."""
 
     def __init__(self, address: str) -> None:
         super().__init__((address, 53), _QueryHandler)
         self.is_dead = False
+        self.zones = [b"\x07example\x03org\0"]  # as in a query
 
 
 @contextmanager

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tests.cluster.diagnosis.manifests import container, deployment
+from knarr.network import route_probe
+
+from tests.cluster.diagnosis.manifests import container, deployment, item
 from tests.manual.faults.applications import await_rollout, publish_web, runs, serves
 from tests.manual.faults.site import Host, check
 from tests.manual.faults.trial import Trial
@@ -111,3 +113,45 @@ def cluster_domains_differ(trial: Trial) -> None:
     trial.expect_fault("SettingDiffers", "Node", node.node, harm=lambda: not resolves_services())
     node.restart("--cluster-domain=cluster.local")
     trial.expect_end(resolves_services)
+
+
+def firewall_blocks_the_api_for_pods(trial: Trial) -> None:
+    master = trial.site.add_host()
+    master.apply(item("v1", "ServiceAccount", "operator"), deployment(name="client", serviceAccountName="operator"))
+    await_rollout(master, "deployment/client")
+    trial.site.observe(master)
+    trial.begin()
+
+    def connects() -> bool:
+        return runs(master, "deployment/client", "nc -w 3 $KUBERNETES_SERVICE_HOST 443 -e true")
+
+    _add_chain(master, f"type filter hook input priority 0; ip saddr {PODS} tcp dport {master.port} drop")
+    trial.expect_fault("ApiUnreachableFromPods", "Node", master.node, harm=lambda: not connects())
+    _remove_chain(master)
+    trial.expect_end(connects)
+
+
+def default_route_is_lost(trial: Trial) -> None:
+    master = _one_host_with_web(trial)
+    trial.pause(2 * route_probe.PERIOD_SECONDS)  # The node must have seen the route.
+    check(*master.prefix, "ip", "route", "del", "default")
+    trial.expect_fault("DefaultRouteLost", "Node", master.node)
+    check(*master.prefix, "ip", "route", "add", "default", "via", trial.site.gateway)
+    trial.expect_end()
+
+
+def search_domain_has_a_wildcard(trial: Trial) -> None:
+    (trial.site.folder / "resolv.conf").write_text(f"nameserver {trial.site.gateway}\nsearch home.test\n")
+    master = trial.site.add_host()
+    master.apply(deployment(container(LOOK_UP), name="client"))
+    await_rollout(master, "deployment/client")
+    trial.site.observe(master)
+    trial.begin()
+
+    def is_captured() -> bool:
+        return runs(master, "deployment/client", "timeout 5 nslookup -type=a absent.example.net.home.test.")
+
+    trial.site.upstream.zones.append(b"\x04home\x04test\0")
+    trial.expect_fault("WildcardSearchDomain", "Node", master.node, harm=is_captured)
+    trial.site.upstream.zones.pop()
+    trial.expect_end()

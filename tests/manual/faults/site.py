@@ -147,6 +147,15 @@ class Site:
         self._stack.callback(run, "umount", "--lazy", disk)
         return disk
 
+    def add_block_disk(self) -> tuple[Path, Path]:
+        """An empty ext4 on a loop device. Returns its mount point, and the tmpfs with its sparse image."""
+        backing = self.add_disk("size=64m")
+        (target := self.folder / "ext4").mkdir()
+        check("mkfs.ext4", "-q", backing / "image", "48M")
+        check("mount", "-o", "loop", backing / "image", target)
+        self._stack.callback(run, "umount", "--lazy", target)
+        return target, backing
+
     def add_mount(self, source: Path) -> Path:
         """A second place of this directory. Unmounting it loses no files."""
         (target := self.folder / "mount").mkdir()

@@ -30,6 +30,9 @@ FAULTS: list[Scenario] = [
     network.large_packets_are_lost,
     network.upstream_dns_is_dead,
     network.cluster_domains_differ,
+    network.firewall_blocks_the_api_for_pods,
+    network.default_route_is_lost,
+    network.search_domain_has_a_wildcard,
     hosts.clock_of_a_master_is_ahead,
     hosts.node_with_the_only_replica_is_down,
     hosts.one_of_three_masters_is_down,
@@ -41,6 +44,7 @@ FAULTS: list[Scenario] = [
     disks.volumes_disk_is_full,
     disks.volumes_disk_has_no_inodes,
     disks.volumes_disk_is_read_only,
+    disks.volume_has_io_errors,
     workloads.last_run_failed,
     workloads.failed_runs_leave_no_job,
     workloads.hung_run_blocks_the_next,
@@ -55,6 +59,10 @@ FAULTS: list[Scenario] = [
     workloads.target_port_is_wrong,
     workloads.ingress_leads_to_no_service,
     workloads.secret_of_a_running_pod_is_deleted,
+    workloads.child_process_is_killed_for_memory,
+    workloads.claim_is_mounted_beside_the_data,
+    workloads.client_keeps_an_old_cluster_ip,
+    workloads.host_network_pod_names_a_service,
 ]
 HEALING_FAULTS: list[Scenario] = [network.rules_are_flushed, network.forwarding_is_switched_off]
 HEALTHY_STATES: list[Scenario] = [
@@ -69,6 +77,10 @@ HEALTHY_STATES: list[Scenario] = [
     workloads.good_run_follows_a_failed_one,
     workloads.cron_job_is_suspended,
     workloads.claim_is_unused,
+    workloads.killed_worker_is_replaced,
+    workloads.empty_claim_waits_beside_a_cache,
+    workloads.client_follows_a_new_cluster_ip,
+    workloads.policy_keeps_a_pod_from_the_api,
 ]
 Trials = dict[Scenario, Future[Trial]]
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from knarr.agent.host.cgroups import Cgroups
 
 from tests.cluster.diagnosis.manifests import (
     SLEEP,
@@ -24,7 +25,15 @@ from tests.cluster.diagnosis.manifests import (
     webhook,
     workload,
 )
-from tests.manual.faults.applications import SERVE, START_SECONDS_MAX, await_rollout, service_answers, start_web, web
+from tests.manual.faults.applications import (
+    SERVE,
+    START_SECONDS_MAX,
+    await_rollout,
+    runs,
+    service_answers,
+    start_web,
+    web,
+)
 from tests.manual.faults.trial import Trial
 from tests.support import x509_samples
 from tests.support.polling import eventually
@@ -34,6 +43,9 @@ FAIL = "echo the bucket is gone; exit 1"
 # containerd misses a kill that comes right before a container's end.
 LEAK = "sleep 70; dd if=/dev/zero of=/dev/null bs=200M; sleep 2; exit 137"
 SLOW_START_SECONDS = 200
+SMALL_MEMORY = {"limits": {"memory": "32Mi"}}
+# It grows without bounds as soon as it gets a line.
+WORKER = "awk '{ text = $0; while (1) text = text text }' /tmp/work"
 
 
 class Namespace:
@@ -55,6 +67,9 @@ class Namespace:
 
     def start_web(self, **options: Any) -> None:
         start_web(self.master, self.name, **options)
+
+    def runs(self, target: str, script: str) -> bool:
+        return runs(self.master, target, script, self.name)
 
     def answers(self) -> bool:
         return service_answers(self.master, self.name)
@@ -264,6 +279,106 @@ def secret_of_a_running_pod_is_deleted(trial: Trial) -> None:
     trial.expect_fault("MissingSecret", "Secret", "db")
     space.apply(secret)
     trial.expect_end()
+
+
+def _begin_with_worker(trial: Trial, script: str) -> Namespace:
+    """With cgroup v2, a kill ends the whole container, so these scenarios need v1."""
+    assert not Cgroups.detect().unified, "this scenario needs cgroup v1"
+    space = Namespace(trial)
+    space.apply(deployment(container(f"mkfifo /tmp/work; {script}", resources=SMALL_MEMORY)))
+    space.await_rollout()
+    trial.begin()
+    assert space.runs("deployment/web", "echo grow >/tmp/work")
+    return space
+
+
+def child_process_is_killed_for_memory(trial: Trial) -> None:
+    space = _begin_with_worker(trial, f"{WORKER} & while true; do sleep 5; done")
+    trial.expect_fault(
+        "ProcessOutOfMemory", "Deployment", "web", harm=lambda: not space.runs("deployment/web", "pidof awk")
+    )
+    space.ok("rollout", "restart", "deployment/web")
+    trial.expect_end()
+
+
+def killed_worker_is_replaced(trial: Trial) -> None:
+    space = _begin_with_worker(trial, f"while true; do {WORKER}; done")
+    trial.expect_silence()
+    assert "ProcessOutOfMemory" in space.master.succeeds("status", "--all")
+
+
+def _writer(directory: str, mount_path: str) -> Object:
+    script = f"mkdir -p {directory}; while true; do date >>{directory}/rows; date >>{mount_path}/app.log; sleep 2; done"
+    parts = mounting({"persistentVolumeClaim": {"claimName": "data"}}, script=script)
+    parts["app"]["volumeMounts"][0]["mountPath"] = mount_path
+    return deployment(**parts)
+
+
+def claim_is_mounted_beside_the_data(trial: Trial) -> None:
+    space = Namespace(trial)
+    trial.begin()
+    space.apply(claim(None), _writer("/opt/shop/data", "/var/lib/shop"))
+    space.await_rollout()
+    trial.expect_fault("DataBesideClaim", "Deployment", "web")
+    space.apply(_writer("/opt/shop/data", "/opt/shop/data"))
+    trial.expect_end()
+
+
+def empty_claim_waits_beside_a_cache(trial: Trial) -> None:
+    space = Namespace(trial)
+    trial.begin()
+    space.apply(claim(None), _writer("/var/lib/shop/cache", "/uploads"))
+    space.await_rollout()
+    trial.expect_silence()
+
+
+def _recreate_service(trial: Trial, host: str) -> Namespace:
+    """A client asks `host` again and again, while the Service gets another address."""
+    space = Namespace(trial)
+    space.start_web()
+    script = f"while true; do timeout 3 nc {host} 80 </dev/null; sleep 2; done"
+    space.apply(deployment(container(script), name="client"))
+    space.await_rollout("deployment/client")
+    trial.begin()
+    space.ok("delete", "service/web")
+    space.apply(service())
+    return space
+
+
+def client_keeps_an_old_cluster_ip(trial: Trial) -> None:
+    space = _recreate_service(trial, "$WEB_SERVICE_HOST")
+    trial.expect_fault("StaleServiceAddress", "Deployment", "client")
+    space.ok("rollout", "restart", "deployment/client")
+    trial.expect_end()
+
+
+def client_follows_a_new_cluster_ip(trial: Trial) -> None:
+    _recreate_service(trial, "web")
+    trial.expect_silence()
+
+
+def host_network_pod_names_a_service(trial: Trial) -> None:
+    space = _begin_with_web(trial)
+    client = container(env=[{"name": "SHOP_URL", "value": "http://web/small"}])
+
+    def fetches() -> bool:
+        return space.runs("deployment/client", "timeout 10 wget -qO- $SHOP_URL")
+
+    space.apply(deployment(client, name="client", hostNetwork=True))
+    space.await_rollout("deployment/client")
+    trial.expect_fault("NoClusterDns", "Deployment", "client", harm=lambda: not fetches())
+    space.apply(deployment(client, name="client", hostNetwork=True, dnsPolicy="ClusterFirstWithHostNet"))
+    space.await_rollout("deployment/client")
+    trial.expect_end(fetches)
+
+
+def policy_keeps_a_pod_from_the_api(trial: Trial) -> None:
+    space = Namespace(trial)
+    trial.begin()
+    closed = item("networking.k8s.io/v1", "NetworkPolicy", "closed", {"podSelector": {}, "policyTypes": ["Egress"]})
+    space.apply(closed, item("v1", "ServiceAccount", "shop"), deployment(serviceAccountName="shop"))
+    space.await_rollout()
+    trial.expect_silence()
 
 
 def deployment_is_parked(trial: Trial) -> None:

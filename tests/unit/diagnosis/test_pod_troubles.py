@@ -24,6 +24,15 @@ def why(state, *others, claim="x", **spec):
         ("unwritable-empty", ["error ClaimNotWritable"]),
         ("unwritable", ["warning ClaimNotWritable"]),
         ("no-pids", ["error ProcessLimitReached"]),
+        ("data-beside-claim", ["error DataBesideClaim"]),
+        ("files-beside-claim", ["warning DataBesideClaim"]),
+        ("killed", ["warning ProcessOutOfMemory"]),
+        ("killed-and-missing", ["error ProcessOutOfMemory"]),
+        ("killed-often", ["error ProcessOutOfMemory"]),
+        ("dead-address", ["error StaleServiceAddress"]),
+        ("no-cluster-dns", ["error NoClusterDns"]),
+        ("wildcard-search", ["error WildcardSearchDomain"]),
+        ("empty-wildcard-search", ["warning WildcardSearchDomain"]),
         ("of-a-later-release", []),
     ],
 )
@@ -44,6 +53,32 @@ def test_a_pod_may_only_read_what_another_workload_writes(state, expected):
 
 def test_a_mount_that_hangs_is_no_all_clear():
     assert why("hanging").status == "unknown"
+
+
+def test_a_network_that_the_node_could_not_try_is_no_all_clear():
+    assert why("network-untried").status == "unknown"
+
+
+def test_files_beside_a_claim_that_another_workload_may_fill_are_only_a_warning():
+    assert verdicts(why("data-beside-claim", running("writer", "Job", **WITH_CLAIM))) == ["warning DataBesideClaim"]
+
+
+@pytest.mark.parametrize(
+    ("account", "redirects", "expected"),
+    [
+        ("op", False, ["error ApiUnreachableFromPods"]),
+        ("default", False, ["warning ApiUnreachableFromPods"]),
+        ("op", True, []),
+    ],
+)
+def test_a_blocked_api_is_an_error_for_a_pod_that_needs_it(account, redirects, expected):
+    objects = [running(serviceAccountName=account), stored("ServiceAccount", account)]
+    assert verdicts(Cluster(objects, troubles=[["api-unreachable"]], redirects=redirects).why()) == expected
+
+
+def test_a_failed_examination_is_no_all_clear_but_a_file_server_may_deny_root():
+    assert why("unexamined").status == "unknown"
+    assert why("denied").status == "healthy" and why("denied").notes
 
 
 def test_no_restart_is_advised_if_a_new_pod_could_not_start():

@@ -152,6 +152,23 @@ def test_only_a_long_freeze_is_a_fault_and_no_thread_writes_during_it(disk, free
     assert (probe.probe(directories), disk.writes) == ([], 0)
 
 
+def test_only_a_lasting_failure_to_look_for_a_freeze_is_reported(disk, freeze, monkeypatch, tmp_path):
+    def fail(_path):
+        raise OSError(errno.EAGAIN, "no more processes")
+
+    probe, directories = DirectoryProbe(80), [Directory(str(tmp_path), "it")]
+    start = directory_probe._start_waiter
+    freeze.lasts = False
+    found = []
+    for now, starter in ((0, fail), (30, start), (90, fail), (150, fail), (180, fail), (210, start)):
+        freeze.now = now
+        monkeypatch.setattr(directory_probe, "_start_waiter", starter)
+        found.append(states(probe.probe(directories)))
+    assert found == [[], [], [], [], ["unchecked"], []]
+    monkeypatch.setattr(directory_probe, "_start_waiter", fail)
+    assert (DirectoryProbe().probe(directories, write=True), disk.writes) == ([], 1)
+
+
 def test_a_single_probe_looks_for_a_freeze_only_before_a_write(disk, freeze, tmp_path):
     directories = [Directory(str(tmp_path), "it")]
     assert (DirectoryProbe().probe(directories), freeze.waiters) == ([], 0)

@@ -84,6 +84,16 @@ async def test_other_default_routes_are_no_fault(scene, outside):
     assert await scene.findings() == []
 
 
+async def test_a_default_route_that_is_gone_is_named_until_one_is_back(scene):
+    assert await scene.findings(1) == []
+    scene.routes[OUTSIDE_ADDRESS] = errno.ENETUNREACH
+    assert await scene.findings(ROUNDS - 1) == []
+    (finding,) = await scene.findings(1)
+    assert finding.reason == "DefaultRouteLost" and "eth0" in finding.evidence[0]
+    scene.routes[OUTSIDE_ADDRESS] = route("0.0.0.0/1", "tailscale0", 52)
+    assert await scene.findings(1) == []
+
+
 async def test_without_pods_on_the_bridge_nothing_is_looked_up(scene):
     vars(scene).update(pods=[], routes={})
     assert await scene.findings() == []

@@ -337,6 +337,11 @@ class Cgroups:
         events = (folder / "pids.events", *folder.glob("*/pids.events"))
         return int(limit) if left <= 0 or any(_read_counters(each).get("max") for each in events) else 0
 
+    def oom_kills(self, path: str) -> int:
+        """How many processes of the container at POD/ID the kernel has killed for memory."""
+        folder = self._directory("memory", self._container_path(path))
+        return _read_counters(folder / ("memory.events" if self.unified else "memory.oom_control")).get("oom_kill", 0)
+
     def limit_processes(self, path: str, limit: int) -> None:
         """Set the group's pids.max. Does nothing if the group or the controller does not exist."""
         _write_setting(self._directory("pids", path) / "pids.max", str(limit))

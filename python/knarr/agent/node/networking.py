@@ -64,6 +64,8 @@ class Networking:
             report_fault=report_fault,
         )
         self.share_services = self._network.share_services
+        self.may_connect_anywhere = self._network.may_connect_anywhere
+        self.forwards_names = self._network.forwards_names
 
     @property
     def cluster_cidr(self) -> str:
@@ -72,6 +74,12 @@ class Networking:
 
     def count_nodes(self) -> int:
         return self._network.count_nodes()
+
+    def local_pod(self, uid: str) -> LocalPod | None:
+        """None unless the pod has a sandbox with a network."""
+        worker = self._workers.get(uid)
+        sandbox = next(iter(worker.connected_sandboxes()), None) if worker else None
+        return LocalPod(_plain(worker), sandbox.id, sandbox.ips) if worker and sandbox else None
 
     def _pods(self) -> list[LocalPod]:
         return [LocalPod(_plain(w), s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]

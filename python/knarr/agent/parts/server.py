@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import cache, partial
 
 from knarr.client.resources import NODES
+from knarr.conventions.container_troubles import Trouble
 from knarr.kits.prometheus import render_text
 
 from ..companion import Companion
@@ -19,7 +21,7 @@ from ..server.access import Access
 from ..server.dispatch import NodeApi
 from ..server.handlers import Handlers, Jobs
 from ..server.pod_facts import PodFacts
-from ..server.pod_troubles import PodTroubles, find_troubles
+from ..server.pod_troubles import PodTroubles, Subject, find_troubles
 from .base import BaseParts
 from .housekeeping import HousekeepingParts
 from .network import NetworkParts
@@ -41,6 +43,23 @@ def _removed_images(config: AgentConfig) -> list[str]:
     return unnamed_image_ids(config)
 
 
+def _pod_troubles(config: AgentConfig, runtime: RuntimeParts, parts: NetworkParts) -> PodTroubles | None:
+    cgroups, network = runtime.cgroups, parts.network
+    if cgroups is None:
+        return None
+    if network is None:
+        return PodTroubles(partial(find_troubles, cgroups, config.data_dir))
+
+    from ..server.pod_network import PodNetworkChecks  # Hollow nodes do without this module.
+
+    checks = PodNetworkChecks(config, runtime.facts, network)
+
+    def find(subject: Subject) -> Iterator[Trouble]:
+        return find_troubles(cgroups, config.data_dir, subject, checks.prepare(subject.pod))
+
+    return PodTroubles(find)
+
+
 def build_server(
     base: BaseParts,
     runtime: RuntimeParts,
@@ -54,8 +73,8 @@ def build_server(
     client = base.connections.requests
     searches = LogSearches(runtime.logs, config.node_name)
     stack.callback(searches.close)
-    troubles = PodTroubles(partial(find_troubles, runtime.cgroups, config.data_dir)) if runtime.cgroups else None
     measure = housekeeping.bin_reclaimer.measure
+    troubles = _pod_troubles(config, runtime, network)
     handlers = Handlers(
         runtime.runtime,
         runtime.facts,

@@ -22,9 +22,12 @@ from ..pods.resources import is_sidecar
 from ..runtime import Container, ContainerState
 from ..volumes.source import VolumeSource
 from .container_mounts import RunningContainer, VolumeMount, examine
+from .killed_processes import examine_kills
+from .stray_data import find_stray_data
 
 if TYPE_CHECKING:
     from ..pods import v1
+    from .pod_network import NetworkCheck
 
 WAIT_SECONDS: Final = 2.0  # The API server waits 5 seconds for all facts.
 HANGING_SECONDS: Final = 30.0
@@ -84,7 +87,9 @@ def _result(examination: _Examination) -> list[Trouble]:
     return [*examination.troubles, Trouble("hanging" if is_hanging else "slow")]
 
 
-def find_troubles(cgroups: Cgroups, data_dir: Path, subject: Subject) -> Iterator[Trouble]:
+def find_troubles(
+    cgroups: Cgroups, data_dir: Path, subject: Subject, check_network: NetworkCheck | None = None
+) -> Iterator[Trouble]:
     """Blocks, perhaps for ever."""
     if limit := cgroups.reached_process_limit(subject.cgroup, _PIDS_MARGIN):
         yield Trouble("no-pids", detail=str(limit))
@@ -92,19 +97,36 @@ def find_troubles(cgroups: Cgroups, data_dir: Path, subject: Subject) -> Iterato
         return
     specs = {each["name"]: each for each in every_container(subject.pod)}
     unwritable = []
+    examined = []
     for container in subject.containers:
         if container.state is not ContainerState.RUNNING or container.name not in specs:
             continue
         processes = [Path(f"/proc/{pid}") for pid in cgroups.container_members(f"{subject.cgroup}/{container.id}")]
         mounts = _mounts_of(specs[container.name], subject.sources)
         running = RunningContainer(container.name, processes, container.started_at / 1e9, mounts)
+        if not processes:
+            continue
+        examined.append(running)
+        if cgroups.oom_kills(f"{subject.cgroup}/{container.id}"):
+            state, victim = examine_kills(container.id, processes)
+            yield Trouble(state, container.name, detail=victim)
         with suppress(OSError):  # The container has ended.
-            for trouble in examine(running, os.stat(data_dir).st_dev) if processes else ():
+            for trouble in examine(running, os.stat(data_dir).st_dev):
                 if trouble.state in ("unwritable", "unwritable-empty"):
                     unwritable.append(trouble)
                 else:
                     yield trouble
+        if stray := find_stray_data(running, _writable_claims(specs[container.name], subject.sources)):
+            yield stray
     yield from without_readers(subject, unwritable)
+    if check_network and examined:
+        yield from check_network(examined)
+
+
+def _writable_claims(container: v1.Container, sources: Mapping[str, VolumeSource]) -> list[tuple[str, str]]:
+    mounts = (each for each in container.get("volumeMounts") or () if each["name"] in sources)
+    found = [(each["mountPath"], sources[each["name"]].claim) for each in mounts if not each.get("readOnly")]
+    return [(path, claim) for path, claim in found if claim][:_MOUNTS_MAX]
 
 
 def without_readers(subject: Subject, unwritable: Sequence[Trouble]) -> Iterator[Trouble]:

@@ -2,7 +2,8 @@
 
 A mount can hang for ever, so each directory is touched only by a thread that nobody has to wait for. The write goes to
 a file without a name (O_TMPFILE), so it leaves nothing behind, not even in a mount point whose disk is absent. It
-costs a commit of the journal, and is therefore made only on request or suspicion.
+costs a commit of the journal, and is therefore made only on request or suspicion. An I/O error in the kernel's log
+is such a suspicion, and then the write is also synced.
 
 A frozen file system (fsfreeze(8)) responds to everything but writes. rmdir(2) waits for the thaw before it looks at the
 name (`mnt_want_write` in Linux's fs/namei.c), so a name that cannot exist reveals a freeze without any I/O. No signal
@@ -18,18 +19,22 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, Literal, NamedTuple, TypeVar
 
+from knarr.kits.system.disk_errors import DiskErrors
 from knarr.kits.system.load import stretch
 
 T = TypeVar("T")
-State = Literal["full", "no-inodes", "read-only", "failing", "hanging", "nearly-full"]
+State = Literal["full", "no-inodes", "read-only", "failing", "hanging", "nearly-full", "unchecked"]
 
 FULL_BYTES: Final = 1 << 20
 SUSPICIOUS_BYTES: Final = 64 << 20
 """File systems keep some space for themselves, so writes can fail while this much seems to be free."""
 NEARLY_FULL_FRACTION: Final = 0.05
 RESPONSE_SECONDS: Final = 10.0  # A sleeping disk needs some seconds to spin up.
+IO_ERROR_SECONDS: Final = 300.0
+"""An I/O error is a fault for this long, even if our own write works: it may have hit only some sectors."""
 PURPOSES_MAX: Final = 6
 _STATES_BY_ERROR: Final[dict[int | None, State]] = {
     errno.ENOSPC: "full",
@@ -45,7 +50,8 @@ class Directory(NamedTuple):
 
     for_pods: its writers may lack the space that is reserved for root.
     has_eviction: the node's DiskPressure already says when it is nearly full.
-    is_foreign: a pod may write to it, but need not. It gets no write, and may have been read-only all along.
+    is_foreign: a pod may write to it, but need not. It may have been read-only all along, and gets a write only
+    after an I/O error.
     """
 
     path: str
@@ -76,6 +82,13 @@ class _Freeze(NamedTuple):
     since: float
 
 
+class _BlindSpell(NamedTuple):
+    """A time during which the search for a freeze cannot start."""
+
+    since: float
+    error: str
+
+
 class DirectoryProbe:
     """Remembers the calls that still hang, and the writes that failed. It is for one thread at a time.
 
@@ -85,9 +98,12 @@ class DirectoryProbe:
     def __init__(self, freeze_seconds_max: float = 0.0) -> None:
         self._freeze_seconds_max = freeze_seconds_max
         self._freezes: dict[int, _Freeze] = {}  # by device
+        self._blind_spells: dict[int, _BlindSpell] = {}  # by device
         self._hanging: dict[str, threading.Thread] = {}
         self._failed_writes: set[str] = set()
         self._were_writable: set[str] = set()
+        self._disk_errors = DiskErrors()
+        self._tried_errors: dict[int, float] = {}  # by device: the time of the error after which a write has worked
 
     def probe(self, directories: Iterable[Directory], write: bool = False) -> list[Trouble]:
         """The trouble of each file system. A directory that does not exist is skipped. Blocks."""
@@ -95,6 +111,7 @@ class DirectoryProbe:
         self._were_writable &= {each.path for each in directories}
         self._hanging = {path: thread for path, thread in self._hanging.items() if thread.is_alive()}
         self._freezes = {device: each for device, each in self._freezes.items() if each.waiter.poll() is None}
+        self._disk_errors.update()
         troubles = []
         by_file_system: dict[tuple[int, bool], tuple[os.statvfs_result, list[Directory]]] = {}
         for directory in directories:
@@ -127,17 +144,38 @@ class DirectoryProbe:
             return Trouble("full", directories)
         if usage.f_files and not usage.f_ffree:
             return Trouble("no-inodes", directories)
+        if trouble := self._judge_io_errors(device, directories):
+            return trouble
         own = next((each.path for each in directories if not each.is_foreign), None)
         is_suspect = own in self._failed_writes or (is_short and free < SUSPICIOUS_BYTES)
         is_write_due = bool(own) and (write or is_suspect)
         if size and (is_write_due or self._freeze_seconds_max) and self._is_frozen(device, directories[0].path):
             if time.monotonic() - self._freezes[device].since >= self._freeze_seconds_max:
                 return Trouble("hanging", directories, "its file system is frozen")
-        elif own and is_write_due and (trouble := self._try_write(own, directories)):
+        elif own and is_write_due and (trouble := self._try_write(_write, own, directories)):
             return trouble
+        spell = self._blind_spells.get(device)  # A single probe has just written instead.
+        if spell and 0 < self._freeze_seconds_max <= time.monotonic() - spell.since:
+            return Trouble("unchecked", directories, spell.error)
         is_short |= usage.f_ffree < usage.f_files * NEARLY_FULL_FRACTION
         if is_short and not any(each.has_eviction for each in directories):
             return Trouble("nearly-full", directories)
+        return None
+
+    def _judge_io_errors(self, device: int, directories: list[Directory]) -> Trouble | None:
+        """A file system that has given up logs no more errors, so only a write shows that the trouble is over."""
+        if (latest := self._disk_errors.latest(device)) is None:
+            return None
+        failed_at, name = latest
+        failing = Trouble("failing", directories, f"the kernel has logged I/O errors of {name}")
+        if time.monotonic() - failed_at < IO_ERROR_SECONDS:
+            return failing
+        path = directories[0].path
+        if self._tried_errors.get(device) == failed_at or self._is_frozen(device, path):
+            return None
+        if trouble := self._try_write(partial(_write, sync=True), path, directories):
+            return trouble if trouble.state in ("hanging", "full") else failing
+        self._tried_errors[device] = failed_at
         return None
 
     def _is_frozen(self, device: int, path: str) -> bool:
@@ -146,8 +184,10 @@ class DirectoryProbe:
         since = time.monotonic()
         try:
             waiter = _start_waiter(path)
-        except OSError:  # The host lacks the program, or is out of processes. Neither is a fault of the disk.
+        except OSError as error:  # The host lacks the program, or is out of processes.
+            self._blind_spells.setdefault(device, _BlindSpell(since, f"cannot start rmdir: {error.strerror}"))
             return False
+        self._blind_spells.pop(device, None)
         with suppress(subprocess.TimeoutExpired):
             waiter.wait(RESPONSE_SECONDS / 2)
         with suppress(subprocess.TimeoutExpired):
@@ -156,10 +196,10 @@ class DirectoryProbe:
         self._freezes[device] = _Freeze(waiter, since)
         return True
 
-    def _try_write(self, path: str, directories: list[Directory]) -> Trouble | None:
+    def _try_write(self, write: Callable[[str], None], path: str, directories: list[Directory]) -> Trouble | None:
         self._failed_writes.add(path)
         try:
-            self._call(_write, path)
+            self._call(write, path)
         except _HangError:
             return Trouble("hanging", directories)
         except OSError as error:
@@ -214,9 +254,11 @@ def _start_waiter(path: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, stdin=null, stdout=null, stderr=null, start_new_session=True)
 
 
-def _write(path: str) -> None:
+def _write(path: str, sync: bool = False) -> None:
     descriptor = os.open(path, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
     try:
         os.write(descriptor, bytes(4096))
+        if sync:
+            os.fsync(descriptor)
     finally:
         os.close(descriptor)

@@ -30,10 +30,12 @@ Address = tuple[str, int]
 Targets = Mapping[Address, Collection[Address]]
 """Endpoints by the address and port that clients use; "" is any address of the node."""
 
-UDP = 17
+TCP, UDP = 6, 17
 GET, DELETE = 0x101, 0x102
 ORIGINAL, REPLY = 1, 2  # tuples of a flow
 STATUS, SEEN_REPLY, ASSURED, SOURCE_NAT = 3, 0x2, 0x4, 0x10  # an attribute of a flow, and its bits
+DESTINATION_NAT = 0x20  # another bit of STATUS
+TIMEOUT, STATUS_MASK = 7, 26  # further attributes
 IP, PROTO = 1, 2  # parts of a tuple
 SOURCE, DESTINATION = 1, 2  # addresses of IP
 IPV6_OFFSET = 2  # what to add to these two for IPv6
@@ -57,6 +59,30 @@ class Connection(NamedTuple):
     client: str
     server: str  # after DNAT
     is_evictable: bool  # not "assured": half-open TCP or short-lived UDP, which a full table drops for a new entry
+
+
+class Attempt(NamedTuple):
+    """A TCP connection that has got no reply. The kernel keeps it for two minutes."""
+
+    client: str
+    server: Address
+    seconds_left: int
+
+
+def unanswered_attempts(count: int) -> list[Attempt]:
+    """Those by IPv4 that no rule has redirected, among the first `count` entries. Raises OSError."""
+    excluded = SEEN_REPLY | DESTINATION_NAT
+    wanted = encode_attribute(STATUS, bytes(4)) + encode_attribute(STATUS_MASK, excluded.to_bytes(4))
+    attempts = []
+    with connect() as kernel:
+        for entry in islice(netfilter_request(kernel, GET, DUMP, wanted), count):
+            fields = dict(parse_attributes(entry))
+            if int.from_bytes(fields[STATUS]) & excluded:  # Older kernels ignore the filter.
+                continue
+            client, server = (_tuple_address(fields[ORIGINAL], each, TCP) for each in (SOURCE, DESTINATION))
+            if client and server:
+                attempts.append(Attempt(client[0], server, int.from_bytes(fields.get(TIMEOUT, b""))))
+    return attempts
 
 
 def sample(count: int) -> list[Connection]:
@@ -143,11 +169,11 @@ def parse_flows(entries: Iterable[bytes]) -> Iterator[Flow]:
             yield Flow(original, reply, encode_attribute(ORIGINAL | NESTED, tuples[ORIGINAL]), client[0], stranded)
 
 
-def _tuple_address(value: bytes, which: int) -> Address | None:
-    """The source or the destination of a tuple; None if it is not UDP."""
+def _tuple_address(value: bytes, which: int, protocol: int = UDP) -> Address | None:
+    """The source or the destination of a tuple; None if it has another protocol."""
     parts = dict(parse_attributes(value))
     proto = dict(parse_attributes(parts[PROTO]))
-    if proto[NUMBER][0] != UDP:
+    if proto[NUMBER][0] != protocol:
         return None
     port = proto[SOURCE_PORT if which == SOURCE else DESTINATION_PORT]
     return _ip_address(parts, which), int.from_bytes(port)

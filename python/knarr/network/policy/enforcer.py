@@ -201,6 +201,10 @@ class Enforcer:
         """Whether the cluster has any policy, also if none concerns this node."""
         return self.policies.informer.cluster_has_policies
 
+    def has_egress_policy(self, namespace: str, address: str) -> bool:
+        """Whether a policy limits the connections of the local pod with this IPv4 address."""
+        return self._state.has_egress_policy(namespace, address)
+
     def describe_gap(self) -> str:
         """Why the rules of this node do not hold for all of its pods; "" if they do."""
         if not self._must_enforce():

@@ -57,6 +57,7 @@ class _NamespaceState:
     chains: set[Chain] = field(default_factory=set)
     scopes: set[Scope] = field(default_factory=set)
     isolated: set[str] = field(default_factory=set)
+    egress_isolated: set[str] = field(default_factory=set)
     problems: dict[str, str] = field(default_factory=dict)
 
 
@@ -87,6 +88,9 @@ class PolicyState:
     def isolated(self) -> set[str]:
         """The IPv4 addresses that have an ingress policy."""
         return {address for each in self._applied.values() for address in each.isolated}
+
+    def has_egress_policy(self, namespace: str, address: str) -> bool:
+        return namespace in self._applied and address in self._applied[namespace].egress_isolated
 
     @property
     def problems(self) -> dict[Key, str]:
@@ -268,6 +272,7 @@ class PolicyState:
         applied.scopes = yield from self._required_scopes(needed, applied.sets)
         applied.chains = elements[IPV4].chains
         applied.isolated = set(elements[IPV4].maps.get(INGRESS, ()))
+        applied.egress_isolated = set(elements[IPV4].maps.get(EGRESS, ()))
         self.pacer.charge(namespace, WATCH_CPU_SECONDS * len(applied.scopes - before.scopes))
         if applied.sets != before.sets:
             self.pacer.charge(namespace, ELEMENT_CPU_SECONDS * len(elements) * applied.members)

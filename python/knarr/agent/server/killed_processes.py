@@ -1,0 +1,69 @@
+"""Judges the processes that the kernel has killed for memory in a container that lives on.
+
+No status shows such a kill. The container's cgroup counts it, and the kernel's log has its time and its victim.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from knarr.conventions.container_troubles import State
+from knarr.kits.system.kernel_log import KernelLog, Message
+
+REPLACEMENT_SECONDS: Final = 30.0  # A supervisor has this long to start the process again.
+MISSED_SECONDS: Final = 3600.0
+"""A victim without a successor is a fault for this long. It may have been a command that was to run only once."""
+REPEATED_KILLS: Final = 3
+REPEATED_SECONDS: Final = 600.0
+_EPISODE_SECONDS: Final = 5.0  # One shortage often costs several processes.
+_KILL: Final = re.compile(r"oom-kill:.*?,task_memcg=([^,]*),task=(.*),pid=\d+,uid=\d+")
+_START_FIELD: Final = 19  # of /proc/PID/stat, counted after the name
+
+
+class Process(NamedTuple):
+    """time: monotonic; of its start, or of a victim's end."""
+
+    name: str
+    time: float
+
+
+def examine_kills(container_id: str, processes: Sequence[Path]) -> tuple[State, str]:
+    """For a container whose cgroup has counted a kill. Returns the state and the victim's name, if that is known."""
+    victims = find_victims(KernelLog().read(), container_id)
+    return judge_kills(victims, _read_processes(processes), time.monotonic())
+
+
+def find_victims(messages: Iterable[Message], container_id: str) -> list[Process]:
+    kills = ((_KILL.fullmatch(each.text), each.time) for each in messages)
+    return [Process(found[2], at) for found, at in kills if found and container_id in found[1]]
+
+
+def judge_kills(victims: Sequence[Process], living: Sequence[Process], now: float) -> tuple[State, str]:
+    episodes: list[float] = []
+    for victim in victims:
+        if now - victim.time < REPEATED_SECONDS and (not episodes or victim.time - episodes[-1] > _EPISODE_SECONDS):
+            episodes.append(victim.time)
+    if len(episodes) >= REPEATED_KILLS:
+        return "killed-often", victims[-1].name
+    for name, killed in dict(victims).items():  # the last one of each name
+        is_replaced = any(each.name == name and each.time > killed - 1 for each in living)  # The clocks differ a bit.
+        if not is_replaced and REPLACEMENT_SECONDS <= now - killed < MISSED_SECONDS:
+            return "killed-and-missing", name
+    return "killed", victims[-1].name if victims else ""
+
+
+def _read_processes(directories: Sequence[Path]) -> list[Process]:
+    suspended = time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
+    found = []
+    for directory in directories:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            head, _, fields = (directory / "stat").read_text(errors="replace").rpartition(")")
+            started = int(fields.split()[_START_FIELD]) / os.sysconf("SC_CLK_TCK")
+            found.append(Process(head.partition("(")[2], started - suspended))
+    return found

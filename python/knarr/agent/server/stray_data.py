@@ -1,0 +1,116 @@
+"""Finds the data that a container writes beside its claims, while these stay empty.
+
+What a container has written outside its volumes is in the upper directory of its overlay, or in the directories that
+the runtime makes for the image's VOLUMEs. Programs also keep caches and generated settings there, so a file counts as
+certain only by its name or its place. All functions block.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing, suppress
+from itertools import islice
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from knarr.conventions.container_troubles import Trouble
+
+from .container_mounts import RunningContainer, open_in_root
+
+ENTRIES_MAX: Final = 2000  # of one tree
+DEPTH_MAX: Final = 12
+START_UP_SECONDS: Final = 30.0  # What is written earlier can be written again at the next start.
+LARGE_BYTES: Final = 1 << 20
+_OPEN: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_SYSTEM: Final = re.compile(
+    r"/(etc|run|dev|bin|sbin|lib|lib64|usr/(s?bin|lib\w*|include|share/(doc|man|locale|zoneinfo)|local/(s?bin|lib))"
+    r"|var/(run|lock|lib/(apt|dpkg|rpm|dnf|yum|apk|ucf|systemd|nginx|php|clamav)))"
+)
+_DISPOSABLE: Final = re.compile(
+    r"(?i)\.?(te?mp|logs?|.*caches?_*|npm|pki|node_modules|site-packages|lost\+found)"
+    r"|.*[._](log(\.\w+)*|pid|lock|tmp|pyc|history)|.*(health|heartbeat|alive|ready|geoip|geolite).*"
+)
+_DATABASE: Final = re.compile(
+    r"(?i).*\.(sqlite3?|db|rdb|aof|ibd|wt|sst|ldb)(-wal)?|PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+"
+)
+_DATA_DIRECTORY: Final = re.compile(r"(?i)/var/lib/.+|.*/(\w*[-_.]?data|db|database|storage|store|uploads?)(/.*)?")
+_IMAGE_VOLUME: Final = re.compile(r".*/(containers/[0-9a-f]{64}/volumes/[0-9a-f]{64}|volumes/[0-9a-f]{64}/_data)")
+_ANYWHERE: Final = PurePosixPath("/claim")  # No part of a claim is a directory of the system.
+_UPPER: Final = re.compile(r"(?:^|,)upperdir=([^,]+)")
+
+File = tuple[PurePosixPath, os.stat_result]
+
+
+def find_stray_data(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Trouble | None:
+    """claims: the path and the name of each that the container mounts writable."""
+    try:
+        return _find(container, claims)
+    except (FileNotFoundError, ProcessLookupError):  # The container has ended.
+        return None
+    except OSError as error:
+        return Trouble("unexamined", container.name, detail=error.strerror or str(error))
+
+
+def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Trouble | None:
+    root = container.processes[0] / "root"
+    if not claims or not all(_is_empty(root, path) for path, _ in claims):
+        return None
+    suspect = None
+    path, claim = claims[0]
+    for file, status in _written_files(container.processes[0]):
+        is_late = status.st_mtime > container.started + START_UP_SECONDS
+        is_own = status.st_mtime >= container.started  # A chown copies the image's files up, with their old times.
+        if (is_own and _DATABASE.fullmatch(file.name)) or (is_late and _DATA_DIRECTORY.fullmatch(str(file.parent))):
+            return Trouble("data-beside-claim", container.name, path, claim, str(file))
+        if is_late or (is_own and status.st_size >= LARGE_BYTES):
+            suspect = suspect or Trouble("files-beside-claim", container.name, path, claim, str(file))
+    return suspect
+
+
+def _is_empty(root: Path, path: str) -> bool:
+    """Whether a claim has nothing but directories, logs and the like."""
+    try:
+        with open_in_root(root, path) as (directory, _), closing(_walk(directory, ".", _ANYWHERE)) as entries:
+            kinds = (stat.S_ISDIR(status.st_mode) for _, status in entries)
+            return all(is_directory and count < ENTRIES_MAX for count, is_directory in enumerate(kinds))
+    except OSError:  # A subPath may be a file. The examination of the mounts reports other errors.
+        return False
+
+
+def _written_files(process: Path) -> Iterator[File]:
+    for line in os.fsdecode((process / "mountinfo").read_bytes()).split("\n")[:-1]:
+        fields = line.split(" ")
+        source, point = fields[3:5]
+        if point == "/" and (upper := _UPPER.search(fields[-1])):
+            yield from _list_files(None, upper[1], point)
+        elif _IMAGE_VOLUME.fullmatch(source) and not any(map(_DISPOSABLE.fullmatch, point.split("/"))):
+            with open_in_root(process / "root", point) as (directory, _):
+                yield from _list_files(directory, ".", point)
+
+
+def _list_files(parent: int | None, name: str, point: str) -> list[File]:
+    """The files with content among a tree's first entries. point: the tree's path in the container."""
+    with closing(_walk(parent, name, PurePosixPath(point))) as entries:
+        first = islice(entries, ENTRIES_MAX)
+        return [(file, status) for file, status in first if stat.S_ISREG(status.st_mode) and status.st_size]
+
+
+def _walk(parent: int | None, name: str, path: PurePosixPath) -> Generator[File, None, None]:
+    """It follows no links, and changes no access times."""
+    directory = os.open(name, _OPEN | os.O_NOATIME, dir_fd=parent)
+    try:
+        with os.scandir(directory) as listing:
+            for entry in listing:
+                child = path / entry.name
+                if _DISPOSABLE.fullmatch(entry.name) or _SYSTEM.fullmatch(str(child)):
+                    continue
+                with suppress(FileNotFoundError, NotADirectoryError):  # The container has just changed it.
+                    status = entry.stat(follow_symlinks=False)
+                    yield child, status
+                    if stat.S_ISDIR(status.st_mode) and len(child.parts) < DEPTH_MAX:
+                        yield from _walk(directory, entry.name, child)
+    finally:
+        os.close(directory)

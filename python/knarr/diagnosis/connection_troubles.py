@@ -1,0 +1,66 @@
+"""The findings for what a node has learned by trying a pod's network and its DNS settings."""
+
+from __future__ import annotations
+
+from knarr.client.resources import SERVICES
+from knarr.conventions.container_troubles import Trouble
+from knarr.conventions.faults import ObjectRef, Severity, host_ref
+from knarr.diagnosis.inquiry import Cause, Inquiry
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.restarts import restart_hint
+
+
+async def api_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
+    """A pod with packet rules of its own, such as a VPN's, may block the API on purpose. Most pods of the account
+    `default` never use it."""
+    if (await inquiry.nodes.facts(pod)).redirects:
+        return None
+    has_account = any(each.kind == "ServiceAccount" and each.name != "default" for each in pod.needs)
+    severity: Severity = "error" if has_account else "warning"
+    text = f"pods on node {pod.node} cannot connect to the API at {trouble.detail}"
+    evidence = f"connections from pod {pod.name} of {where.kind} {where.name} fail, and no NetworkPolicy limits them"
+    hint = (
+        "let the firewalls of the masters and of this node pass the pods' addresses to the API's port. "
+        "A pod that must not reach the API needs automountServiceAccountToken: false"
+    )
+    cause = inquiry.cause(severity, "ApiUnreachableFromPods", text, host_ref(pod.node), evidence, hint=hint)
+    cause.explained_by = ("ForwardingDropped", "PodsMisrouted")
+    return cause
+
+
+async def dead_address_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
+    text = f"a pod keeps connecting to {trouble.detail}, a cluster IP that no Service has"
+    evidence = f"the attempts of pod {pod.name} in the last two minutes got no reply"
+    hint = (
+        "if its settings have that address, use the Service's name. If the Service was created again, the program "
+        f"has kept the earlier address: {await restart_hint(inquiry, pod, where)}"
+    )
+    return inquiry.cause("error", "StaleServiceAddress", text, where, evidence, hint=hint)
+
+
+async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
+    """A server may have its own Service's name only to tell it to its clients."""
+    name, _, namespace = trouble.detail.partition(".")
+    if namespace == pod.namespace and (service := await inquiry.reader.get(SERVICES, name, namespace, optional=True)):
+        selector = service["spec"].get("selector")
+        if selector and selector.items() <= pod.labels.items():
+            return None
+    text = f"container {trouble.container} is configured with the name of Service {name}, and cannot resolve it"
+    evidence = f"pod {pod.name} asks the DNS servers of node {pod.node}, which do not know that name"
+    policy = "ClusterFirstWithHostNet" if pod.uses_host_network else "ClusterFirst"
+    return inquiry.cause("error", "NoClusterDns", text, where, evidence, hint=f"set the pod's dnsPolicy to {policy}")
+
+
+def search_domain_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause:
+    """An empty answer ends the search of musl's resolver, but not that of glibc or Go."""
+    domain = trouble.detail
+    text = f"the search domain {domain} captures the outside names that pods on node {pod.node} look up"
+    severity: Severity = "error" if trouble.state == "wildcard-search" else "warning"
+    evidence = f"example.com.{domain} has an address, so pods get that one for example.com"
+    if severity == "warning":
+        evidence = f"example.com.{domain} gets an empty answer, so images with musl, such as Alpine, do not find it"
+    hint = (
+        "remove the wildcard from that domain. Or remove the domain from the node's resolv.conf, or from the file of "
+        "its setting resolv-conf, or from the pod's dnsConfig; only new pods get that change"
+    )
+    return inquiry.cause(severity, "WildcardSearchDomain", text, host_ref(pod.node), evidence, hint=hint)

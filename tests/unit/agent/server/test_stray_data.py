@@ -1,0 +1,72 @@
+"""Goal: data beside an empty claim is found, and caches, logs and settings are not. Method: directories that stand in
+for /proc/PID and for the container's layer."""
+
+import os
+
+import pytest
+from knarr.agent.server.container_mounts import RunningContainer
+from knarr.agent.server.stray_data import find_stray_data
+
+STARTED = 1_000_000
+AT_START, LATER, IN_THE_IMAGE = 1, 100, -100
+
+
+def write(path, seconds=LATER):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("x")
+    os.utime(path, (STARTED + seconds, STARTED + seconds))
+
+
+def judge(process, other_mounts=""):
+    (process / "root/claim").mkdir(parents=True, exist_ok=True)
+    (process / "upper").mkdir(exist_ok=True)
+    root = f"1 1 0:1 / / rw - overlay overlay rw,lowerdir=/a,upperdir={process}/upper,workdir=/b\n"
+    (process / "mountinfo").write_text(root + other_mounts)
+    found = find_stray_data(RunningContainer("c", [process], STARTED, []), [("/claim", "data")])
+    return found and found.state
+
+
+@pytest.mark.parametrize(
+    ("file", "seconds", "expected"),
+    [
+        ("opt/clickhouse/store/1/data.bin", LATER, "data-beside-claim"),
+        ("var/lib/shop/rows", LATER, "data-beside-claim"),
+        ("app/kuma.db", AT_START, "data-beside-claim"),
+        ("pumpkin/world/level.dat", LATER, "files-beside-claim"),
+        ("app/seed.db", IN_THE_IMAGE, None),
+        ("app/data/settings.json", AT_START, None),
+        ("etc/nginx/nginx.conf", LATER, None),
+        ("tmp/data/work.db", LATER, None),
+        ("app/.next/cache/data/page", LATER, None),
+        ("app/__pycache__/a", LATER, None),
+        ("var/lib/apt/lists/main", LATER, None),
+        ("app/data/server.log.1", LATER, None),
+        ("app/data/heartbeat", LATER, None),
+    ],
+)
+def test_the_name_place_and_time_of_a_file_decide(tmp_path, file, seconds, expected):
+    write(tmp_path / "upper" / file, seconds)
+    assert judge(tmp_path) == expected
+
+
+@pytest.mark.parametrize(
+    ("file", "expected"), [("a/rows", None), ("server.log", "data-beside-claim"), ("lost+found/1", "data-beside-claim")]
+)
+def test_a_claim_with_only_logs_counts_as_empty(tmp_path, file, expected):
+    write(tmp_path / "upper/app/shop.db")
+    write(tmp_path / "root/claim" / file)
+    assert judge(tmp_path) == expected
+
+
+def test_a_volume_of_the_image_is_outside_the_claim_too(tmp_path):
+    write(tmp_path / "root/pg/PG_VERSION", AT_START)
+    assert judge(tmp_path, "2 1 8:1 /pods/scratch /pg rw - ext4 disk rw\n") is None
+    source = f"/cri/containers/{'a' * 64}/volumes/{'b' * 64}"
+    assert judge(tmp_path, f"2 1 8:1 {source} /pg rw - ext4 disk rw\n") == "data-beside-claim"
+
+
+def test_links_do_not_lead_to_files_of_the_host(tmp_path):
+    write(tmp_path / "host/secret.db")
+    (tmp_path / "upper").mkdir()
+    (tmp_path / "upper/data").symlink_to(tmp_path / "host")
+    assert judge(tmp_path) is None
