@@ -3,12 +3,12 @@ place of the kernel's log, and links in place of sysfs."""
 
 import errno
 import os
-import time
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
 from knarr.kits.system import directory_probe, disk_errors, kernel_log
-from knarr.kits.system.directory_probe import IO_ERROR_SECONDS, Directory, DirectoryProbe
+from knarr.kits.system.directory_probe import Directory, DirectoryProbe
 
 WRITE_ERROR = "I/O error, dev sdb, sector 8 op 0x1:(WRITE) flags 0x0"
 
@@ -23,14 +23,15 @@ def disk(tmp_path, monkeypatch):
     os.mkfifo(tmp_path / "kmsg")
     monkeypatch.setattr(kernel_log, "PATH", str(tmp_path / "kmsg"))
     probe = DirectoryProbe()
+    ticks = count(1)
 
     def write(_path, sync=False):
         disk.writes.append(sync)
         if disk.error:
             raise OSError(disk.error, "")
 
-    def log(text, age=0, priority=3):
-        (tmp_path / "kmsg").write_text(f"{priority},1,{int((time.monotonic() - age) * 1e6)},-;{text}\n")
+    def log(text, priority=3):
+        (tmp_path / "kmsg").write_text(f"{priority},1,{next(ticks)},-;{text}\n")
 
     def states():
         found = probe.probe([Directory(str(tmp_path), "it", has_eviction=True, is_foreign=True)])
@@ -58,17 +59,27 @@ def disk(tmp_path, monkeypatch):
     ],
 )
 def test_only_errors_of_the_directorys_own_disk_count(disk, text, expected):
+    assert disk.states() == []
     disk.log(text)
     assert (disk.states(), disk.writes) == (expected, [])
 
 
 def test_what_a_program_writes_to_the_log_is_ignored(disk):
+    assert disk.states() == []
     disk.log(WRITE_ERROR, priority=11)
     assert disk.states() == []
 
 
+def test_a_new_mount_ends_the_errors_before_it(disk):
+    assert disk.states() == []
+    disk.log(WRITE_ERROR)
+    assert disk.states() == ["failing"]
+    disk.log("EXT4-fs (sdb1): mounted filesystem 1234 r/w with ordered data mode.")
+    assert disk.states() == []
+
+
 def test_an_old_error_is_over_once_a_synced_write_works(disk):
-    disk.log(WRITE_ERROR, age=IO_ERROR_SECONDS + 1)
+    disk.log(WRITE_ERROR)
     disk.error = errno.EROFS
     assert disk.states() == disk.states() == ["failing"]
     disk.error = 0

@@ -10,11 +10,12 @@ import re
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from knarr.conventions.container_troubles import State
-from knarr.kits.system.kernel_log import KernelLog, Message
+from knarr.kits.system.kernel_log import KernelLog, Message, clock_offset
 
 REPLACEMENT_SECONDS: Final = 30.0  # A supervisor has this long to start the process again.
 MISSED_SECONDS: Final = 3600.0
@@ -27,7 +28,7 @@ _START_FIELD: Final = 19  # of /proc/PID/stat, counted after the name
 
 
 class Process(NamedTuple):
-    """time: monotonic; of its start, or of a victim's end."""
+    """time: of its start, or of a victim's end."""
 
     name: str
     time: float
@@ -36,7 +37,15 @@ class Process(NamedTuple):
 def examine_kills(container_id: str, processes: Sequence[Path]) -> tuple[State, str]:
     """For a container whose cgroup has counted a kill. Returns the state and the victim's name, if that is known."""
     victims = find_victims(KernelLog().read(), container_id)
+    offset = _clock_offset_after(victims[-1]) if victims else 0.0
+    victims = [Process(each.name, each.time + offset) for each in victims]
     return judge_kills(victims, _read_processes(processes), time.monotonic())
+
+
+@lru_cache(maxsize=256)
+def _clock_offset_after(_victim: Process) -> float:
+    """It costs a line in the kernel's log, so it is measured once for each kill."""
+    return clock_offset("knarr: a process of a running container was killed for memory")
 
 
 def find_victims(messages: Iterable[Message], container_id: str) -> list[Process]:

@@ -166,16 +166,15 @@ class DirectoryProbe:
         """A file system that has given up logs no more errors, so only a write shows that the trouble is over."""
         if (latest := self._disk_errors.latest(device)) is None:
             return None
-        failed_at, name = latest
-        failing = Trouble("failing", directories, f"the kernel has logged I/O errors of {name}")
-        if time.monotonic() - failed_at < IO_ERROR_SECONDS:
+        failing = Trouble("failing", directories, f"the kernel has logged I/O errors of {latest.device}")
+        if time.monotonic() - latest.seen < IO_ERROR_SECONDS:
             return failing
         path = directories[0].path
-        if self._tried_errors.get(device) == failed_at or self._is_frozen(device, path):
+        if self._tried_errors.get(device) == latest.logged or self._is_frozen(device, path):
             return None
         if trouble := self._try_write(partial(_write, sync=True), path, directories):
             return trouble if trouble.state in ("hanging", "full") else failing
-        self._tried_errors[device] = failed_at
+        self._tried_errors[device] = latest.logged
         return None
 
     def _is_frozen(self, device: int, path: str) -> bool:

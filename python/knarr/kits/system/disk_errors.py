@@ -5,10 +5,12 @@ A write goes to the page cache, so a failing disk shows neither in statvfs nor t
 
 from __future__ import annotations
 
+import math
 import os
 import re
+import time
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from knarr.kits.system.kernel_log import KernelLog
 
@@ -22,22 +24,37 @@ _ERROR: Final = re.compile(
     r"|Aborting journal on device (\S+)-\d+\."
     r"|XFS \(([^\s)]+)\): (?:metadata I/O error|log I/O error|Corruption|Metadata corruption)"
 )
+_MOUNT: Final = re.compile(r"(?:EXT4-fs|XFS) \(([^\s)]+)\): (?:mounted filesystem|Ending clean mount|Ending recovery)")
+
+
+class DiskError(NamedTuple):
+    logged: float  # by the clock of the kernel's log
+    seen: float  # monotonic; -inf if it was there before the first look
+    device: str
 
 
 class DiskErrors:
     def __init__(self) -> None:
         self._log = KernelLog()
-        self._latest: dict[str, float] = {}  # by the device's name
+        self._has_looked = False
+        self._latest: dict[str, DiskError] = {}  # by the device's name
+        self._mounted: dict[str, float] = {}
 
     def update(self) -> None:
+        seen = time.monotonic() if self._has_looked else -math.inf
+        self._has_looked = True
         for message in self._log.read():
             if found := _ERROR.match(message.text):
-                self._latest[next(filter(None, found.groups()))] = message.time
+                name = next(filter(None, found.groups()))
+                self._latest[name] = DiskError(message.time, seen, name)
+            elif self._latest and (found := _MOUNT.match(message.text)):
+                self._mounted[found[1]] = message.time
 
-    def latest(self, device: int) -> tuple[float, str] | None:
-        """The monotonic time of the last error of a file system's device or of its disk, and the name of that."""
+    def latest(self, device: int) -> DiskError | None:
+        """The last error of a file system's device or of its disk. One from before the mount may be of another disk."""
         if not self._latest:
             return None
         folder = (DEVICES / f"{os.major(device)}:{os.minor(device)}").resolve()
         names = [folder.name, folder.parent.name] if (folder / "partition").exists() else [folder.name]
-        return max(((self._latest[name], name) for name in names if name in self._latest), default=None)
+        errors = (self._latest[name] for name in names if name in self._latest)
+        return max((each for each in errors if each.logged > self._mounted.get(folder.name, 0)), default=None)

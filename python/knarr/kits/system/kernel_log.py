@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 import weakref
 from collections.abc import Iterator
 from contextlib import suppress
@@ -11,11 +12,12 @@ from typing import Final, NamedTuple
 PATH: Final = "/dev/kmsg"
 _RECORD_BYTES_MAX: Final = 8192
 _RECORDS_MAX: Final = 100_000  # of one call, because the kernel may write faster than we read
-_PRIORITIES: Final = 8  # A higher number has the facility of a program, which may write anything.
+_KERNEL_DEBUG: Final = 7  # A higher priority has the facility of a program, which may write anything.
+_USER_DEBUG: Final = 15
 
 
 class Message(NamedTuple):
-    time: float  # close to `time.monotonic`
+    time: float  # by the log's own clock; see `clock_offset`
     text: str
 
 
@@ -41,15 +43,30 @@ class KernelLog:
                 return
             if not record:  # Some containers have /dev/null at this path.
                 return
-            if message := parse_record(record):
+            if message := _parse(record, _KERNEL_DEBUG):
                 yield message
 
 
-def parse_record(record: bytes) -> Message | None:
-    """None unless the kernel itself has written it."""
+def clock_offset(note: str) -> float:
+    """What to add to a message's time to get that of `time.monotonic`; 0 if the log accepts no line.
+
+    The two clocks drift apart by seconds a day, and no call reads that of the log. So this writes a line to it.
+    """
+    with suppress(OSError), open(PATH, "r+b", buffering=0) as log:
+        os.set_blocking(log.fileno(), False)
+        os.lseek(log.fileno(), 0, os.SEEK_END)
+        log.write(f"<{_USER_DEBUG}>{note}\n".encode())
+        now = time.monotonic()
+        while record := log.read(_RECORD_BYTES_MAX):
+            if (message := _parse(record, _USER_DEBUG)) and message.text == note:
+                return now - message.time
+    return 0.0
+
+
+def _parse(record: bytes, priority_max: int) -> Message | None:
     header, _, text = record.partition(b"\n")[0].partition(b";")
     try:
         priority, _, microseconds = map(int, header.split(b",")[:3])
     except ValueError:
         return None
-    return Message(microseconds / 1e6, text.decode(errors="replace")) if priority < _PRIORITIES else None
+    return Message(microseconds / 1e6, text.decode(errors="replace")) if priority <= priority_max else None
