@@ -304,7 +304,7 @@ def child_process_is_killed_for_memory(trial: Trial) -> None:
 def killed_worker_is_replaced(trial: Trial) -> None:
     space = _begin_with_worker(trial, f"while true; do {WORKER}; done")
     trial.expect_silence()
-    assert "ProcessOutOfMemory" in space.master.succeeds("status", "--all")
+    assert "ProcessOutOfMemory" in space.master.succeeds("status", "--all", "-o", "json")
 
 
 def _writer(directory: str, mount_path: str) -> Object:
