@@ -54,6 +54,11 @@ async def fetch(node: Node, job: Job[messages.FetchRequest]) -> messages.NoResul
     return {}
 
 
+async def sparse(node: Node, _job: Job[object]) -> messages.SparseResult:
+    """Whether `fetch` needs no space for the holes of sparse files."""
+    return {"keeps_holes": await restic.require_version(f"node {node.name}") >= SPARSE_SINCE}
+
+
 async def _run_restic(node: Node, job: Job[messages.FetchRequest], target: Path, sparse: bool) -> None:
     request = job.request
 

@@ -26,6 +26,7 @@ MESSAGE_CHARACTERS_MAX: Final = 500
 JOBS: Final[Mapping[str, Callable[[Node, Job[Any]], Awaitable[object]]]] = {
     "backup": lambda node, job: VolumeBackup(node, job).run(),
     "fetch": fetch.fetch,
+    "sparse": fetch.sparse,
     "prepare": transfer.prepare,
     "backdated": transfer.find_backdated,
     "send": transfer.send,

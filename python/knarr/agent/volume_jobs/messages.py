@@ -101,6 +101,10 @@ class FetchRequest(TypedDict):
     is_room_checked: NotRequired[bool]  # The master knows what the bin would lose.
 
 
+class SparseResult(TypedDict):
+    keeps_holes: bool
+
+
 class PrepareRequest(TypedDict):
     source: str
 

@@ -13,6 +13,7 @@ from knarr.cli import options
 from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cli.global_flags import connection_flags, given_flags, open_session
 from knarr.cluster.refusal import Refusal
+from knarr.kits.system.terminal import is_interactive
 
 if TYPE_CHECKING:
     from knarr.client.kubeconfig import Connection
@@ -23,6 +24,13 @@ _LABEL = r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
 _CLAIM = re.compile(rf"{_LABEL}/[a-z0-9]([-a-z0-9.]{{0,251}}[a-z0-9])?")
 _KIND_PREFIX = re.compile(r"^(pvc|persistentvolumeclaims?)/")
 NAMESPACE = click.option("-n", "--namespace", metavar="NAME", default="", help="The claim's namespace.")
+ACCEPT_LOSS = click.option(
+    "--accept-loss",
+    "accepted",
+    metavar="ID,...",
+    default="",
+    help="Delete this data for good if the disk needs its space. A refusal lists it.",
+)
 
 
 @click.group()
@@ -94,6 +102,14 @@ def _connect(data_dir: str | None) -> tuple[Connection, str]:
         raise Refusal(str(error).removeprefix("error: "), "run it on a master, or set KUBECONFIG") from None
 
 
+def _split(names: str) -> list[str]:
+    return [name for name in names.split(",") if name]
+
+
+def _agrees(question: str) -> bool:
+    return is_interactive() and click.confirm(question, err=True)
+
+
 @command.command("list")
 @click.argument("claim", required=False)
 @click.option("-n", "--namespace", metavar="NAME", default="", help="Only this namespace.  [default: all]")
@@ -153,6 +169,9 @@ def backup(claims: tuple[str, ...], namespace: str, data_dir: str | None) -> Non
 @click.option("--as", "new_name", metavar="CLAIM", help="Create this claim, and leave the original as it is.")
 @click.option("--node", metavar="NAME", help="The node that gets the volume.  [default: the one that had it]")
 @click.option("--stop-pods", is_flag=True, help="Delete the pods that use the claim, so that they start again.")
+@click.option("--only", is_flag=True, help="Leave the claims that were backed up together with it as they are.")
+@click.option("--again", is_flag=True, help="Repeat a restore that has succeeded, without asking.")
+@ACCEPT_LOSS
 @options.data_dir
 def restore(
     claim: str,
@@ -161,9 +180,12 @@ def restore(
     new_name: str | None,
     node: str | None,
     stop_pods: bool,
+    only: bool,
+    again: bool,
+    accepted: str,
     data_dir: str | None,
 ) -> None:
-    """Bring a claim back from the bin or a backup. What it has now goes into the bin."""
+    """Bring a claim back from the bin or a backup, with those of the same moment. What they have goes into the bin."""
     from knarr.cluster.volumes import commands
     from knarr.cluster.volumes.tasks import Request
 
@@ -175,15 +197,17 @@ def restore(
     if new_name and restored == original:
         raise click.UsageError("--as needs another name than the claim's own")
     chosen: Options = {"of": original, "from": source or "", "node": node or "", "stop_pods": stop_pods}
-    cluster.run(lambda client: commands.run(client, Request("restore", [restored], chosen)))
+    chosen |= {"only": only, "again": again, "accept": _split(accepted)}
+    cluster.run(lambda client: commands.run(client, Request("restore", [restored], chosen), _agrees))
 
 
 @command.command()
 @click.argument("claims", metavar="CLAIM...", nargs=-1, required=True)
 @NAMESPACE
 @click.option("--to", "node", metavar="NODE", required=True, help="The node that gets the volumes.")
+@ACCEPT_LOSS
 @options.data_dir
-def move(claims: tuple[str, ...], namespace: str, node: str, data_dir: str | None) -> None:
+def move(claims: tuple[str, ...], namespace: str, node: str, accepted: str, data_dir: str | None) -> None:
     """Move volumes to another node. Their pods stop only while the last changes are copied."""
     from knarr.cluster.volumes import commands
 
@@ -191,7 +215,7 @@ def move(claims: tuple[str, ...], namespace: str, node: str, data_dir: str | Non
         raise click.UsageError("--to needs the name of a node")
     cluster = _Cluster(data_dir, namespace)
     chosen = [cluster.claim(each) for each in claims]
-    cluster.run(lambda client: commands.move(client, chosen, node))
+    cluster.run(lambda client: commands.move(client, chosen, node, _split(accepted), _agrees))
 
 
 @command.command()

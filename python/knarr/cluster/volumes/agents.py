@@ -56,6 +56,9 @@ class Agent:
     ) -> None:
         await self._run("fetch", request, on_progress, on_channel)
 
+    async def sparse(self) -> messages.SparseResult:
+        return cast("messages.SparseResult", await self._run("sparse", {}))
+
     async def send(self, request: messages.SendRequest, on_channel: ChannelHandler) -> None:
         await self._run("send", request, None, on_channel, drain=True)
 
@@ -85,8 +88,8 @@ class Agent:
     async def install(self, request: messages.InstallRequest) -> messages.InstallResult:
         return cast("messages.InstallResult", await self._run("install", request))
 
-    async def purge(self, request: messages.PurgeRequest) -> None:
-        await self._run("purge", request)
+    async def purge(self, request: messages.PurgeRequest) -> messages.PurgeResult:
+        return cast("messages.PurgeResult", await self._run("purge", request))
 
     async def _run(
         self,

@@ -63,6 +63,7 @@ class _GroupBackup:
     def __init__(self, context: Context, claims: list[str]) -> None:
         self._context = context
         self._claims = claims
+        self._id = secrets.token_hex(4)
         self._volumes: dict[str, Object] = {}
         self._repositories: dict[str, Repository] = {}
         self._new_repositories: set[str] = set()
@@ -167,7 +168,7 @@ class _GroupBackup:
         return outcome, {names[name]: snapshot for name, snapshot in stored.items()}
 
     def _tags(self, claim: str) -> list[str]:
-        """What a new cluster needs to create the claim again. A comma would split a tag."""
+        """What a new cluster needs to create the claim again, and to find its group. A comma would split a tag."""
         spec = self._volumes[claim]["spec"]
         tags: dict[Tag, str] = {
             "cluster": identity.cluster_id(self._context.config),
@@ -175,6 +176,8 @@ class _GroupBackup:
             "storage_class": spec.get("storageClassName", ""),
             "access_modes": "+".join(spec["accessModes"]),
             "policy": spec.get("persistentVolumeReclaimPolicy", ""),
+            "group": self._id,
+            "claims": "+".join(self._repositories),
         }
         return [f"{name}={value}" for name, value in tags.items()]
 
@@ -203,7 +206,7 @@ class _GroupBackup:
     async def _apply_retention(self, repository: Repository, newest: str) -> None:
         context = self._context
         try:
-            if await repository.snapshot_count() <= context.config.volume_backup_retention:
+            if len(await repository.snapshot_ids()) <= context.config.volume_backup_retention:
                 return
             context.show(f"{repository.claim}: deleting old backups")
             if expired := select_expired(await repository.snapshots(), newest, context.config.volume_backup_retention):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Client
@@ -21,13 +22,29 @@ from knarr.kits.text.byte_sizes import format_bytes
 if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import BackupRow, BinItem, Listing, Options
 
+OLD_MASTER: Final = (
+    "a master of an older release ran this. It checks neither what the bin loses, nor whether other claims belong to"
+    " the same backup; see `knarr volume list`"
+)
 
-async def run(client: Client, request: Request) -> None:
-    task = await follow.run_to_end(client, request)
-    if request.operation == "restore" and task.state.error:
-        with suppress(ApiError):  # The restore's own error matters more. Without the mark, `status` repeats it.
-            await tasks.mark_seen(client, task)
-    follow.raise_if_failed(task)
+
+async def run(client: Client, request: Request, agrees: Callable[[str], bool] | None = None) -> None:
+    """agrees(question): asks the user. Without it, a task's question is a refusal."""
+    while True:
+        task = await follow.run_to_end(client, request)
+        if request.operation == "restore" and task.state.error:
+            with suppress(ApiError):  # The restore's own error matters more. Without the mark, `status` repeats it.
+                await tasks.mark_seen(client, task)
+        plan = tasks.Plan(task.state)
+        if (plan.source or plan.must_finish) and plan.reservation is None:
+            print(f"warning: {OLD_MASTER}", file=sys.stderr)
+        answer = plan.answer
+        if answer is None or ("options" in answer and not (agrees and agrees(f"{task.state.error}.\nGo on?"))):
+            follow.raise_if_failed(task)
+            return
+        await tasks.cancel_task(client, task)  # It is no failure that `status` should report.
+        options = task.request.options | answer.get("options", {})
+        request = Request(request.operation, answer.get("claims", task.request.claims), options)
 
 
 async def list_volumes(client: Client, claim: str, namespace: str) -> Listing:
@@ -63,7 +80,13 @@ async def back_up(client: Client, claims: Sequence[str], namespace: str) -> None
     await run(client, Request("backup", chosen))
 
 
-async def move(client: Client, claims: Sequence[str], node: str) -> None:
+async def move(
+    client: Client,
+    claims: Sequence[str],
+    node: str,
+    accepted: Sequence[str] = (),
+    agrees: Callable[[str], bool] | None = None,
+) -> None:
     """A pod's volumes must be on one node, so they move together. Each such group is a task."""
     under_way = {
         claim for task in await tasks.list_tasks(client) if not task.has_ended for claim in task.request.claims
@@ -72,7 +95,7 @@ async def move(client: Client, claims: Sequence[str], node: str) -> None:
         await objects.require_volume(client, claim)
     candidates = set(await objects.local_claims(client)) | under_way
     for group in objects.group_by_pods(claims, candidates, await objects.pods_near(client, claims)):
-        await run(client, Request("move", group, {"node": node}))
+        await run(client, Request("move", group, {"node": node, "accept": list(accepted)}), agrees)
 
 
 async def purge(client: Client, names: Sequence[str], confirm: Callable[[str], None]) -> None:

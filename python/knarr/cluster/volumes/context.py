@@ -43,7 +43,7 @@ class Context:
 
     @property
     def is_cancellable(self) -> bool:
-        return not (self.is_switching or self.plan.must_finish)
+        return not (self.is_switching or self.plan.must_finish or self.plan.is_committed)
 
     @contextmanager
     def switching(self) -> Iterator[None]:

@@ -18,6 +18,7 @@ from knarr.cluster.volumes.repository import Repository
 from knarr.cluster.volumes.results import RepositoryDamaged, record_result
 from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.target import open_target
+from knarr.conventions.bin_space import Amount
 from knarr.conventions.volume_backups import BackupResult
 from knarr.kits.objects import name_of
 
@@ -26,6 +27,18 @@ if TYPE_CHECKING:
 
 RENEWAL_SECONDS: Final = 15.0
 SENDER_SECONDS_MAX: Final = 5.0  # How long a failed copy waits to hear whether the sender is the cause.
+
+
+async def measure(context: Context, source: Source, node: str) -> Amount:
+    """What the copy of a source needs on a node at its peak. Raises Refusal, NodeUnreachable."""
+    if source.kind != "backup":
+        measured = await (await context.agent(source.node)).prepare({"source": source.id})
+        return Amount(measured["used"], measured.get("files", 0))
+    if source.length > source.used:
+        with suppress(Refusal):  # An agent of release 0.5 lacks this job. `fetch` reports a missing restic.
+            if not (await (await context.agent(node)).sparse())["keeps_holes"]:
+                return Amount(source.length, source.files)
+    return Amount(source.used, source.files)
 
 
 async def fetch_backup(context: Context, receiver: Agent, source: Source, claim: str, entry: str) -> str:
@@ -45,6 +58,7 @@ async def fetch_backup(context: Context, receiver: Agent, source: Source, claim:
         "token": token,
         "password": target.password,
         "length": source.length,
+        "is_room_checked": context.plan.reservation is not None,
     }
     try:
         await receiver.fetch(request, context.show, lambda _, channel: server.serve(channel))
@@ -61,13 +75,13 @@ async def fetch_backup(context: Context, receiver: Agent, source: Source, claim:
                 damage = error
             else:
                 raise Refusal(refusal.message, "nothing was changed; check that node's disk, or use --node") from None
-        await _record_damage(context, source.claim, damage)
+        await record_damage(context, source.claim, damage)
         hint = f"nothing was changed. Try another backup with --from ID: `knarr volume list --backups {source.claim}`"
         raise Refusal(damage.message, hint) from None
     return target.id
 
 
-async def _record_damage(context: Context, claim: str, damage: Refusal) -> None:
+async def record_damage(context: Context, claim: str, damage: Refusal) -> None:
     with suppress(Refusal):  # The claim is gone, or has another kind of volume.
         volume = await objects.require_volume(context.client, claim)
         await record_result(context.client, name_of(volume), BackupResult.of(volume), damage)
@@ -84,16 +98,16 @@ class Transfer:
     claim: str
     entry: str
 
-    async def copy(self, is_changing: bool) -> int:
-        """Make or update the copy, after checking that it fits. Returns its start, by the sender's clock. Raises
-        Refusal, NodeUnreachable."""
+    async def measure(self) -> messages.Measurement:
         self.context.show(f"{self.claim}: measuring")
-        measured = await self.sender.prepare({"source": self.source})
-        await self._run_rsync({**measured, "final": not is_changing}, {}, held=())
-        return measured["since"]
+        return await self.sender.prepare({"source": self.source})
+
+    async def copy(self, measured: messages.Measurement, is_changing: bool) -> None:
+        """Make or update the copy. Raises Refusal, NodeUnreachable."""
+        await self._run_rsync({"used": measured["used"], "since": measured["since"], "final": not is_changing}, {}, ())
 
     async def catch_up(self, since: int, held: Sequence[str]) -> None:
-        """Copy what has changed since `copy`, now that no pod uses the source."""
+        """Copy what has changed since the measurement for `copy`, now that no pod uses the source."""
         self.context.show(f"{self.claim}: copying the last changes")
         backdated = await self.sender.find_backdated({"source": self.source, "since": since, "held": list(held)})
         await self._run_rsync({"used": 0, "final": True}, backdated, held)
@@ -117,6 +131,7 @@ class Transfer:
             "entry": self.entry,
             "claim": self.claim,
             "token": token,
+            "is_room_checked": self.context.plan.reservation is not None,
             **arguments,
             **backdated,
         }

@@ -15,21 +15,41 @@ Options = TypedDict(
         "of": str,  # restore: the claim whose data it is
         "from": str,  # restore
         "stop_pods": bool,  # restore
+        "only": bool,  # restore: without the claims of the same moment. A command of release 0.5 leaves it out.
+        "again": bool,  # restore: even if the last one did the same
+        "accept": list[str],  # restore, move: see room.py
         "node": str,  # restore, move, discard
         "directory": str,  # discard
         "claim": str,  # list-backups
         "prefix": str,  # list-backups
+        "lookup": bool,  # list-backups: see backup_lookup.py
         "entries": dict[str, list[str]],  # purge: by node
     },
     total=False,
 )
 ClaimDetail = Literal["size", "storage_class", "access_modes", "policy"]
-Tag = Literal[ClaimDetail, "cluster", "origin", "series", "consistency", "used", "files", "length"]
+Tag = Literal[ClaimDetail, "cluster", "origin", "series", "consistency", "used", "files", "length", "group", "claims"]
 """The names of a snapshot's tags. backup.py and agent/volume_jobs/backup.py write them."""
 
 
+class Answer(TypedDict, total=False):
+    """What a request needs to get past a `Question`."""
+
+    options: Options  # The user must agree to these.
+    claims: list[str]
+
+
+class Reservation(TypedDict):
+    """A `Need` of room.py, as other tasks see it."""
+
+    node: str
+    amount: list[int]
+    copies: list[str]
+    sources: list[str]
+
+
 class SavedSource(TypedDict):
-    """A `Source` of sources.py."""
+    """A `Source` of sources.py. Release 0.5 fails on any further key."""
 
     kind: Literal["bin", "backup", "directory"]
     id: str

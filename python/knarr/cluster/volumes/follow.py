@@ -49,7 +49,13 @@ async def run_to_end(client: Client, request: Request) -> Task:
 
 
 def _is_same(task: Task, request: Request) -> bool:
-    return task.request == request and not task.has_ended and not task.is_cancelled
+    """The answers to questions do not count, and neither do the claims that a restore has taken along."""
+
+    def essence(each: Request) -> tuple[object, ...]:
+        options = {key: value for key, value in each.options.items() if value and key not in ("accept", "again")}
+        return each.operation, each.claims[:1] if each.operation == "restore" else each.claims, options
+
+    return essence(task.request) == essence(request) and not task.has_ended and not task.is_cancelled
 
 
 async def follow(client: Client, task: Task) -> Task:
@@ -86,7 +92,6 @@ def _advice_after_interrupt(request: Request) -> str:
     cancel = f", and `knarr volume cancel {request.claims[0]}` ends it" if request.claims else ""
     if request.operation != "restore":
         return f"The {request} goes on. The same command follows it again{cancel}."
-    # Once a restore has ended, the same command would replace newer data.
     return (
         f"The {request} goes on. `knarr volume list` shows its progress{cancel}.\n"
         "If it fails, `knarr volume list` and `knarr status` will say so."

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError, Forbidden
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUMES
+from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects
 from knarr.conventions.volume_backups import is_local_path
 from knarr.conventions.volume_reports import LIST_ANNOTATION
 from knarr.kits.objects import annotations_of, is_ready, name_of
 
 if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import Disks
+    from knarr.agent.volume_jobs.messages import Directory, Disks
     from knarr.cluster.volumes.documents import BinItem, Item
 
 NODE_MARKS: Final = (LIST_ANNOTATION, "knarr.dev/bin-entries")
@@ -78,6 +80,17 @@ async def read_inventory(client: Client, with_sizes: bool = True) -> Inventory:
     inventory.bin.sort(key=lambda entry: (entry["time"], entry["name"]))
     inventory.unclaimed.sort(key=lambda item: (item["claim"], item["node"], item["name"]))
     return inventory
+
+
+def require_no_twin(directories: Iterable[Directory], node: str, volume: Object) -> None:
+    """Raises Refusal if the node that is to get a volume has another directory of it, which would go into the bin."""
+    name, claim = name_of(volume), objects.claim_of(volume)
+    if any(each["name"] == name and each["is_present"] for each in directories):
+        hint = (
+            f"to keep that data, run `knarr volume restore {claim} --from {name}@{node} --as {claim[:240]}-old`."
+            f" If it is not needed, `knarr volume discard {name}@{node}` puts it into the bin. Then try again"
+        )
+        raise Refusal(f"node {node} has another directory of {claim}, which may have writes that the claim lacks", hint)
 
 
 def _may_have_volumes(node: Object, node_count: int) -> bool:

@@ -1,27 +1,29 @@
 """The task `move`: takes the volumes of a pod to another node.
 
-    copy --> hold the volumes, stop their pods --> copy the changes --> install on the new node        can be undone
+    make room, copy --> make room, stop the pods --> copy the changes --> install on the new node      can be undone
     --> retire on the old node, if no container could start there meanwhile; if one could, begin again
     --> replace the PersistentVolumes, and the pods that wait on the old node                          must finish
 
-Option: `node`.
+Options: `node`, `accept`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from knarr.client.resources import NODES
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import binding, copies, objects, pods
+from knarr.cluster.volumes import binding, copies, objects, pods, room
 from knarr.cluster.volumes.agents import Agent, NodeUnreachable
 from knarr.cluster.volumes.context import Context
-from knarr.cluster.volumes.inventory import read_node
+from knarr.cluster.volumes.inventory import read_node, require_no_twin
+from knarr.conventions.bin_space import Amount
 from knarr.kits.objects import is_ready, name_of
 
 if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import InstallRequest, RetireRequest
+    from knarr.agent.volume_jobs.messages import InstallRequest, Measurement, RetireRequest
     from knarr.cluster.volumes.documents import SavedLineage
 
 
@@ -88,6 +90,9 @@ class Move:
         users = [pod for pod in await objects.pods_of(self._client, away) if pod["spec"].get("nodeName")]
         pods.require_controllers(users)
         pods.require_fit(users, node)
+        directories = (await read_node(self._client, self._node, with_sizes=False))["volumes"]
+        for each in away.values():
+            require_no_twin(directories, self._node, each)
         self._context.say(f"moving {', '.join(away)} from node {name_of(old_node)} to node {self._node}")
         self._plan.old_node = name_of(old_node)
         self._plan.claims = {name_of(each): claim for claim, each in away.items()}
@@ -109,10 +114,16 @@ class Move:
             for name, claim in claims.items()
         ]
         async with copies.keeping(new, [each.entry for each in transfers]):
-            starts = [await transfer.copy(is_changing=True) for transfer in transfers]
+            first = [await transfer.measure() for transfer in transfers]
+            if not self._plan.is_checked:  # A later attempt finds a part of its copies on the disk already.
+                await self._secure_room(old, first, copied=())
+                self._plan.is_checked = True
+            for transfer, measured in zip(transfers, first, strict=True):
+                await transfer.copy(measured, is_changing=True)
+            await self._secure_room(old, [await transfer.measure() for transfer in transfers], copied=first)
             tokens = await pods.stop_users(context, old, claims, "moved")
-            for transfer, since in zip(transfers, starts, strict=True):
-                await transfer.catch_up(since, held=list(claims))
+            for transfer, measured in zip(transfers, first, strict=True):
+                await transfer.catch_up(measured["since"], held=list(claims))
             node = await self._client.get(NODES, new.name)
             lineages = await self._lineages_on(old.name)
             volumes = {name: await objects.require_volume(self._client, claim) for name, claim in claims.items()}
@@ -122,6 +133,22 @@ class Move:
             self._plan.lineages = {name: lineages[name] for name in claims}
             self._plan.tokens = tokens
             await context.save()
+
+    async def _secure_room(self, old: Agent, sizes: Sequence[Measurement], copied: Sequence[Measurement]) -> None:
+        """rsync builds a changed file beside its earlier copy, so a volume in use needs room for its largest twice."""
+        claims = self._plan.claims
+        twice = 0
+        for (name, claim), size in zip(claims.items(), sizes, strict=True):
+            if (await old.users({"volume": name, "claim": claim}))["users"]:
+                twice = max(twice, size.get("largest", size["used"]))  # An agent of release 0.5 does not say.
+        growth = _total(sizes).minus(_total(copied))
+        need = room.Need(
+            node=self._node,
+            amount=Amount(max(growth.bytes, 0) + twice, max(growth.files, 0)),
+            copies=[self._context.entry_id("copy", name) for name in claims],
+            advice=", or stop its pods first: while they run, its largest file needs room twice" if twice else "",
+        )
+        await room.secure(self._context, need)
 
     async def _install_and_retire(self, old: Agent, new: Agent) -> bool:
         """Returns whether the old node has given up all volumes, unchanged since the last copy."""
@@ -186,3 +213,7 @@ class Move:
     async def _lineages_on(self, node: str) -> dict[str, SavedLineage]:
         volumes = (await read_node(self._client, node, with_sizes=False))["volumes"]
         return {each["name"]: {"origin": each["origin"], "series": each["series"]} for each in volumes}
+
+
+def _total(sizes: Sequence[Measurement]) -> Amount:
+    return Amount(sum(each["used"] for each in sizes), sum(each.get("files", 0) for each in sizes))

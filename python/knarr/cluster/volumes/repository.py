@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import secrets
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import Tag
 
 CHECKED_DATA: Final = "2%"  # Each check also reads this much of the data, chosen at random.
+_ID: Final = re.compile("[0-9a-f]{64}")
 
 
 class ResticFailed(Refusal):
@@ -103,8 +105,10 @@ class Repository:
             raise self.damage_error(failure.message) from None
         return sorted(map(Snapshot.parse, listed or ()), key=lambda snapshot: snapshot.time)
 
-    async def snapshot_count(self) -> int:
-        return len(await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/snapshots"))
+    async def snapshot_ids(self) -> set[str]:
+        """The ids of all snapshots. `snapshots` leaves out those that restic cannot read, and does not fail."""
+        names = await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/snapshots")
+        return set(filter(_ID.fullmatch, names))
 
     async def remove_stale_locks(self) -> None:
         if await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/locks"):

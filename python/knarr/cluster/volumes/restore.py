@@ -1,40 +1,38 @@
-"""The task `restore`: gives a claim the data of a backup, of an entry of the bin, or of a directory without a claim.
+"""The task `restore`: gives claims the data of a backup, of an entry of the bin, or of a directory without a claim.
 
-    choose the source and the node --> copy the data into that node's bin --> make the claim name a volume
-    --> stop its pods --> rename the copy into place --> if the node is new: retire the old directory, move the volume
+    make the plan --> copy the data into the node's bin --> make each claim name a volume --> stop their pods
+    --> rename the copies into place --> if the node is new: retire the old directories, move the volumes
 
-Nothing that a pod sees changes before the copy is whole. Options: `of` (the claim whose data it is), `from`, `node`,
-`stop_pods`.
+Nothing that a pod sees changes before all copies are whole. Several claims lose all their old directories before the
+first gets its new one. So even if their hold lapses, a pod waits, and never starts with data of two moments.
+
+Options: `of` (the claim whose data it is), `from`, `node`, `stop_pods`, `only`, `again`, `accept`.
 """
 
 from __future__ import annotations
 
-import asyncio
-import uuid
+import time
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from knarr.client.errors import ApiError
-from knarr.client.protocol import Object
-from knarr.client.resources import NAMESPACES, NODES
-from knarr.cluster import identity
+from knarr.client.resources import NODES
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import binding, copies, objects, pods, short_tasks, sources
+from knarr.cluster.volumes import backup_lookup, binding, copies, objects, pods, restore_plan, short_tasks
 from knarr.cluster.volumes.agents import Agent, NodeUnreachable
 from knarr.cluster.volumes.context import Context
-from knarr.cluster.volumes.inventory import Inventory, read_inventory, read_node
-from knarr.cluster.volumes.masters import unreachable_backups
-from knarr.cluster.volumes.results import record_result
-from knarr.cluster.volumes.sources import Source
-from knarr.conventions.volume_backups import BackupResult
+from knarr.cluster.volumes.inventory import read_node
+from knarr.cluster.volumes.restore_plan import Part
+from knarr.cluster.volumes.results import LOOKUP_ANNOTATION, annotate
+from knarr.cluster.volumes.source_choice import LAST_RESTORE, LastRestore
+from knarr.conventions.bin_space import Amount
+from knarr.conventions.volume_backups import RESULT_ANNOTATION, BackupResult
 from knarr.kits.objects import is_ready, name_of
-from knarr.kits.restic import ResticError
 from knarr.kits.text.timestamps import format_time
 
 if TYPE_CHECKING:
-    from knarr.agent.volume_jobs.messages import InstallRequest, ReleaseRequest, RetireRequest, UsersRequest
-
-BACKUP_LOOKUP_SECONDS_MAX: Final = 20.0
+    from knarr.agent.volume_jobs.messages import InstallRequest, RetireRequest
 
 
 class Restore:
@@ -42,264 +40,207 @@ class Restore:
         self._context = context
         self._client = context.client
         self._plan = context.plan
-        (self._claim,) = context.task.request.claims
-        self._source_claim = context.options["of"]
-        self._copy_id = context.entry_id("copy")
-        self._replaced_id = context.entry_id("replaced")
-
-    @property
-    def _volume(self) -> Object:
-        assert self._plan.volume is not None
-        return self._plan.volume
 
     async def run(self) -> None:
         context = self._context
         plan = self._plan
-        source = await self._make_plan() if plan.source is None else Source(**plan.source)
-        if not plan.is_installed:
-            await self._bring_data(source, await context.agent(plan.node))
+        if plan.source is None:
+            await restore_plan.make_plan(context)
+        parts = restore_plan.parts_of(context)
+        if not all(part.plan.is_installed for part in parts):
+            await self._bring_data(parts, await context.agent(plan.node))
         if not plan.must_finish:
-            await self._retire_old_directory()
-        await self._publish(source, plan.node)
-        context.say(f"{self._claim} is restored on node {plan.node}")
-        await context.record_event(self._claim, "Normal", "VolumeRestored", f"Restored from {source}")
+            await self._retire(parts, self._on_other_nodes(parts))
+        await self._publish(parts)
+        for part in parts:
+            context.say(f"{part.claim} is restored on node {plan.node}")
+            await context.record_event(part.claim, "Normal", "VolumeRestored", f"Restored from {part.source}")
 
     async def undo(self) -> None:
-        """Let the pods start again, and delete the copy. Data that is already in place stays."""
-        plan = self._plan
-        if plan.volume is not None and plan.old_node:
-            with suppress(NodeUnreachable):
-                request: ReleaseRequest = {"volume": name_of(plan.volume), "claim": self._claim}
-                await (await self._context.agent(plan.old_node)).release(request)
-        if plan.node:
-            entries = [self._copy_id, self._context.entry_id("scratch")]
-            await (await self._context.agent(plan.node)).purge({"entries": entries, "own": True})
-
-    # Planning
-
-    async def _make_plan(self) -> Source:
+        """Let the pods start again, and delete the copies. Data that is already in place stays."""
         context = self._context
-        claim = await objects.find_claim(self._client, self._claim)
-        if claim is not None:
-            await binding.require_restorable(self._client, claim)
-        await self._require_namespace()
-        volume = await objects.find_volume(self._client, claim)
-        if volume is not None and self._claim != self._source_claim:
-            raise Refusal(f"claim {self._claim} exists", "give --as a new name")
-        context.show("looking for its data")
-        inventory = await read_inventory(self._client)
-        source = await self._choose_source(inventory, volume)
-        old_node = await objects.node_of(self._client, volume) if volume else None
-        node = await binding.require_volume_node(self._client, self._choose_node(source, volume, old_node, inventory))
-        await self._check_pods(volume, old_node, node)
-        context.say(f"restoring {self._claim} from {source}")
-        if source.note == "live":
-            context.say("warning: files changed while this backup was made, so a database may not open")
-        self._plan.source = source.saved()
-        self._plan.node = name_of(node)
-        self._plan.new_name = f"pvc-{uuid.uuid4()}"
-        await context.save()
-        return source
+        parts = restore_plan.parts_of(context)
+        if self._plan.is_committed:
+            context.say("warning: some volumes may be in the bin already, so their pods wait; run the restore again")
+        for part in parts:
+            if part.plan.volume is not None and part.plan.old_node:
+                with suppress(NodeUnreachable):
+                    await (await context.agent(part.plan.old_node)).release({"volume": part.name, "claim": part.claim})
+        if parts:
+            entries = [*(part.copy_id for part in parts), context.entry_id("scratch")]
+            await (await context.agent(self._plan.node)).purge({"entries": entries, "own": True})
 
-    async def _require_namespace(self) -> None:
-        name, _ = objects.split_claim(self._claim)
-        namespace = await objects.find(self._client, NAMESPACES, name)
-        if namespace is not None and "deletionTimestamp" in namespace["metadata"]:
-            raise Refusal(f"namespace {name} is being deleted", "wait until it is gone; the restore creates it again")
+    def _on_other_nodes(self, parts: Sequence[Part]) -> list[Part]:
+        return [part for part in parts if part.plan.old_node not in ("", self._plan.node)]
 
-    async def _choose_source(self, inventory: Inventory, volume: Object | None) -> Source:
+    def _data_of(self, part: Part) -> str:
+        """The entry or the directory that becomes the volume."""
+        return part.source.id if part.is_renamed_on(self._plan.node) else part.copy_id
+
+    async def _bring_data(self, parts: Sequence[Part], agent: Agent) -> None:
         context = self._context
-        claim = self._source_claim
-        wanted = context.options["from"]
-        available = sources.on_nodes(inventory)
-        is_on_node = wanted == "bin" or any(each.id == wanted.partition("@")[0] for each in available)
-        unreachable = await unreachable_backups(self._client, context.config)
-        if wanted == "backup" or ((context.config.volume_backup_dir or unreachable) and not is_on_node):
-            try:
-                if unreachable:
-                    raise unreachable
-                available += await sources.backups_of(context.config, claim)
-            except (Refusal, ResticError) as error:
-                if wanted or not any(each.claim == claim and each.note == "deleted" for each in available):
-                    raise
-                context.say(f"warning: the backups cannot be read: {error}")
-        silent = "; ".join(f"node {name} was not asked, because {why}" for name, why in inventory.silent.items())
-        present_backup = BackupResult.of(volume).id if volume else ""
-        source = sources.choose(claim, wanted, available, identity.cluster_id(context.config), present_backup)
-        if source is not None:
-            if silent and not wanted:
-                context.say(f"warning: a bin may have newer data: {silent}")
-            return source
-        what = {"": "in the bin and no backup", "bin": "in the bin", "backup": "in the backups"}.get(wanted)
-        message = f"{claim} has no data {what}" if what else f"{claim} has no backup, bin entry or directory {wanted}"
-        hint = "`knarr volume list` shows the bin, and `knarr volume list --backups` the backups"
-        if wanted in ("", "bin") and (
-            others := [each for each in available if (each.claim, each.kind) == (claim, "bin")]
-        ):
-            message, hint = f"{claim} has only {'; '.join(map(str, others))}", "take that with --from ID"
-        elif not context.config.volume_backup_dir:
-            hint = "`knarr volume list` shows the bin. To use backups, set volume-backup-dir on a master and restart it"
-        raise Refusal(f"{message} ({silent})" if silent else message, hint)
+        copied = [part for part in parts if not part.is_renamed_on(agent.name)]
+        entries = [self._data_of(part) for part in parts if part in copied or part.source.kind == "bin"]
+        async with copies.keeping(agent, entries):
+            for part in copied:
+                if not part.plan.is_copied:
+                    await self._copy(part, agent)
+                    part.plan.is_copied = True
+                    await context.save()
+            if copied and self._plan.volume is None:  # The disk may have filled during the copy.
+                await restore_plan.secure_room(context, parts, agent.name, Amount())
+            for part in parts:
+                if part.plan.volume is None:
+                    await self._bind(part)
+            elsewhere = self._on_other_nodes(parts)
+            for node, group in _by_old_node(elsewhere).items():
+                await self._stop_pods(await context.agent(node), group)
+            if len(parts) > 1:
+                await self._retire(parts, [part for part in parts if part.plan.old_node == agent.name])
+            for part in parts:
+                await self._install(parts, part, agent)
 
-    def _choose_node(self, source: Source, volume: Object | None, old_node: Object | None, inventory: Inventory) -> str:
-        if chosen := self._context.options["node"]:
-            return chosen
-        if volume is not None and (old_node is None or not is_ready(old_node)):
-            raise objects.lost_node_error(volume, old_node, self._claim)
-        if old_node is not None:
-            return name_of(old_node)
-        ready = [name for name, node in inventory.nodes.items() if is_ready(node)]
-        if source.node in ready or len(ready) == 1:
-            return source.node if source.node in ready else ready[0]
-        raise Refusal(f"node {source.node}, which had this volume, is not ready here", "choose one with --node NAME")
-
-    async def _check_pods(self, volume: Object | None, old_node: Object | None, node: Object) -> None:
-        """Refuse now what would otherwise be refused after a long copy."""
-        of_claim = await objects.pods_of(self._client, [self._claim])
-        if old_node is not None and volume is not None and name_of(old_node) == name_of(node):
-            request: UsersRequest = {"volume": name_of(volume), "claim": self._claim}
-            uids = (await Agent(self._context.config, node).users(request))["users"]
-            to_delete = [pod for pod in of_claim if pod["metadata"]["uid"] in uids]
-        else:
-            pods.require_fit(of_claim, node)
-            to_delete = [pod for pod in of_claim if pod["spec"].get("nodeName") not in (None, name_of(node))]
-        if to_delete and not self._context.options["stop_pods"]:
-            raise pods.in_use_error(self._claim, map(name_of, to_delete))
-        if is_ready(old_node):
-            pods.require_controllers(to_delete)
-
-    # Steps
-
-    async def _bring_data(self, source: Source, agent: Agent) -> None:
+    async def _copy(self, part: Part, agent: Agent) -> None:
         context = self._context
-        plan = self._plan
-        # On its own node, an entry of the bin is simply renamed. Under another name it is copied, and so stays.
-        is_renamed = source.kind != "backup" and source.node == agent.name
-        is_renamed = is_renamed and (source.kind == "directory" or self._claim == self._source_claim)
-        data = source.id if is_renamed else self._copy_id
-        async with copies.keeping(agent, [] if is_renamed and source.kind == "directory" else [data]):
-            if not is_renamed and not plan.is_copied:
-                await self._copy(source, agent)
-                plan.is_copied = True
-                await context.save()
-            if plan.volume is None:
-                await self._bind(source)
-            await self._install(source, agent, data)
-
-    async def _copy(self, source: Source, agent: Agent) -> None:
-        context = self._context
+        source = part.source
         if source.kind == "backup":
-            self._plan.target = await copies.fetch_backup(context, agent, source, self._claim, self._copy_id)
+            part.plan.target = await copies.fetch_backup(context, agent, source, part.claim, part.copy_id)
         else:
-            transfer = copies.Transfer(
-                context, await context.agent(source.node), agent, source.id, self._claim, self._copy_id
-            )
-            async with copies.keeping(transfer.sender, [source.id]):
-                await transfer.copy(is_changing=False)
+            sender = await context.agent(source.node)
+            transfer = copies.Transfer(context, sender, agent, source.id, part.claim, part.copy_id)
+            async with copies.keeping(sender, [source.id]):
+                await transfer.copy(await transfer.measure(), is_changing=False)
 
-    async def _bind(self, source: Source) -> None:
+    async def _bind(self, part: Part) -> None:
         """Decide which volume gets the data. The claim may have come or gone during the copy."""
-        claim = await binding.ensure_claim(self._client, self._claim, source, self._plan.new_name)
+        source = part.source
+        node = self._plan.node
+        claim = await binding.ensure_claim(self._client, part.claim, source, part.plan.new_name)
         volume = await objects.find_volume(self._client, claim)
         old_node = await objects.node_of(self._client, volume) if volume else None
         wanted = volume or await binding.new_volume(self._client, claim, source.details["policy"])
-        self._plan.volume = binding.placed_on(wanted, await self._client.get(NODES, self._plan.node))
-        reachable = old_node is not None and (is_ready(old_node) or name_of(old_node) == self._plan.node)
-        self._plan.old_node = name_of(old_node) if old_node and reachable else ""
+        part.plan.volume = binding.placed_on(wanted, await self._client.get(NODES, node))
+        reachable = old_node is not None and (is_ready(old_node) or name_of(old_node) == node)
+        part.plan.old_node = name_of(old_node) if old_node and reachable else ""
         if volume is not None and not reachable:
-            binding.note_left_behind(self._volume, volume, source.time if source.kind == "backup" else 0)
+            binding.note_left_behind(part.volume, volume, source.time if source.kind == "backup" else 0)
         await self._context.save()
 
-    async def _stop_pods(self, agent: Agent, name: str) -> str:
-        """Returns the token of the hold."""
-        token, users = await pods.hold(agent, name, self._claim, "restored")
-        existing = await pods.find_users(self._context, self._claim, users)
-        if existing and not self._context.options["stop_pods"]:
-            raise pods.in_use_error(self._claim, map(name_of, existing))
-        if users:
-            token = (await pods.stop_users(self._context, agent, {name: self._claim}, "restored"))[name]
-        return token
+    async def _stop_pods(self, agent: Agent, parts: Sequence[Part]) -> dict[str, str]:
+        """Hold all these volumes before the first pod is deleted. Returns the token of each volume's hold."""
+        tokens = {}
+        is_used = False
+        for part in parts:
+            tokens[part.name], users = await pods.hold(agent, part.name, part.claim, "restored")
+            existing = await pods.find_users(self._context, part.claim, users)
+            if existing and not self._context.options["stop_pods"]:
+                raise pods.in_use_error(part.claim, map(name_of, existing))
+            is_used |= bool(users)
+        if is_used:
+            return await pods.stop_users(self._context, agent, {part.name: part.claim for part in parts}, "restored")
+        return tokens
 
-    async def _install(self, source: Source, agent: Agent, data: str) -> None:
+    async def _install(self, parts: Sequence[Part], part: Part, agent: Agent) -> None:
         context = self._context
-        volume = self._volume
-        name = name_of(volume)
-        record = binding.record_of(volume, self._claim, context.task.id, source.origin)
-        request: InstallRequest = {"source": data, "volume": name, "record": record, "replaced": self._replaced_id}
-        if (old_node := self._plan.old_node) not in ("", agent.name):
-            await self._stop_pods(await context.agent(old_node), name)
-        while True:
+        request: InstallRequest = {
+            "source": self._data_of(part),
+            "volume": part.name,
+            "record": binding.record_of(part.volume, part.claim, context.task.id, part.source.origin),
+            "replaced": part.replaced_id,
+        }
+        while not part.plan.is_installed:
             with context.switching():
                 if (await agent.install(request))["installed"]:
-                    self._plan.is_installed = True
-                    self._plan.must_finish = old_node in ("", agent.name)
-                    await context.save()
+                    part.plan.is_installed = True
+                    await self._save_switch(parts)
                     return
-            await self._stop_pods(agent, name)
+            await self._stop_pods(agent, [part])
 
-    async def _retire_old_directory(self) -> None:
+    async def _retire(self, parts: Sequence[Part], leaving: Sequence[Part]) -> None:
+        """Put the old directories of `leaving` into their bins."""
         context = self._context
-        name = name_of(self._volume)
-        old = await context.agent(self._plan.old_node)
-        while not self._plan.must_finish:
-            token = await self._stop_pods(old, name)
-            request: RetireRequest = {
-                "volume": name,
-                "claim": self._claim,
-                "entry": self._replaced_id,
-                "reason": "replaced",
-                "token": token,
-            }
-            with context.switching():
-                self._plan.must_finish = (await old.retire(request))["retired"]
-                await context.save()
+        for node, group in _by_old_node(leaving).items():
+            while pending := [part for part in group if not part.plan.is_retired]:
+                old = await context.agent(node)
+                tokens = await self._stop_pods(old, pending)
+                with context.switching():
+                    if len(parts) > 1 and not self._plan.is_committed:
+                        self._plan.is_committed = True
+                        await context.save()
+                    for part in pending:
+                        request: RetireRequest = {
+                            "volume": part.name,
+                            "claim": part.claim,
+                            "entry": part.replaced_id,
+                            "reason": "replaced",
+                            "token": tokens[part.name],
+                        }
+                        part.plan.is_retired = (await old.retire(request))["retired"]
+                    await self._save_switch(parts)
 
-    async def _publish(self, source: Source, node: str) -> None:
+    async def _save_switch(self, parts: Sequence[Part]) -> None:
+        is_installed = all(part.plan.is_installed for part in parts)
+        self._plan.must_finish = is_installed and all(part.plan.is_retired for part in self._on_other_nodes(parts))
+        await self._context.save()
+
+    async def _publish(self, parts: Sequence[Part]) -> None:
         """The last steps need only the API, so that no lost node can keep the task from its end."""
-        name = name_of(self._volume)
-        await binding.publish(self._client, self._volume)
-        await binding.unlist_left_behind(self._client, self._volume)
-        await pods.replace_stranded(self._context, [self._claim], node)
-        await record_result(self._client, name, self._newest_backup(source))
-        with suppress(NodeUnreachable, ApiError):  # A hold lapses, and `knarr volume list` shows what is left.
-            await self._tidy_up(source, name, node)
-        if source.kind != "backup" and source.claim == self._claim:
-            with suppress(Refusal, ResticError, OSError, TimeoutError):  # The bin must work without the backups.
-                await self._record_earlier_backup(source, name)
-
-    async def _record_earlier_backup(self, source: Source, name: str) -> None:
-        """The result names no target, so the next backup comes as soon as that of a new volume."""
-        config = self._context.config
-        async with asyncio.timeout(BACKUP_LOOKUP_SECONDS_MAX):
-            backups = await sources.backups_of(config, self._claim)
-        if backup := sources.newest_backup_of(source, backups, identity.cluster_id(config)):
-            result = BackupResult(format_time(backup.time), backup.short_id, backup.note)
-            await record_result(self._client, name, result)
-
-    async def _tidy_up(self, source: Source, name: str, node: str) -> None:
         context = self._context
-        holder = self._plan.old_node or node
-        if holder != node:
-            old = await context.agent(holder)
-            await old.release({"volume": name, "claim": self._claim, "forget": True})
-        if source.kind == "directory" and source.node != node:
-            await self._discard_source(source)
-        elif source.kind == "directory" and source.id != name:
-            await binding.remove_unclaimed_volume(self._client, source.id, await self._client.get(NODES, node))
-        entries = (await read_node(self._client, holder, with_sizes=False))["bin"]
-        if any(entry["name"] == self._replaced_id for entry in entries):
-            undo = f"knarr volume restore {self._claim} --from {self._replaced_id} --stop-pods"
-            context.say(f"what it had is in the bin of node {holder}; to take this back: {undo}")
+        for part in parts:
+            await binding.publish(self._client, part.volume)
+            await binding.unlist_left_behind(self._client, part.volume)
+        await pods.replace_stranded(context, [part.claim for part in parts], self._plan.node)
+        for part in parts:
+            await annotate(self._client, part.name, await self._annotations(part))
+        for part in parts:
+            with suppress(NodeUnreachable, ApiError):  # A hold lapses, and `knarr volume list` shows what is left.
+                await self._tidy_up(part)
+                await self._say_what_it_had(part, is_alone=len(parts) == 1)
+        for part in parts:
+            await backup_lookup.look_up(context, part.name)
 
-    def _newest_backup(self, source: Source) -> BackupResult:
+    async def _annotations(self, part: Part) -> dict[str, str | None]:
         """The claim's earlier backups may be of other data than it has now."""
-        if source.kind != "backup" or source.claim != self._claim:
-            return BackupResult()
-        return BackupResult(format_time(source.time), source.short_id, source.note, self._plan.target)
+        source = part.source
+        result = BackupResult()
+        lookup = None
+        if (source.kind, source.claim) == ("backup", part.claim):
+            result = BackupResult(format_time(source.time), source.short_id, source.note, part.plan.target)
+        elif source.claim == part.claim:
+            lookup = await backup_lookup.request_for(self._context, source)
+        last = LastRestore(time.time(), source.id, self._context.options["from"])
+        return {RESULT_ANNOTATION: result.text(), LOOKUP_ANNOTATION: lookup, LAST_RESTORE: last.text()}
 
-    async def _discard_source(self, source: Source) -> None:
-        """A directory that was copied from another node would stay there as an outdated twin."""
-        try:
-            await short_tasks.discard_directory(self._context, source.id, source.node)
-        except Refusal as refusal:
-            self._context.say(f"warning: {source.id} stays on node {source.node}: {refusal.message}")
+    async def _tidy_up(self, part: Part) -> None:
+        source = part.source
+        node = self._plan.node
+        if part.plan.old_node not in ("", node):
+            old = await self._context.agent(part.plan.old_node)
+            await old.release({"volume": part.name, "claim": part.claim, "forget": True})
+        if source.kind == "directory" and source.node != node:
+            try:  # It would stay on that node as an outdated twin.
+                await short_tasks.discard_directory(self._context, source.id, source.node)
+            except Refusal as refusal:
+                self._context.say(f"warning: {source.id} stays on node {source.node}: {refusal.message}")
+        elif source.kind == "directory" and source.id != part.name:
+            await binding.remove_unclaimed_volume(self._client, source.id, await self._client.get(NODES, node))
+
+    async def _say_what_it_had(self, part: Part, is_alone: bool) -> None:
+        holder = part.plan.old_node or self._plan.node
+        what = "what it had" if is_alone else f"what {part.claim} had"
+        if part.claim in self._plan.forfeited:
+            self._context.say(f"{what} is not kept, as you have accepted")
+            return
+        entries = (await read_node(self._client, holder, with_sizes=False))["bin"]
+        if any(entry["name"] == part.replaced_id for entry in entries):
+            undo = f"knarr volume restore {part.claim} --from {part.replaced_id} --stop-pods"
+            self._context.say(
+                f"{what} is in the bin of node {holder}; to take {'this' if is_alone else 'all'} back: {undo}"
+            )
+
+
+def _by_old_node(parts: Sequence[Part]) -> dict[str, list[Part]]:
+    groups: dict[str, list[Part]] = {}
+    for part in parts:
+        groups.setdefault(part.plan.old_node, []).append(part)
+    return groups

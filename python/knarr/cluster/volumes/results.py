@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from typing import Final
 
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Client
@@ -12,6 +14,8 @@ from knarr.client.resources import PERSISTENT_VOLUMES
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.volume_backups import DAMAGED, RESULT_ANNOTATION, BackupResult
 from knarr.kits.text.timestamps import format_time
+
+LOOKUP_ANNOTATION: Final = "knarr.dev/backup-lookup"  # see backup_lookup.py
 
 
 class RepositoryDamaged(Refusal):
@@ -25,7 +29,10 @@ async def record_result(client: Client, volume: str, result: BackupResult, failu
         result = replace(
             result, failed=format_time(time.time()), error=failure.message, hint=failure.hint, reason=reason
         )
+    await annotate(client, volume, {RESULT_ANNOTATION: result.text()})
+
+
+async def annotate(client: Client, volume: str, annotations: Mapping[str, str | None]) -> None:
+    """A volume that is gone is skipped. Raises ApiError."""
     with suppress(NotFound):
-        await client.patch(
-            PERSISTENT_VOLUMES, volume, {"metadata": {"annotations": {RESULT_ANNOTATION: result.text()}}}
-        )
+        await client.patch(PERSISTENT_VOLUMES, volume, {"metadata": {"annotations": dict(annotations)}})

@@ -23,11 +23,12 @@ from knarr.cluster.api import group_record
 from knarr.cluster.api.admin_client import admin_connection
 from knarr.cluster.config import Config, load
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import short_tasks, tasks
+from knarr.cluster.volumes import backup_lookup, short_tasks, tasks
 from knarr.cluster.volumes.agents import NodeUnreachable
 from knarr.cluster.volumes.backup import back_up
 from knarr.cluster.volumes.context import Context, TaskLost
 from knarr.cluster.volumes.move import Move
+from knarr.cluster.volumes.questions import Question
 from knarr.cluster.volumes.restore import Restore
 from knarr.cluster.volumes.tasks import Task
 from knarr.kits.restic import ResticError
@@ -54,7 +55,7 @@ def operation_of(context: Context) -> Operation:
         return Operation(steps.run, steps.undo)
     functions = {
         "backup": back_up,
-        "list-backups": short_tasks.list_backups,
+        "list-backups": backup_lookup.look_up_claims if context.options.get("lookup") else short_tasks.list_backups,
         "purge": short_tasks.purge,
         "discard": short_tasks.discard,
     }
@@ -78,6 +79,9 @@ async def run_task(config: Config, client: HttpClient, task_id: str) -> None:
         await context.save()
         await _run_or_undo(context, operation_of(context))
         state.phase = "done"
+    except Question as question:
+        state.phase, state.error, state.hint = "failed", question.message, question.hint
+        context.plan.answer = question.answer
     except Refusal as refusal:
         state.phase, state.error, state.hint = "failed", refusal.message, refusal.hint
         for claim in task.request.claims if task.request.operation in FAILURE_REASONS else ():

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import NotFound
 from knarr.client.informer import Informer, ObjectSink
@@ -21,12 +21,15 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.settings.parsing import NEVER, parse_schedule
 from knarr.cluster.volumes import objects, schedule, tasks
-from knarr.cluster.volumes.results import record_result
+from knarr.cluster.volumes.results import LOOKUP_ANNOTATION, record_result
 from knarr.cluster.volumes.tasks import Request, Task
 from knarr.conventions.volume_backups import DUE_ANNOTATION, RESULT_ANNOTATION, BackupResult, is_local_path
 from knarr.kits.objects import annotations_of, name_of
 from knarr.kits.restic import remove_other_caches
 from knarr.kits.system.paths import read_if_present, short_id
+
+if TYPE_CHECKING:
+    from knarr.cluster.volumes.documents import Options
 
 PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that each of its rounds checks
 PRESENCE_WAIT_SECONDS: Final = 1.0
@@ -43,6 +46,7 @@ class Scheduler:
         }
         self._looking: asyncio.Future[set[str]] | None = None
         self._look_again_at = 0.0
+        self._next_lookup_at = 0.0
         cron = config.volume_backup_schedule_cron
         self._schedule = None if cron == NEVER else parse_schedule(cron)
 
@@ -54,6 +58,8 @@ class Scheduler:
         target = self._target_id()
         volumes = await self._update_annotations(target, now)
         await self._report_gone_backups(volumes, target, known)
+        if (lookup := await self._repeat_lookups(volumes, known)) is not None:
+            return lookup, 0.0
         if self._schedule is None:
             return None, math.inf
         starts = {claim: schedule.start_time(volume, self._after, now) for claim, volume in volumes.items()}
@@ -70,6 +76,16 @@ class Scheduler:
         if self.informers["claims"].synced.is_set():
             names = {short_id("/".join(claim)) for claim in self._claims.objects}
             await asyncio.to_thread(remove_other_caches, self._config.paths.volume_backup_cache, names, time.time())
+
+    async def _repeat_lookups(self, volumes: dict[str, Object], known: Sequence[Task]) -> Task | None:
+        """Start a task for the volumes whose newest backup is still unknown; see backup_lookup.py."""
+        busy = {claim for task in known if not task.has_ended for claim in task.request.claims}
+        claims = sorted(claim for claim in volumes.keys() - busy if LOOKUP_ANNOTATION in annotations_of(volumes[claim]))
+        if not claims or time.monotonic() < self._next_lookup_at:
+            return None
+        self._next_lookup_at = time.monotonic() + PRESENCE_SECONDS
+        options: Options = {"claim": claims[0], "prefix": "", "lookup": True, "scheduled": True}
+        return await tasks.create_task(self._client, Request("list-backups", claims, options))
 
     def _target_id(self) -> str:
         """The id of this master's target. It is "" for a directory that another master may have used before."""

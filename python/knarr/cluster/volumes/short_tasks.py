@@ -38,9 +38,12 @@ async def list_backups(context: Context) -> None:
         if claim == options["claim"] or (not options["claim"] and claim.startswith(options["prefix"])):
             context.show(f"reading the repository of {claim}")
             try:
-                backups += await sources.backups_of(config, claim)
+                found = await sources.backups_of(config, claim)
             except Refusal as refusal:
                 problems.append(refusal)
+            else:
+                backups += found.readable
+                problems += filter(None, [found.damage])
     if len(backups) > LISTED_BACKUPS_MAX:
         raise Refusal(f"there are {len(backups)} backups, too many to list at once", "name a claim or a namespace")
     context.state.result = [source.saved() for source in backups]

@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
-from typing import TYPE_CHECKING, Final, Literal, cast
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, cast
 
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 CLAIM_DETAILS: Final[tuple[ClaimDetail, ...]] = ("size", "storage_class", "access_modes", "policy")
 ID_CHARACTERS_MIN: Final = 8
 CLOCK_SKEW_SECONDS_MAX: Final = 300
+UNSPECIFIC: Final = ("", "bin", "backup")  # the values of `--from` that ask for the newest
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +40,10 @@ class Source:
     series: str = ""
     length: int = 0  # of a backup, with the holes of sparse files
     details: dict[ClaimDetail, str] = field(default_factory=dict)  # the `CLAIM_DETAILS`, which may be ""
+    # Only the planning needs the rest, which is not saved.
+    files: int = 0
+    group: str = ""  # equal for backups that were made together; release 0.5 recorded none
+    group_claims: tuple[str, ...] = ()
 
     @classmethod
     def of_directory(cls, item: Item | BinItem) -> Source:
@@ -75,10 +80,15 @@ class Source:
             note=tags.get("consistency", ""),
             cluster=tags.get("cluster", ""),
             details={key: tags.get(key, "").replace("+", ",") for key in CLAIM_DETAILS},
+            files=snapshot.number("files"),
+            group=tags.get("group", ""),
+            group_claims=tuple(filter(None, tags.get("claims", "").split("+"))),
         )
 
     def saved(self) -> SavedSource:
-        return cast("SavedSource", asdict(self))
+        saved = asdict(self)
+        del saved["files"], saved["group"], saved["group_claims"]
+        return cast("SavedSource", saved)
 
     @property
     def short_id(self) -> str:
@@ -93,21 +103,31 @@ class Source:
         return f"the backup {self.short_id} (made at {format_time(self.time)} by cluster {self.cluster}, {size})"
 
 
+class Backups(NamedTuple):
+    readable: Sequence[Source] = ()  # oldest first
+    damage: Refusal | None = None  # if there are others
+
+
 def on_nodes(inventory: Inventory) -> list[Source]:
     """The whole volumes in the bins, and the directories that no claim has."""
     entries = [entry for entry in inventory.bin if entry["reason"] != "copy"]
     return [*map(Source.of_entry, entries), *map(Source.of_directory, inventory.unclaimed)]
 
 
-async def backups_of(config: Config, claim: str) -> list[Source]:
-    """A claim's backups, oldest first. Raises Refusal, ResticError."""
+async def backups_of(config: Config, claim: str) -> Backups:
+    """Raises Refusal, ResticError."""
     if (target := await asyncio.to_thread(open_target, config, False)) is None:
-        return []
+        return Backups()
     repository = Repository(config, target, claim)
     if not await repository.exists():
-        return []
+        return Backups()
     await restic.require_version(config.node_name)
-    return [Source.of_snapshot(claim, snapshot) for snapshot in await repository.snapshots()]
+    stored = await repository.snapshot_ids()
+    readable = [Source.of_snapshot(claim, snapshot) for snapshot in await repository.snapshots()]
+    if unreadable := stored - {each.id for each in readable}:
+        unreadable &= await repository.snapshot_ids()  # The retention may have removed one meanwhile.
+    names = ", ".join(sorted(each[:ID_CHARACTERS_MIN] for each in unreadable))
+    return Backups(readable, repository.damage_error(f"the backup {names} cannot be read") if names else None)
 
 
 def newest_backup_of(data: Source, backups: Sequence[Source], cluster: str) -> Source | None:
@@ -126,7 +146,7 @@ def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, pre
     Some are taken only by their ids: what a restore or a move has put into the bin, so that a repeated restore does not
     undo itself, and the backups that a copy of this `cluster` has made of the same data.
     """
-    if wanted not in ("", "bin", "backup"):
+    if wanted not in UNSPECIFIC:
         return _named(claim, wanted, sources)
     own = [each for each in sources if each.claim == claim and wanted in ("", each.kind)]
     own = [each for each in own if each.kind != "bin" or each.note in ("deleted", "discarded")]
@@ -147,6 +167,26 @@ def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, pre
             hint += f": {present_backup} for the claim's present volume, or another for an earlier one"
         raise Refusal(message, hint)
     return next(iter(newest.values()), None)
+
+
+def newer_than(chosen: Source, sources: Sequence[Source]) -> list[Source]:
+    """The claim's other sources that may have later writes, the newest first."""
+
+    def is_newer(other: Source) -> bool:
+        if other.kind == "backup":  # A directory is newer than its backups, whatever the clocks said.
+            is_own_backup = chosen.kind != "backup" and chosen.series == other.series
+            return other.time > chosen.time and not is_own_backup
+        return other.kind == "directory" or other.time >= int(chosen.time)  # The bin has only whole seconds.
+
+    others = (each for each in sources if each.claim == chosen.claim and each != chosen)
+    return sorted(filter(is_newer, others), key=lambda each: -each.time)
+
+
+def newer_moved_copy(backup: Source, sources: Sequence[Source], restored_at: float) -> Source | None:
+    """What a move has left of the same data after this backup. restored_at: when the user last replaced that data."""
+    newer = newer_than(backup, sources) if backup.kind == "backup" else []
+    moved = (each for each in newer if (each.note, each.origin) == ("moved", backup.origin))
+    return next((each for each in moved if each.time >= int(restored_at)), None)
 
 
 def _history_of(source: Source, cluster: str) -> tuple[str, str]:

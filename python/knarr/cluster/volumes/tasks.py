@@ -23,7 +23,7 @@ from knarr.conventions.volume_tasks import new_task
 from knarr.kits.text.timestamps import seconds_or_zero
 
 if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import Options, SavedLineage, SavedSource
+    from knarr.cluster.volumes.documents import Answer, Options, Reservation, SavedLineage, SavedSource
 
 Operation = Literal["backup", "restore", "move", "list-backups", "purge", "discard"]
 
@@ -50,30 +50,41 @@ class Plan:
     group: str | None = None  # the id of the group of masters that began the task
     failure: Sequence[str] = ()  # the message and the hint, while the task is being undone
     must_finish: bool = False  # It can no longer be undone.
+    answer: Answer | None = None  # if it has ended with a `Question`
     # backup
     done: Sequence[str] = ()
     failures: dict[str, list[str]] | None = None  # the message and the hint, by claim
     # restore and move
     old_node: str = ""  # A restore leaves it empty if that node is lost.
+    reservation: Reservation | None = None
     # restore
-    source: SavedSource | None = None
     node: str = ""
+    others: Sequence[dict[str, object]] = ()  # a plan for each claim after the first
+    forfeited: Sequence[str] = ()  # the claims whose replaced data the bin will not keep
+    is_committed: bool = False  # A group has begun to give up its directories, so it cannot be cancelled.
+    # restore, for each claim, as is `old_node`
+    source: SavedSource | None = None
     new_name: str = ""  # for the volume, if the claim has none
     target: str = ""  # the id of the target that had the backup
     volume: Object | None = None  # the PersistentVolume to publish
     is_copied: bool = False
     is_installed: bool = False
+    is_retired: bool = False
     # move; all by the name of the volume
     claims: dict[str, str]
     tokens: dict[str, str] | None = None  # of the holds, once the last changes are copied
     volumes: dict[str, Object]
     lineages: dict[str, SavedLineage]
     is_taking_back: bool = False
-    # discard
+    # move and discard
     is_checked: bool = False
 
     def __init__(self, state: State) -> None:
         self.__dict__ = state.plan
+
+    @classmethod
+    def of(cls, saved: dict[str, object]) -> Plan:
+        return cls(State(plan=saved))
 
 
 @dataclass(slots=True)

@@ -56,7 +56,8 @@ async def test_the_pod_stops_only_for_the_last_pass_and_the_api_changes_last(wor
     assert binding.FINALIZER in volume["metadata"]["finalizers"]
     (after,) = (await read_node(world.api, "b", False))["volumes"]
     assert (after["origin"], after["series"]) == (before["origin"], before["series"])
-    assert set(state.plan) == {"group", "old_node", "claims", "tokens", "volumes", "lineages", "must_finish"}
+    of_older_masters = {"group", "old_node", "claims", "tokens", "volumes", "lineages", "must_finish"}
+    assert set(state.plan) == of_older_masters | {"reservation", "is_checked"}
 
 
 @pytest.mark.parametrize(
@@ -128,7 +129,8 @@ async def test_a_failure_between_two_volumes_of_a_pod_takes_both_back(world, kil
 
 @on_jumping_clock
 async def test_an_undo_leaves_another_directory_of_the_same_name_alone(world):
-    (other := world.hosts["b"].volumes.default / "pvc-data").mkdir(parents=True)
+    other = world.hosts["b"].volumes.default / "pvc-data"
+    world.at("end of the first pass", other.mkdir)
     world.add_pod("stray", "b", has_controller=False)
     world.api.objects.popitem()  # Only its node still knows it.
     state = await world.run("move", node="b")

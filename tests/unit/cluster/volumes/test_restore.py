@@ -209,7 +209,8 @@ async def test_a_deleted_claim_and_its_namespace_are_created_again(world, source
     spec = world.volume()["spec"]
     assert (spec["capacity"], spec["accessModes"]) == ({"storage": "2Gi"}, ["ReadWriteOnce"])
     assert (spec["storageClassName"], spec["persistentVolumeReclaimPolicy"]) == ("local-path", "Delete")
-    assert len(state.messages) == 2 and ("in the bin of node a (deleted at " in state.messages[0]) != copies
+    assert len(state.messages) == 2 + copies and "in the bin of node a (deleted at " in state.messages[0]
+    assert state.messages[0].startswith("warning: shop/data also has data that may be newer") == copies
 
 
 @on_jumping_clock

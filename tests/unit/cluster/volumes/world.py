@@ -16,6 +16,7 @@ from functools import cache
 from types import SimpleNamespace
 
 from knarr.agent.local_volumes import Lineage, LocalVolumes, Record
+from knarr.agent.node.pressure import THRESHOLDS
 from knarr.agent.node.volume_inventory import VolumeInventory
 from knarr.agent.node.volume_sizes import VolumeSizes
 from knarr.agent.volume_holds import Holds
@@ -86,8 +87,35 @@ class Api(MemoryApi):
         name = path.split("/")[4]
         if error := self._world.hosts[name].error:
             raise error
-        inventory = VolumeInventory(self._world.hosts[name].volumes, VolumeSizes(), 3 * 86400)
-        return json.dumps(await inventory.read(params["sizes"] == "true"))
+        host = self._world.hosts[name]
+        if path.endswith("/summary"):
+            return json.dumps({"node": {"fs": {"availableBytes": host.available(), "capacityBytes": host.capacity}}})
+        if path.endswith("/configz"):
+            return json.dumps({"kubeletconfig": {"evictionHard": dict(THRESHOLDS)}})
+        inventory = VolumeInventory(host.volumes, VolumeSizes(), host.retention_seconds, host.measure)
+        report = await inventory.read(params["sizes"] == "true")
+        return json.dumps({key: report[key] for key in ("volumes", "bin")} if host.is_old else report)
+
+
+class Host:
+    """A node whose disk has `capacity` bytes. Its bin gives way below 15 %."""
+
+    def __init__(self, volumes):
+        self.volumes = volumes
+        self.node = None
+        self.error = None
+        self.capacity = 1 << 40
+        self.other_bytes = 0  # on the same disk, beside the volumes
+        self.retention_seconds = 3 * 86400
+        self.is_old = False  # whether its agent is of release 0.5
+
+    def available(self):
+        files = (path for path in self.volumes.default.rglob("file"))
+        return self.capacity - self.other_bytes - sum(path.stat().st_size for path in files)
+
+    def measure(self, _directory):
+        space = {"available": self.available(), "reserve": self.capacity * 15 // 100, "floor": self.capacity // 20}
+        return {"space": space, "inodes": dict.fromkeys(space, 0)}
 
 
 class _Pipe:
@@ -170,8 +198,9 @@ class World:
             return [worker for worker in self.workers.values() if worker.node == name]
 
         config = SimpleNamespace(node_name=name)
-        node = Node(config=config, volumes=volumes, runtime=None, cgroups=None, facts=None, workers=workers)
-        self.hosts[name] = SimpleNamespace(node=node, volumes=volumes, error=None)
+        host = self.hosts[name] = Host(volumes)
+        host.node = Node(config=config, volumes=volumes, runtime=None, cgroups=None, facts=None, workers=workers)
+        volumes.default.parent.mkdir(exist_ok=True)
         metadata = {"name": name, "labels": {objects.HOSTNAME: name}}
         metadata["annotations"] = {binding.VOLUMES_DIRECTORY: str(volumes.default)}
         status = {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]}
@@ -284,8 +313,8 @@ class World:
             except Killed:
                 self.is_runner_dead = False
 
-    async def restore(self, claim=CLAIM, of=CLAIM, source="", node="", stop_pods=False):
-        return await self.run("restore", [claim], of=of, node=node, stop_pods=stop_pods, **{"from": source})
+    async def restore(self, claim=CLAIM, of=CLAIM, source="", node="", stop_pods=False, **options):
+        return await self.run("restore", [claim], of=of, node=node, stop_pods=stop_pods, **{"from": source}, **options)
 
     async def back_up(self, *claims):
         await asyncio.sleep(60)
@@ -350,9 +379,9 @@ class World:
         return BackupResult.of(self.volume(claim))
 
     def snapshots(self, claim=CLAIM):
-        """Oldest first."""
+        """Oldest first. An empty file stands for a damaged one, which restic leaves out."""
         stored = (self.root / "backups" / claim / "snapshots").glob("*")
-        snapshots = [json.loads(path.read_bytes()) | {"id": path.name} for path in stored]
+        snapshots = [json.loads(path.read_bytes()) | {"id": path.name} for path in stored if path.stat().st_size]
         return sorted(snapshots, key=lambda each: each["time"])
 
     # The stand-ins
@@ -388,7 +417,12 @@ class World:
             name = volume["name"]
             directory = await host.node.directory_of(name)
             lineage = Lineage.of(directory, host.volumes.record(name))
-            tags = [*volume["tags"], f"origin={lineage.origin}", f"series={lineage.series}", "used=2048"]
+            tags = [
+                *volume["tags"],
+                f"origin={lineage.origin}",
+                f"series={lineage.series}",
+            ]
+            tags.append(f"used={max(2048, sum(map(len, files_in(directory).values())))}")
             snapshot = {"time": format_time(time.time()), "hostname": host.node.name, "files": files_in(directory)}
             body = json.dumps(snapshot | {"tags": [*tags, f"consistency={self.outcome['consistency']}"]}).encode()
             snapshots[name] = hashlib.sha256(body).hexdigest()

@@ -1,0 +1,18 @@
+"""A task cannot talk to its user. So it ends with a question, and the command starts another with the answer."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from knarr.cluster.refusal import Refusal
+
+if TYPE_CHECKING:
+    from knarr.cluster.volumes.documents import Answer
+
+
+class Question(Refusal):
+    """A refusal that another request overcomes. answer: what that request has in addition."""
+
+    def __init__(self, message: str, hint: str, answer: Answer) -> None:
+        super().__init__(message, hint)
+        self.answer = answer

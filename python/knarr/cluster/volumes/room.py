@@ -1,0 +1,195 @@
+"""Makes sure that a restore or a move costs no data that the user has not given up.
+
+    what would the node's bin lose at the task's peak?  nothing --> go on
+    has the user accepted each of those?  no --> end with a question
+    delete them, oldest first and only as many as needed, so that the node does not choose others
+
+The option `accept` lists entries of the bin by their ids, and the data that a restore replaces by its claim.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from knarr.agent.node.pressure import threshold_value
+from knarr.client.resources import NODES
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.volumes import tasks
+from knarr.cluster.volumes.context import Context
+from knarr.cluster.volumes.inventory import read_node
+from knarr.cluster.volumes.questions import Question
+from knarr.conventions import bin_space
+from knarr.conventions.bin_space import Amount, Disk, Limits
+from knarr.kits.text.byte_sizes import format_bytes
+from knarr.kits.text.timestamps import format_time
+
+if TYPE_CHECKING:
+    from knarr.agent.volume_jobs.messages import Directory, Disks, Entry
+
+MARGIN_FRACTION: Final = 0.02  # A copy can be a little larger than its original.
+_NO_LIMITS: Final[Limits] = {"available": 0, "reserve": 0, "floor": 0}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Need:
+    """What a task is about to do to one node."""
+
+    node: str
+    amount: Amount = field(default_factory=Amount)  # at its peak, beyond what is on the disk now
+    copies: Sequence[str] = ()  # the entries that it builds
+    sources: Sequence[str] = ()  # the entries that it reads
+    keeps_sources: bool = False  # whether those stay in the bin afterwards
+    replaced: Mapping[str, str] = field(default_factory=dict)  # the claims of the volumes that go into the bin
+    advice: str = ""  # another way to need less
+
+
+@dataclass(slots=True)
+class Forecast:
+    first: list[Entry] = field(default_factory=list)  # the entries that must go before the copy
+    later: dict[str, str] = field(default_factory=dict)  # what the node deletes afterwards, as names and descriptions
+    stays_low: bool = False
+
+    @property
+    def losses(self) -> dict[str, str]:
+        return {each["name"]: _describe(each) for each in self.first if each["reason"] != "copy"} | self.later
+
+
+def amount_of(item: Directory) -> Amount:
+    return Amount(item["used"] or 0, item.get("files", 0))
+
+
+def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
+    """in_use: the entries that other tasks have. Raises Refusal if the copy does not fit even with an empty bin."""
+    found = Forecast()
+    spared = {*in_use, *need.copies, *need.sources}
+    sources = [each for each in report["bin"] if need.keeps_sources and each["name"] in need.sources]
+    replaced = [each for each in report["volumes"] if each["name"] in need.replaced and each["is_present"]]
+    later: dict[str, Directory] = {each["name"]: each for each in sources}
+    later |= {need.replaced[each["name"]]: each for each in replaced}
+    descriptions = {each["name"]: _describe(each) for each in sources}
+    for each in replaced:
+        claim = need.replaced[each["name"]]
+        descriptions[claim] = f"the present data of claim {claim} ({_size(each)})"
+    lost = set() if report.get("has_bin", True) else set(need.replaced.values())
+    for key, disk in report["disks"].items():
+        amount = need.amount if key == report.get("new_disk") else Amount()
+        entries = [each for each in report["bin"] if each.get("disk") == key and each["name"] not in spared]
+        sizes = {each["name"]: amount_of(each) for each in entries}
+        sizes |= {name: amount_of(each) for name, each in later.items() if each.get("disk") == key}
+        with_margin = Amount(*(int(each * (1 + MARGIN_FRACTION)) for each in amount))
+        lost.update(bin_space.lost_entries(disk, sizes, with_margin))
+        if any(amount):  # Otherwise, the disk loses those entries with or without this task.
+            found.first = [each for each in entries if each["name"] in lost]
+            for each in found.first:
+                amount = amount.minus(amount_of(each))
+            _require_fit(disk, amount, need)
+            found.stays_low = bin_space.is_low(disk, amount)
+    found.later = {name: text for name, text in descriptions.items() if name in lost}
+    return found
+
+
+async def secure(context: Context, need: Need) -> set[str]:
+    """Make room. Returns the names of what the node will delete afterwards. Raises Question, Refusal, ApiError."""
+    if need.copies:
+        context.plan.reservation = {
+            "node": need.node,
+            "amount": list(need.amount),
+            "copies": list(need.copies),
+            "sources": list(need.sources),
+        }
+    if not any(need.amount) and not need.replaced:
+        return set()
+    context.show(f"checking the space on node {need.node}")
+    await context.save()  # Of two tasks that begin together, at least one sees the other.
+    tried: set[str] = set()
+    while True:
+        report = await read_node(context.client, need.node, with_sizes=True)
+        if is_estimate := "disks" not in report:
+            await _estimate_disk(context, need.node, report)
+        in_use = await _subtract_other_tasks(context, need.node, report)
+        found = forecast(report, need, in_use | tried)
+        _require_accepted(context, need, found.losses, report.get("has_bin", True))
+        if is_estimate or not found.first:
+            break
+        entry = found.first[0]
+        if entry["name"] in (await (await context.agent(need.node)).purge({"entries": [entry["name"]]}))["purged"]:
+            context.say(f"to make room, deleted {_describe(entry)} from the bin of node {need.node}")
+        tried.add(entry["name"])
+    if is_estimate:
+        context.say(f"warning: node {need.node} runs an older release, so what its bin loses is only an estimate")
+    if found.stays_low:
+        context.say(f"warning: the copy leaves node {need.node} low on disk space, so its bin keeps nothing")
+    return set(found.later)
+
+
+def _require_fit(disk: Disk, amount: Amount, need: Need) -> None:
+    """amount: what is needed once the bin is empty."""
+    space = disk["space"]
+    if not bin_space.fits(space, amount.bytes):
+        lacking = format_bytes(amount.bytes + space["floor"] - space["available"])
+        problem = f"{format_bytes(need.amount.bytes)} are needed at the peak, which is {lacking} too much"
+    elif not bin_space.fits(disk["inodes"], amount.files):
+        problem = f"it lacks the inodes for {need.amount.files:,} files"
+    else:
+        return
+    hint = f"free some space there, or choose another node{need.advice}"
+    raise Refusal(f"the disk of volumes on node {need.node} is too full: {problem}", hint)
+
+
+def _require_accepted(context: Context, need: Need, losses: Mapping[str, str], has_bin: bool) -> None:
+    accepted = context.options.get("accept", [])
+    if losses.keys() <= set(accepted):
+        return
+    why = "is short of disk space" if has_bin else "keeps no bin (volume-bin-retention)"
+    message = f"node {need.node} {why}, so this would delete for good: {'; '.join(losses.values())}"
+    cure = f"free some space there{need.advice}" if has_bin else "set that and restart the node"
+    names = list(dict.fromkeys([*accepted, *losses]))
+    hint = f"{cure}. Only if that data is not needed, add --accept-loss {','.join(names)}"
+    raise Question(message, hint, {"options": {"accept": names}})
+
+
+async def _subtract_other_tasks(context: Context, node: str, report: Disks) -> set[str]:
+    """Take what other tasks have yet to copy off the available space. Returns the entries that they use."""
+    in_use: set[str] = set()
+    for task in await tasks.list_tasks(context.client):
+        other = tasks.Plan(task.state).reservation
+        if other is None or other["node"] != node or task.has_ended or task.id == context.task.id:
+            continue
+        in_use.update(other["copies"], other["sources"])
+        left = Amount(*other["amount"])
+        for entry in report["bin"]:
+            left = left.minus(amount_of(entry)) if entry["name"] in other["copies"] else left
+        if (disk := report["disks"].get(report.get("new_disk", ""))) is not None:
+            disk["space"]["available"] -= max(left.bytes, 0)
+            disk["inodes"]["available"] -= max(left.files, 0)
+    return in_use
+
+
+async def _estimate_disk(context: Context, node: str, report: Disks) -> None:
+    """An agent of release 0.5 reports only the disk of its data directory, so assume that it has everything there.
+    That agent itself refuses a copy that does not fit."""
+
+    async def read(path: str) -> bytes:
+        return await context.client.request("GET", NODES.path("", node, f"proxy/{path}"), params={})
+
+    disk = json.loads(await read("stats/summary"))["node"]["fs"]
+    thresholds = json.loads(await read("configz"))["kubeletconfig"]["evictionHard"]
+    limits = ["5%", *(thresholds.get(f"{name}.available", "0") for name in ("nodefs", "imagefs"))]
+    reserve = max(threshold_value(each, disk["capacityBytes"]) for each in limits)
+    space: Limits = {"available": disk["availableBytes"], "reserve": reserve, "floor": 0}
+    report["disks"] = {"data": {"space": space, "inodes": _NO_LIMITS.copy()}}
+    report["new_disk"] = "data"
+    for item in (*report["volumes"], *report["bin"]):
+        item["disk"] = "data"
+
+
+def _size(item: Directory) -> str:
+    return "size unknown" if item["used"] is None else format_bytes(item["used"])
+
+
+def _describe(entry: Entry) -> str:
+    what = f"claim {entry['claim'] or 'unknown'}, {entry['reason']} at {format_time(entry['time'])}"
+    return f"{entry['name']} ({what}, {_size(entry)})"
