@@ -103,6 +103,22 @@ def data_table(
     return table
 
 
+def claim_row(claim: Object, volume: Object | None, bin_entry: str = "") -> DataRow:
+    """What a pod finds in a claim. volume: the one that the claim names, if it is known."""
+    volume_name = at(claim, "spec", "volumeName") or ""
+    host = host_of(volume) if volume else ""
+    return DataRow(
+        source="claim",
+        claim=name_of(claim),
+        claim_state="terminating" if is_terminating(claim) else "bound" if volume_name else "unbound",
+        volume=volume_name,
+        identity=_identity(volume) if volume else volume_name,
+        nodes=frozenset({host} - {""}),
+        backup=BackupResult.of(volume) if volume else _NO_BACKUP,
+        bin_entry=bin_entry,
+    )
+
+
 def changed_rows(before: DataTable, after: DataTable) -> Iterator[tuple[DataPath, DataRow, DataRow | None]]:
     """The paths that had data and lead elsewhere now, each with both rows. The second is None if the path is gone."""
     for path, former in before.items():
@@ -143,24 +159,12 @@ class _Index:
                 self.workloads.append(item)
         self.pods = _pods_by_workload(self.workloads)
 
-    def claim_row(self, namespace: str, name: str) -> DataRow:
+    def row_of_claim(self, namespace: str, name: str) -> DataRow:
         claim = self._claims.get((namespace, name))
         if claim is None:
             return DataRow(source="claim", claim=name, claim_state="absent")
-        volume_name = at(claim, "spec", "volumeName") or ""
-        state: ClaimState = "terminating" if is_terminating(claim) else "bound" if volume_name else "unbound"
-        volume = self._volumes.get(volume_name)
-        host = host_of(volume) if volume else ""
-        return DataRow(
-            source="claim",
-            claim=name,
-            claim_state=state,
-            volume=volume_name,
-            identity=_identity(volume) if volume else volume_name,
-            nodes=frozenset({host} - {""}),
-            backup=BackupResult.of(volume) if volume else _NO_BACKUP,
-            bin_entry=self._bin_entries.get(volume_name, ""),
-        )
+        volume = at(claim, "spec", "volumeName") or ""
+        return claim_row(claim, self._volumes.get(volume), self._bin_entries.get(volume, ""))
 
 
 def _identity(volume: Object) -> str:
@@ -210,7 +214,7 @@ def _rows(
             part = mount.get("subPath") or mount.get("subPathExpr") or ""
             if mount["name"] in templates:
                 for ordinal in ordinals_of(workload):
-                    own = index.claim_row(ref.namespace, f"{mount['name']}-{ref.name}-{ordinal}")
+                    own = index.row_of_claim(ref.namespace, f"{mount['name']}-{ref.name}-{ordinal}")
                     own = replace(own, directory=_joined(part), is_from_template=True)
                     yield DataPath(ref, ordinal, container["name"], path), own
             elif row := _volume_row(volumes.get(mount["name"], {}), part, ref.namespace, index, of_pods):
@@ -228,7 +232,7 @@ def _mounts(container: Object) -> dict[str, Object]:
 def _volume_row(volume: Object, part: str, namespace: str, index: _Index, of_pods: DataRow) -> DataRow | None:
     """None for a volume without data of its own, such as a ConfigMap."""
     if claim := at(volume, "persistentVolumeClaim", "claimName"):
-        return replace(index.claim_row(namespace, claim), directory=_joined(part))
+        return replace(index.row_of_claim(namespace, claim), directory=_joined(part))
     if directory := at(volume, "hostPath", "path"):
         return DataRow(source="host", directory=_joined(directory, part), nodes=of_pods.nodes)
     if "emptyDir" in volume:

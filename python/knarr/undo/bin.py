@@ -12,7 +12,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import CONFIG_MAPS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.conventions import volume_tasks
-from knarr.kits.objects import annotations_of, at, is_ready, labels_of
+from knarr.kits.objects import annotations_of, at, is_ready, labels_of, namespace_of
 from knarr.undo.facts import BinSearch
 from knarr.undo.objects import Key
 from knarr.undo.plan import UndoFailed
@@ -43,6 +43,16 @@ async def running_restores(client: HttpClient) -> dict[str, Object]:
 
 def source_of(task: Object) -> str:
     return at(_part(task, "request"), "options", "from") or "the newest data"
+
+
+def restored_source(task: Object, volume: str, since: float) -> str:
+    """The id of the data that a task has put into this volume after a time, or ""."""
+    if labels_of(task).get(volume_tasks.LABEL) != "restore" or namespace_of(task) != volume_tasks.NAMESPACE:
+        return ""
+    state = _part(task, "state")
+    is_done = state.get("phase") == "done" and state.get("ended", since) >= since
+    is_into_volume = at(state, "plan", "volume", "metadata", "name") == volume
+    return str(at(state, "plan", "source", "id")) if is_done and is_into_volume else ""
 
 
 class Bins:

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from knarr.client import resources as kinds
-from knarr.client.protocol import Object
+from knarr.diagnosis.data_table import ordinals_of
 from knarr.kits.objects import at, is_terminating, owners_of, uid_of
 from knarr.kits.text.wording import format_count, format_names
 from knarr.undo import recreation, volumes
@@ -67,7 +67,7 @@ def _goes(listed: Listed, deleted: set[Key], gone: set[str]) -> bool:
 def _is_users_own(listed: Listed) -> bool:
     key, item = listed.key, listed.item
     is_automatic = recreation.is_automatic(key, item) or recreation.is_default_account(key)
-    return not is_automatic and not recreation.is_made_anew(key, item)
+    return not is_automatic and not recreation.is_derived(key, item)
 
 
 def _gets_lost_owners(facts: Facts, step: Step, steps: list[Step]) -> bool:
@@ -89,12 +89,7 @@ def _scaled_away(facts: Facts, step: Step) -> list[Key]:
         return []
     if at(step.body, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled") != "Delete":
         return []
-    before, after = _ordinals(step.live), _ordinals(step.body)
+    before, after = ordinals_of(step.live), ordinals_of(step.body)
     claims = volumes.claims_of(step.key, step.body, (each.key for each in facts.listed))
     ordinals = {each: int(each.name.rpartition("-")[2]) for each in claims}
     return [claim for claim, ordinal in ordinals.items() if ordinal in before and ordinal not in after]
-
-
-def _ordinals(stateful_set: Object) -> range:
-    first = at(stateful_set, "spec", "ordinals", "start") or 0
-    return range(first, first + (at(stateful_set, "spec", "replicas") or 0))

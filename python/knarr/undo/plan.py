@@ -59,7 +59,7 @@ class Step:
     @property
     def fields(self) -> list[FieldChange]:
         """What an update changes, without the values of a Secret."""
-        changes = field_changes(self.live, self.body) if self.action == "update" else []
+        changes = field_changes(self.live, self.body, status=self.key.is_custom) if self.action == "update" else []
         return list(map(_without_values, changes)) if self.key.is_a(SECRETS) else changes
 
     def lines(self) -> list[str]:

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
-from datetime import timedelta
 from typing import Final
 
 from knarr.client import resources as kinds
 from knarr.client.history import Change
-from knarr.client.moments import local_time
 from knarr.client.protocol import Object
 from knarr.conventions import volume_tasks
 from knarr.kits.objects import at, is_terminating, owners_of, uid_of
 from knarr.kits.text.wording import command, format_count, format_names
-from knarr.undo import losses, recreation, volumes
-from knarr.undo.effects import AFTERMATH, Effect, is_orphaned
+from knarr.undo import limits, losses, recreation, volumes
+from knarr.undo.completeness import check_history
+from knarr.undo.custom_objects import plan_custom_objects
+from knarr.undo.effects import Effect, is_orphaned
 from knarr.undo.facts import Facts, Listed
 from knarr.undo.field_managers import MANAGER, manager_names
+from knarr.undo.holds import without_steps
+from knarr.undo.needed_data import claims_in_use, find_needs
 from knarr.undo.objects import Key, author_of, is_by_undo
 from knarr.undo.overwriters import overwriter_warnings
 from knarr.undo.plan import Note, Step, UndoPlan, Wait
@@ -27,21 +29,14 @@ _REVERSIBLE_SUBRESOURCES: Final = frozenset({"scale", "resize", "status"})
 
 
 def make_plan(facts: Facts) -> UndoPlan:
+    """All steps. holds.py takes out those that must wait."""
     return _Planner(facts).plan()
 
 
 def without_refused(plan: UndoPlan) -> UndoPlan:
     """The plan of a partial undo."""
     skipped = [each for each in plan.refusals if not each.is_firm]
-    keys = {each.key for each in skipped}
-    return replace(
-        plan,
-        steps=[each for each in plan.steps if each.key not in keys],
-        warnings=[each for each in plan.warnings if each.key is None or each.key not in keys],
-        dangers=[each for each in plan.dangers if each.key is None or each.key not in keys],
-        missing=[*plan.missing, *skipped],
-        refusals=[each for each in plan.refusals if each.is_firm],
-    )
+    return replace(without_steps(plan, skipped), refusals=[each for each in plan.refusals if each.is_firm])
 
 
 class _Planner:
@@ -55,9 +50,10 @@ class _Planner:
 
     def plan(self) -> UndoPlan:
         facts, plan = self._facts, self._plan
-        self._check_history()
+        check_history(facts, plan, [each for each in self._effects if each.deleted and not self._is_left_alone(each)])
         for effect in self._effects:
             self._plan_object(effect)
+        self._plan_needed_claims()
         self._wait_for_dependents()
         if plan.waits:  # The history does not yet have all that the deletion takes along.
             waiting = UndoPlan(facts.entry, waits=plan.waits)
@@ -66,39 +62,13 @@ class _Planner:
         self._check_namespaces()
         self._map_owners()
         self._order_steps()
+        plan_custom_objects(facts, plan, self._effects)
         self._warn_about_deletions()
-        for step in plan.steps:
-            if step.key.is_a(kinds.STATEFUL_SETS) and step.action in ("create", "update"):
-                plan.dangers += volumes.empty_starts(facts, plan, step)
         plan.warnings += overwriter_warnings(plan.steps)
         if self._made_anew:
             counts = ", ".join(format_count(count, kind) for kind, count in sorted(self._made_anew.items()))
             plan.warnings.append(Note(f"left to the controllers that own them: {counts}"))
         return plan
-
-    # The history itself
-
-    def _check_history(self) -> None:
-        facts, plan = self._facts, self._plan
-        if facts.is_hidden and facts.only is None:
-            plan.refusals.append(Note("you may not read all changes of this entry", "ask an administrator to undo it"))
-        if any(each.operation == "erase" for each in facts.entry.changes):
-            plan.missing.append(Note("an erased history cannot come back"))
-        deleted = [each for each in self._effects if each.deleted and not self._is_left_alone(each)]
-        end = facts.entry.changes[-1].time
-        is_end_known = True
-        for effect in deleted:
-            ends = [each.time for each in facts.later.get(effect.key, ()) if each.operation == "delete"]
-            is_end_known = is_end_known and bool(ends)
-            end = max(end, ends[0] + AFTERMATH) if ends else end
-        for gap in sorted(facts.gaps, key=lambda each: each.since):
-            period = f"the history has a gap from {local_time(gap.since)} to {local_time(gap.until, round_up=True)}"
-            if gap.until < facts.entry.time - timedelta(seconds=1):
-                continue
-            if gap.since <= end or not is_end_known:
-                plan.refusals.append(Note(f"{period}, so it may lack a part of this entry"))
-            else:
-                plan.warnings.append(Note(f"{period}, so some later changes are unknown"))
 
     # One object
 
@@ -115,6 +85,8 @@ class _Planner:
         elif effect.deleted and not effect.created and recreation.is_made_anew(key, effect.deleted):
             if not effect.is_taken_along:
                 self._made_anew[key.kind or key.plural] += 1
+        elif not effect.created and facts.was_made_anew(effect):
+            self._made_anew[key.kind or key.plural] += 1
         elif key in facts.outdated:
             text = f"{key} was recorded in the version {effect.resource.version}, which is not served any more"
             plan.refusals.append(Note(text, key=key))
@@ -304,10 +276,29 @@ class _Planner:
             creations = [each for each in facts.others_changes(key) if each.operation == "create"]
             if facts.live[key] is None or is_terminating(facts.live[key]):
                 plan.refusals.append(replace(self._deleted_since(key), is_firm=True))
-            elif creations and not is_by_undo(creations[-1]):
+            elif creations and not facts.is_successor(key, facts.others_changes(key)[0].before or {}):
                 plan.refusals.append(self._replaced(key))
 
     # All objects together
+
+    def _plan_needed_claims(self) -> None:
+        """Bring back the claims that the entry's workloads had, although something else has deleted them."""
+        facts, plan = self._facts, self._plan
+        returning = {each.key for each in self._effects if each.deleted}
+        needed = {each.claim: each.former for each in find_needs(facts, self._effects) if each.claim not in returning}
+        in_use = claims_in_use(facts) if any(is_terminating(facts.live.get(key)) for key in needed) else {}
+        for key, former in needed.items():
+            if key not in facts.live or not volumes.had_data(facts, key, former):
+                continue
+            live = facts.live[key]
+            claim = _without_pod_owners(former)
+            effect = Effect(key=key, resource=kinds.PERSISTENT_VOLUME_CLAIMS, before=claim, after=None, revision=0)
+            if live is None:
+                self._plan_creation(effect, claim)
+            elif is_terminating(live):
+                plan.waits += [] if key in in_use else [Wait(key, effect.resource, uid_of(live))]
+            elif uid_of(live) != uid_of(claim) and volumes.volume_key(live) == volumes.volume_key(claim):
+                self._plan_rest_of_creation(effect, claim, live)
 
     def _wait_for_dependents(self) -> None:
         """The garbage collector would delete these after the undo, because their owners come back with new uids."""
@@ -344,12 +335,17 @@ class _Planner:
         plan.steps = steps
 
     def _order_steps(self) -> None:
-        """Deletions come last, when nothing needs their objects any more, unless the name is needed."""
+        """Deletions come last, when nothing needs their objects any more, unless the name is needed. An undo that only
+        takes rights away does that before it changes their limits."""
         created = {step.key for step in self._plan.steps if step.action == "create"}
+        bindings = [step for step in self._plan.steps if step.key.is_a(*limits.BINDINGS)]
+        only_revokes = bool(bindings) and not any(limits.step_widens(step) for step in self._plan.steps)
 
         def position(step: Step) -> tuple[int, int, int]:
             rank = -1 if step.is_rescue else recreation.rank(step.key)
             if step.action == "delete" and step.key not in created:
+                return 1, -rank, 0
+            if only_revokes and step.action == "update" and limits.is_limit(step.key) and not step.is_rescue:
                 return 1, -rank, 0
             return 0, rank, {"delete": 0, "restore": 2}.get(step.action, 1)
 
@@ -360,6 +356,7 @@ class _Planner:
         for step in (each for each in plan.steps if each.action == "delete"):
             key = step.key
             edits = [each for each in facts.others_changes(key) if each.category == "edit" and not is_by_undo(each)]
+            edits = [each for each in edits if not each.verb.startswith("delete")]  # Those were of an earlier object.
             if edits:
                 plan.warnings.append(Note(f"{key} is deleted, although it was changed {author_of(edits[-1])}", key=key))
         plan.dangers += losses.dangers(facts, plan.steps, {each.key for each in self._effects})
@@ -371,6 +368,12 @@ def _rescue(dependent: Listed) -> Step:
     free = live | {"metadata": {name: value for name, value in live["metadata"].items() if name != "ownerReferences"}}
     step = Step(action="update", key=dependent.key, resource=dependent.resource, before=free, after=live, live=live)
     return replace(step, body=free, owners=tuple(owners_of(live)), is_rescue=True)
+
+
+def _without_pod_owners(claim: Object) -> Object:
+    """A StatefulSet that shrinks gives a claim to its pod, only so that both go together."""
+    owners = [each for each in owners_of(claim) if each.get("kind") != "Pod"]
+    return claim | {"metadata": claim["metadata"] | {"ownerReferences": owners}}
 
 
 def _blank(item: Object) -> Object:

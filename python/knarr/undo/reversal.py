@@ -13,6 +13,7 @@ import json
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from knarr.client.built_in_groups import BUILT_IN_GROUPS
 from knarr.client.protocol import Object
 from knarr.kits.objects import annotations_of
 
@@ -64,6 +65,10 @@ def reverse(before: Object, after: Object, live: Object) -> Reversal:
     if annotations:
         metadata["annotations"] = (metadata.get("annotations") or {}) | annotations
     fixed = {name: live[name] for name in ("apiVersion", "kind", "status") if name in live}
+    if live.get("apiVersion", "").rpartition("/")[0] not in BUILT_IN_GROUPS:
+        # An edit can change the status only if the kind has no subresource for it.
+        fixed["status"] = _merge(("status",), before.get("status"), after.get("status"), live.get("status"), conflicts)
+        fixed = {name: value for name, value in fixed.items() if value is not None}
     return Reversal(fixed | merged | {"metadata": metadata}, conflicts)
 
 

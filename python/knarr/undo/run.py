@@ -1,22 +1,30 @@
-"""One undo from beginning to end: finds the entry, plans, asks, waits and writes."""
+"""One undo from beginning to end: finds the entry, plans, asks, waits, writes, and checks the result."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from knarr.client.command_headers import one_command
+from knarr.client.field_diff import field_changes
 from knarr.client.history import Entry, History, read_latest
 from knarr.client.http import HttpClient
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS
+from knarr.kits.objects import uid_of
+from knarr.undo.boundaries import check_entry
 from knarr.undo.choice import choose, command_of, read_entry, single_entry
 from knarr.undo.executor import Executor, StalePlan, wait_until_gone
+from knarr.undo.facts import Facts
+from knarr.undo.holds import without_unsafe
+from knarr.undo.needed_data import Need, find_needs
 from knarr.undo.objects import Key
+from knarr.undo.outcome import check_outcome
 from knarr.undo.plan import UndoFailed, UndoPlan, Wait
 from knarr.undo.planner import make_plan, without_refused
 from knarr.undo.reading import Reader
+from knarr.undo.surroundings import read_surroundings
 
 _REPLAN_SECONDS: Final = 10.0  # An awaited object may stay, for example because it was given another owner.
 
@@ -29,8 +37,17 @@ class Request:
     is_dry_run: bool = False
     is_partial: bool = False
     seconds: float  # the limit of each wait
-    confirm: Callable[[UndoPlan], object] = lambda plan: None  # is called before writes, and raises to prevent them
+    confirm: Callable[[UndoPlan], object] | None = None  # is called before writes, and raises to prevent them
+    is_confirmed: bool = False  # `confirm` asks nobody, so the plan is still fresh afterwards.
     say: Callable[[str], object] = lambda text: None  # gets what the undo is waiting for
+
+
+class _Checked(NamedTuple):
+    """A plan, and what it was made from."""
+
+    plan: UndoPlan
+    facts: Facts
+    needs: list[Need]
 
 
 async def undo(client: HttpClient, request: Request) -> UndoPlan:
@@ -38,13 +55,20 @@ async def undo(client: HttpClient, request: Request) -> UndoPlan:
 
     Raises UndoFailed, HistoryUnavailable and ApiError.
     """
-    entry_id, author, only, earlier_undo = await choose(client, request.entry, request.only, request.namespace)
-    history = await read_entry(client, entry_id)
-    history = replace(history, entries=(single_entry(history.entries, author, only),))
-    with one_command(command_of(entry_id, only), is_separate=True):  # A later run knows these writes by the command.
+    entry_id, author, only, earlier_undo = await choose(
+        client, request.entry, request.only, request.namespace, request.say
+    )
+    history = await _read_entry(client, entry_id, author, only)
+    command = command_of(history.entries[0].id, only)
+    with one_command(command, is_separate=True):  # A later run knows these writes by the command.
         plan = await _plan_and_write(client, history, only, request)
     plan.undo_entry = await _entry_made_by(client, plan) if plan.is_done and plan.steps else earlier_undo
     return plan
+
+
+async def _read_entry(client: HttpClient, entry_id: str, author: str, only: Key | None) -> History:
+    history = await read_entry(client, entry_id)
+    return replace(history, entries=(single_entry(history.entries, author, only),))
 
 
 async def _plan_and_write(client: HttpClient, history: History, only: Key | None, request: Request) -> UndoPlan:
@@ -52,15 +76,14 @@ async def _plan_and_write(client: HttpClient, history: History, only: Key | None
     announced: set[Key] = set()
     while True:
         try:
-            plan = await _checked_plan(client, history, only, request)
-            if plan.refusals or (request.is_dry_run and (plan.steps or not plan.waits)):
+            plan, facts, needs = await _confirmed_plan(client, history, only, request)
+            if _is_only_shown(plan, request):
                 return plan
-            if plan.steps:
-                request.confirm(plan)
             await Executor(client, plan, request.seconds, request.say).run()
         except StalePlan:
             continue
         if not plan.waits:
+            plan.missing += await check_outcome(client, facts, plan, needs) if plan.steps else []
             return plan
         awaited = plan.waits[0]
         if awaited.key not in announced:
@@ -74,17 +97,50 @@ async def _plan_and_write(client: HttpClient, history: History, only: Key | None
             raise UndoFailed(f"{awaited.key} is still being deleted", hint, plan)
 
 
-async def _checked_plan(client: HttpClient, history: History, only: Key | None, request: Request) -> UndoPlan:
+def _is_only_shown(plan: UndoPlan, request: Request) -> bool:
+    return bool(plan.refusals or (request.is_dry_run and (plan.steps or not plan.waits)))
+
+
+async def _confirmed_plan(client: HttpClient, history: History, only: Key | None, request: Request) -> _Checked:
+    """A person may take long to answer. So this plans again after each answer, until the plan is the one that was
+    shown. The entry is read again too, because its command may still have been running."""
+    checked = await _checked_plan(client, history, only, request)
+    while checked.plan.steps and not _is_only_shown(checked.plan, request) and request.confirm is not None:
+        request.confirm(checked.plan)
+        if request.is_confirmed:
+            break
+        shown = _promises(checked.plan)
+        entry = checked.plan.entry
+        checked = await _checked_plan(client, await _read_entry(client, entry.id, entry.user, only), only, request)
+        if _promises(checked.plan) == shown:
+            break
+        request.say("the cluster has changed meanwhile, so that plan is not carried out")
+    return checked
+
+
+def _promises(plan: UndoPlan) -> object:
+    """All that a user has agreed to, including the objects' uids and the values that a plan hides."""
+    updates = [field_changes(step.live, step.body) for step in plan.steps if step.action == "update"]
+    return str(plan), [uid_of(step.live) for step in plan.steps], updates
+
+
+async def _checked_plan(client: HttpClient, history: History, only: Key | None, request: Request) -> _Checked:
     reader = Reader(client, history, only, request.is_partial)
     facts = await reader.read()
+    unchecked = await read_surroundings(client, facts)
     plan = make_plan(facts)
     if refused := {each.key for each in plan.refusals if each.key}:
         await reader.add_details(refused)
         plan = make_plan(facts)
-    if only is not None and not facts.effects():
+    effects = facts.effects()
+    if only is not None and not effects:
         raise UndoFailed(f"the entry {facts.entry.id} has not changed {only}", _where_to_look(facts.entry, only))
+    plan.missing += [] if plan.waits else unchecked
     await Executor(client, plan, request.seconds, request.say).check()
-    return without_refused(plan) if request.is_partial else plan
+    await check_entry(client, plan)
+    needs = find_needs(facts, effects)
+    plan = without_unsafe(facts, without_refused(plan) if request.is_partial else plan, needs)
+    return _Checked(plan, facts, needs)
 
 
 def _where_to_look(entry: Entry, wanted: Key) -> str:

@@ -12,7 +12,7 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
-from knarr.conventions.volume_backups import PROVISIONED_BY, is_local_path
+from knarr.conventions.volume_backups import PROVISIONED_BY, BackupResult, is_local_path
 from knarr.kits.objects import annotations_of, at, is_terminating, uid_of
 from knarr.kits.text.wording import command
 from knarr.undo.effects import Effect
@@ -67,6 +67,19 @@ def plan_data(facts: Facts, plan: UndoPlan, claim: Effect) -> bool:
     return _plan_deleted_volume(facts, plan, key, wanted)
 
 
+def had_data(facts: Facts, key: Key, claim: Object) -> bool:
+    """Whether a pod may have written to a claim's volume."""
+    wanted = volume_key(claim)
+    if not wanted.name or not _was_bound(facts, claim):
+        return False
+    volume, search = last_state(facts, wanted), facts.bins.get(key)
+    return volume is None or search is None or any(search) or _was_used(volume)
+
+
+def _was_used(volume: Object) -> bool:
+    return not is_local_path(volume) or "knarr.dev/directory-created" in annotations_of(volume)
+
+
 def _was_bound(facts: Facts, claim: Object) -> bool:
     """Whether the deleted volume that a claim names was its own. It could name one of the namespace's last owner."""
     if at(claim, "status", "phase") not in ("Pending", "Lost"):
@@ -108,13 +121,24 @@ def _plan_deleted_volume(facts: Facts, plan: UndoPlan, claim: Key, key: Key) -> 
         plan.steps.append(Step(action="restore", key=claim, resource=PERSISTENT_VOLUME_CLAIMS, bin_entry=search.entry))
     elif search.problem:
         plan.missing.append(_waiting(claim, search.problem, "run the undo again when the node is back"))
-    elif volume is not None and "knarr.dev/directory-created" not in annotations_of(volume):
-        return False  # No pod has ever used it.
+    elif volume is not None and not _was_used(volume):
+        return False
+    elif restore := _restore_backup(claim, volume):
+        plan.missing.append(_waiting(claim, "its data is not in the bin any more", f"{restore}. {_start_empty(claim)}"))
     else:
         restore = command("knarr volume restore {} -n {}", claim.name, claim.namespace)
         hint = f"if it has a backup or other data in the bin, run `{restore}`. {_start_empty(claim)}"
         plan.missing.append(_waiting(claim, "its data is not in the bin any more", hint))
     return True
+
+
+def _restore_backup(claim: Key, volume: Object | None, flags: str = "") -> str:
+    """The hint for a volume's newest backup, or "". A backup lacks the later writes, so the user has to ask for it."""
+    backup = BackupResult.of(volume or {})
+    if not backup.id:
+        return ""
+    restore = command("knarr volume restore {} -n {} --from {}", claim.name, claim.namespace, backup.id)
+    return f"to give the claim its backup of {backup.time}, run `{restore}{flags}`"
 
 
 def _waiting(claim: Key, why: str, hint: str) -> Note:
@@ -199,6 +223,9 @@ def way_to_former_data(facts: Facts, claim: Key, former: Object) -> str:
         return f"to give the new claim the former data, run `{restore}`"
     if volume.name in (facts.volumes or {}):
         return f"the former data is in {volume}. To get it back, delete the new claim, and run this undo again"
+    has_left_bin = search is not None and not search.problem and _was_bound(facts, former)
+    if has_left_bin and (restore := _restore_backup(claim, last_state(facts, volume), " --stop-pods")):
+        return restore
     listing = command("knarr volume list -n {}", claim.namespace)
     return f"`{listing}` shows whether the bin has the former data, and `knarr volume restore` gives it to the claim"
 
@@ -214,23 +241,3 @@ def claims_of(stateful_set: Key, item: Object, candidates: Iterable[Key]) -> lis
         and each.namespace == stateful_set.namespace
         and any(pattern.fullmatch(each.name) for pattern in patterns)
     ]
-
-
-def empty_starts(facts: Facts, plan: UndoPlan, step: Step) -> list[Note]:
-    """Warn if a StatefulSet gets pods whose claims were deleted, and do not come back with it."""
-    first = at(step.body, "spec", "ordinals", "start") or 0
-    started = range(first + (at(step.live, "spec", "replicas") or 0), first + (at(step.body, "spec", "replicas") or 0))
-    planned = {each.key for each in plan.steps}
-    notes = []
-    for claim in claims_of(step.key, step.body, facts.later):
-        deletion = facts.last(claim, "delete")
-        if (
-            deletion
-            and int(claim.name.rpartition("-")[2]) in started
-            and claim not in planned
-            and not facts.live.get(claim)
-        ):
-            text = f"{step.key} starts with an EMPTY volume, because {claim} was deleted {author_of(deletion)}"
-            hint = f"to keep the data, first run `{command('knarr undo {}', deletion.entry)} {claim.arguments}`"
-            notes.append(Note(text, hint, step.key))
-    return notes

@@ -10,7 +10,7 @@ from knarr.undo.bin import choose_entry
 from knarr.undo.facts import BinSearch
 from knarr.values import merged
 
-from tests.unit.undo.stories import LATER, Story, check, key_of, new, terminating, with_uid
+from tests.unit.undo.stories import Story, check, key_of, new, terminating, with_uid
 
 BOUND = {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
 CLAIM = new("PersistentVolumeClaim", "data-db-0", metadata=BOUND, spec={"volumeName": "pvc-1"})
@@ -128,15 +128,6 @@ def test_only_a_volume_without_a_bin_is_retained_while_the_undo_waits() -> None:
 )
 def test_the_deletion_of_a_claim_says_what_happens_to_its_data(volumes: Any, expected: list[str]) -> None:
     check(Story().write("ann", None, CLAIM).plan(volumes=volumes), "delete PersistentVolumeClaim", *expected)
-
-
-def test_a_stateful_set_does_not_start_empty_silently() -> None:
-    warning = "DATA: StatefulSet shop/db starts with an EMPTY volume"
-    check(plan := Story().delete("ann", SET).delete("bob", CLAIM).plan(), "create StatefulSet", warning)
-    assert f"`knarr undo {LATER} persistentvolumeclaims/data-db-0 -n shop`" in plan.dangers[0].hint
-    scaled = Story().write("ann", SET, merged(SET, {"spec": {"replicas": 0}}), subresource="scale")
-    check(scaled.plan(), "update StatefulSet")
-    check(scaled.delete("controller", CLAIM).plan(), "update StatefulSet", warning)
 
 
 @pytest.mark.parametrize(

@@ -70,6 +70,7 @@ def command(
             is_partial=partial,
             seconds=seconds,
             confirm=screen.confirm,
+            is_confirmed=yes,
             say=lambda text: click.echo(printable(text), err=True),
         )
         plan = session.finish(undo(session.http, request))
@@ -119,10 +120,10 @@ class _Screen:
     def __init__(self, wants_json: bool, is_confirmed: bool) -> None:
         self._wants_json = wants_json
         self._is_confirmed = is_confirmed
-        self._shown: list[Note] | None = None  # the warnings of the plan that was shown
+        self._shown: list[Note] = []  # the notes of the plan that was shown
 
     def confirm(self, plan: UndoPlan) -> None:
-        self._shown = list(plan.warnings)
+        self._shown = [*plan.warnings, *plan.missing]
         if not (self._wants_json and self._is_confirmed):
             self._print(str(plan))
         if self._is_confirmed:
@@ -138,9 +139,8 @@ class _Screen:
             click.echo(json.dumps(plan.to_dict(), indent=2))
             return
         if plan.is_done and plan.steps:
-            lines = [
-                line for each in plan.warnings if each not in (self._shown or ()) for line in each.lines("warning")
-            ]
+            notes = [*(("warning", each) for each in plan.warnings), *(("not undone", each) for each in plan.missing)]
+            lines = [line for label, note in notes if note not in self._shown for line in note.lines(label)]
             lines.append("The rest is done." if plan.missing else "Done.")
         else:
             lines = [str(plan)]

@@ -1,0 +1,92 @@
+"""Compares the data that a plan leaves in each needed claim with what it had before the entry. Pure.
+
+The planner brings a needed claim back if its name is free. This judges the rest: a claim that stays deleted, is being
+deleted, or has another volume. Its pods are not started while the former data can still be had.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from knarr.client import resources as kinds
+from knarr.client.protocol import Object
+from knarr.diagnosis.data_table import DataRow, claim_row
+from knarr.kits.objects import is_terminating
+from knarr.kits.text.wording import command
+from knarr.undo import bin, volumes
+from knarr.undo.facts import BinSearch, Facts
+from knarr.undo.former_state import former_volume, known_keys
+from knarr.undo.needed_data import Need, claims_in_use
+from knarr.undo.objects import Key
+from knarr.undo.plan import Note, UndoPlan
+
+
+class _Difference(NamedTuple):
+    text: str
+    hint: str
+    is_recoverable: bool = True  # or that is not known
+
+
+def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tuple[list[Note], list[Note]]:
+    """The notes about steps to hold back, and those about other differences."""
+    bodies = {step.key: step.body for step in plan.steps if step.action in ("create", "update")}
+    holds: list[Note] = []
+    others: list[Note] = []
+    for need in needs:
+        difference = _difference(facts, need, bodies)
+        if difference is None:
+            continue
+        if difference.is_recoverable and need.user in bodies:
+            text = f"{need.user} is held back, because its pods would not find their data: {difference.text}"
+            holds.append(Note(text, f"{difference.hint}. Then run this undo again", need.user))
+        else:
+            others.append(Note(f"{need.user} lacks its former data: {difference.text}", difference.hint, need.claim))
+    return holds, others
+
+
+def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Difference | None:
+    if not volumes.had_data(facts, need.claim, need.former):
+        return None
+    former = _former_row(facts, need)
+    claim = bodies.get(need.claim) or facts.live.get(need.claim)
+    if claim is None:
+        deletion = facts.last(need.claim, "delete")
+        undo = command("knarr undo {}", deletion.entry if deletion else facts.entry.id)
+        return _Difference(f"{need.claim} stays deleted", f"to bring it back, run `{undo} {need.claim.arguments}`")
+    volume = volumes.volume_key(claim)
+    planned = bodies.get(volume) or (facts.volumes or {}).get(volume.name) or former_volume(facts, volume.name)
+    present = claim_row(claim, planned)
+    if present.has_data_of(former):
+        return None
+    if is_terminating(claim):
+        user = claims_in_use(facts).get(need.claim, "its workload")
+        hint = f"that cannot be stopped. Scale {user} to 0 or delete it, so that the claim can come back with its data"
+        return _Difference(f"{need.claim} is being deleted", hint)
+    return _other_volume(facts, need, former, present)
+
+
+def _former_row(facts: Facts, need: Need) -> DataRow:
+    search = facts.bins.get(need.claim, BinSearch())
+    return claim_row(need.former, former_volume(facts, volumes.volume_key(need.former).name), search.entry)
+
+
+def _other_volume(facts: Facts, need: Need, former: DataRow, present: DataRow) -> _Difference | None:
+    text = f"{need.claim} has another volume now"
+    hint = volumes.way_to_former_data(facts, need.claim, need.former)
+    if sources := set(_restored_from(facts, present.volume)):  # The user has chosen its data since.
+        is_back = not former.bin_entry or former.bin_entry.partition("@")[0] in sources
+        return None if is_back else _Difference(text, hint, is_recoverable=False)
+    search = facts.bins.get(need.claim)
+    is_retained = former.volume in (facts.volumes or {})
+    if former.bin_entry or former.backup.id or is_retained or search is None or search.problem:
+        return _Difference(text, hint)
+    return _Difference(f"{text}, and the former one is not in the bin", hint, is_recoverable=False)
+
+
+def _restored_from(facts: Facts, volume: str) -> Iterator[str]:
+    """The ids of the backups and the entries of the bin that were put into a volume since the entry."""
+    for key in known_keys(facts, kinds.CONFIG_MAPS):
+        for task in (facts.live.get(key), *(each.before for each in facts.later.get(key, ()))):
+            if task and (source := bin.restored_source(task, volume, facts.entry.time.timestamp())):
+                yield source

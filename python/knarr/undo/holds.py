@@ -1,0 +1,62 @@
+"""Takes the steps out of a plan that would be harmful without the others. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from knarr.kits.objects import controller_uid, uid_of
+from knarr.kits.text.wording import format_names
+from knarr.undo.data_forecast import data_differences
+from knarr.undo.facts import Facts
+from knarr.undo.limits import GRANTS, limit_holds
+from knarr.undo.needed_data import Need
+from knarr.undo.objects import Key
+from knarr.undo.plan import Note, UndoPlan
+from knarr.undo.recreation import is_derived
+
+
+def without_unsafe(facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> UndoPlan:
+    """The plan without the steps that would start pods without their data, or leave rights without their limits."""
+    if plan.refusals or plan.waits:
+        return plan
+    holds, differences = data_differences(facts, plan, needs)
+    plan = _hold_back(replace(plan, missing=[*plan.missing, *differences]), holds)
+    return _hold_back(plan, limit_holds(facts, plan))
+
+
+def _hold_back(plan: UndoPlan, notes: Sequence[Note]) -> UndoPlan:
+    """An object that stays as it is may still use what the entry has created. So that stays too, except rights."""
+    held = {each.key for each in notes}
+    is_in_use = any(step.key in held and step.action != "delete" for step in plan.steps)
+    plan = without_steps(plan, [*notes, *_derived_from(plan, held)])
+    created = {step.key for step in plan.steps if step.action == "create"}
+    kept = [step.key for step in plan.steps if step.action == "delete" and step.key not in created]
+    kept = [key for key in kept if is_in_use and not key.is_a(*GRANTS)]
+    if not kept:
+        return plan
+    note = Note(f"not deleted before the steps that are held back: {format_names(list(map(str, kept)))}")
+    return replace(without_steps(plan, [replace(note, key=key) for key in kept]), missing=[*plan.missing, note])
+
+
+def _derived_from(plan: UndoPlan, held: set[Key | None]) -> list[Note]:
+    """What an operator has made from an object must not run without it."""
+    creations = [step for step in plan.steps if step.action == "create"]
+    owners = {uid_of(step.before): step.key for step in creations if step.key in held}
+    return [
+        Note(f"{step.key} is held back with its owner {owners[controller_uid(step.before)]}", key=step.key)
+        for step in creations
+        if step.key not in held and is_derived(step.key, step.before) and controller_uid(step.before) in owners
+    ]
+
+
+def without_steps(plan: UndoPlan, notes: Sequence[Note]) -> UndoPlan:
+    """The plan with these notes in place of the steps on their objects."""
+    keys = {each.key for each in notes}
+    return replace(
+        plan,
+        steps=[each for each in plan.steps if each.key not in keys],
+        warnings=[each for each in plan.warnings if each.key is None or each.key not in keys],
+        dangers=[each for each in plan.dangers if each.key is None or each.key not in keys],
+        missing=[*plan.missing, *notes],
+    )

@@ -1,0 +1,151 @@
+"""Finds the claims whose data must be back before an undo may start pods. Pure.
+
+It compares the tables of data before and after the entry. A claim is needed if the entry took a path to it from a
+workload, whatever has happened to the claim, and whoever did that. An operator's workloads and claims count for its
+custom object.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from knarr.client import resources as kinds
+from knarr.client.protocol import Object
+from knarr.client.workload_resources import workload_resources
+from knarr.diagnosis.data_table import DataRow, data_table
+from knarr.kits.objects import at, is_terminating, owners_of, uid_of
+from knarr.undo import recreation
+from knarr.undo.effects import Effect
+from knarr.undo.facts import Facts
+from knarr.undo.former_state import former_claim, former_object, known_keys
+from knarr.undo.objects import Key
+
+WORKLOADS: Final = (*workload_resources(), kinds.PODS)
+
+
+class Need(NamedTuple):
+    user: Key  # the workload or the custom object whose step would start the pods
+    claim: Key
+    former: Object  # the claim before the entry
+
+
+def find_needs(facts: Facts, effects: Sequence[Effect]) -> list[Need]:
+    claims = {key: former_claim(facts, key) for key in known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS)}
+    bound = {key: claim for key, claim in claims.items() if claim and at(claim, "spec", "volumeName")}
+    if not bound:
+        return []
+    of_workloads = list(_of_workloads(facts, effects))
+    pairs = dict.fromkeys([*of_workloads, *_of_owners(facts, effects), *_of_finalizers(effects, of_workloads)])
+    return [Need(user, claim, bound[claim]) for user, claim in pairs if claim in bound]
+
+
+def may_need_data(effect: Effect) -> bool:
+    """Whether it is worth reading the claims of its namespace."""
+    if effect.before is None:
+        return False
+    if effect.key.is_a(*WORKLOADS):
+        return any(row.claim for row in data_table([effect.before]).values())
+    return may_have_operator(effect)
+
+
+def may_have_operator(effect: Effect) -> bool:
+    """Whether an operator may have removed pods or claims because of it."""
+    is_changed = effect.deleted or (effect.is_edit and at(effect.before, "spec") != at(effect.after, "spec"))
+    return effect.key.is_custom and bool(is_changed)
+
+
+def claims_in_use(facts: Facts) -> dict[Key, str]:
+    """The claims that the live workloads use, each with the title of one of those."""
+    live = filter(None, (facts.live.get(key) for key in known_keys(facts, *WORKLOADS)))
+    rows = data_table(live).items()
+    return {_claim_key(path.workload.namespace, row): str(path.workload) for path, row in rows if row.claim}
+
+
+class Dependents:
+    """Who owned what before the entry."""
+
+    def __init__(self, facts: Facts) -> None:
+        self._by_owner: dict[str, list[tuple[Key, Object]]] = {}
+        for key in dict.fromkeys([*facts.later, *facts.live]):
+            if item := former_object(facts, key):
+                for owner in owners_of(item):
+                    self._by_owner.setdefault(owner.get("uid", ""), []).append((key, item))
+
+    def of(self, key: Key, item: Object) -> dict[Key, Object]:
+        """Also those through several owners."""
+        found: dict[Key, Object] = {}
+        pending = [item]
+        while pending:
+            for dependent, state in self._by_owner.get(uid_of(pending.pop()), ()):
+                if dependent not in found and key.namespace in ("", dependent.namespace):
+                    found[dependent] = state
+                    pending.append(state)
+        return found
+
+
+def _of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tuple[Key, Key]]:
+    for effect in effects:
+        key, before = effect.key, effect.before
+        if before is None or not key.is_a(*WORKLOADS) or (effect.deleted and recreation.is_made_anew(key, before)):
+            continue
+        after = effect.after if effect.is_edit else None
+        yield from ((key, claim) for claim in _claims_taken(before, after))
+        if after and at(before, "spec", "template") != at(after, "spec", "template"):
+            # The way back replaces the pods, and only they keep a deleted claim.
+            yield from ((key, claim) for claim in _claims_taken(before, None) if is_terminating(facts.live.get(claim)))
+
+
+def _of_owners(facts: Facts, effects: Sequence[Effect]) -> Iterator[tuple[Key, Key]]:
+    custom = list(filter(may_have_operator, effects))
+    if not custom:
+        return
+    dependents = Dependents(facts)
+    for effect in custom:
+        before = effect.before or {}
+        end = _next_edit(facts, effect)
+        for key, item in dependents.of(effect.key, before).items():
+            after = _left_by_operator(facts, key, item, end) if effect.is_edit else None
+            if key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS) and after is None:
+                yield effect.key, key
+            elif key.is_a(*WORKLOADS):
+                yield from ((effect.key, claim) for claim in _claims_taken(item, after))
+
+
+def _of_finalizers(effects: Sequence[Effect], of_workloads: Iterable[tuple[Key, Key]]) -> Iterator[tuple[Key, Key]]:
+    """An operator would make anew what it has deleted for its finalizer, although its object did not own that."""
+    taken_along = {each.key for each in effects if each.is_taken_along}
+    claims = [each.key for each in effects if each.is_taken_along and each.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS)]
+    claims += [claim for workload, claim in of_workloads if workload in taken_along]
+    for effect in effects:
+        if effect.key.is_custom and not effect.is_taken_along and at(effect.deleted, "metadata", "finalizers"):
+            yield from ((effect.key, claim) for claim in claims)
+
+
+def _claims_taken(before: Object, after: Object | None) -> list[Key]:
+    """The claims that a workload had at a path, and has not there any more."""
+    present = data_table([after] if after else [])
+    rows = data_table([before]).items()
+    return [_claim_key(path.workload.namespace, row) for path, row in rows if row.claim and present.get(path) != row]
+
+
+def _claim_key(namespace: str, row: DataRow) -> Key:
+    return Key.of(kinds.PERSISTENT_VOLUME_CLAIMS, namespace, row.claim)
+
+
+def _next_edit(facts: Facts, effect: Effect) -> float:
+    """The revision of the next change to a custom object's spec. What its operator did after that has another cause."""
+    changes = facts.others_changes(effect.key)
+    return next((each.revision for each in changes if at(each.before, "spec") != at(each.after, "spec")), math.inf)
+
+
+def _left_by_operator(facts: Facts, key: Key, former: Object, end: float) -> Object | None:
+    """A dependent after what programs did to it before the revision `end`; None if they have deleted it."""
+    changes = [each for each in facts.later.get(key, ()) if each.revision < end and each.operation != "erase"]
+    state = former
+    for change in (each for each in changes if each.user.startswith("system:")):
+        if change.after is None or is_terminating(change.after):
+            return None
+        state = change.after
+    return state

@@ -1,0 +1,180 @@
+"""Reads the result of an undo, and lists where it is not what the plan promised."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from knarr.client import resources as kinds
+from knarr.client.errors import ApiError, Forbidden, NotFound
+from knarr.client.field_diff import FieldChange, field_changes
+from knarr.client.history import Change, read_changes
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Object, Resource
+from knarr.diagnosis.data_table import claim_row
+from knarr.kits.objects import at, is_terminating, labels_of, owners_of, resource_version_of, uid_of
+from knarr.kits.text.wording import command, format_names
+from knarr.undo import recreation, volumes
+from knarr.undo.executor import POLL_SECONDS
+from knarr.undo.facts import Facts
+from knarr.undo.needed_data import Need
+from knarr.undo.objects import Key, is_by_undo
+from knarr.undo.plan import Note, Step, UndoPlan
+from knarr.undo.surroundings import list_by_key
+
+_SINGLE_READS_MAX: Final = 5  # More objects of one kind and namespace are read with a list.
+_RECENT_CHANGES: Final = 100  # among which the undo's own write to an object is looked for
+_RELEASE_SECONDS_MAX: Final = 30.0  # how long a StatefulSet that grows again may take to get a claim back from its pod
+_CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
+
+
+async def check_outcome(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Note]:
+    """The differences that the plan has not named."""
+    again = f"run `{command('knarr undo {}', plan.entry.id)}{f' {facts.only.arguments}' if facts.only else ''}` again"
+    try:
+        differences = await _object_differences(client, plan)
+        differences = await _data_differences(client, facts, plan, needs) | differences
+    except ApiError as error:
+        return [Note(f"the steps were carried out, but their result could not be read: {error.message}", again)]
+    hint = f"{again}. It takes back the rest, or says what is in the way"
+    return [Note(f"{key} {text}", hint, key) for key, text in differences.items()]
+
+
+async def _read(client: HttpClient, wanted: Iterable[tuple[Resource, Key]]) -> dict[Key, Object]:
+    """The objects that exist, and maybe others."""
+    groups: dict[tuple[Resource, str], list[Key]] = {}
+    for resource, key in wanted:
+        groups.setdefault((resource, key.namespace), []).append(key)
+    found: dict[Key, Object] = {}
+    for (resource, namespace), keys in groups.items():
+        if len(keys) > _SINGLE_READS_MAX:
+            with suppress(Forbidden, NotFound):
+                found |= await list_by_key(client, resource, namespace)
+                continue
+        for key in keys:
+            with suppress(NotFound):
+                found[key] = await client.get(resource, key.name, namespace)
+    return found
+
+
+# Objects
+
+
+async def _object_differences(client: HttpClient, plan: UndoPlan) -> dict[Key, str]:
+    steps = {step.key: step for step in plan.steps if step.action in ("create", "update", "delete")}
+    found = await _read(client, ((step.resource, key) for key, step in steps.items()))
+    warned = {each.key for each in plan.warnings}  # The plan has said how these differ.
+    differences = {}
+    for key, step in steps.items():
+        live = found.get(key)
+        if step.action == "delete":
+            if live is not None and not is_terminating(live) and not recreation.is_default_account(key):
+                differences[key] = "was deleted, but exists again"
+        elif step.action == "create" and recreation.is_replaceable(key, step.before):
+            continue  # It is its operator's again.
+        elif live is None or is_terminating(live):
+            differences[key] = "has been deleted meanwhile"
+        elif uid_of(live) != (uid_of(step.live) or plan.new_uids.get(uid_of(step.before))):
+            differences[key] = "has been replaced meanwhile"
+        elif not (step.action == "create" and key in warned) and (paths := await _wrong_fields(client, step, live)):
+            differences[key] = f"does not have its former {format_names(paths)}"
+    return differences
+
+
+async def _wrong_fields(client: HttpClient, step: Step, live: Object) -> list[str]:
+    """The fields that the server has not taken, or that something has set to the entry's value again. Any other later
+    change is somebody's own."""
+    wrong = _differing(step, live)
+    if not wrong or step.is_rescue:
+        return []
+    key = step.key
+    changes = await read_changes(
+        client,
+        limit=_RECENT_CHANGES,
+        group=key.group,
+        resource=key.plural,
+        namespace=key.namespace,
+        name=key.name,
+        secrets=True,
+    )
+    written = next((each.after for each in reversed(changes) if _is_write_of(step, live, each)), None)
+    not_taken = {each.path for each in _differing(step, written or live)}
+    of_entry = field_changes(step.live, step.body) if step.action == "update" else []
+    return [each.path for each in wrong if each.path in not_taken or each in of_entry]
+
+
+def _is_write_of(step: Step, live: Object, change: Change) -> bool:
+    is_newer = change.revision > resource_version_of(step.live)
+    return is_newer and is_by_undo(change) and uid_of(change.after) == uid_of(live)
+
+
+def _differing(step: Step, live: Object) -> list[FieldChange]:
+    """The step's fields that have other values. What the server and controllers add to a new object is none of them."""
+    if step.action == "update":
+        own = tuple(each.path for each in field_changes(step.live, step.body))
+        return [each for each in field_changes(live, step.body) if _overlaps(each.path, own)]
+    if _summary(live) == _summary(step.body):
+        return []
+    return [each for each in field_changes(_summary(live), _summary(step.body)) if each.new and not _is_order(each)]
+
+
+def _summary(item: Object) -> Object:
+    content = {name: value for name, value in item.items() if name not in ("apiVersion", "kind", "status")}
+    return content | {"metadata": {"labels": labels_of(item)}}
+
+
+def _is_order(change: FieldChange) -> bool:
+    """Whether a list has only gained items, or has them in another order."""
+    are_lists = isinstance(change.old, list) and isinstance(change.new, list)
+    return are_lists and all(each in change.old for each in change.new)
+
+
+def _overlaps(path: str, others: Iterable[str]) -> bool:
+    def is_inside(inner: str, outer: str) -> bool:
+        return inner == outer or inner.startswith((f"{outer}.", f"{outer}["))
+
+    return any(is_inside(path, other) or is_inside(other, path) for other in others)
+
+
+# Data
+
+
+async def _data_differences(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> dict[Key, str]:
+    """Compare each claim with the one that the plan was made for. The plan has compared that with the former one."""
+    named = {each.key for each in plan.missing}
+    expected = {need.claim: facts.live.get(need.claim) for need in needs if need.user not in named}
+    expected |= {step.key: step.body for step in plan.steps if step.action == "create" and step.key.is_a(_CLAIMS)}
+    claims = {key: claim for key, claim in expected.items() if claim and volumes.volume_key(claim).name}
+    found = await _settled_claims(client, list(claims))
+    differences = {}
+    for key, claim in claims.items():
+        if key not in found or is_terminating(found[key]):
+            differences[key] = "has been deleted meanwhile, so its pods may start on an empty volume"
+        elif not claim_row(found[key], None).has_data_of(claim_row(claim, None)):
+            differences[key] = "has got another volume meanwhile, so its pods do not find their data"
+        elif _goes_with_pod(found[key]):
+            differences[key] = "still belongs to its pod, and is deleted with it"
+    restored = {step.key for step in plan.steps if step.action == "restore"} & found.keys()
+    wanted = {key: volumes.volume_key(found[key]) for key in restored}
+    existing = await _read(client, ((kinds.PERSISTENT_VOLUMES, each) for each in wanted.values()))
+    lacking = {key: "has no volume, although its data was restored" for key in wanted if wanted[key] not in existing}
+    return {key: text for key, text in (lacking | differences).items() if key not in named}
+
+
+async def _settled_claims(client: HttpClient, keys: Sequence[Key]) -> dict[Key, Object]:
+    """After a scale-down is taken back, it is open for a moment whether the claims go with their pods."""
+    end = time.monotonic() + _RELEASE_SECONDS_MAX
+    while True:
+        found = await _read(client, ((_CLAIMS, key) for key in keys))
+        if not any(_goes_with_pod(found.get(key)) for key in keys) or time.monotonic() > end:
+            return found
+        await client.wire.sleep(POLL_SECONDS)
+
+
+def _goes_with_pod(claim: Object | None) -> bool:
+    """Whether a StatefulSet has given a claim to its pod. The claim's name ends with that of the pod."""
+    name = at(claim, "metadata", "name") or ""
+    owners = () if is_terminating(claim) else owners_of(claim)
+    return any(each.get("kind") == "Pod" and name.endswith(f"-{each.get('name')}") for each in owners)

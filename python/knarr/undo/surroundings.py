@@ -1,0 +1,205 @@
+"""Reads what an entry did not change but its undo depends on: claims and their data, limits, and erased objects.
+
+It adds to the facts of reading.py, in the same order: live objects before their history, tasks before volumes, and
+volumes before the bin. Each kind is read with one list, however many objects it has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Final, Literal, Unpack
+
+from knarr.client import resources as kinds
+from knarr.client.discovery import discover
+from knarr.client.errors import Forbidden, NotFound
+from knarr.client.history import Change, Filters
+from knarr.client.http import HttpClient
+from knarr.client.pages import list_objects
+from knarr.client.protocol import Object, Resource
+from knarr.conventions import volume_tasks
+from knarr.conventions.volume_backups import is_local_path
+from knarr.kits.objects import is_terminating, name_of, namespace_of
+from knarr.undo import limits, volumes
+from knarr.undo.bin import Bins, running_restores, source_of
+from knarr.undo.completeness import erasures
+from knarr.undo.effects import Effect, own_effects
+from knarr.undo.facts import BinSearch, Facts
+from knarr.undo.former_state import known_keys
+from knarr.undo.needed_data import WORKLOADS, find_needs, may_have_operator, may_need_data
+from knarr.undo.objects import Key
+from knarr.undo.plan import Note
+from knarr.undo.reading import read_current
+
+_CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
+
+
+async def list_by_key(client: HttpClient, resource: Resource, namespace: str, selector: str = "") -> dict[Key, Object]:
+    """The objects of a kind, each with its `apiVersion` and `kind`. Raises ApiError."""
+    identity = {"apiVersion": resource.api_version, "kind": resource.kind}
+    found = list_objects(client, resource, namespace, label_selector=selector)
+    return {Key.of(resource, namespace_of(each), name_of(each)): identity | each async for each in found}
+
+
+async def read_surroundings(client: HttpClient, facts: Facts) -> list[Note]:
+    """Returns what the user may not check. Raises ApiError and UndoFailed."""
+    reader = _Reader(client, facts)
+    effects = facts.effects()
+    await reader.read_erasures(effects)
+    await reader.read_limits(effects)
+    unchecked = await reader.read_claims(effects)
+    await reader.read_volumes(facts.effects())
+    return unchecked
+
+
+class _Reader:
+    def __init__(self, client: HttpClient, facts: Facts) -> None:
+        self._client = client
+        self._facts = facts
+        self._lists: dict[tuple[Resource, str], bool] = {}
+
+    async def _changes(self, **filters: Unpack[Filters]) -> list[Change]:
+        """The changes since the entry began, without those that the user may not read."""
+        wanted: Filters = {"include": "lasting", "after": self._facts.entry.changes[0].revision - 1, **filters}
+        try:
+            history = await read_current(self._client, **wanted)
+        except Forbidden:
+            return []
+        return [change for entry in history.entries for change in entry.changes]
+
+    async def _read_kind(
+        self, resource: Resource, namespace: str, include: Literal["lasting", "all"] = "lasting"
+    ) -> bool:
+        """Add the objects of a kind and their changes. Returns False if the user may not list them."""
+        if (resource, namespace) in self._lists:
+            return self._lists[resource, namespace]
+        facts = self._facts
+        try:
+            found = await list_by_key(self._client, resource, namespace)
+        except (Forbidden, NotFound):
+            self._lists[resource, namespace] = False
+            return False
+        place = namespace or None
+        changes = await self._changes(group=resource.group, resource=resource.plural, namespace=place, include=include)
+        facts.add_changes(changes)
+        for key in (*found, *known_keys(facts, resource)):
+            if namespace in ("", key.namespace):
+                facts.live.setdefault(key, found.get(key))
+        self._lists[resource, namespace] = True
+        return True
+
+    async def read_erasures(self, effects: Sequence[Effect]) -> None:
+        """reading.py has read all changes of the namespaces in which the entry has deleted something."""
+        facts = self._facts
+        followed = {each.key.namespace for each in effects if each.deleted} - {""}
+        namespaces = {each.key.namespace for each in effects}
+        places: list[Filters] = [{"namespace": name} for name in sorted(namespaces - followed)]
+        for effect in effects:
+            if effect.deleted and effect.key.is_a(kinds.CUSTOM_RESOURCE_DEFINITIONS):
+                plural, _, group = effect.key.name.partition(".")
+                places.append({"group": group, "resource": plural})
+        for place in places:
+            changes = await self._changes(**place)
+            erased = {Key.of_change(each) for each in changes if each.operation == "erase"}
+            newest = {Key.of_change(each): each for each in sorted(changes, key=lambda each: each.revision)}
+            facts.add_changes([newest[key] for key in erased if newest[key].operation == "erase"])
+        if keys := [key for key in map(Key.of_change, erasures(facts)) if key not in facts.live]:
+            served, _ = await discover(self._client)
+            for resource in (each.resource for each in served if each.preferred):
+                for key in (each for each in keys if each.is_a(resource)):
+                    await self._get(key, resource)
+
+    async def _get(self, key: Key, resource: Resource) -> None:
+        if key not in self._facts.live:
+            try:
+                self._facts.live[key] = await self._client.get(resource, key.name, key.namespace)
+            except NotFound:
+                self._facts.live[key] = None
+            except Forbidden:
+                return
+
+    async def read_limits(self, effects: Sequence[Effect]) -> None:
+        facts = self._facts
+        granting = {each.key.namespace for each in effects if each.before and each.key.is_a(*limits.GRANTS)}
+        for resource in limits.LIMITS if granting else ():
+            for namespace in sorted(granting - {""}) if resource.namespaced else [""]:
+                await self._read_kind(resource, namespace)
+        if facts.only is not None:  # reading.py has left out the entry's other objects.
+            granting |= {facts.only.namespace}
+            for effect in own_effects(facts.entry.changes):
+                if limits.is_limit(effect.key) or effect.key.is_a(*limits.BINDINGS):
+                    await self._follow(effect.key, effect.resource)
+            if facts.only.namespace:
+                await self._read_kind(kinds.NETWORK_POLICIES, facts.only.namespace)
+        for namespace in sorted(granting - {""}):
+            await self._follow(Key.of(kinds.NAMESPACES, "", namespace), kinds.NAMESPACES)
+
+    async def _follow(self, key: Key, resource: Resource) -> None:
+        if key not in self._facts.live:
+            await self._get(key, resource)
+            changes = await self._changes(group=key.group, resource=key.plural, namespace=key.namespace, name=key.name)
+            self._facts.add_changes(changes)
+
+    async def read_claims(self, effects: Sequence[Effect]) -> list[Note]:
+        """The claims and the workloads beside each object that may start pods on a claim."""
+        facts = self._facts
+        users = list(filter(may_need_data, effects))
+        unchecked = []
+        for effect in users:
+            # The creations by controllers say which claim had a name at the time of the entry.
+            is_read = await self._read_kind(_CLAIMS, effect.key.namespace, include="all")
+            if not is_read and effect.key.is_a(*WORKLOADS):
+                text = f"you may not list claims, so it is not known whether {effect.key} finds its data"
+                unchecked.append(Note(text, "ask an administrator to run this undo again", effect.key))
+        doomed = {key.namespace for key in known_keys(facts, _CLAIMS) if is_terminating(facts.live.get(key))}
+        operated = {each.key.namespace for each in users if may_have_operator(each)}
+        for namespace in sorted(operated | (doomed if users else set())):
+            for resource in WORKLOADS:
+                await self._read_kind(resource, namespace)
+        return unchecked
+
+    async def read_volumes(self, effects: Sequence[Effect]) -> None:
+        facts = self._facts
+        claims = {need.claim: need.former for need in find_needs(facts, effects)}
+        claims |= {each.key: each.deleted for each in effects if each.deleted and each.key.is_a(_CLAIMS)}
+        keys = [each.key for each in effects] + [each.key for each in facts.listed]
+        if not claims and not any(key.is_a(_CLAIMS, kinds.NAMESPACES) for key in keys):
+            return
+        tasks: dict[str, Object] | None = None
+        with suppress(Forbidden):
+            tasks = await running_restores(self._client)
+        try:
+            found = await list_by_key(self._client, kinds.PERSISTENT_VOLUMES, "")
+        except Forbidden:
+            return
+        facts.volumes = {key.name: volume for key, volume in found.items()}
+        wanted = {key: volumes.volume_key(claim) for key, claim in claims.items()}
+        if wanted:
+            changes = await self._changes(resource=kinds.PERSISTENT_VOLUMES.plural, namespace="")
+            names = {each.name for each in wanted.values()}
+            facts.add_changes([each for each in changes if each.name in names and not each.group])
+        if tasks is not None:
+            await self._search_bins([(key, each) for key, each in wanted.items() if each.name], tasks)
+            if any(facts.live.get(key) and volumes.volume_key(facts.live[key] or {}) != wanted[key] for key in wanted):
+                await self._read_restores()
+
+    async def _search_bins(self, claims: Iterable[tuple[Key, Key]], tasks: dict[str, Object]) -> None:
+        """claims: each with its former volume. tasks: the running restores."""
+        facts = self._facts
+        bins = Bins(self._client)
+        for claim, key in claims:
+            if key.name in (facts.volumes or {}):
+                continue
+            volume = volumes.last_state(facts, key)
+            if task := tasks.get(claim.full_name):
+                facts.bins[claim] = BinSearch(source_of(task))
+            elif volume is None or is_local_path(volume):
+                with suppress(Forbidden):
+                    facts.bins[claim] = await bins.search(claim, key.name, volume, facts.entry.time.timestamp())
+
+    async def _read_restores(self) -> None:
+        """A restore may have put the former data into a claim's new volume."""
+        selector = f"{volume_tasks.LABEL}=restore"
+        self._facts.live |= await list_by_key(self._client, kinds.CONFIG_MAPS, volume_tasks.NAMESPACE, selector)
+        changes = await self._changes(namespace=volume_tasks.NAMESPACE, label_selector=selector)
+        self._facts.add_changes(changes)

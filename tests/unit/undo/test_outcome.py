@@ -1,0 +1,124 @@
+"""Goal: an undo carries out only a plan that is still true, and reports what differs afterwards. Method: a control
+plane in this process, which is changed while the question is open, or right after the undo's writes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from knarr.client.command_headers import one_command
+from knarr.client.errors import ConnectionFailed
+from knarr.client.wire import finish
+from knarr.sdk.sync import SyncClient
+from knarr.undo import UndoPlan, outcome, run
+from knarr.undo.run import Request, undo
+
+from tests.unit.undo.test_round_trips import client, cluster, config_map, last_entry
+
+__all__ = ["client", "cluster"]
+
+
+def undo_with_question(client: SyncClient, meanwhile: Callable[[], object]) -> tuple[UndoPlan, list[str]]:
+    """The outcome, and each plan that was shown. `meanwhile` runs during the first question."""
+    shown: list[str] = []
+
+    def confirm(plan: UndoPlan) -> None:
+        shown.append(str(plan))
+        if len(shown) == 1:
+            with one_command("another", is_separate=True):
+                meanwhile()
+
+    return finish(undo(client.http._http, Request(entry=last_entry(client), seconds=60, confirm=confirm))), shown
+
+
+def test_the_question_is_repeated_if_the_plan_has_changed(client: SyncClient) -> None:
+    owner = client.create(config_map("owner")).metadata
+    reference = {"apiVersion": "v1", "kind": "ConfigMap", "name": owner.name, "uid": owner.uid}
+    plan, shown = undo_with_question(client, lambda: client.create(config_map("a", {"ownerReferences": [reference]})))
+    assert ["DATA:" in each for each in shown] == [False, True] and plan.is_done
+
+
+def test_an_unrelated_change_does_not_repeat_the_question(client: SyncClient) -> None:
+    client.create(config_map("a", mode="1"))
+    client.patch("configmap/a", patch={"data": {"mode": "2"}})
+    plan, shown = undo_with_question(client, lambda: client.patch("configmap/a", patch={"data": {"color": "red"}}))
+    assert len(shown) == 1 and plan.is_done and not plan.missing
+    assert client.get("configmap/a").data == {"mode": "1", "color": "red"}
+
+
+def test_nothing_is_written_if_a_refusal_arises_during_the_question(client: SyncClient) -> None:
+    client.create([config_map("a"), config_map("b")])
+    client.delete([config_map("a"), config_map("b")])
+    plan, _ = undo_with_question(client, lambda: client.create(config_map("b")))
+    assert plan.refusals and not plan.is_done
+    assert "a" not in [each.metadata.name for each in client.list("configmaps")]
+
+
+def after_the_writes(monkeypatch: pytest.MonkeyPatch, action: Callable[[], object]) -> None:
+    async def check_later(*arguments: Any) -> Any:
+        with one_command("another", is_separate=True):
+            action()
+        return await outcome.check_outcome(*arguments)
+
+    monkeypatch.setattr(run, "check_outcome", check_later)
+
+
+@pytest.mark.parametrize(
+    ("data", "expected"),
+    [({"mode": "2"}, ["does not have its former data.mode"]), ({"mode": "3"}, []), ({"color": "red"}, [])],
+)
+def test_an_edit_that_is_made_again_at_once_is_not_undone(client, monkeypatch, data: Any, expected: Any) -> None:
+    client.create(config_map("a", mode="1"))
+    client.patch("configmap/a", patch={"data": {"mode": "2"}})
+    after_the_writes(monkeypatch, lambda: client.patch("configmap/a", patch={"data": data}))
+    assert [each.text.split(" ", 2)[2] for each in client.undo().missing] == expected
+
+
+@pytest.mark.parametrize("count", [1, 10])
+def test_an_object_that_does_not_stay_is_not_undone(client: SyncClient, monkeypatch: Any, count: int) -> None:
+    objects = [config_map(f"a{index}", mode="1") for index in range(count)]
+    client.create(objects)
+    client.delete(objects)
+    after_the_writes(monkeypatch, lambda: client.delete("configmap/a0"))
+    plan = client.undo()
+    assert [each.text for each in plan.missing] == [f"ConfigMap {client.namespace}/a0 has been deleted meanwhile"]
+    assert f"`knarr undo {plan.entry.id}`" in plan.missing[0].hint
+
+
+def test_an_object_that_is_created_again_at_once_is_not_undone(client: SyncClient, monkeypatch: Any) -> None:
+    client.create(config_map("a"))
+    after_the_writes(monkeypatch, lambda: client.create(config_map("a")))
+    assert "exists again" in client.undo().missing[0].text
+
+
+def test_a_result_that_cannot_be_read_is_no_success(client: SyncClient, monkeypatch: Any) -> None:
+    async def fail(*_: object) -> None:
+        raise ConnectionFailed("the cable was pulled")
+
+    client.create(config_map("a"))
+    monkeypatch.setattr(outcome, "_read", fail)
+    plan = client.undo()
+    assert plan.is_done and "could not be read: the cable was pulled" in plan.missing[0].text
+
+
+def test_a_claim_that_goes_during_the_undo_is_named_and_comes_back_next(client: SyncClient, monkeypatch: Any) -> None:
+    name = client.namespace
+    common = {"accessModes": ["ReadWriteOnce"], "storageClassName": name}
+    volume = {"capacity": {"storage": "1Gi"}, "hostPath": {"path": "/data"}, **common}
+    claim = {"resources": {"requests": {"storage": "1Gi"}}, **common}
+    client.create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": volume})
+    client.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": claim})
+    client.wait("pvc/data", "jsonpath={.status.phase}=Bound")
+    container = {"name": "main", "image": "db", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+    volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+    template = {"spec": {"containers": [container], "volumes": volumes, "restartPolicy": "Never"}}
+    spec = {"schedule": "0 0 29 2 *", "jobTemplate": {"spec": {"template": template}}}
+    client.create({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "report"}, "spec": spec})
+    client.delete("cronjob/report")
+    with monkeypatch.context() as patch:
+        after_the_writes(patch, lambda: client.delete("pvc/data"))
+        plan = client.undo()
+    assert [each.key.name for each in plan.missing if each.key] == ["data"]
+    assert not client.undo(plan.entry).missing
+    assert client.wait("pvc/data", "jsonpath={.status.phase}=Bound").spec.volumeName == name
