@@ -50,7 +50,12 @@ def restore(world: World, master: Host, volume: Volume, due: Mapping[str, str], 
         if done.code == 0:
             break
         message, hint = complaint(done.err)
-        values = {"--stop-pods": [], "--node": [node.name], "--from": [largest_source(message, world.copies)]}
+        values = {
+            "--stop-pods": [],
+            "--again": [],
+            "--node": [node.name],
+            "--from": [largest_source(message, world.copies)],
+        }
         if not (asked := {flag: values[flag] for flag in restore_flags(hint) if flag not in flags}):
             raise Violation("restores", f"no hint brings {volume.claim} back: {done.err.strip()}")
         flags |= asked

@@ -16,7 +16,7 @@ IF_LOST = re.compile(r"\b(?:if|unless)\b.*\b(?:lost|gone|for good|never|no other
 IF_MOVED = re.compile(r"\bif\b.*\b(?:addresses have changed|new addresses|have moved)\b", re.IGNORECASE)
 CLAUSE_END = re.compile(r"(?:[.;]|, or) (?=[^`]*(?:`[^`]*`[^`]*)*$)")  # outside of backticks
 EVERYWHERE = re.compile(r"\b(?:every|each|all) hosts?\b")
-RESTORE_FLAG = re.compile(r"--(?:stop-pods|node|from)\b")
+RESTORE_FLAG = re.compile(r"--(?:stop-pods|again|node|from)\b")
 SOURCE = re.compile(r"\b([0-9a-f]{8}|pvc-\S+) [^(;]*\([^)]*?([\d.]+) (\w+)\)")  # its id, and its size with the unit
 UNITS = ("B", "KiB", "MiB", "GiB")
 ON_A_MASTER = re.compile(r"\bon (?:a|another|one|a working|any) master\b|\bon another\b", re.IGNORECASE)
