@@ -23,6 +23,9 @@ _PROCESSES_MAX: Final = 32
 #: On other file systems, a server or a daemon decides who may write.
 _LOCAL_TYPES: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "zfs", "tmpfs", "overlay"})
 _DEAD_MOUNT: Final = (errno.ENOTCONN, errno.ESTALE)
+#: The container has ended or has changed its root, or the mount is a file.
+_NOTHING_THERE: Final = (errno.ENOENT, errno.ESRCH, errno.ENOTDIR)
+_SERVED_TYPES: Final = ("nfs", "cifs", "smb", "ceph", "fuse", "9p", "virtiofs")  # prefixes, as of nfs4 and fuse.sshfs
 _OCTAL: Final = re.compile(r"\\([0-7]{3})")
 
 
@@ -53,11 +56,38 @@ class _Row(NamedTuple):
 
 def examine(container: RunningContainer, node_device: int) -> Iterator[Trouble]:
     """node_device: that of the data directory, whose space the node reports itself."""
-    table = _read_table(container.processes[0])
+    try:
+        table = _read_table(container.processes[0])
+    except OSError as error:
+        if _is_failure(error, container):
+            yield Trouble("unexamined", container.name, detail=error.strerror or "")
+        return
     for mount in container.mounts:
-        with suppress(OSError):  # The container has ended, or the mount is a file.
-            if found := _examine_mount(container, mount, table, node_device):
-                yield Trouble(found[0], container.name, mount.path, mount.source.claim, found[1])
+        try:
+            found = _examine_mount(container, mount, table, node_device)
+        except OSError as error:
+            found = _judge_error(error, mount, table) if _is_failure(error, container) else None
+        if found:
+            yield Trouble(found[0], container.name, mount.path, mount.source.claim, found[1])
+
+
+def _is_failure(error: OSError, container: RunningContainer) -> bool:
+    """Whether there was something to examine. While a process ends, /proc also returns EACCES and EINVAL for it."""
+    if error.errno in _NOTHING_THERE:
+        return False
+    try:
+        os.readlink(container.processes[0] / "root")
+    except OSError as second:
+        return second.errno not in _NOTHING_THERE
+    return True
+
+
+def _judge_error(error: OSError, mount: VolumeMount, table: Sequence[_Row]) -> tuple[State, str]:
+    """A file server that denies access to root, as NFS does by default, works as it was set up."""
+    above = [row for row in table if PurePosixPath(mount.path).is_relative_to(row.point)]
+    if isinstance(error, PermissionError) and above and above[-1].kind.startswith(_SERVED_TYPES):
+        return "denied", ""
+    return "unexamined", error.strerror or ""
 
 
 def _examine_mount(
