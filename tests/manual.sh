@@ -8,8 +8,8 @@
 #   helm, macos, metrics_server, monitoring                                  no arguments
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
-#   authorization, clients, conformance, dra, drill, fuzz, histories, instructions, kubelet, packages, plan, record, scheduler,
-#   services, mutants, mutations, soak, suites, upgrade                      NAME --help lists the arguments
+#   accidents, authorization, clients, conformance, dra, drill, fuzz, histories, instructions, kubelet, packages, plan, record,
+#   scheduler, services, mutants, mutations, soak, suites, upgrade           NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
 # ROUNDS=N, SEED=N: databases makes this many backups, and chooses its kills by this seed.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
@@ -63,6 +63,14 @@ test_histories() { run_module tests.peers.oracle.histories "$@"; }
 test_manifests() { run_module tests.peers.differential.manifests "$@"; }
 test_plan() { run_module tests.manual.plan.run "$@"; }
 test_scheduler() { run_module tests.peers.oracle.scheduler "$@"; }
+
+test_accidents() {
+    use_containers
+    install_packages restic=restic rsync=rsync
+    HELM=${HELM:-$(program_path helm)}
+    export HELM
+    offline python -m tests.chaos.accidents "$@"
+}
 
 test_addons() {
     use_containers

@@ -52,6 +52,7 @@ jobs:
           - devices
           - dra
           - drill
+          - accidents
           - authorization
           - backups
           - clients

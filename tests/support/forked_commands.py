@@ -47,6 +47,28 @@ def split_prefix(words: Sequence[str]) -> HostCommand:
     return HostCommand(words, network, "")
 
 
+class ForkedCommand:
+    """A running command, with `pid` and `wait` like those of `subprocess.Popen`."""
+
+    def __init__(self, words: Sequence[str], replies: socket.socket) -> None:
+        self._words = words
+        self._replies = replies
+        self._code: int | None = None
+        pid = replies.recv(16)
+        assert pid, "the fork server has ended"
+        self.pid = int(pid)
+
+    def wait(self, timeout: float | None) -> int:
+        if self._code is None:
+            self._replies.settimeout(timeout)
+            try:
+                self._code = int(self._replies.recv(16))
+            except TimeoutError:
+                raise subprocess.TimeoutExpired(self._words, timeout or 0) from None
+            self._replies.close()
+        return self._code
+
+
 class ForkServer:
     """Several threads may use it at once."""
 
@@ -89,6 +111,14 @@ class ForkServer:
                 raise subprocess.TimeoutExpired(words, timeout, bytes(out.buffer.read()), bytes(err.buffer.read()))
             return subprocess.CompletedProcess(words, code, out.read(), err.read())
 
+    def start(self, words: Sequence[str], environment: Mapping[str, str], files: list[int]) -> ForkedCommand | None:
+        """Like `subprocess.Popen` with these three standard files. Returns None if the command cannot be forked."""
+        command = split_prefix(words)
+        if not self._can_fork(command, environment):
+            return None
+        with open(command.network, "rb") as network:
+            return self._send(command, environment, [network.fileno(), *files])
+
     def _can_fork(self, command: HostCommand, environment: Mapping[str, str]) -> bool:
         changed = {name for name, _ in environment.items() ^ self._environment.items()}
         return (
@@ -103,22 +133,21 @@ class ForkServer:
         self, command: HostCommand, environment: Mapping[str, str], descriptors: list[int], timeout: float
     ) -> int | None:
         """Returns the exit code, or None if the command was killed at the timeout."""
+        forked = self._send(command, environment, descriptors)
+        with suppress(subprocess.TimeoutExpired):
+            return forked.wait(timeout)
+        with suppress(ProcessLookupError):
+            os.kill(forked.pid, signal.SIGKILL)
+        forked.wait(None)
+        return None
+
+    def _send(self, command: HostCommand, environment: Mapping[str, str], descriptors: list[int]) -> ForkedCommand:
         variables = {name: os.fspath(value) for name, value in environment.items()}
         request = command._asdict() | {"environment": variables, "directory": os.getcwd()}
         replies, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with replies:
-            with theirs:
-                socket.send_fds(self._requests, [json.dumps(request).encode()], [theirs.fileno(), *descriptors])
-            pid = replies.recv(16)
-            assert pid, "the fork server has ended"
-            replies.settimeout(timeout)
-            with suppress(TimeoutError):
-                return int(replies.recv(16))
-            with suppress(ProcessLookupError):
-                os.kill(int(pid), signal.SIGKILL)
-            replies.settimeout(None)
-            replies.recv(16)
-            return None
+        with theirs:
+            socket.send_fds(self._requests, [json.dumps(request).encode()], [theirs.fileno(), *descriptors])
+        return ForkedCommand(command.words, replies)
 
 
 # tests/conftest.py sets it for the files that may use it.

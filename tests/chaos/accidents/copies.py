@@ -1,0 +1,122 @@
+"""Keeps account of where an application's records are: in its volumes, the bin or backups. It can also fill a disk."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterable, Iterator, Mapping
+from random import Random
+from typing import NamedTuple
+
+from tests.chaos.accidents import judge
+from tests.chaos.accidents.applications import CLAIMS, RECORDS
+from tests.chaos.accidents.judge import Records, State
+from tests.chaos.accidents.observer import Observer, parse_records, read_records
+from tests.chaos.accidents.site import FILLER, MASTER, Node, Site
+from tests.support.polling import eventually
+
+BALLAST_SHARE = 0.06  # of the disk, for each volume
+LOSS_SECONDS = 10.0  # A directory that is being renamed can be missed once.
+
+
+class Source(NamedTuple):
+    """What a claim can be restored from. contents: the records of each claim that such a restore must set."""
+
+    id: str
+    claim: str
+    kind: str
+    contents: Mapping[str, Records]
+
+
+class Copies:
+    def __init__(self, site: Site, namespace: str, observer: Observer) -> None:
+        self._site = site
+        self._namespace = namespace
+        self._observer = observer
+        self._backups: list[Source] = []
+        self._accepted: dict[str, set[str]] = {claim: set() for claim in CLAIMS}
+        self._given_up: dict[str, list[State]] = {claim: [] for claim in CLAIMS}  # Their pods may still write.
+
+    def prepare_backup(self) -> None:
+        for claim in CLAIMS:
+            self._site.backups.prepare(f"{self._namespace}/{claim}")
+
+    def read_new_backups(self) -> dict[str, Records]:
+        """The records in the backups that were made since the last call, by claim. They count as made together."""
+        contents: dict[str, Records] = {}
+        known = {each.id for each in self._backups}
+        for claim in CLAIMS:
+            name = f"{self._namespace}/{claim}"
+            for backup in self._site.backups.ids(name) - known:
+                contents[claim] = parse_records(self._site.backups.read(name, backup, RECORDS))
+                self._backups.append(Source(backup, claim, "backup", contents))
+        return contents
+
+    def sources(self) -> list[Source]:
+        ids = {each for claim in CLAIMS for each in self._site.backups.ids(f"{self._namespace}/{claim}")}
+        found = [each for each in self._backups if each.id in ids]
+        for claim in CLAIMS:
+            for name, path in self._observer.bin_entries(claim).items():
+                found.append(Source(name, claim, "bin", {claim: read_records(path / RECORDS)}))
+        return found
+
+    def _lost(self) -> dict[str, list[str]]:
+        ledger = self._observer.ledger()
+        directories, sources = self._observer.directories(), self.sources()
+        lost = {}
+        for claim in CLAIMS:
+            copies = [read_records(each / RECORDS) for each in directories[claim]]
+            copies += [each.contents[claim] for each in sources if each.claim == claim]
+            accepted = self._accepted[claim].union(
+                *(judge.final_records(each, claim, ledger) for each in self._given_up[claim])
+            )
+            lost[claim] = judge.lost_records(ledger, copies, accepted)
+        return lost
+
+    def check(self) -> Iterator[str]:
+        try:
+            eventually(lambda: not any(self._lost().values()), LOSS_SECONDS, step=1)
+        except AssertionError:
+            for claim, records in self._lost().items():
+                if records:
+                    yield f"{claim} has lost {judge.summary(records)}: they are in no volume, bin or backup"
+
+    def give_up(self, names: Iterable[str], state: State) -> None:
+        """Accept the loss of these entries of the bin, and of the data that these claims have in this state."""
+        plain_names = {name.rpartition("/")[2].partition("@")[0] for name in names}
+        for source in self.sources():
+            if source.id in plain_names:
+                self._accepted[source.claim].update(source.contents[source.claim])
+        for claim in plain_names.intersection(state.volumes):
+            self._given_up[claim].append(state)
+
+    def fill_disk(self, name: str, random: Random) -> Node:
+        """Add ballast to the volumes, and shrink their disk. It then has room for a copy of one volume, but not for
+        the bin as well. The master's may be too full for any bin; on the worker's, that would also evict the pod."""
+        node = self._site.nodes[name]
+        free_share = random.choice((0.03, 0.09) if name == MASTER else (0.18, 0.22))
+        ballasts = [path / "ballast" for paths in self._observer.directories().values() for path in paths]
+        used = max(shutil.disk_usage(node.disk).used, 8 << 20)
+        size = int(used / (1 - free_share - BALLAST_SHARE * len(CLAIMS)))
+        for ballast in ballasts:
+            ballast.write_bytes(b"x" * int(size * BALLAST_SHARE))
+        missing = int(size * (1 - free_share)) - shutil.disk_usage(node.disk).used
+        (node.disk / FILLER).write_bytes(bytes(max(missing, 0)))
+        node.resize(size)
+        self.await_bin(node)
+        for claim, records in self._lost().items():  # The manual says that a full disk empties the bin.
+            self._accepted[claim].update(records)
+        return node
+
+    def await_bin(self, node: Node) -> None:
+        """Wait until the bin has given way, if it must."""
+
+        def has_given_way() -> bool:
+            return node.free_share() >= node.bin_threshold or not any(node.volumes.glob(".bin/*_*"))
+
+        eventually(has_given_way, step=0.5)
+
+    def remove(self) -> None:
+        self._site.backups.remove(self._namespace)
+        for name, path in self._observer.bin_entries("*").items():
+            shutil.rmtree(path)
+            (path.parent / f"{name}.json").unlink(missing_ok=True)
