@@ -21,7 +21,7 @@ from knarr.undo.objects import Key
 from knarr.undo.plan import Note, Step, UndoFailed, UndoPlan
 from knarr.undo.reversal import merge_patch, path_text, reverse
 from knarr.undo.rights import Rights
-from knarr.undo.webhooks import is_webhook_starting
+from knarr.undo.webhooks import is_webhook_starting, with_webhook_first
 
 POLL_SECONDS: Final = 0.2
 _WEBHOOK_POLL_SECONDS: Final = 0.5
@@ -73,6 +73,7 @@ class Executor:
         self._seconds = seconds
         self._say = say
         self._created = {step.key for step in plan.steps if step.action == "create"}
+        self._writing: Key | None = None
         self._owner_uids = {owner["uid"] for step in plan.steps for owner in step.owners}
 
     # Before the first write
@@ -106,7 +107,7 @@ class Executor:
         except UndoFailed as error:
             return error.message
         except ApiError as error:
-            if is_webhook_starting(error, self._plan.steps, step):
+            if is_webhook_starting(error, with_webhook_first(error, self._plan.steps, step), step):
                 return ""
             if not 400 <= error.code < 500 or error.code in (401, 429):
                 raise
@@ -119,12 +120,11 @@ class Executor:
         """Raises UndoFailed."""
         plan = self._plan
         dependents: list[tuple[Step, Object]] = []  # that wait for an owner
-        step = None
         try:
-            for current in plan.steps:
-                step = current
-                if (written := await self._with_webhooks(current, partial(self._carry_out, current))) is None:
+            for position in range(len(plan.steps)):
+                if (written := await self._carry_out_at(position)) is None:
                     continue
+                current = plan.steps[position]
                 dependents.append((current, written))
                 # An operator looks for the dependents as soon as it sees their owner, so they get it at once.
                 for step, written in self._take_adoptable(dependents, current):
@@ -132,10 +132,22 @@ class Executor:
             for step, written in dependents:
                 await self._with_webhooks(plan.steps[-1], partial(self._adopt, step, written))
         except ApiError as error:
-            raise UndoFailed(f"the undo has stopped at {step and step.key}: {error.message}", _AGAIN, plan) from error
+            raise UndoFailed(f"the undo has stopped at {self._writing}: {error.message}", _AGAIN, plan) from error
         except UndoFailed as error:
             raise UndoFailed(error.message, error.hint or _AGAIN, plan) from None
         plan.is_done = True
+
+    async def _carry_out_at(self, position: int) -> Object | None:
+        """If that step needs a webhook which later steps bring back, these take its place."""
+        while True:
+            step = self._plan.steps[position]
+            self._writing = step.key
+            try:
+                return await self._with_webhooks(step, partial(self._carry_out, step))
+            except ApiError as error:
+                self._plan.steps = with_webhook_first(error, self._plan.steps, step)
+                if self._plan.steps[position] is step:
+                    raise
 
     def _take_adoptable(self, dependents: list[tuple[Step, Object]], current: Step) -> list[tuple[Step, Object]]:
         """Remove and return those whose owners all exist now. Claims come first."""
@@ -161,10 +173,11 @@ class Executor:
                     raise
             if not is_announced:
                 is_announced = True
-                self._say(f"waiting until the webhook for {step.key} answers")
+                self._say(f"waiting until the webhook for {self._writing} answers")
             await self._client.wire.sleep(_WEBHOOK_POLL_SECONDS)
 
     async def _adopt(self, step: Step, written: Object) -> None:
+        self._writing = step.key
         try:
             await self._finish(step, written)
         except (NotFound, _Replaced):

@@ -40,10 +40,12 @@ class Finalization(NamedTuple):
         removal = self.removal
         if not self.after < deletion.revision < removal.revision or deletion.time.timestamp() < self.seconds:
             return False
-        if deletion.program != removal.program:
-            return False
+        is_account = deletion.user.startswith(_ACCOUNT_PREFIX)
+        is_same_program = deletion.program == removal.program
+        if deletion.user == removal.user:
+            return is_account or is_same_program
         # Flux deletes in the name of a tenant's ServiceAccount. Many operators have one program name, so ask for more.
-        return deletion.user == removal.user or (deletion.user.startswith(_ACCOUNT_PREFIX) and self.is_named(deletion))
+        return is_account and is_same_program and self.is_named(deletion)
 
     def is_named(self, deletion: Change) -> bool:
         """Whether a label or an annotation of the deleted object has the name of the finalized one."""
@@ -68,9 +70,10 @@ def finalizer_deletions(
     finalizations: list[Finalization], deletions: Iterable[Change], gone: Container[str]
 ) -> Iterator[Change]:
     """The deletions that operators made for the objects with the uids in `gone`."""
-    programs = {each.removal.program for each in finalizations if each.uid in gone}
+    users = {each.removal.user for each in finalizations if each.uid in gone}
     for deletion in deletions:
-        if deletion.program not in programs or uid_of(deletion.before) in gone:
+        is_possible = deletion.user in users or (users and deletion.user.startswith(_ACCOUNT_PREFIX))
+        if not is_possible or uid_of(deletion.before) in gone:
             continue
         covering = [each for each in finalizations if each.covers(deletion)]
         named = [each for each in covering if each.is_named(deletion)]  # The operator may work on several at once.

@@ -19,14 +19,40 @@ _SERVERS: Final = (kinds.DEPLOYMENTS, kinds.STATEFUL_SETS, kinds.DAEMON_SETS, ki
 
 def is_webhook_starting(error: ApiError, steps: Sequence[Step], step: Step) -> bool:
     """Whether a step has failed at a webhook whose server or Service the steps before it bring back."""
-    if error.code != 500 or not _FAILURE.search(error.message):
+    if (namespace := _webhook_namespace(error)) is None:
         return False
-    service = _SERVICE_URL.search(error.message)
-
-    def has(part: Sequence[Step], *resources: Resource) -> bool:
-        written = (each.key for each in part if each.action in ("create", "update") and each.key.is_a(*resources))
-        return any(service is None or key.namespace == service["namespace"] for key in written)
-
-    position = next(index for index, each in enumerate(steps) if each is step)
+    position = _position(steps, step)
     earlier = steps[:position]
-    return has(earlier, *_SERVERS) or (has(earlier, kinds.SERVICES) and not has(steps[position:], *_SERVERS))
+    if _writes(earlier, namespace, *_SERVERS):
+        return True
+    return _writes(earlier, namespace, kinds.SERVICES) and not _writes(steps[position:], namespace, *_SERVERS)
+
+
+def with_webhook_first(error: ApiError, steps: list[Step], step: Step) -> list[Step]:
+    """The steps in an order in which the namespace of the failed webhook comes back before this step. Within a
+    namespace the order stays, so that no pod starts without its claims and policies."""
+    namespace = _webhook_namespace(error)
+    position = _position(steps, step)
+    rest = steps[position:]
+    if not namespace or step.key.namespace in ("", namespace) or not _writes(rest, namespace, *_SERVERS):
+        return steps
+    end = max(index for index, each in enumerate(rest) if _writes([each], namespace, *_SERVERS)) + 1
+    early = sorted(rest[:end], key=lambda each: each.key.namespace not in ("", namespace))
+    return [*steps[:position], *early, *rest[end:]]
+
+
+def _webhook_namespace(error: ApiError) -> str | None:
+    """That of the failed webhook's Service. It is "" for a webhook with a URL, and None for any other error."""
+    if error.code != 500 or not _FAILURE.search(error.message):
+        return None
+    service = _SERVICE_URL.search(error.message)
+    return service["namespace"] if service else ""
+
+
+def _position(steps: Sequence[Step], step: Step) -> int:
+    return next(index for index, each in enumerate(steps) if each is step)
+
+
+def _writes(steps: Sequence[Step], namespace: str, *resources: Resource) -> bool:
+    keys = (each.key for each in steps if each.action in ("create", "update"))
+    return any(key.is_a(*resources) and namespace in ("", key.namespace) for key in keys)
