@@ -10,11 +10,11 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Container, Generator, Iterator, Sequence
 from contextlib import closing, suppress
 from itertools import islice
 from pathlib import Path, PurePosixPath
-from typing import Final
+from typing import Final, NamedTuple
 
 from knarr.conventions.container_troubles import Trouble
 
@@ -38,10 +38,15 @@ _DATABASE: Final = re.compile(
 )
 _DATA_DIRECTORY: Final = re.compile(r"(?i)/var/lib/.+|.*/(\w*[-_.]?data|db|database|storage|store|uploads?)(/.*)?")
 _IMAGE_VOLUME: Final = re.compile(r".*/(containers/[0-9a-f]{64}/volumes/[0-9a-f]{64}|volumes/[0-9a-f]{64}/_data)")
-_ANYWHERE: Final = PurePosixPath("/claim")  # No part of a claim is a directory of the system.
 _UPPER: Final = re.compile(r"(?:^|,)upperdir=([^,]+)")
 
 File = tuple[PurePosixPath, os.stat_result]
+
+
+class _Mount(NamedTuple):
+    source: str  # the path in its file system
+    point: str
+    options: str
 
 
 def find_stray_data(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Trouble | None:
@@ -56,13 +61,17 @@ def find_stray_data(container: RunningContainer, claims: Sequence[tuple[str, str
 
 def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Trouble | None:
     root = container.processes[0] / "root"
-    if not claims or not all(_is_empty(root, path) for path, _ in claims):
+    if not claims:
+        return None
+    lines = os.fsdecode((container.processes[0] / "mountinfo").read_bytes()).split("\n")[:-1]
+    mounts = [_Mount(fields[3], fields[4], fields[-1]) for fields in (line.split(" ") for line in lines)]
+    if not all(_is_empty(root, path, {each.point for each in mounts}) for path, _ in claims):
         return None
     suspect = None
     path, claim = claims[0]
-    for file, status in _written_files(container.processes[0]):
+    for file, status in _written_files(root, mounts):
         is_late = status.st_mtime > container.started + START_UP_SECONDS
-        is_own = status.st_mtime >= container.started  # A chown copies the image's files up, with their old times.
+        is_own = status.st_mtime > container.started - START_UP_SECONDS  # A chown copies the image's old files up.
         if (is_own and _DATABASE.fullmatch(file.name)) or (is_late and _DATA_DIRECTORY.fullmatch(str(file.parent))):
             return Trouble("data-beside-claim", container.name, path, claim, str(file))
         if is_late or (is_own and status.st_size >= LARGE_BYTES):
@@ -70,47 +79,50 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
     return suspect
 
 
-def _is_empty(root: Path, path: str) -> bool:
-    """Whether a claim has nothing but directories, logs and the like."""
+def _is_empty(root: Path, path: str, mount_points: Container[str]) -> bool:
+    """Whether a claim has nothing but directories, logs and the like. What is mounted below it is not in it."""
     try:
-        with open_in_root(root, path) as (directory, _), closing(_walk(directory, ".", _ANYWHERE)) as entries:
+        with (
+            open_in_root(root, path) as (directory, point),
+            closing(_walk(directory, ".", PurePosixPath(point), mount_points.__contains__)) as entries,
+        ):
             kinds = (stat.S_ISDIR(status.st_mode) for _, status in entries)
             return all(is_directory and count < ENTRIES_MAX for count, is_directory in enumerate(kinds))
     except OSError:  # A subPath may be a file. The examination of the mounts reports other errors.
         return False
 
 
-def _written_files(process: Path) -> Iterator[File]:
-    for line in os.fsdecode((process / "mountinfo").read_bytes()).split("\n")[:-1]:
-        fields = line.split(" ")
-        source, point = fields[3:5]
-        if point == "/" and (upper := _UPPER.search(fields[-1])):
+def _written_files(root: Path, mounts: Sequence[_Mount]) -> Iterator[File]:
+    for source, point, options in mounts:
+        if point == "/" and (upper := _UPPER.search(options)):
             yield from _list_files(None, upper[1], point)
         elif _IMAGE_VOLUME.fullmatch(source) and not any(map(_DISPOSABLE.fullmatch, point.split("/"))):
-            with open_in_root(process / "root", point) as (directory, _):
+            with open_in_root(root, point) as (directory, _):
                 yield from _list_files(directory, ".", point)
 
 
 def _list_files(parent: int | None, name: str, point: str) -> list[File]:
     """The files with content among a tree's first entries. point: the tree's path in the container."""
-    with closing(_walk(parent, name, PurePosixPath(point))) as entries:
+    with closing(_walk(parent, name, PurePosixPath(point), _SYSTEM.fullmatch)) as entries:
         first = islice(entries, ENTRIES_MAX)
         return [(file, status) for file, status in first if stat.S_ISREG(status.st_mode) and status.st_size]
 
 
-def _walk(parent: int | None, name: str, path: PurePosixPath) -> Generator[File, None, None]:
+def _walk(
+    parent: int | None, name: str, path: PurePosixPath, is_skipped: Callable[[str], object]
+) -> Generator[File, None, None]:
     """It follows no links, and changes no access times."""
     directory = os.open(name, _OPEN | os.O_NOATIME, dir_fd=parent)
     try:
         with os.scandir(directory) as listing:
             for entry in listing:
                 child = path / entry.name
-                if _DISPOSABLE.fullmatch(entry.name) or _SYSTEM.fullmatch(str(child)):
+                if _DISPOSABLE.fullmatch(entry.name) or is_skipped(str(child)):
                     continue
                 with suppress(FileNotFoundError, NotADirectoryError):  # The container has just changed it.
                     status = entry.stat(follow_symlinks=False)
                     yield child, status
                     if stat.S_ISDIR(status.st_mode) and len(child.parts) < DEPTH_MAX:
-                        yield from _walk(directory, entry.name, child)
+                        yield from _walk(directory, entry.name, child, is_skipped)
     finally:
         os.close(directory)

@@ -65,6 +65,12 @@ def test_a_volume_of_the_image_is_outside_the_claim_too(tmp_path):
     assert judge(tmp_path, f"2 1 8:1 {source} /pg rw - ext4 disk rw\n") == "data-beside-claim"
 
 
+def test_a_volume_of_the_image_below_the_claim_does_not_fill_it(tmp_path):
+    write(tmp_path / "root/claim/data/PG_VERSION", -0.1)  # The runtime records the start after the process has begun.
+    source = f"/docker/volumes/{'b' * 64}/_data"
+    assert judge(tmp_path, f"2 1 8:1 {source} /claim/data rw - ext4 disk rw\n") == "data-beside-claim"
+
+
 def test_links_do_not_lead_to_files_of_the_host(tmp_path):
     write(tmp_path / "host/secret.db")
     (tmp_path / "upper").mkdir()
