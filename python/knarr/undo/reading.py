@@ -1,7 +1,7 @@
 """Reads what the planner needs.
 
 The order matters while a deletion is under way: live objects are read before the history that must have their
-deletions, tasks before volumes, and volumes before the bin. So nothing can slip from one place to the next unseen.
+deletions. So nothing can slip from one place to the next unseen.
 """
 
 from __future__ import annotations
@@ -18,12 +18,10 @@ from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, NotFound
 from knarr.client.history import STALE_TEXT, Filters, History, read_changes, read_history
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.conventions.volume_backups import is_local_path
 from knarr.kits.objects import at, is_terminating, owners_of, resource_version_of, uid_of
-from knarr.undo import recreation, volumes
-from knarr.undo.bin import Bins, running_restores, source_of
+from knarr.undo import recreation
 from knarr.undo.effects import Effect
-from knarr.undo.facts import BinSearch, Facts, Listed
+from knarr.undo.facts import Facts, Listed
 from knarr.undo.objects import Key, undone_entry
 from knarr.undo.plan import UndoFailed
 from knarr.undo.rights import Rights
@@ -74,7 +72,6 @@ class Reader:
             await self._follow(key)
         await self._read_undone_entries()
         await self._read_status_obstacles(effects)
-        await self._read_volumes(effects)
         return facts
 
     async def add_details(self, keys: Iterable[Key]) -> None:
@@ -147,7 +144,7 @@ class Reader:
                 self.facts.listed.append(Listed(key, resource, item))
 
     async def _read_surroundings(self, effect: Effect) -> None:
-        """The namespace and the owners that an object may get back, and the claims of a StatefulSet."""
+        """The namespace and the owners that an object may get back."""
         key = effect.key
         if effect.deleted and key.namespace:
             await self._get(Key.of(kinds.NAMESPACES, "", key.namespace), kinds.NAMESPACES)
@@ -158,11 +155,6 @@ class Reader:
                 owner_key = Key.of(resource, key.namespace if resource.namespaced else "", owner["name"])
                 self.facts.owner_keys[owner["uid"]] = owner_key
                 await self._get(owner_key, resource)
-        if effect.before and key.is_a(kinds.STATEFUL_SETS):
-            if key.namespace not in self._followed:
-                await self._read_changes(resource=kinds.PERSISTENT_VOLUME_CLAIMS.plural, namespace=key.namespace)
-            for claim in volumes.claims_of(key, effect.before, self.facts.later):
-                await self._get(claim, kinds.PERSISTENT_VOLUME_CLAIMS)
 
     # The history
 
@@ -288,40 +280,10 @@ class Reader:
         for each in await self._discover():
             if (each.resource.api_version, each.resource.plural) == (resource.api_version, resource.plural):
                 return "status" in each.subresources
-        versions = (each for each in at(deleted_definition, "spec", "versions") or ())
+        versions = at(deleted_definition, "spec", "versions") or ()
         return any(
             at(each, "subresources", "status") is not None for each in versions if each["name"] == resource.version
         )
-
-    # Volumes
-
-    async def _read_volumes(self, effects: list[Effect]) -> None:
-        facts = self.facts
-        keys = [each.key for each in effects] + [each.key for each in facts.listed]
-        if not any(key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS, kinds.NAMESPACES) for key in keys):
-            return
-        tasks: dict[str, Object] | None = None
-        with suppress(Forbidden):
-            tasks = await running_restores(self._client)
-        try:
-            found = await self._client.list(kinds.PERSISTENT_VOLUMES)
-        except Forbidden:
-            return
-        facts.volumes = {each["metadata"]["name"]: each for each in found["items"]}
-        bins = Bins(self._client)
-        for effect in (each for each in effects if each.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS)):
-            key = volumes.volume_key(effect.deleted or {})
-            if not key.name or key.name in facts.volumes:
-                continue
-            await self._read_changes(**_filters(key))
-            volume = volumes.last_state(facts, key)
-            if tasks is not None and (task := tasks.get(effect.key.full_name)):
-                facts.bins[effect.key] = BinSearch(source_of(task))
-            elif tasks is not None and (volume is None or is_local_path(volume)):
-                with suppress(Forbidden):
-                    facts.bins[effect.key] = await bins.search(
-                        effect.key, key.name, volume, facts.entry.time.timestamp()
-                    )
 
 
 def _filters(key: Key) -> Filters:
