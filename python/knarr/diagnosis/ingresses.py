@@ -11,6 +11,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import INGRESS_CLASSES, SECRETS, SERVICES
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis import traefik_rules
+from knarr.diagnosis.blocked_ports import route_policy_causes
 from knarr.diagnosis.certificates import certificate_causes, unless_renewal_fails
 from knarr.diagnosis.entrances.routes import CLASS_ANNOTATION, ingress_paths
 from knarr.diagnosis.entrances.rows import Backend
@@ -94,8 +95,11 @@ async def backend_route_causes(
         has_endpoints = bool(causes and service and await _has_ready_endpoint(inquiry, service))
         blocking += [each for each in causes if _blocks_route(each, port, has_endpoints)]
         found += causes
+    if seen or item["kind"].endswith("Route"):
+        blocking += await route_policy_causes(inquiry, item)
     known = set(blocking)
-    return blocking, [each for each in dict.fromkeys(found) if each not in known]
+    others = (each for each in dict.fromkeys(found) if each not in known)
+    return blocking, [each for each in others if each.reason != "BlockedByPolicy"]  # Routes have their own clients.
 
 
 async def _has_ready_endpoint(inquiry: Inquiry, service: Object) -> bool:

@@ -40,11 +40,14 @@ class LabelIndex(Generic[T]):
         for key, value in sorted(self._by_label):
             self._values.setdefault(key, []).append(value)
 
-    def selected(self, selector: Object) -> list[T]:
-        """The items that match a LabelSelector. Raises TooMuchWork."""
+    def selected(self, selector: Object, payer: str | None = None) -> list[T]:
+        """The items that match a LabelSelector. Raises TooMuchWork.
+
+        payer: the namespace of the selector, if that is another one.
+        """
         rarest = min(_required_labels(selector), key=self._sizes.__getitem__)
         candidates = self._by_label.get(rarest, [])
-        self._budget.spend(self._namespace, self._sizes[rarest] + len(candidates) * selector_size(selector))
+        self._budget.spend(payer or self._namespace, self._sizes[rarest] + len(candidates) * selector_size(selector))
         return [each.item for each in candidates if selects(selector, each.labels)]
 
     def values(self, key: str) -> Sequence[str]:

@@ -39,6 +39,14 @@ class Listener(NamedTuple):
         return f"{host}:{self.port}" + "/UDP" * (self.protocol == "UDP")
 
 
+class StalledPort(NamedTuple):
+    """A TCP port whose server lets connections wait. seconds: the longest wait."""
+
+    port: int
+    connections: int
+    seconds: int
+
+
 class Facts(NamedTuple):
     """knarr.agent.server.pod_facts describes the fields."""
 
@@ -50,6 +58,7 @@ class Facts(NamedTuple):
     lost_images: tuple[str, ...] = ()
     troubles: tuple[Trouble, ...] = ()
     token_accounts: tuple[str, ...] = ()
+    stalled_ports: tuple[StalledPort, ...] = ()
 
 
 _NO_FACTS: Final = Facts(None, False, [], {})
@@ -169,5 +178,6 @@ def _parse(body: bytes) -> dict[str, Facts]:
             lost_images=tuple(map(str, entry.get("lostImages", ()))),
             troubles=tuple(Trouble(*each[: len(Trouble._fields)]) for each in entry.get("troubles", ())),
             token_accounts=tuple(map(str, entry.get("tokenAccounts", ()))),
+            stalled_ports=tuple(StalledPort(*map(int, each[:3])) for each in entry.get("stalledPorts", ())),
         )
     return found

@@ -20,7 +20,8 @@ from knarr.diagnosis.labels import LabelIndex
 from knarr.diagnosis.pod_facts import Facts, Listener
 from knarr.diagnosis.pod_index import Pod, index_by_labels
 from knarr.kits.objects import name_of, namespace_of, title
-from knarr.kits.text.wording import command, format_names
+from knarr.kits.text.human_time import duration
+from knarr.kits.text.wording import command, format_count, format_names
 from knarr.values import selector_text
 
 LOOPBACK_HINT: Final = "make the server listen on 0.0.0.0; only the pod itself reaches its loopback address"
@@ -151,6 +152,8 @@ class _PortCheck:
             hint = await self._selector_hint(listens.values())
             for cause in silent:
                 cause.hint = hint or cause.hint
+        if self._protocol == "TCP":
+            causes += await self._stalled_causes(ready)
         is_certain = any(each.severity == "error" for each in causes)
         if self._inquiry.may_connect and self._protocol == "TCP" and not is_certain:
             samples = {pod.owner or pod.uid: pod for pod in ready if not pod.is_hollow}
@@ -162,6 +165,24 @@ class _PortCheck:
         if causes or self._is_headless or (ready and unchecked is None):
             return causes
         return self._unverified_causes(unchecked)
+
+    async def _stalled_causes(self, ready: list[Pod]) -> list[Cause]:
+        """The kernel completes the connections of a server that hangs, so a probe of type tcpSocket passes too."""
+        causes = []
+        for pod in ready:
+            for port, count, seconds in () if pod.is_hollow else (await self._inquiry.nodes.facts(pod)).stalled_ports:
+                if port != self._number_in(pod):
+                    continue
+                is_starting = self._inquiry.now - pod.started < _LISTEN_SECONDS
+                waiting = format_count(count, "connection")
+                evidence = f"pod {pod.name} has left {waiting} unread for up to {duration(seconds)}"
+                hint = command("see whether it hangs or is overloaded: knarr logs {} -n {}", pod.name, pod.namespace)
+                hint += "; a livenessProbe that makes a request restarts a server that hangs"
+                severity: Severity = "progressing" if is_starting else "error"
+                cause = self._cause(severity, "NotResponding", "where the server does not respond", evidence, hint=hint)
+                cause.history = "none"
+                causes.append(cause)
+        return causes
 
     async def _selector_hint(self, samples: Iterable[tuple[Pod, bool]]) -> str:
         """The hint if some workloads listen on the port and others do not, so that another targetPort would only break

@@ -11,6 +11,7 @@ from knarr.client.resources import (
 from knarr.client.workload_resources import workload_resources
 from knarr.conventions.faults import Severity, ref_of
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS
+from knarr.diagnosis.blocked_ports import service_policy_causes
 from knarr.diagnosis.entrances.backends import SERVICE_NAME, SYSTEM_SERVICES, PortsByKey, ports_by_key
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
 from knarr.diagnosis.labels import LabelIndex, Labelled
@@ -61,6 +62,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     if found is not None and not pods:
         return Verdict("it selects no pod", causes + await _missing_pods_causes(inquiry, service, found))
     causes += await _ipv6_causes(inquiry, service, pods) + await port_causes(inquiry, service, pods)
+    causes += await service_policy_causes(inquiry, service)
     causes += await inquiry.causes_of_pods(pod for pod in pods if not pod.ready) + await stale_causes(inquiry, pods)
     if ready == 0 and only_warnings(causes):
         severity = "error" if found is None else "progressing"
@@ -69,6 +71,8 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
         causes.append(inquiry.cause(severity, "NoEndpoints", text, where, hint=hint))
     if pods:
         summary = format_fraction(sum(pod.ready for pod in pods), len(pods), "selected pod", "ready")
+    if any(each.object.kind == "NetworkPolicy" for each in causes):
+        summary += ", but a policy blocks connections"
     return Verdict(summary if causes or inquiry.may_connect else f"{summary} (no connection was tried)", causes)
 
 

@@ -32,6 +32,13 @@ def service(name="web", namespace=NAMESPACE, *, ports=({},), addresses=(), **spe
     return made("Service", name, {"selector": {"app": name}, "ports": own} | spec, status, namespace)
 
 
+def endpoint_slice(port_name="www", *ready):
+    endpoints = [{"conditions": {"ready": each}} for each in ready]
+    metadata = {"labels": {"kubernetes.io/service-name": "web"}}
+    ports = [{"name": port_name, "port": 1, "protocol": "TCP"}]
+    return made("EndpointSlice", "web", metadata=metadata, addressType="IPv4", endpoints=endpoints, ports=ports)
+
+
 def policy(name="guard", app="web", namespace=NAMESPACE, **rules):
     """rules: `ingress`, `egress` or both."""
     spec = {

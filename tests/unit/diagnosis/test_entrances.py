@@ -8,6 +8,7 @@ from knarr.diagnosis.pod_facts import Listener
 from tests.unit.diagnosis.entrance_objects import (
     app,
     built_in_ingress,
+    endpoint_slice,
     gateway,
     ingress,
     made,
@@ -27,13 +28,6 @@ TLS = [{"hosts": ["shop.example"], "secretName": "key"}]
 
 def with_metadata(item, **metadata):
     return item | {"metadata": item["metadata"] | metadata}
-
-
-def endpoint_slice(port_name="www", *ready):
-    endpoints = [{"conditions": {"ready": each}} for each in ready]
-    metadata = {"labels": {"kubernetes.io/service-name": "web"}}
-    ports = [{"name": port_name, "port": 1, "protocol": "TCP"}]
-    return made("EndpointSlice", "web", metadata=metadata, addressType="IPv4", endpoints=endpoints, ports=ports)
 
 
 @pytest.mark.parametrize(

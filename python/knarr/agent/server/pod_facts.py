@@ -5,6 +5,7 @@ The result maps each pod's uid to:
 | field | content |
 | --- | --- |
 | `listeners` | [protocol, address, port] of each listening socket, or null if they cannot be read |
+| `stalledPorts` | [port, connections, seconds] of each port whose server lets connections wait; absent without any |
 | `redirects` | whether the pod may forward ports by packet rules, for which it needs no socket |
 | `oldImages` | the names of its images that now stand for another image on this node |
 | `sources` | for each `Secret/NAME` and `ConfigMap/NAME` of its variables, whether they have changed |
@@ -17,6 +18,7 @@ The result maps each pod's uid to:
 from __future__ import annotations
 
 import asyncio
+import re
 import struct
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -28,7 +30,9 @@ from weakref import WeakValueDictionary
 
 from knarr.conventions.pod_needs import pod_needs
 from knarr.kits.objects import at
+from knarr.kits.system.netns import inside_namespace
 
+from ..host.tcp_connections import stalled_ports
 from ..pods.env import ConfigError
 from ..pods.env_digests import changed_sources
 from ..pods.podspec import cgroup, every_container
@@ -43,9 +47,11 @@ if TYPE_CHECKING:
     from ..pods import v1
 
 _SOCKETS_MAX: Final = 512  # for each table. A pod with more is not reported.
+_TCP_IN_USE: Final = re.compile(r"^TCP6?: inuse (\d+)", re.MULTILINE)
 _LISTENING_STATES: Final = {"TCP": "0A", "UDP": "07"}
 
 Listener = tuple[str, str, int]
+StalledPort = tuple[int, int, int]
 
 
 class PodFacts:
@@ -104,8 +110,10 @@ class PodFacts:
         for kind, name, _ in missing:  # `why` of release 0.5 would advise a restart.
             sources.pop(f"{kind}/{name}", None)
         accounts = shared.tokens.account_uids(metadata["uid"]) if running and _mounts_token(view.pod) else ()
+        listeners, stalled = await self._sockets(view) if running else (None, [])
         return {
-            "listeners": await self._listeners(view) if running else None,
+            "listeners": listeners,
+            **({"stalledPorts": stalled} if stalled else {}),
             "redirects": any(map(_may_change_packet_rules, specs.values())),
             "oldImages": sorted(old_images),
             "sources": sources,
@@ -156,17 +164,23 @@ class PodFacts:
         own = await runtime.image(container.image_ref)
         return own is None or own.id != current.id
 
-    async def _listeners(self, view: PodView) -> list[Listener] | None:
+    async def _sockets(self, view: PodView) -> tuple[list[Listener] | None, list[StalledPort]]:
         cgroups = self._shared.cgroups
         sandbox = next((each for each in view.sandboxes.values() if each.ready), None)
         # Runtimes such as gVisor and Kata have their own network stack, whose sockets the host does not see.
         if cgroups is None or sandbox is None or view.pod["spec"].get("runtimeClassName"):
-            return None
+            return None, []
         group = f"{cgroup(view.pod, self._shared.facts())}/{sandbox.id}"
+
+        def read() -> tuple[list[Listener], list[StalledPort]]:
+            directory = cgroups.network_directory(group)
+            listeners = read_listeners(directory)
+            return listeners, [] if view.pod["spec"].get("hostNetwork") else read_stalled_ports(directory, listeners)
+
         try:
-            return await asyncio.to_thread(lambda: read_listeners(cgroups.network_directory(group)))
+            return await asyncio.to_thread(read)
         except (OSError, IndexError, ValueError):  # The sandbox has ended, or has too many sockets.
-            return None
+            return None, []
 
 
 def _mounts_token(pod: v1.Pod) -> bool:
@@ -185,6 +199,17 @@ def read_listeners(directory: Path) -> list[Listener]:
     """The listening sockets in a /proc/PID/net. Raises OSError, and ValueError if there are too many."""
     tables = [directory / name for name in ("tcp6", "udp6") if (directory / name).exists()]
     return sorted({each for table in (*tables, directory / "tcp", directory / "udp") for each in _read_table(table)})
+
+
+def read_stalled_ports(directory: Path, listeners: Sequence[Listener]) -> list[StalledPort]:
+    """Listing connections takes the kernel milliseconds, so a pod that has none is skipped."""
+    servers = sum(protocol == "TCP" for protocol, _, _ in listeners)
+    with suppress(OSError):  # The sandbox has ended, or the kernel lacks tcp_diag.
+        counters = "".join(each.read_text() for each in directory.glob("sockstat*")) if servers else ""
+        if sum(map(int, _TCP_IN_USE.findall(counters))) > servers:
+            with (directory.parent / "ns/net").open("rb") as namespace, inside_namespace(namespace.fileno()):
+                return stalled_ports()
+    return []
 
 
 def _read_table(path: Path) -> Iterator[Listener]:

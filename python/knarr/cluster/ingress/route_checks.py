@@ -17,10 +17,12 @@ from knarr.cluster.ingress.settings import NAME, NAMESPACE, class_of
 from knarr.cluster.ingress.traefik_options import TraefikOptions
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis import route_faults, traefik_rules
+from knarr.diagnosis.entrances.backends import PortsByKey, ports_by_key
+from knarr.diagnosis.entrances.routes import ingress_paths
 from knarr.diagnosis.route_faults import FAULTS_MAX, Fault, Parent, entries_at, parents_of
 from knarr.diagnosis.route_reports import TRAEFIK_DOWN
 from knarr.diagnosis.traefik_rules import options_of, split_names
-from knarr.kits.objects import Object, at, name_of, namespace_of
+from knarr.kits.objects import Object, name_of, namespace_of
 from knarr.kits.text.wording import format_names
 
 T = TypeVar("T")
@@ -76,7 +78,7 @@ class _Checker:
             if self._is_own_gateway(each)
         }
         self._rivals = Listeners(self._parents[each] for each in self._listeners)
-        self._services: dict[Key, tuple[set[object], list[Fault]]] = {}  # the ports and faults of those in use
+        self._services: dict[Key, tuple[PortsByKey, list[Fault]]] = {}  # the ports and faults of those in use
 
     def _is_own_gateway(self, item: Object) -> bool:
         """Whether Traefik serves this Gateway or ListenerSet."""
@@ -152,17 +154,16 @@ class _Checker:
                 yield Fault("AcmeOff", f"Secret {name} does not exist, and knarr's ACME client is off", hint)
 
     def _backend_faults(self, ingress: Object) -> Iterator[Fault]:
-        backends = [path.get("backend") for _, path in route_faults.paths_of(ingress)]
-        for backend in backends if ingress["spec"].get("rules") else [ingress["spec"].get("defaultBackend")]:
-            if not (wanted := at(backend, "service")):
+        for path in ingress_paths(ingress, is_for_traefik=True):
+            if path.backend is None:
                 continue
-            name, port = wanted["name"], at(wanted, "port", "name") or at(wanted, "port", "number")
+            _, name, port = path.backend
             key = namespace_of(ingress), name
             if not (service := self._facts.services.get(key)):
                 yield Fault("MissingService", f"Service {name} does not exist", "create it, or correct the name")
                 continue
             if key not in self._services:
-                ports = {each.get(part) for each in service["spec"].get("ports") or () for part in ("name", "port")}
+                ports = ports_by_key(service)
                 self._services[key] = ports, list(islice(_service_faults(service, self._facts.options), FAULTS_MAX))
             ports, faults = self._services[key]
             yield from faults

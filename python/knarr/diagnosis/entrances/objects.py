@@ -105,12 +105,12 @@ class Objects:
             self._replicas[namespace] = list(found.values())
         return self._replicas[namespace]
 
-    def selected(self, namespace: str, selector: Object) -> list[Replicas]:
+    def selected(self, namespace: str, selector: Object, payer: str | None = None) -> list[Replicas]:
         """The pods that match a LabelSelector. Raises TooMuchWork."""
         if namespace not in self._by_labels:
             entries = (Labelled(each, each.sample.labels, each.sample.size) for each in self.replicas(namespace))
             self._by_labels[namespace] = LabelIndex(self.budget, namespace, entries)
-        return self._by_labels[namespace].selected(selector)
+        return self._by_labels[namespace].selected(selector, payer)
 
 
 def client_of(replicas: Replicas) -> Client:

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import cached_property, lru_cache
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Final, Literal, NamedTuple
 
+from knarr.diagnosis.budget import TooMuchWork
 from knarr.diagnosis.entrances.objects import Objects, client_of
 from knarr.diagnosis.entrances.rows import OUTSIDE, Client, Code, Obstacle, Replicas, Target, obstacle, port_text
 from knarr.kits.objects import Object, at, labels_of, name_of, namespace_of
@@ -197,12 +199,13 @@ class Policies:
         )
 
     def _peers(self, rules: Iterable[Rule]) -> Iterator[Replicas]:
-        """The pods that the selectors of these rules match."""
+        """The pods that the selectors of these rules match. The policy's namespace pays for the search."""
         for rule in rules:
             for peer in (each for each in rule.peers if not each.get("ipBlock")):
                 selector = peer.get("namespaceSelector")
-                for namespace in [namespace_of(rule.policy)] if selector is None else self._matching(selector):
-                    found = self._objects.selected(namespace, peer.get("podSelector") or {})
+                own = namespace_of(rule.policy)
+                for namespace in [own] if selector is None else self._matching(selector):
+                    found = self._objects.selected(namespace, peer.get("podSelector") or {}, payer=own)
                     yield from (each for each in found if not each.sample.uses_host_network)
 
     def _matching(self, selector: Object) -> list[str]:
@@ -241,9 +244,26 @@ class Policies:
     def _everybody(self) -> frozenset[Client]:
         return frozenset((OUTSIDE, *map(client_of, self._all_replicas)))
 
+    # ---- signs of a mistake ----
+
+    def opens_declared_port(self, replicas: Replicas) -> bool:
+        declared = [Target(replicas, protocol, number) for _, number, protocol in replicas.sample.ports]
+        rules = self._rules(replicas, "ingress")
+        self._objects.budget.spend(replicas.sample.namespace, len(declared) * sum(len(each.ports) for each in rules))
+        return any(rule.covers(each) for rule in rules for each in declared)
+
+    def names_clients(self, target: Target) -> bool:
+        """Whether a rule for the port selects pods by their labels."""
+        rules = (each for each in self._rules(target.replicas, "ingress") if each.covers(target))
+        return any(peer.get("podSelector") for rule in rules for peer in rule.peers)
+
     def misled_client(self, target: Target, service_port: int) -> Obstacle | None:
         """A client whose policy names these pods, but allows the Service's port instead of theirs."""
-        for client, rule in self._naming.get(target.replicas, ()):
+        if self._objects.foreign_policy:
+            return None
+        naming = self._naming.get(target.replicas, ())
+        self._objects.budget.spend(target.replicas.sample.namespace, len(naming))
+        for client, rule in naming:
             if rule.covers(target._replace(port=service_port)) and not self._lets_out(client, target):
                 fields = {"client": client_of(client), "servicePort": service_port}
                 return self._obstacle("EgressNotAllowed", target, [rule.policy], **fields)
@@ -253,11 +273,13 @@ class Policies:
     def _naming(self) -> dict[Replicas, list[tuple[Replicas, Rule]]]:
         """For pods, the egress rules that select them by their labels, each after its client."""
         found = defaultdict(list)
-        for client in self._restricted:
-            for rule in (each for each in self._rules(client, "egress") if each.ports):
-                named = rule._replace(peers=[each for each in rule.peers if each.get("podSelector")])
-                for server in self._peers([named]):
-                    found[server].append((client, rule))
+        for namespace in self._objects.namespaces_with_pods:
+            with suppress(TooMuchWork):  # One namespace's policies must not spoil the rows of others.
+                for client in self._objects.replicas(namespace):
+                    for rule in (each for each in self._rules(client, "egress") if each.ports):
+                        named = rule._replace(peers=[each for each in rule.peers if each.get("podSelector")])
+                        for server in self._peers([named]):
+                            found[server].append((client, rule))
         return found
 
 

@@ -54,9 +54,10 @@ class _Controller(NamedTuple):
     source: Source = "unknown"
 
 
-def ingress_paths(ingress: Object) -> Iterator[IngressPath]:
-    """The default backend, and each path."""
-    if default := ingress["spec"].get("defaultBackend"):
+def ingress_paths(ingress: Object, *, is_for_traefik: bool = False) -> Iterator[IngressPath]:
+    """The default backend, and each path. Traefik ignores the default backend of an Ingress with rules."""
+    default = ingress["spec"].get("defaultBackend")
+    if default and not (is_for_traefik and ingress["spec"].get("rules")):
         yield IngressPath("", "/", "default", _ingress_backend(ingress, default))
     for host, path in paths_of(ingress):
         match = _MATCHES.get(path.get("pathType", ""), "")
@@ -104,9 +105,8 @@ class Routes:
         for entry in ingress["spec"].get("tls") or ():
             secrets |= dict.fromkeys(entry.get("hosts") or [""], entry.get("secretName") or "")
         controllers = {scheme: self._ingress_controller(ingress, port) for scheme, port in _PORTS.items()}
-        for host, path, match, backend in ingress_paths(ingress):
-            if match == "default" and ingress["spec"].get("rules") and controllers["http"].source != "unknown":
-                continue  # Traefik ignores it.
+        is_for_traefik = self._class_of(ingress) == BUILT_IN[1]
+        for host, path, match, backend in ingress_paths(ingress, is_for_traefik=is_for_traefik):
             names = (host, f"*.{host.partition('.')[2]}", "")
             secret = next((secrets[each] for each in names if each in secrets), None)
             for scheme in ("http",) if secret is None else _PORTS:
@@ -119,7 +119,7 @@ class Routes:
 
     def _ingress_controller(self, ingress: Object, port: int) -> _Controller:
         named = ingress["spec"].get("ingressClassName")
-        name = named or annotations_of(ingress).get(CLASS_ANNOTATION) or self._default_class
+        name = self._class_of(ingress)
         if found := self._objects.get("IngressClass", "", name):
             return self._controller(found, port)
         unknown = obstacle("controller", "UnknownClass", **{"class": name})
@@ -128,6 +128,10 @@ class Routes:
         # Some controllers need no IngressClass. But Traefik leaves its address in an Ingress that it no longer serves.
         is_served = name != BUILT_IN[1] and at(ingress, "status", "loadBalancer", "ingress")
         return _Controller(Way(end=unknown) if named and not is_served else Way(doubt=unknown))
+
+    def _class_of(self, ingress: Object) -> str:
+        named = ingress["spec"].get("ingressClassName") or annotations_of(ingress).get(CLASS_ANNOTATION)
+        return named or self._default_class
 
     @cached_property
     def _default_class(self) -> str:
