@@ -60,7 +60,10 @@ async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause
         elif row.key.kind == "service" and (user := users.get(backend.port) or (None if working else users.get(0))):
             causes[backend] = _blocked_cause(inquiry, "error", row, end, user)
         elif row.key.kind not in working:  # One closed port of several, such as that of metrics, is intended.
-            is_certain = not working and (row.key.kind == "published" or _is_contradictory(table, row, end))
+            if row.key.kind == "published":  # Many charts make node ports that nobody uses.
+                is_certain = not working or service["spec"].get("type") != "NodePort"
+            else:
+                is_certain = not working and _is_contradictory(table, row, end)
             causes[backend] = _blocked_cause(inquiry, "error" if is_certain else "warning", row, end)
     return list(causes.values())
 
@@ -97,7 +100,8 @@ def _is_service_port_mistake(row: Entrance, end: Obstacle, used: set[int]) -> bo
     if "servicePort" not in end.fields:
         return False
     declared = (port[1] for each in row.way.targets for port in each.replicas.sample.ports)
-    return int(end.fields["servicePort"]) not in {*declared, *used}
+    number = int(end.fields["servicePort"])
+    return number not in used and number not in declared
 
 
 def _is_contradictory(table: Entrances, row: Entrance, end: Obstacle) -> bool:
@@ -124,7 +128,7 @@ def _mismatch_cause(inquiry: Inquiry, row: Entrance, end: Obstacle) -> Cause:
     evidence += "does not reach" if "client" in end.fields else "reaches"
     edit = command("knarr edit networkpolicy/{} -n {}", name, namespace)
     where = ref_to(NETWORK_POLICIES, name, namespace)
-    hint = f"allow port {right} instead of {wrong}: {edit}"
+    hint = f"add port {right} to the rule that has port {wrong}: {edit}"  # Other pods may need that one.
     cause = inquiry.cause("error", "PolicyPortMismatch", text, where, f"{evidence} {row.key}", hint=hint)
     cause.fields = end.fields
     return cause

@@ -42,6 +42,7 @@ def why(*items, subject=(), env=(), **spec):
         ([policy("out", "shop", egress=[{"to": [app("web")], "ports": [{"port": 80}]}])], {}, MISMATCH),
         ([allow(8081)], {}, BLOCKED),
         ([policy(ingress=[])], NODE_PORT, BLOCKED),
+        ([allow(8080, app("shop"))], {"type": "LoadBalancer", "addresses": ["192.0.2.9"]}, BLOCKED),
         ([allow(8080, app("shop")), policy("out", "shop", egress=[])], {}, BLOCKED),
         ([policy(ingress=[])], {"env": [{"name": "API_URL", "value": "http://web:80/"}]}, BLOCKED),
         ([policy(ingress=[])], {}, WARNING),
@@ -61,7 +62,7 @@ def test_only_a_policy_that_contradicts_a_service_is_an_error(policies, spec, ex
 
 def test_the_hint_names_the_port_of_the_pods():
     (finding,) = why(allow(80)).findings
-    assert finding.hint == "allow port 8080 instead of 80: knarr edit networkpolicy/guard -n team"
+    assert finding.hint == "add port 8080 to the rule that has port 80: knarr edit networkpolicy/guard -n team"
 
 
 @pytest.mark.parametrize("subject", [(), (INGRESSES, "shop")])

@@ -16,12 +16,14 @@ from typing import Final, Literal, NamedTuple
 from knarr.diagnosis.budget import TooMuchWork
 from knarr.diagnosis.entrances.objects import Objects, client_of
 from knarr.diagnosis.entrances.rows import OUTSIDE, Client, Code, Obstacle, Replicas, Target, obstacle, port_text
+from knarr.diagnosis.labels import selector_size
 from knarr.kits.objects import Object, at, labels_of, name_of, namespace_of
 from knarr.pods import selects
 
 Direction = Literal["ingress", "egress"]
 #: Who uses an entrance: any client in the cluster, one outside, a controller that is not known, or these pods.
 Source = Literal["cluster", "outside", "unknown"] | tuple[Replicas, ...]
+_Index = dict[tuple[Replicas, Direction], list[Object]]
 
 DNS_SERVICE: Final = ("kube-system", "kube-dns")
 _DNS_PORT: Final = 53
@@ -50,7 +52,8 @@ class Policies:
 
     def __init__(self, objects: Objects) -> None:
         self._objects = objects
-        self._selecting: dict[str, dict[tuple[Replicas, Direction], list[Object]]] = {}
+        self._selecting: dict[str, _Index | None] = {}
+        self._rules_and_sizes: dict[tuple[Replicas, Direction], tuple[list[Rule], int]] = {}
         self._namespaces: dict[str, list[str]] = {}  # by the text of a selector
         self._rulings: dict[tuple[Target, Source, tuple[int, ...]], Ruling] = {}
 
@@ -58,24 +61,33 @@ class Policies:
         """The policies that isolate these pods."""
         namespace = replicas.sample.namespace
         if namespace not in self._selecting:
-            found = defaultdict(list)
-            for policy in self._objects.of_kind("NetworkPolicy", namespace):
-                types = at(policy, "spec", "policyTypes") or ["Ingress"]
-                for each in self._objects.selected(namespace, at(policy, "spec", "podSelector") or {}):
-                    for kind in () if each.sample.uses_host_network else types:
-                        found[each, kind.lower()].append(policy)
-            self._selecting[namespace] = found
-        return self._selecting[namespace].get((replicas, direction), ())
+            self._selecting[namespace] = None  # A search that was too costly is not repeated.
+            self._selecting[namespace] = self._index(namespace)
+        if (index := self._selecting[namespace]) is None:
+            raise TooMuchWork
+        return index.get((replicas, direction), ())
+
+    def _index(self, namespace: str) -> _Index:
+        found = defaultdict(list)
+        for policy in self._objects.of_kind("NetworkPolicy", namespace):
+            types = at(policy, "spec", "policyTypes") or ["Ingress"]
+            for each in self._objects.selected(namespace, at(policy, "spec", "podSelector") or {}):
+                for kind in () if each.sample.uses_host_network else types:
+                    found[each, kind.lower()].append(policy)
+        return found
 
     def _rules(self, replicas: Replicas, direction: Direction) -> list[Rule]:
-        rules = [
-            Rule(policy, each.get(_PEERS[direction]) or (), each.get("ports") or ())
-            for policy in self.selecting(replicas, direction)
-            for each in at(policy, "spec", direction) or ()
-        ]
-        self._objects.budget.spend(
-            replicas.sample.namespace, sum(1 + len(each.peers) + len(each.ports) for each in rules)
-        )
+        """The caller looks at each, and pays for that here."""
+        if (replicas, direction) not in self._rules_and_sizes:
+            rules = [
+                Rule(policy, each.get(_PEERS[direction]) or (), each.get("ports") or ())
+                for policy in self.selecting(replicas, direction)
+                for each in at(policy, "spec", direction) or ()
+            ]
+            size = sum(1 + len(each.peers) + len(each.ports) for each in rules)
+            self._rules_and_sizes[replicas, direction] = rules, size
+        rules, size = self._rules_and_sizes[replicas, direction]
+        self._objects.budget.spend(replicas.sample.namespace, size)
         return rules
 
     # ---- one connection ----
@@ -204,15 +216,16 @@ class Policies:
             for peer in (each for each in rule.peers if not each.get("ipBlock")):
                 selector = peer.get("namespaceSelector")
                 own = namespace_of(rule.policy)
-                for namespace in [own] if selector is None else self._matching(selector):
+                for namespace in [own] if selector is None else self._matching(selector, own):
                     found = self._objects.selected(namespace, peer.get("podSelector") or {}, payer=own)
                     yield from (each for each in found if not each.sample.uses_host_network)
 
-    def _matching(self, selector: Object) -> list[str]:
+    def _matching(self, selector: Object, payer: str) -> list[str]:
         if name := at(selector, "matchLabels", _NAMESPACE_LABEL):
             return [name] if self._may_select(selector, name) else []
         if (key := repr(selector)) not in self._namespaces:
             known = self._objects.namespaces_with_pods
+            self._objects.budget.spend(payer, len(known) * selector_size(selector))
             self._namespaces[key] = [each for each in known if self._may_select(selector, each)]
         return self._namespaces[key]
 
