@@ -161,7 +161,9 @@ async def _users_by_host(inquiry: Inquiry, namespace: str) -> dict[str, dict[int
 
 async def _pods_of(inquiry: Inquiry, namespace: str) -> list[Pod] | None:
     index = await inquiry.reader.all_pods(namespace)
-    return index and (index.by_namespace.get(namespace, []) if namespace else index.pods)
+    if index is None:
+        return None
+    return index.by_namespace.get(namespace, []) if namespace else index.pods
 
 
 async def _table_for(inquiry: Inquiry, item: Object) -> Entrances | None:

@@ -109,7 +109,7 @@ class PodFacts:
         missing = await self._missing(view.pod) if running else set()
         for kind, name, _ in missing:  # `why` of release 0.5 would advise a restart.
             sources.pop(f"{kind}/{name}", None)
-        accounts = shared.tokens.account_uids(metadata["uid"]) if running and _mounts_token(view.pod) else ()
+        accounts = shared.tokens.account_uids(metadata["uid"]) if running and mounts_token(view.pod) else ()
         listeners, stalled = await self._sockets(view) if running else (None, [])
         return {
             "listeners": listeners,
@@ -183,7 +183,7 @@ class PodFacts:
             return None, []
 
 
-def _mounts_token(pod: v1.Pod) -> bool:
+def mounts_token(pod: v1.Pod) -> bool:
     unused = unused_volumes(pod)
     volumes = (each for each in pod["spec"].get("volumes") or () if each["name"] not in unused)
     return any("serviceAccountToken" in part for each in volumes for part in at(each, "projected", "sources") or ())
