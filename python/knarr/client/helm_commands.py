@@ -72,12 +72,16 @@ def record_of(change: Change) -> Record | None:
     return helm.parse_record(change.after or change.before) if is_plain else None
 
 
+def is_helm_itself(program: str) -> bool:
+    """Other programs, such as Terraform and Flux, contain Helm, and make other writes too."""
+    return program.startswith("Helm/")
+
+
 def may_be_helms(change: Change) -> bool:
-    """Other programs, such as Terraform and Flux, contain Helm too."""
     if change.command or not change.entry or change.category != "edit":
         return False
     item = change.after or change.before
-    return bool(change.program.startswith("Helm/") or record_of(change) or helm.release_of(item) or helm.is_hook(item))
+    return bool(is_helm_itself(change.program) or record_of(change) or helm.release_of(item) or helm.is_hook(item))
 
 
 def find_commands(changes: Iterable[Change]) -> list[Command]:
@@ -112,8 +116,8 @@ def _split(release: Release, writes: Sequence[Change]) -> list[Command]:
     return commands
 
 
-def _status(item: Change, *, is_former: bool = False) -> str:
-    return labels_of(item.before if is_former else item.after).get("status", "")
+def _status(write: Change, *, is_former: bool = False) -> str:
+    return labels_of(write.before if is_former else write.after).get("status", "")
 
 
 def _verb_of(write: Change) -> str:
@@ -124,7 +128,7 @@ def _verb_of(write: Change) -> str:
         return status.removeprefix("pending-") if status.startswith("pending-") else ""
     if status == "uninstalling" or (write.operation == "delete" and former == "uninstalled"):
         return "uninstall"
-    return "test" if status == former and write.program.startswith("Helm/") else ""
+    return "test" if status == former and is_helm_itself(write.program) else ""
 
 
 def _prepares(writes: Sequence[Change], index: int) -> bool:
@@ -178,7 +182,8 @@ def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
     item = change.after or change.before
     release = None if helm.is_hook(item) else helm.release_of(item)
     begun = [each for each in near if each.first.revision < change.revision]
-    if own := [each for each in begun if each.release == release]:
+    own = [each for each in begun if each.release == release]
+    if own or (release and change.resource != "secrets" and not is_helm_itself(change.program)):
         return own[-1:]
     # What is left: hooks, definitions, the namespace, and Secrets whose annotations are hidden.
     possible = [each for each in near if _may_write(each, near, change)]
@@ -199,7 +204,7 @@ def _may_write(command: Command, commands: Sequence[Command], change: Change) ->
     later = (each for each in commands if each.release == command.release)
     if any(command.first.revision < each.first.revision < change.revision for each in later):
         return False
-    is_cleanup = change.verb == "delete" and _status(command.writes[-1]) == "failed"
+    is_cleanup = change.verb == "delete" and (command.verb == "test" or _status(command.writes[-1]) == "failed")
     return not command.has_ended or (is_cleanup and command.distance(change) < _STEP)
 
 

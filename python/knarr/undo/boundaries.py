@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from typing import Final
 
+from knarr.client.helm_commands import is_helm_itself
 from knarr.client.history import Entry
 from knarr.client.history_commands import HelmEntry, read_commands
 from knarr.client.history_words import program_of
@@ -19,17 +20,22 @@ from knarr.undo.releases import guard_releases
 
 #: A program may wait this long in the middle of a command, as for a rollout.
 _PAUSE_MAX: Final = timedelta(minutes=10)
-_SEARCHED_ENTRIES: Final = 20  # on each side
+_PERIOD_MIN: Final = timedelta(seconds=5)
+_SEARCHED_ENTRIES: Final = 50  # on each side
 
 
 async def check_entry(client: HttpClient, plan: UndoPlan) -> None:
     """Add warnings and refusals to a plan, before a partial undo leaves out what is refused. Raises ApiError."""
     entry = plan.entry
     await guard_releases(client, plan)
+    if entry.command:
+        return
+    neighbors = await _neighbors(client, entry)
     if isinstance(entry, HelmEntry):
         plan.warnings += _helm_warnings(entry)
-    elif not entry.command:
-        plan.warnings += _guess_warnings(entry, await _neighbors(client, entry))
+        if is_helm_itself(entry.program):  # Its other commands are known, so only stray writes can be missing.
+            neighbors = [each for each in neighbors if not isinstance(each, HelmEntry)]
+    plan.warnings += _guess_warnings(entry, neighbors)
 
 
 def describe_entry(entry: Entry) -> str:
@@ -45,7 +51,7 @@ async def _neighbors(client: HttpClient, entry: Entry) -> list[Entry]:
     """The other entries of the same user and program around this one, the nearest first."""
     first, last = entry.changes[0], entry.changes[-1]
     earlier = await read_commands(
-        client, limit=_SEARCHED_ENTRIES, user=entry.user, since=first.time - _PAUSE_MAX, before=first.revision
+        client, limit=_SEARCHED_ENTRIES, user=entry.user, since=first.time - _PAUSE_MAX, before=last.revision
     )
     found = list(earlier.entries)
     period = _PAUSE_MAX
@@ -55,9 +61,10 @@ async def _neighbors(client: HttpClient, entry: Entry) -> list[Entry]:
         )
         found += later.entries
         period /= 4
-        if not later.more or period < timedelta(seconds=5):
+        if not later.more or period < _PERIOD_MIN:
             break
     alike = {each.id: each for each in found if each.program == entry.program and not each.command}
+    alike.pop(entry.id, None)
     return sorted(alike.values(), key=lambda each: max(each.time - last.time, first.time - each.changes[-1].time))
 
 
@@ -69,7 +76,7 @@ def _guess_warnings(entry: Entry, neighbors: Sequence[Entry]) -> Iterator[Note]:
         names = format_names([describe_entry(each) for each in neighbors], 4)
         hint = "`knarr history ID` shows each. Undo those of the same command too, the newest first"
         yield Note(f"{guess}. The same command may include {names}", hint)
-    elif len(entry.changes) > 1:
+    elif len(entry.changes) > 1 and not isinstance(entry, HelmEntry):
         yield Note(f"{guess}, and may hold several commands")
 
 

@@ -11,7 +11,6 @@ from urllib.parse import quote, unquote
 
 from knarr.client.history import STALE_TEXT, Entry, Filters, History
 from knarr.client.history_commands import read_commands
-from knarr.client.history_words import program_of
 from knarr.client.http import HttpClient
 from knarr.client.moments import local_time
 from knarr.client.origin import origin_of, own_origin
@@ -99,7 +98,7 @@ def _check_origin(last: Entry, earlier: Sequence[Entry]) -> str:
     if origin is None or origin.login == own.login:
         if not near:
             return ""
-        previous = f"{program_of(near[0])}, {describe_entry(near[0])}"
+        previous = describe_entry(near[0])
         return f"This is the last entry of anybody who acts as {last.user}. The one before it is {previous}."
     elsewhere = f"the last entry of {last.user}, {describe_entry(last)}, came from another host or login"
     logins = {each.id: getattr(origin_of(each.program), "login", "") for each in earlier}

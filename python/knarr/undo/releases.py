@@ -82,7 +82,8 @@ def _problem(steps: Mapping[Record, Step], live: Sequence[Record] | None, result
         return ""
     if newest.status in LOCKING_STATUSES:
         return f"its revision {newest.version} would leave it locked as {newest.status}"
-    is_later = newest.version > max(each.version for each in steps)
-    if is_later and any(step.action != "create" or record.status == "deployed" for record, step in steps.items()):
+    removes_one = any(step.action == "delete" for step in steps.values())
+    has_two_deployed = sum(each.status == "deployed" for each in results) > 1
+    if newest.version > max(each.version for each in steps) and (removes_one or has_two_deployed):
         return f"it has the later revision {newest.version}"
     return ""
