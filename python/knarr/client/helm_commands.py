@@ -29,8 +29,10 @@ _STEP: Final = timedelta(seconds=3)
 _MARGIN: Final = timedelta(minutes=1)
 #: An install that rolls back looks like one that was killed and then uninstalled. Helm's default timeout is 5 minutes.
 _TIMEOUT_MAX: Final = timedelta(minutes=15)
-#: An id is the revision of the command's first record, times this odd number, so that it looks like any other.
-_ID_FACTOR: Final = 0x9E3779B97F
+#: An id has the low bits of the revision of the command's first record, by which it is found again. The high bits are
+#: from that record's stored entry, so that an id of another cluster finds nothing.
+_REVISION_COUNT: Final = 2**28
+_ID_FACTOR: Final = 0x9E3779B97F  # Any odd number can be divided out again. It keeps ids from looking alike.
 _ID_COUNT: Final = 16**10
 
 
@@ -45,7 +47,8 @@ class Command:
 
     @property
     def id(self) -> str:
-        return f"{self.first.revision * _ID_FACTOR % _ID_COUNT:010x}"
+        number = int(self.first.entry, 16) * _REVISION_COUNT + self.first.revision % _REVISION_COUNT
+        return f"{number * _ID_FACTOR % _ID_COUNT:010x}"
 
     @property
     def since(self) -> datetime:
@@ -62,9 +65,10 @@ class Command:
         return min(abs(each.time - change.time) for each in self.writes)
 
 
-def first_revision(command_id: str) -> int:
-    """The revision of the first record of the command with this id, if there is such a command."""
-    return int(command_id, 16) * pow(_ID_FACTOR, -1, _ID_COUNT) % _ID_COUNT
+def first_revisions(command_id: str, latest: int) -> Sequence[int]:
+    """The revisions up to `latest` at which the command with this id may have its first record, newest first."""
+    lowest = int(command_id, 16) * pow(_ID_FACTOR, -1, _ID_COUNT) % _REVISION_COUNT
+    return range(lowest or _REVISION_COUNT, latest + 1, _REVISION_COUNT)[::-1]
 
 
 def record_of(change: Change) -> Record | None:

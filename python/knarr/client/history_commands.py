@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 from typing import Unpack
 
 from knarr.client.errors import Forbidden
-from knarr.client.helm_commands import DURATION_MAX, Command, candidates, find_commands, first_revision, may_be_helms
-from knarr.client.history import Change, Entry, Filters, History, group_entries, read_history
+from knarr.client.helm_commands import DURATION_MAX, Command, candidates, find_commands, first_revisions, may_be_helms
+from knarr.client.history import Change, Entry, Filters, History, group_entries, read_changes, read_history
 from knarr.client.protocol import Client
 from knarr.conventions.helm import RECORD_PLURALS, RECORD_SELECTOR
 
@@ -144,11 +144,13 @@ async def _read_by_id(client: Client, filters: Filters) -> History:
 
 
 async def _commands_with_id(client: Client, command_id: str) -> list[Command]:
-    if not re.fullmatch(r"[0-9a-f]{10}", command_id) or not (revision := first_revision(command_id)):
+    if not re.fullmatch(r"[0-9a-f]{10}", command_id) or not (newest := await read_changes(client, limit=1)):
         return []
-    history = await read_history(client, after=revision - 1, before=revision + 1)
-    commands, _ = await _commands_near(client, _changes_of(history))
-    return [each for each in commands if each.id == command_id]
+    for revision in first_revisions(command_id, newest[0].revision):
+        commands, _ = await _commands_near(client, await read_changes(client, after=revision - 1, before=revision + 1))
+        if found := [each for each in commands if each.id == command_id]:
+            return found
+    return []
 
 
 async def _has_hidden_changes(client: Client, entries: Iterable[Entry]) -> bool:

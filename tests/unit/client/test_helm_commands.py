@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from knarr.client.helm_commands import candidates, find_commands, first_revision
+from knarr.client.helm_commands import candidates, find_commands, first_revisions
 from knarr.client.history import Change
 
 from tests.support.helm import hook, owned, record
@@ -106,6 +106,10 @@ def test_a_write_of_somebody_else_is_no_part_of_a_command(author: dict[str, str]
     assert makers([first, replace(middle, **author), last]) == [[0], [], [0]]
 
 
-def test_an_id_leads_back_to_its_command() -> None:
-    commands = find_commands(changes_of(f"{INSTALL} {UPGRADE}"))
-    assert [first_revision(each.id) for each in commands] == [1, 4]
+@pytest.mark.parametrize("revision", [7, 2**28, 3_000_000_007])
+def test_an_id_leads_back_to_its_command_and_differs_in_another_cluster(revision: int) -> None:
+    (first,) = changes_of("a1=pending-install")
+    (command,) = find_commands([replace(first, revision=revision)])
+    (foreign,) = find_commands([replace(first, revision=revision, entry="b" * 10)])
+    assert first_revisions(command.id, revision + 5)[0] == revision
+    assert foreign.id != command.id
