@@ -1,6 +1,6 @@
 """Tells apart the people who share a kubeconfig. knarr's commands put a mark of their origin into the User-Agent.
 
-It prevents mistakes, and proves nothing. It consists of checksums, so that no server learns a name from it.
+It prevents mistakes, and proves nothing. It has checksums in place of the names, because every server gets it.
 """
 
 from __future__ import annotations

@@ -18,6 +18,7 @@ from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.impersonation import with_impersonation
 from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect
 from knarr.client.kubeconfig_file import read
+from knarr.client.origin import own_origin
 from knarr.client.wire import Blocking, Wire, finish, iterate_blocking, split_lines
 from knarr.kits.api_level import API_LEVEL, KUBERNETES
 from knarr.kits.objects import Object as Object
@@ -209,9 +210,8 @@ class Session:
 
     def client(self, wire: Wire | None = None) -> HttpClient:
         """Create a client. Without a `wire` it uses asyncio, for commands that send concurrent requests."""
-        client = HttpClient(
-            self.connection, user_agent=f"kubectl/v{API_LEVEL} (knarr)", field_manager="kubectl", wire=wire
-        )
+        user_agent = f"kubectl/v{API_LEVEL} (knarr) {own_origin()}"
+        client = HttpClient(self.connection, user_agent=user_agent, field_manager="kubectl", wire=wire)
         if self._global_flag("v") >= _REQUEST_LOG_LEVEL:
             from knarr.kubectl.request_log import RequestLog
 

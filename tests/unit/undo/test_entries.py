@@ -233,7 +233,7 @@ def test_the_last_entry_of_another_login_is_not_taken_for_ones_own(
 ) -> None:
     def act_as(origin: Origin) -> Program:
         monkeypatch.setattr("knarr.undo.choice.own_origin", lambda: origin)
-        return Program(cluster, client.namespace, f"kubectl/v1.37 (knarr) {origin}")
+        return Program(cluster, client.namespace, f"kubectl (knarr) {origin}")
 
     ann = Origin("a" * 8, "1" * 8)
     act_as(ann).burst(config_map("anns"))
@@ -247,6 +247,13 @@ def test_the_last_entry_of_another_login_is_not_taken_for_ones_own(
     assert bobs in refusal.message and "another host or login" in refusal.message and anns in refusal.hint
     assert json.loads(knarr(cluster, "undo", anns, "--yes", "-o", "json").stdout)["done"]
     assert client.get("configmap/bobs")
+
+
+def test_ones_own_commands_get_no_note(cluster: Cluster, client: SyncClient) -> None:
+    for name in ("first", "second"):
+        assert knarr(cluster, "create", "configmap", name, "-n", client.namespace).exit_code == 0
+    said = knarr(cluster, "undo", "--yes")
+    assert (said.exit_code, said.stderr) == (0, "") and "warning" not in said.stdout
 
 
 def test_a_last_entry_of_unknown_origin_comes_with_the_one_before(cluster: Cluster, client: SyncClient) -> None:
