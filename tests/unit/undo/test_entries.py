@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import itertools
 import json
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -251,7 +253,8 @@ def test_the_last_entry_of_another_login_is_not_taken_for_ones_own(
 
 def test_ones_own_commands_get_no_note(cluster: Cluster, client: SyncClient) -> None:
     for name in ("first", "second"):
-        assert knarr(cluster, "create", "configmap", name, "-n", client.namespace).exit_code == 0
+        words = ["create", "configmap", name, "-n", client.namespace, f"--kubeconfig={cluster.kubeconfig}"]
+        subprocess.run([sys.executable, "-m", "knarr", *words], check=True)
     said = knarr(cluster, "undo", "--yes")
     assert (said.exit_code, said.stderr) == (0, "") and "warning" not in said.stdout
 
