@@ -122,6 +122,7 @@ class Executor:
         dependents: list[tuple[Step, Object]] = []  # that wait for an owner
         try:
             for position in range(len(plan.steps)):
+                await self._refresh_claims(dependents, plan.steps[position])
                 if (written := await self._carry_out_at(position)) is None:
                     continue
                 current = plan.steps[position]
@@ -148,6 +149,16 @@ class Executor:
                 self._plan.steps = with_webhook_first(error, self._plan.steps, step)
                 if self._plan.steps[position] is step:
                     raise
+
+    async def _refresh_claims(self, dependents: list[tuple[Step, Object]], owner: Step) -> None:
+        """The binder has changed the claims since their creation. Read them before their owner is back, because
+        conflicts would lengthen the time in which its operator sees only some of them."""
+        if (uid := uid_of(owner.before)) not in self._owner_uids:
+            return
+        for index, (step, written) in enumerate(dependents):
+            if step.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS) and any(each["uid"] == uid for each in step.owners):
+                self._writing = step.key
+                dependents[index] = step, await self._read_again(step, written)
 
     def _take_adoptable(self, dependents: list[tuple[Step, Object]], current: Step) -> list[tuple[Step, Object]]:
         """Remove and return those whose owners all exist now. Claims come first."""

@@ -316,6 +316,15 @@ def test_dependents_come_back_before_their_custom_owner(client: SyncClient) -> N
         assert client.get(kind, name).metadata.ownerReferences[0].uid == client.get(RECORD, owner).metadata.uid
 
 
+def test_claims_get_their_owner_right_after_it_is_back(client: SyncClient) -> None:
+    owner = finished(client, "db")
+    spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": "", "resources": {"requests": {"storage": "1Gi"}}}
+    client.create([new("v1/ConfigMap", "settings", owner), new("v1/PersistentVolumeClaim", "data", owner, spec=spec)])
+    client.delete([owner, finished(client, "later")])
+    writes = changes_of(client, client.undo().undo_entry)
+    assert writes[2:] == [("create", "db"), ("update", "data"), ("update", "settings"), ("create", "later")]
+
+
 def test_a_finished_job_of_an_operator_does_not_run_again(client: SyncClient) -> None:
     owner = finished(client, "a")
     spec = {"completions": 0, "template": merged(POD_TEMPLATE, {"spec": {"restartPolicy": "Never"}})}
