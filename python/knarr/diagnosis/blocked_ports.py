@@ -42,7 +42,8 @@ _CLIENTS: Final = {
 
 
 async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause]:
-    if (table := await _table_for(inquiry, service)) is None:
+    """A Service without ports only gives its pods a name, and promises no connection."""
+    if not service["spec"].get("ports") or (table := await _table_for(inquiry, service)) is None:
         return []
     rows = list(table.rows_of(service))
     used = {target.port for row in rows for target in row.way.targets}

@@ -3,18 +3,21 @@ isolation pass. Method: objects from memory."""
 
 import pytest
 from knarr.client.resources import INGRESSES, SERVICES
+from knarr.diagnosis.route_faults import GATEWAY_GROUP
 
 from tests.unit.diagnosis.entrance_objects import (
     app,
     built_in_ingress,
     endpoint_slice,
+    gateway,
     in_namespace,
     ingress,
     pod,
     policy,
+    route,
     service,
 )
-from tests.unit.diagnosis.fake_api import FakeApi, ago, verdicts
+from tests.unit.diagnosis.fake_api import FakeApi, ago, api_group, verdicts
 from tests.unit.diagnosis.test_restarts import Cluster, running
 
 BLOCKED, MISMATCH, WARNING = ["error BlockedByPolicy"], ["error PolicyPortMismatch"], ["warning BlockedByPolicy"]
@@ -53,6 +56,7 @@ def why(*items, subject=(), env=(), **spec):
         ([allow(8080)], {"ports": [{}, METRICS]}, []),
         ([allow(8080)], {"ports": [{}, METRICS | {"port": 8080}]}, []),
         ([policy("out", "shop", egress=[{"ports": [{"port": 80}]}])], {}, []),
+        ([policy(ingress=[])], {"ports": [], "clusterIP": "None"}, []),
         ([policy("quarantine", "shop", ingress=[], egress=[])], {}, []),
     ],
 )
@@ -73,6 +77,16 @@ def test_the_hint_names_the_port_of_the_pods():
 def test_a_route_needs_a_rule_for_the_ingress_controller(guard, expected, subject):
     found = verdicts(why(guard, ingress(), *built_in_ingress(), subject=subject))
     assert [each for each in found if "Policy" in each] == expected
+
+
+@pytest.mark.parametrize(("peer", "expected"), [(app("shop"), BLOCKED), (in_namespace("knarr-ingress"), [])])
+def test_a_route_of_a_gateway_needs_one_too(peer, expected):
+    items = [service(), pod(), pod("shop"), allow(8080, peer), gateway(), route(), *built_in_ingress()]
+    api = FakeApi(items)
+    api.groups = [api_group(GATEWAY_GROUP, "HTTPRoute")]
+    for kind in ("Gateway", "GatewayClass"):
+        api.groups[0]["versions"][0]["resources"] += api_group(GATEWAY_GROUP, kind)["versions"][0]["resources"]
+    assert [each for each in verdicts(api.why()) if "Policy" in each] == expected
 
 
 def test_policies_that_cannot_be_read_are_no_all_clear():

@@ -59,7 +59,13 @@ def test_a_port_of_a_service_leads_to_its_ready_pods(items, expected):
 def test_each_protocol_has_a_row_and_a_service_without_ports_has_its_name():
     ports = [{"targetPort": "http"}, {"name": "u", "protocol": "UDP", "targetPort": "http"}]
     found = outcomes(service(ports=ports), service("db", ports=[], clusterIP="None"), pod(), pod("db"))
-    assert found == {WEB: "1", f"{WEB}/UDP": "0 PortMismatch", "db.team": "1"}
+    assert found == {WEB: "1", f"{WEB}/UDP": "0 PortMismatch", "db.team": "1", "db.team:8080": "1"}
+
+
+def test_a_service_without_ports_has_a_row_for_each_port_on_which_its_pods_listen():
+    sockets = [Listener("TCP", "::", 5432, False), Listener("TCP", "::1", 1, True), Listener("UDP", "::", 2, False)]
+    items = [service("db", ports=[], clusterIP="None"), pod("db", ports=[]), policy(app="db", ingress=[])]
+    assert outcomes(*items, listeners=lambda _: sockets) == {"db.team": "1", "db.team:5432": "0 Isolated"}
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import Final
 
@@ -110,6 +110,24 @@ class Backends:
             return Way(end=obstacle("pod", "PortMismatch", port=port_text(port["targetPort"], port["protocol"])))
         service_ports = tuple(filter(None, (port["port"], port.get("nodePort"))))
         return self.way_to_targets(targets, source, service_ports, needs_ipv6=spec.get("ipFamilies") == ["IPv6"])
+
+    def ways_by_name(self, service: Object) -> Iterator[tuple[int, str, Way]]:
+        """For a Service without ports, as Compose makes them: each port that its pods declare, or where they accept
+        TCP connections. Returns the number, the protocol and the way."""
+        namespace, selector = namespace_of(service), service["spec"].get("selector")
+        selected = self._objects.selected(namespace, {"matchLabels": selector}) if selector else []
+        pods = [pod for each in selected for pod in each.pods]
+        ports = {(number, protocol) for each in selected for _, number, protocol in each.sample.ports}
+        if read := self._objects.listeners:
+            sockets = (each for pod in pods if not pod.uses_host_network for each in read(pod) or ())
+            ports |= {(each.port, "TCP") for each in sockets if each.protocol == "TCP" and not each.is_loopback}
+        self._objects.budget.spend(namespace, len(ports) * len(pods))
+        for number, protocol in sorted(ports):
+            yield (
+                number,
+                protocol,
+                self.way_to_targets([Target(each, protocol, number) for each in selected], "cluster"),
+            )
 
     def way_to_targets(
         self,

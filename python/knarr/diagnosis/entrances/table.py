@@ -70,6 +70,8 @@ class Entrances:
         if not spec.get("ports"):
             backend = Backend(source.namespace, source.name, None)
             yield Entrance(Key("service", host), source, self._backends.way_to(backend, "cluster"), (backend,))
+            for number, protocol, way in self._backends.ways_by_name(service):
+                yield Entrance(Key("service", f"{host}:{port_text(number, protocol)}"), source, way, (backend,))
         for port in spec.get("ports") or ():
             backend = Backend(source.namespace, source.name, port["port"])
             key = Key("service", f"{host}:{port_text(port['port'], port['protocol'])}")
