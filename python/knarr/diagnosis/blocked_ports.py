@@ -60,6 +60,10 @@ async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause
             continue
         elif row.key.kind == "service" and (user := users.get(backend.port) or (None if working else users.get(0))):
             causes[backend] = _blocked_cause(inquiry, "error", row, end, user)
+        elif row.way.ready:
+            causes[backend] = _blocked_cause(
+                inquiry, "error", row, end, "only the connections to some of its pods fail"
+            )
         elif row.key.kind not in working:  # One closed port of several, such as that of metrics, is intended.
             if row.key.kind == "published":  # Many charts make node ports that nobody uses.
                 is_certain = not working or service["spec"].get("type") != "NodePort"
@@ -135,7 +139,7 @@ def _mismatch_cause(inquiry: Inquiry, row: Entrance, end: Obstacle) -> Cause:
     return cause
 
 
-def _blocked_cause(inquiry: Inquiry, severity: Severity, row: Entrance, end: Obstacle, user: str = "") -> Cause:
+def _blocked_cause(inquiry: Inquiry, severity: Severity, row: Entrance, end: Obstacle, detail: str = "") -> Cause:
     namespace, names = _policies_of(end)
     port = end.fields["port"]
     text = f"NetworkPolicy {format_names(names)} blocks {row.key}, which leads to port {port} of its pods"
@@ -143,7 +147,7 @@ def _blocked_cause(inquiry: Inquiry, severity: Severity, row: Entrance, end: Obs
     if end.code in ("EgressNotAllowed", "DnsNotAllowed"):
         wanted = "port 53/UDP" if end.code == "DnsNotAllowed" else f"port {port} of these pods"
         hint = f"if {end.fields['client']} should reach it, give it an egress rule for {wanted}"
-    evidence = _WHY[end.code].format_map(end.fields), user
+    evidence = _WHY[end.code].format_map(end.fields), detail
     where = ref_to(NETWORK_POLICIES, names[0], namespace)
     cause = inquiry.cause(severity, "BlockedByPolicy", text, where, *evidence, hint=hint)
     cause.fields = {**end.fields, "entrance": str(row.key), "code": end.code}

@@ -64,6 +64,12 @@ def test_only_a_policy_that_contradicts_a_service_is_an_error(policies, spec, ex
     assert verdicts(why(*policies, subject=subject, **spec)) == expected
 
 
+def test_a_policy_that_closes_only_some_pods_of_a_service_is_an_error():
+    guard = policy(ingress=[])
+    guard["spec"]["podSelector"] = {"matchLabels": {"track": "canary"}}
+    assert verdicts(why(guard, pod("web-2", labels={"app": "web", "track": "canary"}))) == BLOCKED
+
+
 def test_the_hint_names_the_port_of_the_pods():
     (finding,) = why(allow(80)).findings
     assert finding.hint == "add port 8080 to the rule that has port 80: knarr edit networkpolicy/guard -n team"
