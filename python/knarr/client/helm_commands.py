@@ -12,6 +12,7 @@ But each command writes the records of its release, and also does so just before
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -193,7 +194,15 @@ def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
     possible = [each for each in near if _may_write(each, near, change)]
     best = max((_likeness(each, change) for each in possible), default=None)
     alike = (each for each in possible if _likeness(each, change) == best)
-    return sorted(alike, key=lambda each: each.distance(change))
+    return sorted(alike, key=lambda each: _steps_from_record(each, change))
+
+
+def _steps_from_record(command: Command, change: Change) -> float:
+    """In revisions. Helm writes its record just before it creates a hook, and just after deleting a former one."""
+    steps = (change.revision - each.revision for each in command.writes)
+    if change.operation == "create" and helm.is_hook(change.after):
+        return min((each for each in steps if each > 0), default=math.inf)
+    return min(map(abs, steps))
 
 
 def _may_write(command: Command, commands: Sequence[Command], change: Change) -> bool:

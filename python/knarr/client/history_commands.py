@@ -22,8 +22,8 @@ class HelmEntry(Entry):
 
     helm: Command
     pieces: frozenset[str]  # the ids of those stored entries
-    rivals: frozenset[Command]  # other commands, which may have made some of these changes
-    unsure: tuple[Change, ...]  # those changes
+    unsure: tuple[Change, ...]  # changes that this or another command has made, whichever entry has them now
+    rivals: frozenset[Command]  # those other commands
 
 
 async def read_commands(client: Client, *, limit: int | None = None, **filters: Unpack[Filters]) -> History:
@@ -81,6 +81,7 @@ async def _commands_near(client: Client, changes: Iterable[Change]) -> tuple[lis
 def _regrouped(changes: Sequence[Change], commands: Sequence[Command]) -> tuple[Entry, ...]:
     """changes: newest first."""
     makers = {each.revision: found for each in changes if (found := candidates(commands, each))}
+    disputed = [each for each in reversed(changes) if len(makers.get(each.revision, ())) > 1]
     stored_ids = {each.revision: each.entry for each in changes}
     renamed = (
         replace(each, entry=makers[each.revision][0].id) if each.revision in makers else each for each in changes
@@ -90,6 +91,8 @@ def _regrouped(changes: Sequence[Change], commands: Sequence[Command]) -> tuple[
         if entry.changes[0].revision not in makers:
             entries.append(entry)
             continue
+        command = makers[entry.changes[0].revision][0]
+        unsure = tuple(each for each in disputed if command in makers[each.revision])
         joined = HelmEntry(
             id=entry.id,
             time=entry.time,
@@ -97,10 +100,10 @@ def _regrouped(changes: Sequence[Change], commands: Sequence[Command]) -> tuple[
             program=entry.program,
             command=entry.command,
             changes=entry.changes,
-            helm=makers[entry.changes[0].revision][0],
+            helm=command,
             pieces=frozenset(stored_ids[each.revision] for each in entry.changes),
-            rivals=frozenset(rival for each in entry.changes for rival in makers[each.revision][1:]),
-            unsure=tuple(each for each in entry.changes if makers[each.revision][1:]),
+            unsure=unsure,
+            rivals=frozenset(rival for each in unsure for rival in makers[each.revision]) - {command},
         )
         entries.append(joined)
     return tuple(entries)

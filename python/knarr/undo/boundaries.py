@@ -91,6 +91,6 @@ def _helm_warnings(entry: HelmEntry) -> Iterator[Note]:
     if entry.unsure:
         names = format_names(list(dict.fromkeys(str(Key.of_change(each)) for each in entry.unsure)), 3)
         others = format_names(sorted(f"{each.id} (helm {each.verb} of {each.release})" for each in entry.rivals), 3)
-        yield Note(f"it is a guess that this command changed {names}, because {others} ran at the same time")
+        yield Note(f"it is a guess which command changed {names}, because {others} ran at the same time")
     if hooks := ran_hooks(entry):
         yield Note(f"what Helm's hooks did is not taken back: {format_names(hooks, 3)}")

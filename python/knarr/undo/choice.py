@@ -22,6 +22,7 @@ from knarr.undo.boundaries import describe_entry
 from knarr.undo.hooks import without_former_hooks
 from knarr.undo.objects import UNDO_COMMAND, Key
 from knarr.undo.plan import UndoFailed
+from knarr.undo.recreation import is_own_record
 
 _EARLIER_UNDO: Final = re.compile(rf"{UNDO_COMMAND} ([0-9a-f]{{10}})(?: ([^./ ]+)\.?([^/ ]*)/(.+?)(?: -n (\S+))?)?")
 #: The manifests directory is applied with the administrator's certificate, but is nobody's last command.
@@ -94,6 +95,7 @@ def _check_origin(last: Entry, earlier: Sequence[Entry]) -> str:
     origin = origin_of(last.program)
     if origin == own:
         return ""
+    earlier = [each for each in earlier if not all(is_own_record(Key.of_change(one)) for one in each.changes)]
     near = [each for each in earlier if last.time - each.changes[-1].time < _SAME_TIME]
     if origin is None or origin.login == own.login:
         if not near:

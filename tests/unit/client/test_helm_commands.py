@@ -96,7 +96,7 @@ def test_two_releases_at_once_keep_their_own_objects_and_hooks() -> None:
 
 
 def test_a_hook_that_names_no_release_may_be_that_of_either_command() -> None:
-    script = "a1=pending-install 5 b1=pending-install +job 9 b1=deployed a1=deployed"
+    script = "a1=pending-install b1=pending-install 1 +job a1=deployed 9 b1=deployed"
     assert makers(changes_of(script))[2] == [1, 0]
 
 

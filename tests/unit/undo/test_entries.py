@@ -148,9 +148,10 @@ def test_of_two_releases_at_once_only_one_is_undone(cluster: Cluster, client: Sy
     helm.burst(*(helm.record(*end, each) for each in names for end in ends))
     with pytest.raises(UndoFailed, match=r"belongs to several commands: .*/app.*/other"):
         client.undo(stored_ids(cluster, client.namespace)[0])
-    plan = client.undo()
+    for entry in client.history(limit=2).entries:
+        assert f"a guess which command changed Pod {client.namespace}/migrate" in str(client.undo(entry, dry_run=True))
+    client.undo()
     assert (state(client), state(client, "other")) == (["good", "deployed"], ["bad", "superseded", "deployed"])
-    assert f"it is a guess that this command changed Pod {client.namespace}/migrate" in str(plan)
 
 
 def test_a_former_hook_does_not_run_again(client: SyncClient, helm: Program) -> None:
