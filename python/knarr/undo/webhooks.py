@@ -29,7 +29,7 @@ def is_webhook_starting(error: ApiError, steps: Sequence[Step], step: Step) -> b
 
 
 def with_webhook_first(error: ApiError, steps: list[Step], step: Step) -> list[Step]:
-    """The steps in an order in which the namespace of the failed webhook comes back before this step. Within a
+    """The steps in an order in which the namespace of the failed webhook comes back before this step. In each
     namespace the order stays, so that no pod starts without its claims and policies."""
     namespace = _webhook_namespace(error)
     position = _position(steps, step)
