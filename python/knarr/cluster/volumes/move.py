@@ -88,7 +88,7 @@ class Move:
         if len(set(map(objects.host_of, away.values()))) > 1:
             raise Refusal(f"{', '.join(away)} are on different nodes", "delete their pod, and move one after the other")
         users = [pod for pod in await objects.pods_of(self._client, away) if pod["spec"].get("nodeName")]
-        pods.require_controllers(users)
+        await pods.require_replaceable(self._client, users)
         pods.require_fit(users, node)
         directories = (await read_node(self._client, self._node, with_sizes=False))["volumes"]
         for each in away.values():

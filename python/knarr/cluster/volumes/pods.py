@@ -8,27 +8,32 @@ from contextlib import suppress
 from typing import Final
 
 from knarr.client.errors import Conflict, NotFound
-from knarr.client.protocol import Object, Preconditions
+from knarr.client.protocol import Client, Object, Preconditions
 from knarr.client.resources import NODES, PODS
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects
 from knarr.cluster.volumes.agents import Agent
 from knarr.cluster.volumes.context import Context
-from knarr.kits.objects import find_controller, is_ready, name_of
+from knarr.kits.objects import find_controller, is_ready, is_terminating, name_of
 from knarr.pods import Placement
 
 POLL_SECONDS: Final = 0.25
 
 
-def require_controllers(pods: Iterable[Object]) -> None:
-    """Raises Refusal if deleting one of these pods would lose it."""
+async def require_replaceable(client: Client, pods: Iterable[Object]) -> None:
+    """Raises Refusal if deleting one of these pods would lose it, or one of its claims."""
     for pod in pods:
         metadata = pod["metadata"]
-        if find_controller(metadata.get("ownerReferences")) is None and "deletionTimestamp" not in metadata:
-            hint = (
-                f"run `knarr delete pod {metadata['name']} -n {metadata['namespace']}`, and create it again afterwards"
-            )
-            raise Refusal(f"pod {metadata['name']} uses the claim, and has no controller that would replace it", hint)
+        name, namespace = metadata["name"], metadata["namespace"]
+        if "deletionTimestamp" in metadata:
+            continue
+        if find_controller(metadata.get("ownerReferences")) is None:
+            hint = f"run `knarr delete pod {name} -n {namespace}`, and create it again afterwards"
+            raise Refusal(f"pod {name} uses the claim, and has no controller that would replace it", hint)
+        for claim in sorted(objects.claims_of(pod)):
+            if (found := await objects.find_claim(client, claim)) is not None and is_terminating(found):
+                hint = f"`knarr why pvc/{name_of(found)} -n {namespace}` shows how to keep its data"
+                raise Refusal(f"claim {claim} is being deleted, and would go as soon as pod {name} stops", hint)
 
 
 def require_fit(pods: Iterable[Object], node: Object) -> None:
@@ -72,7 +77,7 @@ async def stop_users(context: Context, agent: Agent, claims: Mapping[str, str], 
             return {volume: token for volume, (token, _) in holds.items()}
         context.show(f"waiting for pod {', '.join(sorted(users.values()))} to stop")
         pods = await find_users(context, next(iter(claims.values())), users)
-        require_controllers(pods)
+        await require_replaceable(context.client, pods)
         for pod in pods:
             await _delete(context, pod)
         await asyncio.sleep(POLL_SECONDS)

@@ -87,8 +87,10 @@ async def make_plan(context: Context) -> None:
             require_no_twin([each for each in inventory.unclaimed if each["node"] == chosen], chosen, volume)
     if not is_copy:
         choice.require_no_repetition(first)
+    for warning in choice.warnings:
+        context.say(f"warning: {warning}")
     await secure_room(context, parts, chosen, await _measure(context, parts, chosen))
-    _announce(context, parts, choice.warnings)
+    _announce(context, parts)
     for part in parts:
         part.plan.source = part.source.saved()
         part.plan.new_name = f"pvc-{uuid.uuid4()}"
@@ -181,7 +183,7 @@ async def _check_pods(
     if to_delete and not context.options["stop_pods"]:
         raise pods.in_use_error(claim, map(name_of, to_delete))
     if is_ready(old_node):
-        pods.require_controllers(to_delete)
+        await pods.require_replaceable(context.client, to_delete)
 
 
 async def _measure(context: Context, parts: Sequence[Part], node: str) -> Amount:
@@ -192,9 +194,7 @@ async def _measure(context: Context, parts: Sequence[Part], node: str) -> Amount
     return total
 
 
-def _announce(context: Context, parts: Sequence[Part], warnings: Sequence[str]) -> None:
-    for warning in warnings:
-        context.say(f"warning: {warning}")
+def _announce(context: Context, parts: Sequence[Part]) -> None:
     for part in parts:
         why = "" if part is parts[0] else ", which is from the same moment"
         context.say(f"restoring {part.claim} from {part.source}{why}")

@@ -7,7 +7,7 @@ import shutil
 from dataclasses import replace
 
 import pytest
-from knarr.client.resources import PODS
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import commands, objects, partners, tasks
 from knarr.cluster.volumes.sources import Source
@@ -203,3 +203,18 @@ async def test_a_command_of_an_older_release_restores_one_claim_with_a_warning(w
     await back_up_and_change(world)
     state = await world.restore(stop_pods=True)
     assert contents(world) == ["first", "second"] and "backed up together with shop/wal" in state.messages[0]
+
+
+@pytest.mark.parametrize("when", ["before", "during the copy"])
+@pytest.mark.parametrize(("operation", "deleted"), [("move", "data"), ("move", "wal"), ("restore", "wal")])
+@on_jumping_clock
+async def test_no_pod_is_stopped_that_keeps_a_deleted_claim_alive(world, operation, deleted, when):
+    def delete():
+        world.api.change(PERSISTENT_VOLUME_CLAIMS, deleted, {"metadata": {"deletionTimestamp": "x"}}, "shop")
+
+    await back_up_and_change(world)
+    copy = "end of the fetch" if operation == "restore" else "end of the first pass"
+    delete() if when == "before" else world.at(copy, delete)
+    state = await world.run(operation, [CLAIM], **request(node="b", only=True).options)
+    assert f"claim shop/{deleted} is being deleted" in state.error
+    assert (world.pods(), contents(world), copy in world.steps) == (["db"], ["second"] * 2, when != "before")
