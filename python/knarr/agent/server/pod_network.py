@@ -23,6 +23,7 @@ from knarr.network.linux.conntrack import Attempt, unanswered_attempts
 from ..config import AgentConfig
 from ..pods.podspec import NodeFacts
 from .container_mounts import RunningContainer
+from .pod_facts import mounts_token
 from .pod_names import SearchDomains, find_unresolved_service
 
 if TYPE_CHECKING:
@@ -90,7 +91,7 @@ class PodNetworkChecks:
         if unresolved := find_unresolved_service(pod, node, containers):
             yield unresolved
         is_settled = time.time() - oldest.started > SETTLE_SECONDS
-        needs_api = self._has_proxy and self._api_address and situation.may_connect_anywhere and _has_api_token(pod)
+        needs_api = self._has_proxy and self._api_address and situation.may_connect_anywhere and mounts_token(pod)
         if is_settled and needs_api and not can_connect(oldest.processes[0], (self._api_address, API_PORT)):
             yield Trouble("api-unreachable", detail=f"{self._api_address}:{API_PORT}")
 
@@ -114,11 +115,6 @@ def dead_addresses(attempts: Iterable[Attempt], service_ranges: Sequence[IPv4Net
         for (client, (address, port)), left in sorted(times.items())
         if max(left) - min(left) >= RETRY_SECONDS and any(IPv4Address(address) in each for each in service_ranges)
     }
-
-
-def _has_api_token(pod: v1.Pod) -> bool:
-    projected = (each.get("projected") or {} for each in pod["spec"].get("volumes") or ())
-    return any("serviceAccountToken" in part for each in projected for part in each.get("sources") or ())
 
 
 def can_connect(process: Path, address: tuple[str, int]) -> bool:
