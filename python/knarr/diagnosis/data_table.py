@@ -35,6 +35,7 @@ ClaimState = Literal["bound", "unbound", "terminating", "absent"]
 """`bound`: it names a volume, which need not exist. `unbound`: it will get any volume, usually a new one."""
 
 _NO_BACKUP: Final = BackupResult()
+_SPECIAL_FILES: Final = ("Socket", "CharDevice")
 _FIELDS_OF_A_PLACE: Final = ("local", "hostPath", "nfs", "iscsi", "fc")
 
 
@@ -53,6 +54,7 @@ class DataRow:
 
     source: Source
     directory: str = ""  # the path on the host, or the subPath in a volume
+    is_read_only: bool = False
     claim: str = ""  # in the workload's namespace
     claim_state: ClaimState | None = None
     is_from_template: bool = False  # A StatefulSet makes an empty claim if there is none.
@@ -212,13 +214,14 @@ def _rows(
         mounts = _mounts(container)
         for path, mount in mounts.items():
             part = mount.get("subPath") or mount.get("subPathExpr") or ""
+            is_read_only = bool(mount.get("readOnly"))
             if mount["name"] in templates:
                 for ordinal in ordinals_of(workload):
                     own = index.row_of_claim(ref.namespace, f"{mount['name']}-{ref.name}-{ordinal}")
-                    own = replace(own, directory=_joined(part), is_from_template=True)
+                    own = replace(own, directory=_joined(part), is_from_template=True, is_read_only=is_read_only)
                     yield DataPath(ref, ordinal, container["name"], path), own
             elif row := _volume_row(volumes.get(mount["name"], {}), part, ref.namespace, index, of_pods):
-                yield DataPath(ref, None, container["name"], path), row
+                yield DataPath(ref, None, container["name"], path), replace(row, is_read_only=is_read_only)
         for path in map(_joined, image_volumes.get(container.get("image", ""), ())):
             if path not in mounts:  # The runtime covers it with a new directory, even inside a mounted volume.
                 yield DataPath(ref, None, container["name"], path), replace(of_pods, source="image")
@@ -230,10 +233,10 @@ def _mounts(container: Object) -> dict[str, Object]:
 
 
 def _volume_row(volume: Object, part: str, namespace: str, index: _Index, of_pods: DataRow) -> DataRow | None:
-    """None for a volume without data of its own, such as a ConfigMap."""
+    """None for a volume without data of its own, such as a ConfigMap or a socket."""
     if claim := at(volume, "persistentVolumeClaim", "claimName"):
         return replace(index.row_of_claim(namespace, claim), directory=_joined(part))
-    if directory := at(volume, "hostPath", "path"):
+    if (directory := at(volume, "hostPath", "path")) and at(volume, "hostPath", "type") not in _SPECIAL_FILES:
         return DataRow(source="host", directory=_joined(directory, part), nodes=of_pods.nodes)
     if "emptyDir" in volume:
         return replace(of_pods, directory=_joined(part))

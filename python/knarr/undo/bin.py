@@ -23,7 +23,7 @@ _CLOCK_SKEW_SECONDS: Final = 300
 
 
 def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: float) -> str:
-    """The id of the entry with a volume's data, or "". deleted: when the deletion of its claim began."""
+    """The id of the entry with a volume's data, or "". deleted: when its claim was deleted."""
     own = [each for each in entries if each["claim"] == claim.full_name and each["reason"] == "deleted"]
     own = [each for each in own if each["time"] > deleted - _CLOCK_SKEW_SECONDS]
     own.sort(key=lambda each: each["time"])

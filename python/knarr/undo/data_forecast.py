@@ -13,13 +13,12 @@ from knarr.client import resources as kinds
 from knarr.client.protocol import Object
 from knarr.diagnosis.data_table import DataRow, claim_row
 from knarr.kits.objects import is_terminating
-from knarr.kits.text.wording import command
 from knarr.undo import bin, volumes
 from knarr.undo.facts import BinSearch, Facts
 from knarr.undo.former_state import former_volume, known_keys
 from knarr.undo.needed_data import Need, claims_in_use
 from knarr.undo.objects import Key
-from knarr.undo.plan import Note, UndoPlan
+from knarr.undo.plan import Note, UndoPlan, undo_command
 
 
 class _Difference(NamedTuple):
@@ -39,7 +38,7 @@ def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tup
             continue
         if difference.is_recoverable and need.user in bodies:
             text = f"{need.user} is held back, because its pods would not find their data: {difference.text}"
-            holds.append(Note(text, f"{difference.hint}. Then run this undo again", need.user))
+            holds.append(Note(text, difference.hint, need.user))
         else:
             others.append(Note(f"{need.user} lacks its former data: {difference.text}", difference.hint, need.claim))
     return holds, others
@@ -52,18 +51,27 @@ def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Differe
     claim = bodies.get(need.claim) or facts.live.get(need.claim)
     if claim is None:
         deletion = facts.last(need.claim, "delete")
-        undo = command("knarr undo {}", deletion.entry if deletion else facts.entry.id)
-        return _Difference(f"{need.claim} stays deleted", f"to bring it back, run `{undo} {need.claim.arguments}`")
+        undo = undo_command(deletion.entry if deletion else facts.entry.id, need.claim)
+        return _Difference(f"{need.claim} stays deleted", f"to bring it back, run `{undo}`")
     volume = volumes.volume_key(claim)
     planned = bodies.get(volume) or (facts.volumes or {}).get(volume.name) or former_volume(facts, volume.name)
     present = claim_row(claim, planned)
     if present.has_data_of(former):
         return None
     if is_terminating(claim):
-        user = claims_in_use(facts).get(need.claim, "its workload")
-        hint = f"that cannot be stopped. Scale {user} to 0 or delete it, so that the claim can come back with its data"
-        return _Difference(f"{need.claim} is being deleted", hint)
+        return _Difference(f"{need.claim} is being deleted", _way_to_keep(facts, need.claim, planned))
+    if present.volume == former.volume:
+        hint = f"`knarr history {volume.arguments}` shows where the former data is"
+        return _Difference(f"{volume} was created again for another place", hint, is_recoverable=False)
     return _other_volume(facts, need, former, present)
+
+
+def _way_to_keep(facts: Facts, claim: Key, volume: Object | None) -> str:
+    """The deletion of a claim cannot be stopped, and ends with its pods."""
+    if volume is None or volumes.is_lost_with_claim(volume):
+        return f"its data may be lost for good when its pods stop. `knarr why {claim.arguments}` says how to keep it"
+    user = claims_in_use(facts).get(claim, "its workload")
+    return f"scale {user} to 0 or delete it, and undo that. This brings the claim back with its data"
 
 
 def _former_row(facts: Facts, need: Need) -> DataRow:

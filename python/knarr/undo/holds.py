@@ -12,7 +12,7 @@ from knarr.undo.facts import Facts
 from knarr.undo.limits import GRANTS, limit_holds
 from knarr.undo.needed_data import Need
 from knarr.undo.objects import Key
-from knarr.undo.plan import Note, UndoPlan
+from knarr.undo.plan import Note, UndoPlan, undo_command
 from knarr.undo.recreation import is_derived
 
 
@@ -20,13 +20,15 @@ def without_unsafe(facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> UndoP
     """The plan without the steps that would start pods without their data, or leave rights without their limits."""
     if plan.refusals or plan.waits:
         return plan
+    again = undo_command(facts.entry.id, facts.only, facts.is_partial)
     holds, differences = data_differences(facts, plan, needs)
-    plan = _hold_back(replace(plan, missing=[*plan.missing, *differences]), holds)
-    return _hold_back(plan, limit_holds(facts, plan))
+    plan = _hold_back(replace(plan, missing=[*plan.missing, *differences]), holds, again)
+    return _hold_back(plan, limit_holds(facts, plan), again)
 
 
-def _hold_back(plan: UndoPlan, notes: Sequence[Note]) -> UndoPlan:
+def _hold_back(plan: UndoPlan, holds: Sequence[Note], again: str) -> UndoPlan:
     """An object that stays as it is may still use what the entry has created. So that stays too, except rights."""
+    notes = [replace(each, hint=f"{each.hint}. Then run `{again}`") for each in holds]
     held = {each.key for each in notes}
     is_in_use = any(step.key in held and step.action != "delete" for step in plan.steps)
     plan = without_steps(plan, [*notes, *_derived_from(plan, held)])

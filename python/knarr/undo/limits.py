@@ -19,14 +19,14 @@ from knarr.client import resources as kinds
 from knarr.client.protocol import Object
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS
 from knarr.kits.objects import annotations_of, at, labels_of
-from knarr.kits.text.wording import command, format_names
+from knarr.kits.text.wording import format_names
 from knarr.pods import selects
 from knarr.undo.effects import Effect
 from knarr.undo.facts import Facts
 from knarr.undo.former_state import former_object, known_keys, present_object
 from knarr.undo.needed_data import WORKLOADS, Dependents
 from knarr.undo.objects import Key
-from knarr.undo.plan import Note, Step, UndoPlan
+from knarr.undo.plan import Note, Step, UndoPlan, undo_command
 from knarr.undo.reversal import editable, merge_patch, reverse
 from knarr.values import selector_text
 
@@ -100,10 +100,10 @@ class _Judge:
             if needed := [each for each in lacks if self._waits_for(step, each)]:
                 text = f"{step.key} is held back, because it would lack {format_names([each.text for each in needed])}"
                 cures = ", ".join(f"`{cure}`" for cure in dict.fromkeys(each.cure for each in needed))
-                notes.append(Note(text, f"first run {cures}. Then run this undo again", step.key))
+                notes.append(Note(text, f"first run {cures}", step.key))
             elif bindings := [each for each in staying if self._removes_limit_of(step, each)]:
                 text = f"{step.key} is held back, because it limits {format_names(list(map(str, bindings)))}"
-                hint = f"first run `{self._undo_command(bindings[0])}`. Then run this undo again"
+                hint = f"first run `{undo_command(self._facts.entry.id, bindings[0])}`"
                 notes.append(Note(text, hint, step.key))
         return notes
 
@@ -113,9 +113,6 @@ class _Judge:
             return None if step.action == "delete" else step.body
         namespace = self._last_steps.get(Key.of(kinds.NAMESPACES, "", key.namespace))
         return None if namespace and namespace.action == "delete" else present_object(self._facts, key)
-
-    def _undo_command(self, key: Key, entry: str = "") -> str:
-        return f"{command('knarr undo {}', entry or self._facts.entry.id)} {key.arguments}"
 
     # Limits that do not come back
 
@@ -133,8 +130,8 @@ class _Judge:
             deletion = facts.last(key, "delete")
             if key not in facts.live and not effect:
                 return None
-            entry = deletion.entry if deletion and not (effect and effect.deleted) else ""
-            cure = self._undo_command(key, entry) + (" --partial" if self._is_in_other_namespace(key) else "")
+            entry = deletion.entry if deletion and not (effect and effect.deleted) else facts.entry.id
+            cure = undo_command(entry, key, is_partial=self._is_in_other_namespace(key))
             return _Lack(key, former, str(key), cure, effect is not None)
         if effect is None or self._is_undone(effect, live):
             return None  # Whoever has changed it since has decided that.

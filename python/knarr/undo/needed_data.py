@@ -50,6 +50,13 @@ def may_need_data(effect: Effect) -> bool:
     return may_have_operator(effect)
 
 
+def takes_claims(effect: Effect) -> bool:
+    """Whether an entry has taken a claim from a built-in workload."""
+    if effect.before is None or not effect.key.is_a(*WORKLOADS):
+        return False
+    return bool(_claims_taken(effect.before, effect.after if effect.is_edit else None))
+
+
 def may_have_operator(effect: Effect) -> bool:
     """Whether an operator may have removed pods or claims because of it."""
     is_changed = effect.deleted or (effect.is_edit and at(effect.before, "spec") != at(effect.after, "spec"))

@@ -15,13 +15,14 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.diagnosis.data_table import claim_row
 from knarr.kits.objects import at, is_terminating, labels_of, owners_of, resource_version_of, uid_of
-from knarr.kits.text.wording import command, format_names
+from knarr.kits.text.wording import format_names
 from knarr.undo import recreation, volumes
 from knarr.undo.executor import POLL_SECONDS
 from knarr.undo.facts import Facts
+from knarr.undo.host_directories import misplaced_pods
 from knarr.undo.needed_data import Need
 from knarr.undo.objects import Key, is_by_undo
-from knarr.undo.plan import Note, Step, UndoPlan
+from knarr.undo.plan import Note, Step, UndoPlan, undo_command
 from knarr.undo.surroundings import list_by_key
 
 _SINGLE_READS_MAX: Final = 5  # More objects of one kind and namespace are read with a list.
@@ -32,14 +33,15 @@ _CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
 
 async def check_outcome(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Note]:
     """The differences that the plan has not named."""
-    again = f"run `{command('knarr undo {}', plan.entry.id)}{f' {facts.only.arguments}' if facts.only else ''}` again"
+    again = f"run `{undo_command(plan.entry.id, facts.only, facts.is_partial)}`"
     try:
-        differences = await _object_differences(client, plan)
-        differences = await _data_differences(client, facts, plan, needs) | differences
+        differences = await _data_differences(client, facts, plan, needs) if plan.steps else {}
+        differences |= await _object_differences(client, plan)
+        misplaced = await misplaced_pods(client, facts, plan)
     except ApiError as error:
         return [Note(f"the steps were carried out, but their result could not be read: {error.message}", again)]
     hint = f"{again}. It takes back the rest, or says what is in the way"
-    return [Note(f"{key} {text}", hint, key) for key, text in differences.items()]
+    return [Note(f"{key} {text}", hint, key) for key, text in differences.items()] + misplaced
 
 
 async def _read(client: HttpClient, wanted: Iterable[tuple[Resource, Key]]) -> dict[Key, Object]:

@@ -14,7 +14,7 @@ from knarr.client.moments import local_time
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import SECRETS
 from knarr.kits.text.timestamps import format_micro_time
-from knarr.kits.text.wording import printable
+from knarr.kits.text.wording import command, printable
 from knarr.undo.objects import Key
 
 HIDDEN: Final = "(hidden)"
@@ -125,6 +125,12 @@ class UndoPlan:
         notes = {"warning": self.warnings, "DATA": self.dangers, "not undone": self.missing, "refused": self.refusals}
         lines += [line for label, found in notes.items() for note in found for line in note.lines(label)]
         return "\n".join(lines)
+
+
+def undo_command(entry: str, only: Key | None = None, is_partial: bool = False) -> str:
+    """A command for a hint. It has the id, because the user's last entry may be another one by then."""
+    words = [command("knarr undo {}", entry), only.arguments if only else "", "--partial" if is_partial else ""]
+    return " ".join(filter(None, words))
 
 
 class UndoFailed(Exception):

@@ -22,7 +22,7 @@ from knarr.undo.holds import without_steps
 from knarr.undo.needed_data import claims_in_use, find_needs
 from knarr.undo.objects import Key, author_of, is_by_undo
 from knarr.undo.overwriters import overwriter_warnings
-from knarr.undo.plan import Note, Step, UndoPlan, Wait
+from knarr.undo.plan import Note, Step, UndoPlan, Wait, undo_command
 from knarr.undo.reversal import Path, editable, path_text, reverse, value_at
 
 _REVERSIBLE_SUBRESOURCES: Final = frozenset({"scale", "resize", "status"})
@@ -393,5 +393,4 @@ def _values_lost(key: Key) -> Note:
 
 
 def _undo_first(entry: str, key: Key | None = None) -> str:
-    words = command("knarr undo {}", entry) + (f" {key.arguments}" if key else "")
-    return f"to take that back first, run `{words}`"
+    return f"to take that back first, run `{undo_command(entry, key)}`"

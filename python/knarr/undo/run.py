@@ -83,7 +83,7 @@ async def _plan_and_write(client: HttpClient, history: History, only: Key | None
         except StalePlan:
             continue
         if not plan.waits:
-            plan.missing += await check_outcome(client, facts, plan, needs) if plan.steps else []
+            plan.missing += await check_outcome(client, facts, plan, needs)
             return plan
         awaited = plan.waits[0]
         if awaited.key not in announced:

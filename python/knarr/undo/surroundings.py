@@ -19,14 +19,14 @@ from knarr.client.pages import list_objects
 from knarr.client.protocol import Object, Resource
 from knarr.conventions import volume_tasks
 from knarr.conventions.volume_backups import is_local_path
-from knarr.kits.objects import is_terminating, name_of, namespace_of
+from knarr.kits.objects import is_terminating, name_of, namespace_of, owners_of
 from knarr.undo import limits, volumes
 from knarr.undo.bin import Bins, running_restores, source_of
 from knarr.undo.completeness import erasures
 from knarr.undo.effects import Effect, own_effects
 from knarr.undo.facts import BinSearch, Facts
 from knarr.undo.former_state import known_keys
-from knarr.undo.needed_data import WORKLOADS, find_needs, may_have_operator, may_need_data
+from knarr.undo.needed_data import WORKLOADS, find_needs, may_have_operator, may_need_data, takes_claims
 from knarr.undo.objects import Key
 from knarr.undo.plan import Note
 from knarr.undo.reading import read_current
@@ -148,7 +148,7 @@ class _Reader:
         for effect in users:
             # The creations by controllers say which claim had a name at the time of the entry.
             is_read = await self._read_kind(_CLAIMS, effect.key.namespace, include="all")
-            if not is_read and effect.key.is_a(*WORKLOADS):
+            if not is_read and takes_claims(effect):
                 text = f"you may not list claims, so it is not known whether {effect.key} finds its data"
                 unchecked.append(Note(text, "ask an administrator to run this undo again", effect.key))
         doomed = {key.namespace for key in known_keys(facts, _CLAIMS) if is_terminating(facts.live.get(key))}
@@ -161,6 +161,7 @@ class _Reader:
     async def read_volumes(self, effects: Sequence[Effect]) -> None:
         facts = self._facts
         claims = {need.claim: need.former for need in find_needs(facts, effects)}
+        self._find_owners(claims)
         claims |= {each.key: each.deleted for each in effects if each.deleted and each.key.is_a(_CLAIMS)}
         keys = [each.key for each in effects] + [each.key for each in facts.listed]
         if not claims and not any(key.is_a(_CLAIMS, kinds.NAMESPACES) for key in keys):
@@ -183,6 +184,15 @@ class _Reader:
             if any(facts.live.get(key) and volumes.volume_key(facts.live[key] or {}) != wanted[key] for key in wanted):
                 await self._read_restores()
 
+    def _find_owners(self, claims: dict[Key, Object]) -> None:
+        """A needed claim gets back the owners that the undo has read, such as its StatefulSet or custom object."""
+        known = {(key.kind, key.namespace, key.name): key for key in self._facts.live} if claims else {}
+        for claim, former in claims.items():
+            for owner in owners_of(former):
+                for namespace in (claim.namespace, ""):
+                    if key := known.get((owner["kind"], namespace, owner["name"])):
+                        self._facts.owner_keys.setdefault(owner["uid"], key)
+
     async def _search_bins(self, claims: Iterable[tuple[Key, Key]], tasks: dict[str, Object]) -> None:
         """claims: each with its former volume. tasks: the running restores."""
         facts = self._facts
@@ -194,8 +204,10 @@ class _Reader:
             if task := tasks.get(claim.full_name):
                 facts.bins[claim] = BinSearch(source_of(task))
             elif volume is None or is_local_path(volume):
+                ends = (each.time for each in facts.later.get(claim, ()) if each.operation == "delete")
+                deleted = next(ends, facts.entry.time).timestamp()
                 with suppress(Forbidden):
-                    facts.bins[claim] = await bins.search(claim, key.name, volume, facts.entry.time.timestamp())
+                    facts.bins[claim] = await bins.search(claim, key.name, volume, deleted)
 
     async def _read_restores(self) -> None:
         """A restore may have put the former data into a claim's new volume."""

@@ -167,18 +167,17 @@ def _goes_to_bin(volume: Object) -> bool:
     return is_local_path(volume) and annotations_of(volume).get("knarr.dev/bin") != "false"
 
 
+def is_lost_with_claim(volume: Object) -> bool:
+    return goes_with_claim(volume) and not _goes_to_bin(volume)
+
+
 def plan_rescue(facts: Facts, plan: UndoPlan) -> None:
     """Retain the volumes that would be lost for good while the undo waits for a deletion to end."""
     awaited = {each.key for each in plan.waits}
     for volume in (facts.volumes or {}).values():
         claim = claim_key(volume)
         is_doomed = claim in awaited or Key.of(NAMESPACES, "", claim.namespace) in awaited
-        if (
-            is_doomed
-            and at(volume, "status", "phase") == "Bound"
-            and goes_with_claim(volume)
-            and not _goes_to_bin(volume)
-        ):
+        if is_doomed and at(volume, "status", "phase") == "Bound" and is_lost_with_claim(volume):
             step = _volume_update(volume, {_POLICY: "Retain"})
             plan.steps.append(step)
             plan.dangers.append(

@@ -127,6 +127,15 @@ def test_a_claim_that_stayed_is_no_difference() -> None:
     check(final_plan(Story(CLAIM).delete("ann", SET), volumes={"pvc-1": volume()}), "create StatefulSet")
 
 
+@pytest.mark.parametrize(
+    ("provisioner", "hint"),
+    [("knarr.dev/local-path", "scale StatefulSet shop/db to 0"), ("csi.example.com", "for good")],
+)
+def test_nobody_is_told_to_stop_the_pods_that_keep_the_only_copy(provisioner: str, hint: str) -> None:
+    story = Story(terminating(CLAIM)).write("ann", SET, UPGRADED)
+    assert hint in final_plan(story, volumes={"pvc-1": volume(provisioner)}).missing[0].hint
+
+
 def test_a_partial_undo_starts_no_pod_on_the_claim_that_is_in_the_way() -> None:
     story = Story().delete("ann", SET, CLAIM).write("bob", None, NEW_CLAIM)
     check(plan := final_plan(story, is_partial=True, **IN_BIN), "is another object now", HELD)

@@ -11,6 +11,7 @@ from knarr.client.command_headers import one_command
 from knarr.client.errors import ConnectionFailed
 from knarr.client.wire import finish
 from knarr.sdk.sync import SyncClient
+from knarr.testing.cluster import Cluster
 from knarr.undo import UndoPlan, outcome, run
 from knarr.undo.run import Request, undo
 
@@ -122,3 +123,28 @@ def test_a_claim_that_goes_during_the_undo_is_named_and_comes_back_next(client: 
     assert [each.key.name for each in plan.missing if each.key] == ["data"]
     assert not client.undo(plan.entry).missing
     assert client.wait("pvc/data", "jsonpath={.status.phase}=Bound").spec.volumeName == name
+
+
+def test_pods_that_come_back_on_another_node_lack_their_host_directory() -> None:
+    container = {"name": "main", "image": "db", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+    pod = {"containers": [container], "volumes": [{"name": "data", "hostPath": {"path": "/srv"}}]}
+    labels = {"app": "web"}
+    spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
+    with Cluster() as started:
+        started.add_nodes(2)
+        admin = started.client
+
+        def delete_and_cordon(is_own_node: bool) -> str:
+            admin.wait("deployment/web", "condition=Available")
+            [own] = [each.spec.nodeName for each in admin.list("pods")]
+            for name in (each.metadata.name for each in admin.list("nodes")):
+                admin.patch("node", name, patch={"spec": {"unschedulable": (name == own) == is_own_node}})
+            admin.delete("deployment/web", propagation="Foreground")
+            return str(own)
+
+        admin.create({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec})
+        delete_and_cordon(is_own_node=False)
+        assert not admin.undo().missing
+        node = delete_and_cordon(is_own_node=True)
+        [note] = admin.undo().missing
+        assert f"has no pod on node {node}, which has its directory /srv" in note.text
