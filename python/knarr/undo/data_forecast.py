@@ -13,6 +13,7 @@ from knarr.client import resources as kinds
 from knarr.client.protocol import Object
 from knarr.diagnosis.data_table import DataRow, claim_row
 from knarr.kits.objects import is_terminating
+from knarr.kits.text.wording import command
 from knarr.undo import bin, volumes
 from knarr.undo.facts import BinSearch, Facts
 from knarr.undo.former_state import former_volume, known_keys
@@ -45,6 +46,10 @@ def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tup
 
 
 def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Difference | None:
+    if not need.former:
+        restore = command("knarr volume restore {} -n {}", need.claim.name, need.claim.namespace)
+        hint = f"run `{restore}`, or create the claim yourself to start empty"
+        return _Difference(f"{need.claim} is gone, and the history lacks its deletion", hint)
     if not volumes.had_data(facts, need.claim, need.former):
         return None
     former = _former_row(facts, need)

@@ -28,17 +28,23 @@ WORKLOADS: Final = (*workload_resources(), kinds.PODS)
 class Need(NamedTuple):
     user: Key  # the workload or the custom object whose step would start the pods
     claim: Key
-    former: Object  # the claim before the entry
+    former: Object  # the claim before the entry; empty if it is gone, and the history may lack its deletion
 
 
 def find_needs(facts: Facts, effects: Sequence[Effect]) -> list[Need]:
     claims = {key: former_claim(facts, key) for key in known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS)}
     bound = {key: claim for key, claim in claims.items() if claim and at(claim, "spec", "volumeName")}
-    if not bound:
+    if not claims and not facts.gaps:
         return []
     of_workloads = list(_of_workloads(facts, effects))
     pairs = dict.fromkeys([*of_workloads, *_of_owners(facts, effects), *_of_finalizers(effects, of_workloads)])
-    return [Need(user, claim, bound[claim]) for user, claim in pairs if claim in bound]
+    needs = [Need(user, claim, bound[claim]) for user, claim in pairs if claim in bound]
+    return needs + [Need(user, claim, {}) for user, claim in pairs if claim not in bound and _is_lost(facts, claim)]
+
+
+def _is_lost(facts: Facts, claim: Key) -> bool:
+    is_erased = any(each.operation == "erase" for each in facts.later.get(claim, ()))
+    return facts.live.get(claim) is None and (is_erased or any(gap.until > facts.entry.time for gap in facts.gaps))
 
 
 def may_need_data(effect: Effect) -> bool:

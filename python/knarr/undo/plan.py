@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import zip_longest
 from typing import Final, Literal, NamedTuple
 
 from knarr.client.field_diff import FieldChange, field_changes
@@ -123,7 +124,7 @@ class UndoPlan:
         lines += [line for step in self.steps for line in step.lines()]
         lines += [f"  {'wait':8}until {printable(str(each.key))} is gone, and plan the rest" for each in self.waits]
         notes = {"warning": self.warnings, "DATA": self.dangers, "not undone": self.missing, "refused": self.refusals}
-        lines += [line for label, found in notes.items() for note in found for line in note.lines(label)]
+        lines += [line for label, found in notes.items() for line in _note_lines(label, found)]
         return "\n".join(lines)
 
 
@@ -141,6 +142,14 @@ class UndoFailed(Exception):
         self.message = message
         self.hint = hint
         self.plan = plan
+
+
+def _note_lines(label: str, notes: list[Note]) -> list[str]:
+    """Notes in a row that have the same hint share it."""
+    lines = []
+    for note, following in zip_longest(notes, notes[1:]):
+        lines += (replace(note, hint="") if following and following.hint == note.hint else note).lines(label)
+    return lines
 
 
 def _without_values(change: FieldChange) -> FieldChange:

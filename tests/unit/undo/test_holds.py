@@ -4,9 +4,11 @@ the history was erased. Method: hand-written histories, volumes and bins."""
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 import pytest
+from knarr.client.history import Gap
 from knarr.conventions import volume_tasks
 from knarr.undo import UndoPlan
 from knarr.undo.facts import BinSearch
@@ -15,7 +17,7 @@ from knarr.undo.needed_data import find_needs
 from knarr.undo.planner import make_plan, without_refused
 from knarr.values import merged
 
-from tests.unit.undo.stories import ENTRY, LATER, Story, check, key_of, new, terminating, with_uid
+from tests.unit.undo.stories import ENTRY, LATER, START, Story, check, key_of, new, terminating, with_uid
 from tests.unit.undo.test_claims import CLAIM, CREATE, volume
 
 OPERATOR = "system:serviceaccount:shop:operator"
@@ -243,6 +245,13 @@ def erased(story: Story, item: Any, is_live: bool = False) -> Story:
     story.write("bob", item, item if is_live else None)
     story.changes[-1] = replace(story.changes[-1], operation="erase", before=None, after=None)
     return story
+
+
+def test_pods_are_held_back_if_the_history_lacks_the_deletion_of_their_claim() -> None:
+    check(final_plan(erased(Story().write("ann", SET, STOPPED), CLAIM)), HELD)
+    gap = Gap(START + timedelta(hours=1), START + timedelta(hours=2))
+    check(final_plan(Story().write("ann", SET, STOPPED), gaps={gap}), "warning: the history has a gap", HELD)
+    check(final_plan(Story(CLAIM).write("ann", SET, STOPPED), gaps={gap}), "update", "warning: the history has a gap")
 
 
 def test_an_erased_object_is_named_if_it_may_be_a_part_of_the_entry() -> None:

@@ -138,7 +138,7 @@ def test_pods_that_come_back_on_another_node_lack_their_host_directory() -> None
             admin.wait("deployment/web", "condition=Available")
             [own] = [each.spec.nodeName for each in admin.list("pods")]
             for name in (each.metadata.name for each in admin.list("nodes")):
-                admin.patch("node", name, patch={"spec": {"unschedulable": (name == own) == is_own_node}})
+                admin.patch(f"node/{name}", patch={"spec": {"unschedulable": (name == own) == is_own_node}})
             admin.delete("deployment/web", propagation="Foreground")
             return str(own)
 
