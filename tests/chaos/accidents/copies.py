@@ -1,20 +1,19 @@
-"""Keeps account of where an application's records are: in its volumes, the bin or backups. It can also fill a disk."""
+"""Keeps account of where an application's records are: in its volumes, the bin or backups."""
 
 from __future__ import annotations
 
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
-from random import Random
 from typing import NamedTuple
 
 from tests.chaos.accidents import judge
 from tests.chaos.accidents.applications import CLAIMS, RECORDS
 from tests.chaos.accidents.judge import Records, State
 from tests.chaos.accidents.observer import Observer, parse_records, read_records
-from tests.chaos.accidents.site import FILLER, MASTER, Node, Site
+from tests.chaos.accidents.site import SMALL_DISK_BYTES, Site
 from tests.support.polling import eventually
 
-BALLAST_SHARE = 0.06  # of the disk, for each volume
+BALLAST_BYTES = SMALL_DISK_BYTES // 16  # Both volumes take an eighth of the disk.
 LOSS_SECONDS = 10.0  # A directory that is being renamed can be missed once.
 
 
@@ -89,31 +88,15 @@ class Copies:
         for claim in plain_names.intersection(state.volumes):
             self._given_up[claim].append(state)
 
-    def fill_disk(self, name: str, random: Random) -> Node:
-        """Add ballast to the volumes, and shrink their disk. It then has room for a copy of one volume, but not for
-        the bin as well. The master's may be too full for any bin; on the worker's, that would also evict the pod."""
-        node = self._site.nodes[name]
-        free_share = random.choice((0.03, 0.09) if name == MASTER else (0.18, 0.22))
-        ballasts = [path / "ballast" for paths in self._observer.directories().values() for path in paths]
-        used = max(shutil.disk_usage(node.disk).used, 8 << 20)
-        size = int(used / (1 - free_share - BALLAST_SHARE * len(CLAIMS)))
-        for ballast in ballasts:
-            ballast.write_bytes(b"x" * int(size * BALLAST_SHARE))
-        missing = int(size * (1 - free_share)) - shutil.disk_usage(node.disk).used
-        (node.disk / FILLER).write_bytes(bytes(max(missing, 0)))
-        node.resize(size)
-        self.await_bin(node)
-        for claim, records in self._lost().items():  # The manual says that a full disk empties the bin.
+    def add_ballast(self) -> None:
+        """Make the volumes large enough to matter on a small disk."""
+        for paths in self._observer.directories().values():
+            for path in paths:
+                (path / "ballast").write_bytes(b"x" * BALLAST_BYTES)
+
+    def accept_present_losses(self) -> None:
+        for claim, records in self._lost().items():
             self._accepted[claim].update(records)
-        return node
-
-    def await_bin(self, node: Node) -> None:
-        """Wait until the bin has given way, if it must."""
-
-        def has_given_way() -> bool:
-            return node.free_share() >= node.bin_threshold or not any(node.volumes.glob(".bin/*_*"))
-
-        eventually(has_given_way, step=0.5)
 
     def remove(self) -> None:
         self._site.backups.remove(self._namespace)

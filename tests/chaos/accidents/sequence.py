@@ -26,7 +26,7 @@ from tests.chaos.accidents.copies import Copies, Source
 from tests.chaos.accidents.judge import Entry, State
 from tests.chaos.accidents.mock_operator import running_operator
 from tests.chaos.accidents.observer import Observer
-from tests.chaos.accidents.site import MASTER, PARTS, WORKER, Node, Site
+from tests.chaos.accidents.site import MASTER, PARTS, WORKER, Site
 from tests.chaos.accidents.terminal import Command, Outcome, started
 from tests.support.clusters import KNARR
 from tests.support.polling import eventually
@@ -128,7 +128,7 @@ class Sequence:
         self._entries: list[Entry] = []
         self._newest_id = ""
         self._single_accident: Entry | None = None  # the last step, if it was an accident of a healthy application
-        self._full_node: Node | None = None
+        self._are_disks_full = False
         self._is_hazard_due = False
         self._helm_ended = 0.0
         self._is_deployed = False
@@ -145,7 +145,7 @@ class Sequence:
                 self._is_hazard_due = True
                 hazard_step = None
             if self._is_hazard_due and self._setting.hazard == FULL_DISK and self._state.volumes:
-                self._step_on_full_disk()
+                self._step_on_full_disks()
             else:
                 self._choose()()
             self._require("no record is lost", self._copies.check())
@@ -155,10 +155,11 @@ class Sequence:
         sources = self._copies.sources()
         has_backup = any(each.kind == "backup" for each in sources)
         if self._setting.hazard == FULL_DISK and not self._result.steps:
+            self._copies.add_ballast()
             return self._back_up
         choices: list[tuple[float, Step]] = []
         accidents = self._accidents.possible(state, eventually(self._observer.directories))
-        if self._full_node:
+        if self._are_disks_full:
             accidents = [each for each in accidents if each.name.startswith(FORESEEABLE_LOSSES)]
         (accident,) = random.choices(accidents, [each.weight for each in accidents])
         choices.append((3 if self._single_accident else 6, partial(self._cause, accident)))
@@ -170,7 +171,7 @@ class Sequence:
         weights = [_undo_weight(each) for each in self._entries]
         choices.append((min(sum(weights), 4), partial(self._undo, random.choices(self._entries, weights)[0])))
         if state.volumes:
-            choices.append((0 if self._full_node else 0.5 if has_backup else 1.5, self._back_up))
+            choices.append((0 if self._are_disks_full else 0.5 if has_backup else 1.5, self._back_up))
             choices.append((3 if self._is_hazard_due else 0.7, self._move))
         if sources:
             choices.append((10 if self._is_hazard_due else 2.5, partial(self._restore, random.choice(sources))))
@@ -187,10 +188,10 @@ class Sequence:
     def _note_accident(self, accident: Accident, start: State, outcome: Outcome) -> Entry | None:
         # Helm may fail for what earlier accidents have done, such as an object that it does not own.
         is_excused = accident.words[0] == "helm" and self._entries
-        assert outcome.code == 0 or is_excused or self._full_node, "the accident's command failed"
+        assert outcome.code == 0 or is_excused or self._are_disks_full, "the accident's command failed"
         entry = self._note_entry(accident.name, start)
         is_healthy = start.writer and not any(each.is_doomed for each in start.volumes.values())
-        if is_healthy and outcome.code == 0 and not self._full_node:
+        if is_healthy and outcome.code == 0 and not self._are_disks_full:
             self._single_accident = entry
         return entry
 
@@ -320,29 +321,36 @@ class Sequence:
             self._result.steps[-1] += " (killed)"
         return outcome, kills_part or is_killed
 
-    def _step_on_full_disk(self) -> None:
+    def _step_on_full_disks(self) -> None:
         start = self._state
-        with self._full_disk() as node:
+        with self._full_disks():
             self._choose()()
-            self._result.steps[-1] += " (on a full disk)"
-            self._copies.await_bin(node)
-            lines = self._step_transcript()
-            notices = [each for each in lines if each.startswith(("warning:", DELETION_NOTICE)) and LOSS_NOTICE in each]
-            self._copies.give_up([claim for claim in CLAIMS if any(claim in each for each in notices)], start)
+            self._result.steps[-1] += " (on full disks)"
+            self._await_bins()
+        lines = self._step_transcript()
+        notices = [each for each in lines if each.startswith(("warning:", DELETION_NOTICE)) and LOSS_NOTICE in each]
+        self._copies.give_up([claim for claim in CLAIMS if any(claim in each for each in notices)], start)
         self._state = self._observer.settle()
 
     @contextmanager
-    def _full_disk(self) -> Iterator[Node]:
-        name = self._state.volumes.get(CLAIMS[0], next(iter(self._state.volumes.values()))).node
+    def _full_disks(self) -> Iterator[None]:
+        self._are_disks_full = True
+        self._single_accident = None
         try:
-            self._full_node = node = self._copies.fill_disk(name, self._random)
-            self._result.transcript.append(f"the disk of {name} has {node.free_share():.0%} free")
-            self._single_accident = None
-            yield node
+            for name, node in self._site.nodes.items():
+                node.fill(share := self._random.choice(node.low_shares))
+                self._result.transcript.append(f"the disk of {name} has {share:.0%} free")
+            self._await_bins()
+            self._copies.accept_present_losses()  # The manual says that a full disk empties the bin.
+            yield
         finally:
-            self._full_node = None
+            self._are_disks_full = False
             self._is_hazard_due = False
             self._site.free_disks(self._api)
+
+    def _await_bins(self) -> None:
+        for node in self._site.nodes.values():
+            node.await_bin()
 
     # Commands and records
 
@@ -365,6 +373,8 @@ class Sequence:
     def _finish(self, command: Command) -> Outcome:
         outcome = command.finish()
         self._result.transcript += [*outcome.output.splitlines(), f"exit code {outcome.code}"]
+        if "Traceback (most recent call last)" in outcome.output:
+            raise Violation("a command crashed")
         return outcome
 
     def _run(self, *words: str) -> Outcome:

@@ -25,24 +25,41 @@ from tests.support.polling import eventually
 
 MASTER, WORKER = "node-1", "node-2"
 DISK_BYTES = 4 << 30
+SMALL_DISK_BYTES = 160 << 20
 FILLER = "filler"
 PARTS = ((MASTER, "server"), (MASTER, "controllers"), (MASTER, "agent"), (WORKER, "agent"))
 
 
 @dataclass(frozen=True)
 class Node:
-    """bin_threshold: the free share of its disk below which the bin is emptied."""
+    """bin_threshold: the free share of its disk below which the bin is emptied. low_shares: the free shares to test."""
 
     host: HostCluster
     disk: Path
     volumes: Path
     bin_threshold: float
+    low_shares: tuple[float, ...]
 
     def free_share(self) -> float:
         usage = shutil.disk_usage(self.disk)
         return usage.free / usage.total
 
-    def resize(self, size_bytes: int) -> None:
+    def fill(self, free_share: float) -> None:
+        used = shutil.disk_usage(self.disk).used
+        size = max(SMALL_DISK_BYTES, 2 * used)
+        with (self.disk / FILLER).open("wb") as filler:
+            os.posix_fallocate(filler.fileno(), 0, int(size * (1 - free_share)) - used)
+        self._resize(size)
+
+    def free(self) -> None:
+        self._resize(DISK_BYTES)
+        (self.disk / FILLER).unlink(missing_ok=True)
+
+    def await_bin(self) -> None:
+        """Wait until the bin has given way, if it must."""
+        eventually(lambda: self.free_share() >= self.bin_threshold or not any(self.volumes.glob(".bin/*_*")), step=0.5)
+
+    def _resize(self, size_bytes: int) -> None:
         subprocess.run(["mount", "-o", f"remount,size={size_bytes}", self.disk], check=True)
 
 
@@ -82,8 +99,7 @@ class Site:
     def free_disks(self, api: Api) -> None:
         """Give the disks their size back. Only a restart makes an agent forget its DiskPressure within five minutes."""
         for node in self.nodes.values():
-            node.resize(DISK_BYTES)
-            (node.disk / FILLER).unlink(missing_ok=True)
+            node.free()
         for name in pressed_nodes(api):
             self.kill(name, "agent")
         eventually(lambda: not pressed_nodes(api), seconds=420, step=0.5)
@@ -121,9 +137,9 @@ def running_site(folder: Path, images: Path) -> Iterator[Site]:
             import_images(f"unix://{host.socket}", images)
         with closing(Api(master)) as api:
             _prepare(api)
-        nodes = {
-            MASTER: Node(master, disks[MASTER], volumes, 0.05),
-            WORKER: Node(worker, disks[WORKER], worker.data_dir / "volumes", 0.15),
+        nodes = {  # Below its threshold, the worker would also evict pods.
+            MASTER: Node(master, disks[MASTER], volumes, 0.05, (0.03, 0.12, 0.2)),
+            WORKER: Node(worker, disks[WORKER], worker.data_dir / "volumes", 0.15, (0.18, 0.22, 0.3)),
         }
         yield Site(folder, nodes, backups)
 
