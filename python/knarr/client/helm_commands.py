@@ -191,7 +191,7 @@ def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
     if own or (release and change.resource != "secrets" and not is_helm_itself(change.program)):
         return own[-1:]
     # What is left: hooks, definitions, the namespace, and Secrets whose annotations are hidden.
-    possible = [each for each in near if _may_write(each, near, change)]
+    possible = [each for each in near if _may_write(each, commands, change)]
     best = max((_likeness(each, change) for each in possible), default=None)
     alike = (each for each in possible if _likeness(each, change) == best)
     return sorted(alike, key=lambda each: _steps_from_record(each, change))
@@ -207,16 +207,17 @@ def _steps_from_record(command: Command, change: Change) -> float:
 
 def _may_write(command: Command, commands: Sequence[Command], change: Change) -> bool:
     """Whether a command was running at the time of a change that does not name its release."""
+    if command.surrounds(change):
+        return True
+    low, high = sorted((command.first.revision, change.revision))
+    siblings = (each for each in commands if each.release == command.release and each is not command)
+    if any(low < write.revision < high for each in siblings for write in each.writes):
+        return False
     if change.revision < command.writes[0].revision:
         if command.verb == "install":
             return change.resource in ("namespaces", "customresourcedefinitions")
         is_former_hook = change.verb == "delete" and helm.is_hook(change.before)
         return is_former_hook and command.verb in ("uninstall", "test")
-    if command.surrounds(change):
-        return True
-    later = (each for each in commands if each.release == command.release)
-    if any(command.first.revision < each.first.revision < change.revision for each in later):
-        return False
     is_cleanup = change.verb == "delete" and (command.verb == "test" or _status(command.writes[-1]) == "failed")
     return not command.has_ended or (is_cleanup and command.distance(change) < _STEP)
 
@@ -227,5 +228,6 @@ def _likeness(command: Command, change: Change) -> tuple[bool, ...]:
     labels = labels_of(change.after or change.before)
     is_labeled = release.name in (labels.get("app.kubernetes.io/instance"), labels.get("release"))
     is_named = f"{change.name}-".startswith(f"{release.name}-")
+    is_mentioned = f"-{release.name}-" in f"-{change.name}-"
     is_beside = release.namespace == (change.name if change.resource == "namespaces" else change.namespace)
-    return is_labeled, is_named, is_beside, command.has_ended or command.distance(change) < _MARGIN
+    return is_labeled, is_named, is_mentioned, is_beside, command.has_ended or command.distance(change) < _MARGIN

@@ -75,7 +75,9 @@ async def _last_entries(client: HttpClient, only: Key | None, namespace: str) ->
     for limit in _RECENT_ENTRIES:
         history = await _read_current(client, limit=limit, **filters)
         commands = (each for each in history.entries if each.id and each.program != _MANIFESTS_PROGRAM)
-        if entries := [each for each in commands if not _only_reads_volumes(each)]:
+        entries = [each for each in commands if not _only_reads_volumes(each)]
+        # Another person's entries may hide the user's own, which `_check_origin` looks for.
+        if entries and (limit == _RECENT_ENTRIES[-1] or _login_of(entries[0]) in ("", own_origin().login)):
             _refuse_later_gap(history, entries[0])
             return entries
     what = f"no change to {only}" if only else f"no change in the namespace {namespace}" if namespace else "no change"
@@ -92,25 +94,28 @@ async def _read_current(client: HttpClient, *, limit: int | None = None, **filte
 def _check_origin(last: Entry, earlier: Sequence[Entry]) -> str:
     """A note if the last entry may be another person's, or "". Raises UndoFailed if that is likely."""
     own = own_origin()
-    origin = origin_of(last.program)
-    if origin == own:
+    if origin_of(last.program) == own:
         return ""
     earlier = [each for each in earlier if not all(is_own_record(Key.of_change(one)) for one in each.changes)]
     near = [each for each in earlier if last.time - each.changes[-1].time < _SAME_TIME]
-    if origin is None or origin.login == own.login:
+    if _login_of(last) in ("", own.login):
         if not near:
             return ""
         previous = describe_entry(near[0])
         return f"This is the last entry of anybody who acts as {last.user}. The one before it is {previous}."
     elsewhere = f"the last entry of {last.user}, {describe_entry(last)}, came from another host or login"
-    logins = {each.id: getattr(origin_of(each.program), "login", "") for each in earlier}
-    others = [each for each in earlier if logins[each.id] == own.login or (each in near and not logins[each.id])]
+    others = [each for each in earlier if _login_of(each) == own.login]
+    others += [each for each in near if not _login_of(each)]
     if not others:
         return f"warning: {elsewhere}"
-    hint = (
-        f"somebody else may use the same kubeconfig, so name the entry. An earlier one is {describe_entry(others[0])}"
-    )
+    hint = f"somebody else may use the same kubeconfig, so name the entry. Yours may be {describe_entry(others[0])}"
     raise UndoFailed(elsewhere, hint)
+
+
+def _login_of(entry: Entry) -> str:
+    """Empty if its program does not tell."""
+    origin = origin_of(entry.program)
+    return origin.login if origin else ""
 
 
 def _only_reads_volumes(entry: Entry) -> bool:

@@ -78,6 +78,8 @@ ROLLBACK = "a3=pending-rollback a/web 20 a1=superseded a3=deployed"
         [INSTALL, UPGRADE, "-job 5 a2=uninstalling +job 9 a2=uninstalling a/web 40 a1= a2=", INSTALL],
         [INSTALL, "a1=uninstalling a/web 9 a1=uninstalled", "a1=superseded a2=pending-install a/web a2=deployed"],
         [INSTALL, "a1=uninstalling a/web a1=uninstalled", "60 a1="],
+        [INSTALL, "a2=pending-upgrade a/web", ROLLBACK, "600 -job a3=uninstalling +job a/web a1= a2= a3="],
+        ["a1=pending-install +job 5 -job a1=deployed", "a1=uninstalling a/web a1="],
         ["a1=pending-install a/web 300 a1=uninstalling a/web 5 a1="],
         ["a1=pending-install a/web", "3600 a1=uninstalling a/web a1="],
         [INSTALL, "a1=deployed +check 30 a1=deployed -check", UPGRADE],
@@ -91,7 +93,7 @@ def test_commands_are_told_apart_whatever_their_pauses(commands: list[str]) -> N
 
 
 def test_two_releases_at_once_keep_their_own_objects_and_hooks() -> None:
-    script = "a1=pending-install b1=pending-install +a-job +b-job 9 b/web a/db b1=deployed a1=deployed"
+    script = "a1=pending-install b1=pending-install +a-job +job-b 9 b/web a/db b1=deployed a1=deployed"
     assert makers(changes_of(script)) == [[0], [1], [0], [1], [1], [0], [1], [0]]
 
 

@@ -240,11 +240,12 @@ def test_the_last_entry_of_another_login_is_not_taken_for_ones_own(
 
     ann = Origin("a" * 8, "1" * 8)
     act_as(ann).burst(config_map("anns"))
-    act_as(Origin("b" * 8, "1" * 8)).burst(config_map("bobs"))
-    bobs, anns = stored_ids(cluster, client.namespace)[:2]
+    for name in ("first", "second", "third", "bobs"):
+        act_as(Origin("b" * 8, "1" * 8)).burst(config_map(name))
+    bobs, third, _, _, anns = stored_ids(cluster, client.namespace)[:5]
     assert knarr(cluster, "undo", "--dry-run").stderr == ""
     act_as(Origin("b" * 8, "2" * 8))
-    assert f"The one before it is {anns}" in knarr(cluster, "undo", "--dry-run").stderr
+    assert f"The one before it is {third}" in knarr(cluster, "undo", "--dry-run").stderr
     act_as(ann)
     refusal = knarr(cluster, "undo", "--yes").exception
     assert bobs in refusal.message and "another host or login" in refusal.message and anns in refusal.hint
