@@ -19,7 +19,7 @@ class Unavailable(Exception):
 @cache
 def program(name: str) -> Path:
     """A program of Kubernetes or etcd. Raises CalledProcessError if it cannot be installed."""
-    return _printed_path("tests/programs/get.sh", name)
+    return printed_path("tests/programs/get.sh", name)
 
 
 def refuse_quick_builds() -> None:
@@ -31,7 +31,7 @@ def refuse_quick_builds() -> None:
 
 @cache
 def go() -> Path:
-    return _printed_path("tests/programs/go.sh")
+    return printed_path("tests/programs/go.sh")
 
 
 def python_with(name: str, *requirements: str) -> Path:
@@ -44,6 +44,6 @@ def python_with(name: str, *requirements: str) -> Path:
     return python
 
 
-def _printed_path(script: str, *arguments: str) -> Path:
+def printed_path(script: str, *arguments: str) -> Path:
     done = subprocess.run(["sh", ROOT / script, *arguments], stdout=subprocess.PIPE, text=True, check=True)
     return Path(done.stdout.strip())

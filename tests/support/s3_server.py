@@ -1,4 +1,4 @@
-"""A real S3 server for tests: SeaweedFS on loopback, with TLS, one bucket and one pair of keys."""
+"""A real S3 server for tests: SeaweedFS, by default on loopback, with TLS, one bucket and one pair of keys."""
 
 from __future__ import annotations
 
@@ -39,19 +39,19 @@ class S3Server:
 
 
 @contextmanager
-def s3_server(folder: Path) -> Iterator[S3Server]:
+def s3_server(folder: Path, address: str = ADDRESS) -> Iterator[S3Server]:
     program = subprocess.check_output(["sh", ROOT / "tests/programs/get.sh", "weed"], text=True).strip()
-    certificates(folder, [ADDRESS])
+    certificates(folder, [address])
     keys = [{"accessKey": KEY_ID, "secretKey": SECRET}]
     identity = {"name": "knarr", "credentials": keys, "actions": ["Admin", "Read", "Write", "List"]}
     (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
     names = [f"{part}.port{kind}" for part in PARTS for kind in ("", ".grpc")]
-    first = free_port(ADDRESS)
+    first = free_port(address)
     ports = {name: first + offset for offset, name in enumerate([*names, "s3.port.https"])}
     flags = ports | {
         "dir": folder,
-        "ip": ADDRESS,
-        "ip.bind": ADDRESS,
+        "ip": address,
+        "ip.bind": address,
         "master.telemetry": "false",
         "master.peers": "none",
         "master.volumeSizeLimitMB": 64,
@@ -68,7 +68,7 @@ def s3_server(folder: Path) -> Iterator[S3Server]:
     with open(folder / "log", "wb") as log:
         process = subprocess.Popen(command, cwd=folder, env={"HOME": str(folder)}, stdout=log, stderr=log)
     try:
-        plain = f"http://{ADDRESS}:{ports['s3.port']}"
+        plain = f"http://{address}:{ports['s3.port']}"
         signed = ("--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{KEY_ID}:{SECRET}")
 
         def create_bucket() -> bool:
@@ -77,7 +77,7 @@ def s3_server(folder: Path) -> Iterator[S3Server]:
 
         eventually(create_bucket)
         settings = {
-            "snapshot_s3_endpoint": f"https://{ADDRESS}:{ports['s3.port.https']}",
+            "snapshot_s3_endpoint": f"https://{address}:{ports['s3.port.https']}",
             "snapshot_s3_credentials": credentials(folder / "credentials"),
             "snapshot_s3_ca": str(folder / "ca.crt"),
         }
