@@ -109,6 +109,7 @@ async def secure(context: Context, need: Need) -> set[str]:
         report = await read_node(context.client, need.node, with_sizes=True)
         if is_estimate := "disks" not in report:
             await _estimate_disk(context, need.node, report)
+            context.say(f"warning: node {need.node} runs an older release, so what its bin loses is only an estimate")
         in_use = await _subtract_other_tasks(context, need.node, report)
         found = forecast(report, need, in_use | tried)
         _require_accepted(context, need, found.losses, report.get("has_bin", True))
@@ -118,8 +119,6 @@ async def secure(context: Context, need: Need) -> set[str]:
         if entry["name"] in (await (await context.agent(need.node)).purge({"entries": [entry["name"]]}))["purged"]:
             context.say(f"to make room, deleted {_describe(entry)} from the bin of node {need.node}")
         tried.add(entry["name"])
-    if is_estimate:
-        context.say(f"warning: node {need.node} runs an older release, so what its bin loses is only an estimate")
     if found.stays_low:
         context.say(f"warning: the copy leaves node {need.node} low on disk space, so its bin keeps nothing")
     return set(found.later)
