@@ -10,15 +10,17 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from knarr.client import resources as kinds
+from knarr.client.history import Change
 from knarr.client.protocol import Object
 from knarr.diagnosis.data_table import DataRow, claim_row
-from knarr.kits.objects import is_terminating
+from knarr.kits.objects import at, is_terminating
 from knarr.kits.text.wording import command
 from knarr.undo import bin, volumes
+from knarr.undo.effects import AFTERMATH
 from knarr.undo.facts import BinSearch, Facts
-from knarr.undo.former_state import former_volume, known_keys
+from knarr.undo.former_state import former_claim, former_volume, known_keys
 from knarr.undo.needed_data import Need, claims_in_use
-from knarr.undo.objects import Key
+from knarr.undo.objects import Key, author_of
 from knarr.undo.plan import Note, UndoPlan, undo_command
 
 
@@ -43,6 +45,33 @@ def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tup
         else:
             others.append(Note(f"{need.user} lacks its former data: {difference.text}", difference.hint, need.claim))
     return holds, others
+
+
+def suspect_deletions(facts: Facts, plan: UndoPlan) -> Iterator[Note]:
+    """An operator may delete claims that nothing ties to its object. That is a guess, so they stay deleted."""
+    planned = {step.key for step in plan.steps}
+    custom = [step.key for step in plan.steps if step.key.is_custom and step.action in ("create", "update")]
+    for claim in known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS) if custom else ():
+        deletion = facts.last(claim, "delete")
+        if claim in planned or facts.live.get(claim) or deletion is None or not _is_by_operator(deletion):
+            continue
+        cause = next((key for key in custom if _follows(facts, deletion, key)), None)
+        if cause and volumes.had_data(facts, claim, former_claim(facts, claim) or {}):
+            text = f"{claim} was deleted {author_of(deletion)}. If it was part of {cause}, that starts without its data"
+            yield Note(text, f"to keep the data, first run `{undo_command(deletion.entry, claim)}`", cause)
+
+
+def _is_by_operator(change: Change) -> bool:
+    return change.category == "edit" and change.user.startswith("system:serviceaccount:")
+
+
+def _follows(facts: Facts, deletion: Change, custom: Key) -> bool:
+    """Whether a claim beside a custom object was deleted soon after the entry, and before that object's next edit."""
+    earlier = [each for each in facts.others_changes(custom) if each.revision < deletion.revision]
+    if any(each.after and at(each.before, "spec") != at(each.after, "spec") for each in earlier):
+        return False
+    end = next((each for each in earlier if each.operation == "delete"), facts.entry.changes[-1])
+    return custom.namespace in ("", deletion.namespace) and deletion.time <= end.time + AFTERMATH
 
 
 def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Difference | None:

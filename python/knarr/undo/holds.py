@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from knarr.kits.objects import controller_uid, uid_of
 from knarr.kits.text.wording import format_names
-from knarr.undo.data_forecast import data_differences
+from knarr.undo.data_forecast import data_differences, suspect_deletions
 from knarr.undo.facts import Facts
 from knarr.undo.limits import GRANTS, limit_holds
 from knarr.undo.needed_data import Need
@@ -22,7 +22,8 @@ def without_unsafe(facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> UndoP
         return plan
     again = undo_command(facts.entry.id, facts.only, facts.is_partial)
     holds, differences = data_differences(facts, plan, needs)
-    plan = _hold_back(replace(plan, missing=[*plan.missing, *differences]), holds, again)
+    dangers = [*plan.dangers, *suspect_deletions(facts, plan)]
+    plan = _hold_back(replace(plan, missing=[*plan.missing, *differences], dangers=dangers), holds, again)
     return _hold_back(plan, limit_holds(facts, plan), again)
 
 

@@ -146,7 +146,7 @@ class UndoFailed(Exception):
 
 def _note_lines(label: str, notes: list[Note]) -> list[str]:
     """Notes in a row that have the same hint share it."""
-    lines = []
+    lines: list[str] = []
     for note, following in zip_longest(notes, notes[1:]):
         lines += (replace(note, hint="") if following and following.hint == note.hint else note).lines(label)
     return lines

@@ -104,6 +104,14 @@ DATA = {
         .delete(OPERATOR, OPERATED, CLAIM),
         ("update Database",),
     ),
+    "a claim that a program has deleted right after a custom object": (
+        Story().delete("ann", DATABASE).delete(OPERATOR, CLAIM),
+        ("create Database", "DATA: PersistentVolumeClaim shop/data-db-0 was deleted by system:"),
+    ),
+    "a claim that a person has deleted right after a custom object": (
+        Story().delete("ann", DATABASE).delete("bob", CLAIM),
+        ("create Database",),
+    ),
     "a claim that an edit has nothing to do with": (
         replaced_claim(Story().write("ann", SET, UPGRADED)),
         ("update StatefulSet",),
