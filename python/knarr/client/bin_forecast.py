@@ -58,7 +58,7 @@ def _judge(name: str, host: str, inventory: Object) -> BinProblem | None:
         return BinProblem("unknown", host)
     if not inventory["has_bin"]:
         return BinProblem("no-bin", host)
-    is_low = any(each["name"] == name and each["is_disk_low"] for each in inventory["volumes"])
+    is_low = any(each["name"] == name and each.get("is_disk_low") for each in inventory["volumes"])
     return BinProblem("low-disk", host) if is_low else None
 
 

@@ -240,7 +240,8 @@ def discard(directory: str, data_dir: str | None) -> None:
     """Put a directory that no claim has into the bin."""
     from knarr.cluster.volumes import commands
 
-    _Cluster(data_dir).run(lambda client: commands.discard(client, os.path.basename(directory.rstrip("/"))))
+    name = os.path.basename(directory.rstrip("/"))
+    _Cluster(data_dir).run(lambda client: commands.discard(client, name, confirm_on_terminal))
 
 
 @command.command()

@@ -189,3 +189,16 @@ async def test_a_diverged_directory_on_the_new_node_is_not_put_into_the_bin(worl
     assert "--from pvc-data@a --as shop/data-old" in state.hint and entries(world) == []
     await world.restore("shop/data-old", source="pvc-data@a")
     assert (await world.run("move", node="a")).phase == "done"
+
+
+@on_jumping_clock
+async def test_discard_asks_if_the_bin_would_not_keep_the_directory(world, capsys):
+    def decline(question):
+        raise Refusal(question)
+
+    world.forget_claim()
+    leave_free(world, 10)
+    with pytest.raises(Refusal, match="Delete it"):
+        await commands.discard(world.api, "pvc-data", decline)
+    assert "deleted for good, because the disk on a is too full" in capsys.readouterr().err
+    assert entries(world) == []
