@@ -54,6 +54,7 @@ LONGEST_FILES = [
     "cluster/network/test_services_recording.py",
     "cluster/hosts/test_address_and_clock.py",
     "chaos/drill/test_drill.py",
+    "chaos/accidents/test_accidents.py",
     "cluster/hosts/test_etcd.py",
     "cluster/hosts/test_node_life.py",
     "cluster/hosts/test_masters_lead.py",

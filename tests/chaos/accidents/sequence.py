@@ -40,7 +40,7 @@ DELETION_NOTICE = "DATA:"
 LOSS_NOTICE = "for good"
 CONSENT = re.compile(r"--again|--accept-loss[ =]([\w/,@-]+)")
 # On a full disk, knarr can announce what these delete. It cannot speak for Helm or an operator.
-FORESEEABLE_LOSSES = ("delete namespace", "delete workload", "delete claims", "delete pod", "scale workload", "prune")
+FORESEEABLE_LOSSES = ("delete namespace", "delete workload and claims", "delete claims", "scale workload", "prune")
 Step = Callable[[], None]
 
 
@@ -160,7 +160,7 @@ class Sequence:
         choices: list[tuple[float, Step]] = []
         accidents = self._accidents.possible(state, eventually(self._observer.directories))
         if self._are_disks_full:
-            accidents = [each for each in accidents if each.name.startswith(FORESEEABLE_LOSSES)]
+            accidents = [each for each in accidents if each.name in FORESEEABLE_LOSSES]
         (accident,) = random.choices(accidents, [each.weight for each in accidents])
         choices.append((3 if self._single_accident else 6, partial(self._cause, accident)))
         has_room_for_two = len(self._result.steps) + 2 <= self._setting.step_count
