@@ -9,6 +9,7 @@ State = Literal[
     "detached",  # The container's disk was unmounted on the host, or its directory was deleted.
     "moved",  # The container's directory has another name on the host now.
     "full",
+    "full-in-memory",  # An emptyDir in memory, which a program may fill on purpose and then write in place.
     "no-inodes",
     "locked",  # The user's files are in a directory that was closed to it while it ran.
     "unwritable-empty",

@@ -39,7 +39,7 @@ async def dead_address_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where
 
 
 async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
-    """A server may have its own Service's name only to tell it to its clients."""
+    """Nothing shows that the pod looks the name up. It may only tell it to others, above all its own Service's."""
     name, _, namespace = trouble.detail.partition(".")
     if namespace == pod.namespace and (service := await inquiry.reader.get(SERVICES, name, namespace, optional=True)):
         selector = service["spec"].get("selector")
@@ -48,7 +48,7 @@ async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
     text = f"container {trouble.container} is configured with the name of Service {name}, and cannot resolve it"
     evidence = f"pod {pod.name} asks the DNS servers of node {pod.node}, which do not know that name"
     policy = "ClusterFirstWithHostNet" if pod.uses_host_network else "ClusterFirst"
-    return inquiry.cause("error", "NoClusterDns", text, where, evidence, hint=f"set the pod's dnsPolicy to {policy}")
+    return inquiry.cause("warning", "NoClusterDns", text, where, evidence, hint=f"set the pod's dnsPolicy to {policy}")
 
 
 def search_domain_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause:

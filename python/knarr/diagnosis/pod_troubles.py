@@ -45,7 +45,7 @@ async def _trouble_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause 
     match trouble.state:
         case "covered" | "detached" | "moved":
             return await _stale_mount_cause(inquiry, pod, trouble, where)
-        case "full" | "no-inodes":
+        case "full" | "full-in-memory" | "no-inodes":
             return _full_mount_cause(inquiry, pod, trouble, where)
         case "locked" | "unwritable-empty" | "unwritable":
             return await _unwritable_cause(inquiry, pod, trouble, where)
@@ -109,14 +109,15 @@ async def _stale_mount_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where
 
 
 def _full_mount_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
-    lack = "is full" if trouble.state == "full" else "has no inodes left"
+    lack = "has no inodes left" if trouble.state == "no-inodes" else "is full"
     text = f"{trouble.path} in container {trouble.container} {lack}"
     hint = "remove files that it does not need, or enlarge the volume"
     if trouble.claim:
         hint = f"remove files that it does not need, or enlarge claim {trouble.claim}"
     elif trouble.path == _SHARED_MEMORY:
         hint = "mount an emptyDir with `medium: Memory` and a larger sizeLimit there; it counts as the pod's memory"
-    return inquiry.cause("error", "MountFull", text, where, f"in pod {pod.name} on node {pod.node}", hint=hint)
+    severity: Severity = "warning" if trouble.state == "full-in-memory" else "error"
+    return inquiry.cause(severity, "MountFull", text, where, f"in pod {pod.name} on node {pod.node}", hint=hint)
 
 
 async def _is_shared(inquiry: Inquiry, pod: Pod, claim: str) -> bool:
@@ -140,6 +141,7 @@ async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
 
 
 async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
+    """A single victim may have been a command that was to run only once."""
     text = f"container {trouble.container} runs on, but a process of it was killed because memory ran out"
     evidence = f"the kernel has killed {trouble.detail or 'a process'} in pod {pod.name}"
     hint = "raise resources.limits.memory, or make it use less"
@@ -147,8 +149,8 @@ async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, wh
         evidence += ", with several kills in the last ten minutes"
     elif trouble.state == "killed-and-missing":
         evidence += ", and no process of that name has started since"
-        hint += f". To start the process again now: {await _replace_hint(inquiry, pod)}"
-    severity: Severity = "warning" if trouble.state == "killed" else "error"
+        hint += f". If that process should be running: {await _replace_hint(inquiry, pod)}"
+    severity: Severity = "error" if trouble.state == "killed-often" else "warning"
     return inquiry.cause(severity, "ProcessOutOfMemory", text, where, evidence, hint=hint)
 
 

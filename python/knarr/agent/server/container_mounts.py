@@ -106,7 +106,8 @@ def _examine_mount(
             if usage.f_flag & os.ST_RDONLY:
                 return None
             if source.has_own_space and status.st_dev != node_device and (state := judge_space(usage)):
-                return state, ""
+                is_scratch = rows[-1].kind == "tmpfs" and not source.claim and point != "/dev/shm"
+                return "full-in-memory" if state == "full" and is_scratch else state, ""
             if source.claim and rows[-1].kind in _LOCAL_TYPES and len(container.processes) <= _PROCESSES_MAX:
                 return _judge_users(container, directory)
     except OSError as error:
