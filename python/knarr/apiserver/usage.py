@@ -276,14 +276,17 @@ def _connect(host: str, port: int, timeout_seconds: float) -> socket.socket:
     return connection
 
 
-def fetch_from_agent(pki_dir: str | None, node: Object, path: str, timeout_seconds: float = _TIMEOUT) -> str:
-    """Read a path of a node's HTTPS server. Raises OSError."""
+def fetch_from_agent(
+    pki_dir: str | None, node: Object, path: str, timeout_seconds: float = _TIMEOUT, *, response_seconds: float = 0
+) -> str:
+    """Read a path of a node's HTTPS server. response_seconds: the timeout once it is connected. Raises OSError."""
     import http.client  # Imported late, because it takes megabytes with ssl and email.
 
     context, (host, port) = agent_tls(pki_dir), agent_address(node)
     connection = http.client.HTTPSConnection(host, port, timeout=timeout_seconds, context=context)
     try:
         connection.sock = context.wrap_socket(_connect(host, port, timeout_seconds), server_hostname=host)
+        connection.sock.settimeout(response_seconds or timeout_seconds)
         connection.request("GET", path)
         response = connection.getresponse()
         if response.status != http.client.OK:

@@ -59,6 +59,7 @@ class Facts(NamedTuple):
     troubles: tuple[Trouble, ...] = ()
     token_accounts: tuple[str, ...] = ()
     stalled_ports: tuple[StalledPort, ...] = ()
+    is_late: bool = False
 
 
 _NO_FACTS: Final = Facts(None, False, [], {})
@@ -105,7 +106,14 @@ class PodFactReader:
                 self._reports[key] = await self._fetch(*key)
                 if pod.node in self._failures:
                     self._reader.record_unchecked(self.describe_gap(pod.node))
-        return self._reports.get(key, {}).get(pod.uid, _NO_FACTS)
+        facts = self._reports.get(key, {}).get(pod.uid, _NO_FACTS)
+        if facts.is_late:
+            self._reader.record_unchecked(f"node {pod.node} is busy, and has not examined all of its pods; ask again")
+        return facts
+
+    def is_unchecked(self, pod: Pod) -> bool:
+        """Whether the diagnosis already says that the pod's facts are missing."""
+        return pod.node in self._failures or self._reports.get(self._key(pod), {}).get(pod.uid, _NO_FACTS).is_late
 
     def describe_gap(self, node: str) -> str:
         return f"cannot ask node {node} about its pods: {self._failures[node]}"
@@ -179,5 +187,6 @@ def _parse(body: bytes) -> dict[str, Facts]:
             troubles=tuple(Trouble(*each[: len(Trouble._fields)]) for each in entry.get("troubles", ())),
             token_accounts=tuple(map(str, entry.get("tokenAccounts", ()))),
             stalled_ports=tuple(StalledPort(*map(int, each[:3])) for each in entry.get("stalledPorts", ())),
+            is_late=bool(entry.get("late")),
         )
     return found

@@ -267,6 +267,8 @@ class _PortCheck:
 
     def _unverified_causes(self, pod: Pod | None) -> list[Cause]:
         """Judge by the declared ports alone. `pod` is a ready one whose sockets are unknown."""
+        if pod is not None and self._inquiry.nodes.is_unchecked(pod):
+            return []
         is_declared = (self._target, self._protocol) in self._backends.declared_targets
         if self._backends.declared and not is_declared:
             hint = "correct targetPort; if the pods do listen there, add it to their ports"

@@ -13,6 +13,7 @@ The result maps each pod's uid to:
 | `lostImages` | the names of its loaded images that were removed from the cluster |
 | `troubles` | what is wrong inside it, as in conventions/container_troubles.py; absent if nothing is |
 | `tokenAccounts` | the uids of the ServiceAccounts for which its mounted tokens were issued; absent without any |
+| `late` | true if the node has run out of time, so that only `troubles` means anything; otherwise absent |
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from __future__ import annotations
 import asyncio
 import re
 import struct
+import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -38,7 +41,7 @@ from ..pods.env_digests import changed_sources
 from ..pods.podspec import cgroup, every_container
 from ..pods.referenced_objects import KINDS
 from ..pods.shared import WorkerContext
-from ..runtime import Container, ContainerState
+from ..runtime import Container, ContainerState, Image, Runtime
 from ..volumes import unused_volumes
 from .handlers import PodView
 from .pod_troubles import PodTroubles, Subject
@@ -46,12 +49,30 @@ from .pod_troubles import PodTroubles, Subject
 if TYPE_CHECKING:
     from ..pods import v1
 
+DEADLINE_SECONDS: Final = 8.0  # for a request. The API server waits longer.
+_PODS_AT_ONCE: Final = 8  # Each may take one of the agent's shared threads.
+_LATE: Final[dict[str, Any]] = {"late": True, "listeners": None, "redirects": True, "oldImages": [], "sources": {}}
 _SOCKETS_MAX: Final = 512  # for each table. A pod with more is not reported.
 _TCP_IN_USE: Final = re.compile(r"^TCP6?: inuse (\d+)", re.MULTILINE)
 _LISTENING_STATES: Final = {"TCP": "0A", "UDP": "07"}
 
 Listener = tuple[str, str, int]
 StalledPort = tuple[int, int, int]
+
+
+class _Images:
+    """Asks the runtime once for each image, for one request."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._found: dict[str, Image | None] = {}
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    async def get(self, reference: str) -> Image | None:
+        async with self._locks[reference]:
+            if reference not in self._found:
+                self._found[reference] = await self._runtime.image(reference)
+            return self._found[reference]
 
 
 class PodFacts:
@@ -71,13 +92,34 @@ class PodFacts:
 
     async def read(self, namespace: str) -> dict[str, Any]:
         """The facts of a namespace's pods, or of all for "". A namespace's requests are served one at a time."""
+        deadline = time.monotonic() + DEADLINE_SECONDS
         async with self._locks.setdefault(namespace, asyncio.Lock()):
             views = [each for each in self._pods() if namespace in ("", each.pod["metadata"]["namespace"])]
-            found = {view.pod["metadata"]["uid"]: await self._of_pod(view) for view in views}
-            if self._troubles is not None:
-                for uid, troubles in (await self._troubles.read(self._subjects(views))).items():
-                    found[uid] |= {"troubles": list(map(list, troubles))} if troubles else {}
+            if self._troubles is None:
+                return await self._of_pods(views, deadline)
+            examination = self._troubles.read(self._subjects(views))
+            found, examined = await asyncio.gather(self._of_pods(views, deadline), examination)
+            for uid, troubles in examined.items():
+                found[uid] |= {"troubles": list(map(list, troubles))} if troubles else {}
             return found
+
+    async def _of_pods(self, views: Sequence[PodView], deadline: float) -> dict[str, Any]:
+        """On a busy host, each call of the runtime or of a thread waits for a processor. So the pods wait together."""
+        images = _Images(self._shared.runtime)
+        slots = asyncio.Semaphore(_PODS_AT_ONCE)
+
+        async def of_pod(view: PodView) -> dict[str, Any]:
+            async with slots:
+                return await self._of_pod(view, images)
+
+        tasks = {view.pod["metadata"]["uid"]: asyncio.create_task(of_pod(view)) for view in views}
+        try:
+            if tasks:
+                await asyncio.wait(tasks.values(), timeout=max(deadline - time.monotonic(), 0))
+            return {uid: task.result() if task.done() else dict(_LATE) for uid, task in tasks.items()}
+        finally:
+            for task in tasks.values():
+                task.cancel()
 
     def _subjects(self, views: Sequence[PodView]) -> list[Subject]:
         node = self._shared.facts()
@@ -88,7 +130,7 @@ class PodFacts:
             if (group := cgroup(view.pod, node))
         ]
 
-    async def _of_pod(self, view: PodView) -> dict[str, Any]:
+    async def _of_pod(self, view: PodView, images: _Images) -> dict[str, Any]:
         shared = self._shared
         metadata = view.pod["metadata"]
         specs = {each["name"]: each for each in every_container(view.pod)}
@@ -99,9 +141,9 @@ class PodFacts:
         sources = dict[str, bool]()
         for container in running:
             spec = specs.get(container.name, {})
-            if spec and await self._has_old_image(container, spec["image"]):
+            if spec and await self._has_old_image(container, spec["image"], images):
                 old_images.add(spec["image"])
-            if spec and await self._has_lost_image(container, spec):
+            if spec and await self._has_lost_image(container, spec, images):
                 lost_images.add(spec["image"])
             async with shared.pools.loop_seconds.computing():
                 for source, has_changed in changed_sources(spec, container.annotations, lookup).items():
@@ -143,12 +185,11 @@ class PodFacts:
                 return missing | absent
         return missing
 
-    async def _has_lost_image(self, container: Container, spec: Mapping[str, Any]) -> bool:
+    async def _has_lost_image(self, container: Container, spec: Mapping[str, Any], images: _Images) -> bool:
         """Whether the image's name is gone from the node, and no pull is known to bring it back."""
-        runtime = self._shared.runtime
-        if not container.image_ref or await runtime.image(spec["image"]) is not None:
+        if not container.image_ref or await images.get(spec["image"]) is not None:
             return False
-        own = await runtime.image(container.image_ref)
+        own = await images.get(container.image_ref)
         return (
             spec.get("imagePullPolicy") == "Never" or (own.id if own else container.image_ref) in self._removed_images()
         )
@@ -156,12 +197,11 @@ class PodFacts:
     def _find_object(self, pod: v1.ObjectMeta, kind: str, name: str) -> Mapping[str, Any] | None:
         return self._shared.objects.get(pod["uid"], kind, pod["namespace"], name)
 
-    async def _has_old_image(self, container: Container, name: str) -> bool:
-        runtime = self._shared.runtime
-        current = await runtime.image(name) if container.image_ref else None
+    async def _has_old_image(self, container: Container, name: str, images: _Images) -> bool:
+        current = await images.get(name) if container.image_ref else None
         if current is None or container.image_ref in (current.id, *current.digests):
             return False
-        own = await runtime.image(container.image_ref)
+        own = await images.get(container.image_ref)
         return own is None or own.id != current.id
 
     async def _sockets(self, view: PodView) -> tuple[list[Listener] | None, list[StalledPort]]:

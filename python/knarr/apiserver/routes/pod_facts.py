@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+from typing import Final
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Reads, Request, Response
 from knarr.apiserver.usage import AgentUnreachable, agent_address, fetch_from_agent, is_hollow
 from knarr.errors import ServiceUnavailable, StatusError
+
+_RESPONSE_SECONDS: Final = 12.0  # The agent responds after at most about 8 seconds, and `why` waits for 15.
 
 
 def get_pod_facts(context: RouteContext, request: Request) -> Response:
@@ -18,10 +21,11 @@ def get_pod_facts(context: RouteContext, request: Request) -> Response:
     if is_hollow(node):
         return Response(200, b"{}")
     try:
-        return Response(200, fetch_from_agent(context.pki_dir, node, f"/podFacts/{namespace}").encode())
+        facts = fetch_from_agent(context.pki_dir, node, f"/podFacts/{namespace}", response_seconds=_RESPONSE_SECONDS)
     except OSError as error:
         details = {"unreachablePort": agent_address(node)[1]} if isinstance(error, AgentUnreachable) else {}
         raise ServiceUnavailable(f"node {name} does not report on its pods: {error}", details) from None
+    return Response(200, facts.encode())
 
 
 ROUTES = [

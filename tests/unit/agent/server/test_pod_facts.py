@@ -3,6 +3,7 @@ tables like those of /proc/net."""
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import socket
@@ -80,6 +81,31 @@ async def test_only_the_pods_of_the_namespace_are_reported(node):
 async def test_listeners_that_cannot_be_seen_are_unknown_instead_of_none(node, tmp_path, change):
     change(node, tmp_path)
     assert await node.fact("listeners") is None
+
+
+def with_copies(node, count):
+    views = [SimpleNamespace(**vars(node.pod) | {"pod": make()}) for _ in range(count)]
+    for number, view in enumerate(views):
+        view.pod["metadata"]["uid"] = f"u{number}"
+    return views
+
+
+async def test_the_runtime_is_asked_once_for_an_image_of_many_pods(node):
+    node.images["i"] = Image("old")
+    found = await PodFacts(node.shared, lambda: with_copies(node, 30), list).read("")
+    assert (len(found), node.shared.runtime.image.await_count) == (30, 1)
+
+
+async def test_a_pod_that_is_not_examined_in_time_delays_no_other(node, monkeypatch):
+    async def hang(_name):
+        await asyncio.Event().wait()
+
+    views = with_copies(node, 2)
+    views[1].containers = {}
+    node.shared.runtime.image = hang
+    monkeypatch.setattr(pod_facts, "DEADLINE_SECONDS", 0)
+    found = await PodFacts(node.shared, lambda: views, list).read("")
+    assert [each.get("late") for each in found.values()] == [True, None]
 
 
 def test_listening_sockets_of_both_families_are_read(tmp_path, monkeypatch):
