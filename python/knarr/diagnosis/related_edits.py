@@ -148,6 +148,9 @@ def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_alo
         lines.append(f"{taken_along.kind} {taken_along.name} went with it; an undo brings back all that did")
     commands = dict.fromkeys(map(object_undo_command, changes))
     is_possible = all(commands) and not any(each.values_lost and each.operation != "create" for each in changes)
+    undo = " && ".join(commands) if may_undo and is_possible and len(changes) <= _LINES_MAX else ""
+    if undo:
+        lines += _undo_effects(changes)
     return LastEdit(
         id=printable(newest.entry),
         time=newest.time,
@@ -155,8 +158,24 @@ def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_alo
         user=printable(newest.user),
         program=printable(program_of(newest)),
         changes=tuple(map(printable, lines)),
-        undo=" && ".join(commands) if may_undo and is_possible and len(changes) <= _LINES_MAX else "",
+        undo=undo,
     )
+
+
+def _undo_effects(changes: Sequence[Change]) -> Iterator[str]:
+    """What an undo does that the lines about the changes do not show."""
+    deleted = []
+    policies = []
+    for change in changes:
+        _, kind, _, name = _key_of_change(change)
+        if change.operation == "create":
+            deleted.append(f"{kind} {name} with its pods" if kind in WORKLOAD_KINDS else f"{kind} {name}")
+        if kind == "NetworkPolicy" and action_of(change) != "deleted":
+            policies.append(name)
+    if deleted:
+        yield f"an undo deletes {', '.join(deleted)}"
+    for name in dict.fromkeys(policies):
+        yield f"an undo may open pods to traffic that NetworkPolicy {name} now blocks"
 
 
 def _line(change: Change) -> str:

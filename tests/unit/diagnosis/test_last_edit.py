@@ -12,6 +12,7 @@ from knarr.client.history import HISTORY_PATH
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_micro_time, format_time, seconds_or_zero
 
+from tests.unit.diagnosis import entrance_objects
 from tests.unit.diagnosis.fake_api import (
     TIME,
     FakeApi,
@@ -337,6 +338,36 @@ def test_no_undo_is_offered_that_may_delete_a_claim(created, claims, is_offered)
     api = ApiWithHistory([*with_owners(broken_pod()), *claims], [edit(-9, created, operation="create")])
     found = api.why(resources.PODS, "p").findings[0].last_edit
     assert found.changes and bool(found.undo) == is_offered
+
+
+def test_an_undo_of_a_creation_says_what_it_deletes():
+    changes = [edit(-9, each, operation="create") for each in ("Deployment web", "Secret db")]
+    found = ApiWithHistory(with_owners(broken_pod()), changes).why(resources.PODS, "p").findings[0].last_edit
+    assert found.changes[-1] == "an undo deletes Secret db, Deployment web with its pods"
+
+
+@pytest.mark.parametrize("operation", ["create", "update"])
+def test_an_undo_of_a_network_policy_says_that_it_may_open_pods(operation):
+    change = edit(60, "NetworkPolicy guard", operation=operation, group="networking.k8s.io", resource="networkpolicies")
+    objects = [
+        entrance_objects.service(),
+        entrance_objects.pod(),
+        entrance_objects.policy(ingress=[{"ports": [{"port": 80}]}]),
+    ]
+    report = ApiWithHistory(objects, [change]).why()
+    (found,) = (each.last_edit for each in report.findings if each.reason == "PolicyPortMismatch")
+    assert found.undo and found.changes[-1] == "an undo may open pods to traffic that NetworkPolicy guard now blocks"
+
+
+def test_the_workload_is_not_blamed_for_a_load_balancer_without_an_address():
+    balancer = service("web")
+    balancer["spec"]["type"] = "LoadBalancer"
+    changes = [
+        edit(60, each, with_pod_labels({"app": "web"}), None, "create") for each in ("Service web", "Deployment web")
+    ]
+    report = ApiWithHistory([balancer], changes).why(resources.SERVICES, "web")
+    (found,) = (each.last_edit for each in report.findings if each.reason == "NoLoadBalancer")
+    assert found.undo == f"knarr undo {entry_at(60)} service/web -n team"
 
 
 def test_a_persons_edit_is_preferred_to_that_of_a_service_account():
