@@ -110,10 +110,8 @@ def _is_service_port_mistake(row: Entrance, end: Obstacle, used: set[int]) -> bo
 
 
 def _is_contradictory(table: Entrances, row: Entrance, end: Obstacle) -> bool:
-    """Whether the policies let somebody in, but to no avail: at a port that the pods lack, or a client that is shut in.
+    """Whether the policies let somebody in, but to no avail, because that client is shut in.
     If all pods may enter, none of them is known to be a client."""
-    if end.code == "PortNotAllowed":
-        return not any(table.policies.opens_declared_port(each.replicas) for each in row.way.targets)
     return end.code in ("EgressNotAllowed", "DnsNotAllowed") and all(map(table.policies.names_clients, row.way.targets))
 
 
@@ -155,11 +153,18 @@ def _blocked_cause(inquiry: Inquiry, severity: Severity, row: Entrance, end: Obs
 
 
 async def _users_by_host(inquiry: Inquiry, namespace: str) -> dict[str, dict[int | str | None, str]]:
-    """A sentence about a pod that names a host, by host and port. The port 0 stands for any."""
+    """A sentence about a pod that names a host, by host and port. The port 0 stands for any.
+
+    A Service's own pods may have its name only to tell it to others."""
+    services = await inquiry.reader.objects(SERVICES, namespace) or ()
+    selectors = {name_of(each): each["spec"].get("selector") for each in services}
     found: dict[str, dict[int | str | None, str]] = {}
     for pod in await _pods_of(inquiry, namespace) or ():
         for each in () if pod.ended else pod.environment:
-            if isinstance(each, Address) and each.port not in found.setdefault(each.host, {}):
+            if not isinstance(each, Address):
+                continue
+            is_server = (selector := selectors.get(each.host)) and selector.items() <= pod.labels.items()
+            if not is_server and each.port not in found.setdefault(each.host, {}):
                 found[each.host][each.port] = f"the variable {each.variable} of pod {pod.name} names it"
     return found
 

@@ -59,12 +59,15 @@ FAULTS: list[Scenario] = [
     workloads.target_port_is_wrong,
     workloads.ingress_leads_to_no_service,
     workloads.secret_of_a_running_pod_is_deleted,
-    workloads.child_process_is_killed_for_memory,
     workloads.claim_is_mounted_beside_the_data,
     workloads.client_keeps_an_old_cluster_ip,
-    workloads.host_network_pod_names_a_service,
 ]
 HEALING_FAULTS: list[Scenario] = [network.rules_are_flushed, network.forwarding_is_switched_off]
+#: The evidence is the same in a healthy state, so these are only warnings.
+UNCERTAIN_FAULTS: list[Scenario] = [
+    workloads.child_process_is_killed_for_memory,
+    workloads.host_network_pod_names_a_service,
+]
 HEALTHY_STATES: list[Scenario] = [
     hosts.master_restarts_as_planned,
     hosts.node_is_cordoned,
@@ -111,7 +114,7 @@ def trials(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     started: Trials = {}
     with ExitStack() as stack, ThreadPoolExecutor(len(selected)) as pool:
         # The healthy states have a cluster apart from the faults, so that its exit code is 0 too.
-        for name, group in (("broken", FAULTS), ("healthy", HEALTHY_STATES)):
+        for name, group in (("broken", FAULTS), ("healthy", HEALTHY_STATES + UNCERTAIN_FAULTS)):
             if members := [each for each in sharing if each in group]:
                 site = Site(folder / name, images, stack)
                 site.observe(site.add_host())
@@ -138,6 +141,11 @@ def test_a_fault_is_named_and_sends_two_messages(trials: Trials, scenario: Scena
 
 @pytest.mark.parametrize("scenario", HEALING_FAULTS)
 def test_a_fault_that_heals_sends_nothing(trials: Trials, scenario: Scenario) -> None:
+    check(trials, scenario)
+
+
+@pytest.mark.parametrize("scenario", UNCERTAIN_FAULTS)
+def test_an_uncertain_fault_is_a_warning(trials: Trials, scenario: Scenario) -> None:
     check(trials, scenario)
 
 

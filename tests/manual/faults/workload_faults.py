@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -292,23 +293,28 @@ def _begin_with_worker(trial: Trial, script: str) -> Namespace:
     return space
 
 
+def _expect_warning(trial: Trial, space: Namespace, reason: str) -> None:
+    """The verdict passes and no message is sent, but the state is shown."""
+    trial.expect_silence()
+    faults = json.loads(space.master.succeeds("status", "--all", "-o", "json"))["faults"]
+    own = [(each["severity"], each["reason"]) for each in faults if each["object"].get("namespace") == space.name]
+    assert ("warning", reason) in own
+
+
 def child_process_is_killed_for_memory(trial: Trial) -> None:
     space = _begin_with_worker(trial, f"{WORKER} & while true; do sleep 5; done")
-    trial.expect_fault(
-        "ProcessOutOfMemory", "Deployment", "web", harm=lambda: not space.runs("deployment/web", "pidof awk")
-    )
-    space.ok("rollout", "restart", "deployment/web")
-    trial.expect_end()
+    eventually(lambda: not space.runs("deployment/web", "pidof awk"), step=3)
+    _expect_warning(trial, space, "ProcessOutOfMemory")
 
 
 def killed_worker_is_replaced(trial: Trial) -> None:
     space = _begin_with_worker(trial, f"while true; do {WORKER}; done")
-    trial.expect_silence()
-    assert "ProcessOutOfMemory" in space.master.succeeds("status", "--all", "-o", "json")
+    _expect_warning(trial, space, "ProcessOutOfMemory")
 
 
 def _writer(directory: str, mount_path: str) -> Object:
-    script = f"mkdir -p {directory}; while true; do date >>{directory}/rows; date >>{mount_path}/app.log; sleep 2; done"
+    write = f"date >>{directory}/shop.sqlite; date >>{mount_path}/app.log"
+    script = f"mkdir -p {directory}; while true; do {write}; sleep 2; done"
     parts = mounting({"persistentVolumeClaim": {"claimName": "data"}}, script=script)
     parts["app"]["volumeMounts"][0]["mountPath"] = mount_path
     return deployment(**parts)
@@ -360,16 +366,10 @@ def client_follows_a_new_cluster_ip(trial: Trial) -> None:
 def host_network_pod_names_a_service(trial: Trial) -> None:
     space = _begin_with_web(trial)
     client = container(env=[{"name": "SHOP_URL", "value": "http://web/small"}])
-
-    def fetches() -> bool:
-        return space.runs("deployment/client", "timeout 10 wget -qO- $SHOP_URL")
-
     space.apply(deployment(client, name="client", hostNetwork=True))
     space.await_rollout("deployment/client")
-    trial.expect_fault("NoClusterDns", "Deployment", "client", harm=lambda: not fetches())
-    space.apply(deployment(client, name="client", hostNetwork=True, dnsPolicy="ClusterFirstWithHostNet"))
-    space.await_rollout("deployment/client")
-    trial.expect_end(fetches)
+    assert not space.runs("deployment/client", "timeout 10 wget -qO- $SHOP_URL")
+    _expect_warning(trial, space, "NoClusterDns")
 
 
 def policy_keeps_a_pod_from_the_api(trial: Trial) -> None:

@@ -43,7 +43,9 @@ def why(*items, subject=(), env=(), **spec):
         ([allow(80)], {}, MISMATCH),
         ([allow(30080)], NODE_PORT, MISMATCH),
         ([policy("out", "shop", egress=[{"to": [app("web")], "ports": [{"port": 80}]}])], {}, MISMATCH),
-        ([allow(8081)], {}, BLOCKED),
+        ([allow(8081)], {}, WARNING),
+        ([allow(9090, in_namespace("monitoring"))], {}, WARNING),
+        ([allow(8081)], {"env": [{"name": "API_URL", "value": "http://web:80/"}]}, BLOCKED),
         ([policy(ingress=[])], NODE_PORT, BLOCKED),
         ([allow(8080, app("shop"))], {"type": "LoadBalancer", "addresses": ["192.0.2.9"]}, BLOCKED),
         ([allow(8080, app("shop")), policy("out", "shop", egress=[])], {}, BLOCKED),
@@ -70,6 +72,11 @@ def test_a_policy_that_closes_only_some_pods_of_a_service_is_an_error():
     assert verdicts(why(guard, pod("web-2", labels={"app": "web", "track": "canary"}))) == BLOCKED
 
 
+def test_a_server_that_advertises_its_own_service_is_no_client():
+    server = pod("web-2", labels={"app": "web"}, env=[{"name": "ADVERTISED_URL", "value": "http://web:80/"}])
+    assert verdicts(why(policy(ingress=[]), server)) == WARNING
+
+
 def test_the_hint_names_the_port_of_the_pods():
     (finding,) = why(allow(80)).findings
     assert finding.hint == "add port 8080 to the rule that has port 80: knarr edit networkpolicy/guard -n team"
@@ -93,6 +100,11 @@ def test_a_route_of_a_gateway_needs_one_too(peer, expected):
     for kind in ("Gateway", "GatewayClass"):
         api.groups[0]["versions"][0]["resources"] += api_group(GATEWAY_GROUP, kind)["versions"][0]["resources"]
     assert [each for each in verdicts(api.why()) if "Policy" in each] == expected
+
+
+def test_a_pod_that_its_node_reports_late_is_unchecked_and_its_ports_are_not_suspected():
+    report = Cluster([service(), endpoint_slice("www", True), running()], late=True).why(SERVICES, "web")
+    assert (verdicts(report), report.status) == ([], "unknown")
 
 
 def test_policies_that_cannot_be_read_are_no_all_clear():

@@ -18,10 +18,9 @@ from knarr.conventions.container_troubles import State
 from knarr.kits.system.kernel_log import KernelLog, Message, clock_offset
 
 REPLACEMENT_SECONDS: Final = 30.0  # A supervisor has this long to start the process again.
-MISSED_SECONDS: Final = 3600.0
-"""A victim without a successor is a fault for this long. It may have been a command that was to run only once."""
 REPEATED_KILLS: Final = 3
 REPEATED_SECONDS: Final = 600.0
+_VICTIMS_MAX: Final = 200  # that are remembered of a container
 _EPISODE_SECONDS: Final = 5.0  # One shortage often costs several processes.
 _KILL: Final = re.compile(r"oom-kill:.*?,task_memcg=([^,]*),task=(.*),pid=\d+,uid=\d+")
 _START_FIELD: Final = 19  # of /proc/PID/stat, counted after the name
@@ -36,10 +35,18 @@ class Process(NamedTuple):
 
 def examine_kills(container_id: str, processes: Sequence[Path]) -> tuple[State, str]:
     """For a container whose cgroup has counted a kill. Returns the state and the victim's name, if that is known."""
-    victims = find_victims(KernelLog().read(), container_id)
+    victims = _seen_victims(container_id)
+    seen = {*victims, *find_victims(KernelLog().read(), container_id)}
+    victims[:] = sorted(seen, key=lambda each: each.time)[-_VICTIMS_MAX:]
     offset = _clock_offset_after(victims[-1]) if victims else 0.0
     victims = [Process(each.name, each.time + offset) for each in victims]
     return judge_kills(victims, _read_processes(processes), time.monotonic())
+
+
+@lru_cache(maxsize=256)
+def _seen_victims(_container_id: str) -> list[Process]:
+    """The list in which a container's victims outlast the kernel's log, which a busy host overwrites in minutes."""
+    return []
 
 
 @lru_cache(maxsize=256)
@@ -62,7 +69,7 @@ def judge_kills(victims: Sequence[Process], living: Sequence[Process], now: floa
         return "killed-often", victims[-1].name
     for name, killed in dict(victims).items():  # the last one of each name
         is_replaced = any(each.name == name and each.time > killed - 1 for each in living)  # The clocks differ a bit.
-        if not is_replaced and REPLACEMENT_SECONDS <= now - killed < MISSED_SECONDS:
+        if not is_replaced and now - killed >= REPLACEMENT_SECONDS:
             return "killed-and-missing", name
     return "killed", victims[-1].name if victims else ""
 

@@ -2,7 +2,7 @@
 
 What a container has written outside its volumes is in the upper directory of its overlay, or in the directories that
 the runtime makes for the image's VOLUMEs. Programs also keep caches and generated settings there, so a file counts as
-certain only by its name or its place. All functions block.
+certain only if it is named like a database's. All functions block.
 """
 
 from __future__ import annotations
@@ -27,16 +27,15 @@ LARGE_BYTES: Final = 1 << 20
 _OPEN: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _SYSTEM: Final = re.compile(
     r"/(etc|run|dev|bin|sbin|lib|lib64|usr/(s?bin|lib\w*|include|share/(doc|man|locale|zoneinfo)|local/(s?bin|lib))"
-    r"|var/(run|lock|lib/(apt|dpkg|rpm|dnf|yum|apk|ucf|systemd|nginx|php|clamav)))"
+    r"|var/(run|lock|lib/(apt|dpkg|rpm|dnf|yum|apk|ucf|systemd|nginx|php|clamav|logrotate)))"
 )
 _DISPOSABLE: Final = re.compile(
-    r"(?i)\.?(te?mp|logs?|.*caches?_*|npm|pki|node_modules|site-packages|lost\+found)"
+    r"(?i)\.?(te?mp|logs?|.*caches?_*|npm|pki|node_modules|site-packages|lost\+found|thumbs\.db)"
     r"|.*[._](log(\.\w+)*|pid|lock|tmp|pyc|history)|.*(health|heartbeat|alive|ready|geoip|geolite).*"
 )
 _DATABASE: Final = re.compile(
     r"(?i).*\.(sqlite3?|db|rdb|aof|ibd|wt|sst|ldb)(-wal)?|PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+"
 )
-_DATA_DIRECTORY: Final = re.compile(r"(?i)/var/lib/.+|.*/(\w*[-_.]?data|db|database|storage|store|uploads?)(/.*)?")
 _IMAGE_VOLUME: Final = re.compile(r".*/(containers/[0-9a-f]{64}/volumes/[0-9a-f]{64}|volumes/[0-9a-f]{64}/_data)")
 _UPPER: Final = re.compile(r"(?:^|,)upperdir=([^,]+)")
 
@@ -72,7 +71,7 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
     for file, status in _written_files(root, mounts):
         is_late = status.st_mtime > container.started + START_UP_SECONDS
         is_own = status.st_mtime > container.started - START_UP_SECONDS  # A chown copies the image's old files up.
-        if (is_own and _DATABASE.fullmatch(file.name)) or (is_late and _DATA_DIRECTORY.fullmatch(str(file.parent))):
+        if is_own and _DATABASE.fullmatch(file.name):
             return Trouble("data-beside-claim", container.name, path, claim, str(file))
         if is_late or (is_own and status.st_size >= LARGE_BYTES):
             suspect = suspect or Trouble("files-beside-claim", container.name, path, claim, str(file))

@@ -259,12 +259,6 @@ class Policies:
 
     # ---- signs of a mistake ----
 
-    def opens_declared_port(self, replicas: Replicas) -> bool:
-        declared = [Target(replicas, protocol, number) for _, number, protocol in replicas.sample.ports]
-        rules = self._rules(replicas, "ingress")
-        self._objects.budget.spend(replicas.sample.namespace, len(declared) * sum(len(each.ports) for each in rules))
-        return any(rule.covers(each) for rule in rules for each in declared)
-
     def names_clients(self, target: Target) -> bool:
         """Whether a rule for the port selects pods by their labels."""
         rules = (each for each in self._rules(target.replicas, "ingress") if each.covers(target))

@@ -29,8 +29,12 @@ def judge(process, other_mounts=""):
 @pytest.mark.parametrize(
     ("file", "seconds", "expected"),
     [
-        ("opt/clickhouse/store/1/data.bin", LATER, "data-beside-claim"),
-        ("var/lib/shop/rows", LATER, "data-beside-claim"),
+        ("opt/clickhouse/store/1/data.bin", LATER, "files-beside-claim"),
+        ("var/lib/shop/rows", LATER, "files-beside-claim"),
+        ("app/data/thumb1.jpg", LATER, "files-beside-claim"),
+        ("var/lib/redis/dump.rdb", LATER, "data-beside-claim"),
+        ("var/lib/logrotate/status", LATER, None),
+        ("app/images/Thumbs.db", LATER, None),
         ("app/kuma.db", AT_START, "data-beside-claim"),
         ("pumpkin/world/level.dat", LATER, "files-beside-claim"),
         ("app/seed.db", IN_THE_IMAGE, None),
