@@ -52,7 +52,7 @@ def may_need_data(effect: Effect) -> bool:
     if effect.before is None:
         return False
     if effect.key.is_a(*WORKLOADS):
-        return any(row.claim for row in data_table([effect.before]).values())
+        return bool(_all_claims(effect.before))
     return may_have_operator(effect)
 
 
@@ -70,8 +70,9 @@ def may_have_operator(effect: Effect) -> bool:
 
 
 def claims_in_use(facts: Facts) -> dict[Key, str]:
-    """The claims that the live workloads use, each with the title of one of those."""
-    live = filter(None, (facts.live.get(key) for key in known_keys(facts, *WORKLOADS)))
+    """The claims that the live workloads use, each with the title of one of those. A CronJob's pods end anyway."""
+    keys = (key for key in known_keys(facts, *WORKLOADS) if not key.is_a(kinds.CRON_JOBS))
+    live = filter(None, map(facts.live.get, keys))
     rows = data_table(live).items()
     return {_claim_key(path.workload.namespace, row): str(path.workload) for path, row in rows if row.claim}
 
@@ -101,13 +102,30 @@ class Dependents:
 def _of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tuple[Key, Key]]:
     for effect in effects:
         key, before = effect.key, effect.before
-        if before is None or not key.is_a(*WORKLOADS) or (effect.deleted and recreation.is_made_anew(key, before)):
+        if before is None or not key.is_a(*WORKLOADS):
+            continue
+        # Only its pods keep a deleted claim. So that goes if the entry or its undo replaces them.
+        if effect.deleted and recreation.is_made_anew(key, before):
+            own = [] if effect.is_taken_along else _all_claims(before)
+            yield from ((key, claim) for claim in own if _was_terminating(facts, claim))
             continue
         after = effect.after if effect.is_edit else None
         yield from ((key, claim) for claim in _claims_taken(before, after))
         if after and at(before, "spec", "template") != at(after, "spec", "template"):
-            # The way back replaces the pods, and only they keep a deleted claim.
-            yield from ((key, claim) for claim in _claims_taken(before, None) if is_terminating(facts.live.get(claim)))
+            for claim in _all_claims(before):
+                if is_terminating(facts.live.get(claim)) or _was_terminating(facts, claim):
+                    yield key, claim
+
+
+def _was_terminating(facts: Facts, claim: Key) -> bool:
+    """Whether its deletion had begun before the entry."""
+    changes = facts.later.get(claim)
+    return is_terminating(changes[0].before if changes else facts.live.get(claim))
+
+
+def _all_claims(workload: Object) -> list[Key]:
+    """Also for one that another workload owns, which has no rows of its own."""
+    return _claims_taken(workload | {"metadata": workload["metadata"] | {"ownerReferences": []}}, None)
 
 
 def _of_owners(facts: Facts, effects: Sequence[Effect]) -> Iterator[tuple[Key, Key]]:

@@ -27,6 +27,8 @@ SET_SPEC = {"replicas": 1, "template": TEMPLATE, "volumeClaimTemplates": [{"meta
 SET = new("StatefulSet", "db", spec=SET_SPEC)
 STOPPED = merged(SET, {"spec": {"replicas": 0}})
 UPGRADED = merged(SET, {"spec": {"template": {"spec": {"containers": [CONTAINERS[0] | {"image": "db:2"}]}}}})
+VOLUMES = [{"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}}]
+POD = new("Pod", "db-0", SET, spec={"containers": CONTAINERS, "volumes": VOLUMES})
 DATABASE = new("Database", "db", spec={"instances": 1})
 NO_INSTANCES = merged(DATABASE, {"spec": {"instances": 0}})
 OPERATED = new("StatefulSet", "db", DATABASE, spec=SET_SPEC)
@@ -76,6 +78,21 @@ DATA = {
         ("wait until PersistentVolumeClaim shop/data-db-0 is gone",),
     ),
     "a claim that a rollout would release": (Story(terminating(CLAIM)).write("ann", SET, UPGRADED), (HELD,)),
+    "a claim that the entry's rollout has released": (
+        Story()
+        .write("ann", SET, UPGRADED)
+        .delete("controller", terminating(CLAIM))
+        .write("controller", None, NEW_CLAIM),
+        (HELD,),
+    ),
+    "a claim that only the deleted pod has kept": (
+        Story(SET, terminating(CLAIM)).delete("ann", POD),
+        ("warning: left to the controllers", "not undone: Pod shop/db-0 lacks its former data"),
+    ),
+    "a claim that was deleted after its pod": (
+        Story().delete("ann", POD).delete("bob", CLAIM),
+        ("warning: left to the controllers",),
+    ),
     "a claim with another volume": (replaced_claim(Story().delete("ann", SET)), (HELD,)),
     "what a step that is held back still uses": (
         replaced_claim(Story().write("ann", SET, STOPPED).write("ann", None, FLAGS)),
