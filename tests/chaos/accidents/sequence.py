@@ -286,10 +286,10 @@ class Sequence:
         self._note_entry("restore", start)
 
     def _run_with_consent(self, *words: str) -> tuple[Outcome, bool]:
-        """Like `_run_cure`. If a refusal offers a flag that overrides it, the user mostly adds that."""
+        """Like `_run_cure`. If a refusal offers a flag that overrides it, the user adds that and tries again."""
         outcome, is_disturbed = self._run_cure(*words)
         while outcome.code and not is_disturbed and (flag := CONSENT.search(outcome.output)):
-            if flag[0].split()[0] in words or self._random.random() < 0.3:
+            if flag[0].split()[0] in words:
                 break
             self._require("a refusal changes nothing", judge.check_refusal(self._state, self._settle(outcome)))
             self._copies.give_up((flag[1] or "").split(","), self._state)
