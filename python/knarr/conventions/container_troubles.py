@@ -14,12 +14,14 @@ State = Literal[
     "locked",  # The user's files are in a directory that was closed to it while it ran.
     "unwritable-empty",
     "unwritable",
+    "unwritable-host-path",  # A writable hostPath is empty, or was closed to the user while it ran.
     "data-beside-claim",  # Its claims are empty, and it has written data elsewhere.
     "files-beside-claim",  # The same with files that may be a cache.
     "no-pids",
     "killed",  # A process was killed for memory, and the container lives on.
     "killed-and-missing",  # No process of that name has started since.
     "killed-often",
+    "no-network",  # Its network namespace has no route: its interface is gone or down, or has lost its address.
     "api-unreachable",
     "dead-address",  # It keeps connecting to a cluster IP that no Service has.
     "no-cluster-dns",  # Its DNS servers do not know a Service that it is configured with.

@@ -1,4 +1,4 @@
-"""The dates of the certificates that routes serve. The reader has dropped their keys."""
+"""The dates and names of the certificates that routes serve. The reader has dropped their keys."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
-from knarr.client.resources import SECRETS
-from knarr.conventions.faults import FaultType
+from knarr.client.resources import INGRESSES, SECRETS
+from knarr.conventions.faults import FaultType, Severity
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
 from knarr.diagnosis.object_refs import ref_to
-from knarr.diagnosis.route_faults import Fault
-from knarr.kits.objects import title
+from knarr.diagnosis.route_faults import Fault, is_covered, secrets_of, wants_certificate
+from knarr.kits.objects import annotations_of, namespace_of, title
 from knarr.kits.text.timestamps import format_time
-from knarr.kits.text.wording import command
+from knarr.kits.text.wording import command, format_names
 
 EXPIRED: Final = FaultType("CertificateExpired")
 NOT_YET_VALID: Final = FaultType("CertificateNotYetValid")
@@ -34,6 +34,7 @@ class _Certificate(NamedTuple):
     issuer: bytes
     start: float
     end: float
+    hosts: frozenset[str]
 
 
 async def certificate_causes(inquiry: Inquiry, namespace: str, name: str, route: Object) -> list[Cause]:
@@ -57,6 +58,40 @@ async def certificate_causes(inquiry: Inquiry, namespace: str, name: str, route:
     cause.fields = {"notBefore": format_time(certificate.start), "notAfter": format_time(certificate.end)}
     cause.history = "none"  # Time is the cause, and the certificate before this one is older still.
     return [cause]
+
+
+async def name_causes(inquiry: Inquiry, route: Object, hosts: Iterable[str], namespace: str, name: str) -> list[Cause]:
+    """The fault of a Secret that a route serves for these hosts, if its certificate is for others. A controller may
+    choose among the certificates of all Ingresses. A wildcard host may stand for only the names that it has."""
+    names = await inquiry.once(_hosts_in, namespace, name)
+    lacking = [each for each in hosts if "*" not in each and not is_covered(each, names)]
+    if not names or not lacking:
+        return []
+    others = await inquiry.once(_hosts_of_all_ingresses)
+    if not (lacking := [each for each in lacking if not is_covered(each, others or ())]):
+        return []
+    has_issuer = wants_certificate(route) or any(key.startswith("cert-manager.io/") for key in annotations_of(route))
+    severity: Severity = "warning" if has_issuer or others is None else "error"  # An issuer may be about to renew it.
+    text = f"the certificate in Secret {name} is not valid for {format_names(lacking)}"
+    evidence = f"{title(route)} serves it, but it is for {format_names(sorted(names))}"
+    hint = (
+        f"name another Secret in the route, or get a certificate with all hosts: {command(_REPLACE, name, namespace)}"
+    )
+    where = ref_to(SECRETS, name, namespace)
+    return [inquiry.cause(severity, "CertificateNameMismatch", text, where, evidence, hint=hint)]
+
+
+async def _hosts_in(inquiry: Inquiry, namespace: str, name: str) -> frozenset[str]:
+    secret = await inquiry.reader.get(SECRETS, name, namespace, optional=True, likely=_TLS_SECRETS)
+    parsed = _parse(secret["certificates"][:1]) if secret else []
+    return parsed[0].hosts if parsed else frozenset()
+
+
+async def _hosts_of_all_ingresses(inquiry: Inquiry) -> set[str] | None:
+    if (ingresses := await inquiry.reader.objects_if_allowed(INGRESSES)) is None:
+        return None
+    secrets = [(namespace_of(each), name) for each in ingresses for name in secrets_of(each)]
+    return {host for each in secrets for host in await inquiry.once(_hosts_in, *each)}
 
 
 def unless_renewal_fails(
@@ -98,7 +133,9 @@ def _parse(blocks: list[bytes]) -> list[_Certificate]:
     with suppress(Exception), warnings.catch_warnings(action="ignore"):  # The parser's errors have no common base.
         for each in map(x509.load_pem_x509_certificate, blocks):
             start, end = each.not_valid_before_utc.timestamp(), each.not_valid_after_utc.timestamp()
-            found.append(_Certificate(each.subject.public_bytes(), each.issuer.public_bytes(), start, end))
+            lists = (one.value for one in each.extensions if isinstance(one.value, x509.SubjectAlternativeName))
+            hosts = frozenset(host.lower() for names in lists for host in names.get_values_for_type(x509.DNSName))
+            found.append(_Certificate(each.subject.public_bytes(), each.issuer.public_bytes(), start, end, hosts))
     return found
 
 

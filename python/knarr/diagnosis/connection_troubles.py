@@ -28,6 +28,14 @@ async def api_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectR
     return cause
 
 
+async def no_network_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef, restart: str) -> Cause:
+    """A pod that may change its network, such as a virtual machine's, may have passed its address on."""
+    severity: Severity = "warning" if (await inquiry.nodes.facts(pod)).redirects else "error"
+    evidence = f"pod {pod.name} on node {pod.node} has no route: its interface with {trouble.detail} is gone or down"
+    hint = f"only a new pod gets a new interface: {restart}"
+    return inquiry.cause(severity, "PodNetworkLost", "a running pod has lost its network", where, evidence, hint=hint)
+
+
 async def dead_address_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
     text = f"a pod keeps connecting to {trouble.detail}, a cluster IP that no Service has"
     evidence = f"the attempts of pod {pod.name} in the last two minutes got no reply"

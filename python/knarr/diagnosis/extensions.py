@@ -2,26 +2,87 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from knarr.client.protocol import Object
 from knarr.client.resources import SERVICES
 from knarr.conventions.faults import ObjectRef, Severity, ref_of
-from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict, is_in_progress
+from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, is_in_progress
 from knarr.diagnosis.object_refs import WEBHOOK_CONFIGURATIONS
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.services import backend_causes, has_port, ready_endpoints
 from knarr.kits.objects import at, condition, name_of, reason_and_message, title
 from knarr.kits.text.wording import command
 
+_TRIAL_PATH: Final = "/knarr/v1/webhook-trial"
+
 
 async def check_webhooks(inquiry: Inquiry, configuration: Object) -> Verdict:
-    """A webhook has no status, so this only detects a missing or unready backend."""
+    """A webhook has no status, so this looks at its backend, and lets a master try a connection."""
     causes = [
         cause
         for each in configuration.get("webhooks") or ()
-        for cause in await _unreachable_causes(inquiry, configuration, each)
+        for cause in await _down_causes(inquiry, configuration, each)
     ]
-    summary = "a webhook is down" if causes else "no webhook is known to be down, but none was called"
+    summary = "a webhook is down" if causes else "no webhook is known to be down, but none was sent a review"
     return Verdict(summary, causes, conclusive=False)
+
+
+async def _down_causes(inquiry: Inquiry, configuration: Object, webhook: Object) -> list[Cause]:
+    if causes := await _unreachable_causes(inquiry, configuration, webhook):
+        return causes
+    if not webhook.get("rules"):
+        return []
+    target = at(webhook, "clientConfig", "service")
+    service = target and await inquiry.reader.get(SERVICES, target["name"], target["namespace"])
+    selector = at(service, "spec", "selector")
+    pods = await inquiry.reader.pods(target["namespace"], {"matchLabels": selector}) if selector else None
+    if (pods and all(pod.is_hollow for pod in pods)) or not (error := await _try(inquiry, configuration, webhook)):
+        return []
+    causes = list((await inquiry.check(service)).causes) if service else []
+    # An installer often adds the caBundle, and a new server its certificate, a moment later.
+    severity = inquiry.severity(configuration["metadata"]["creationTimestamp"], REACTION_SECONDS, "error")
+    if is_in_progress(causes) or (pods and all(inquiry.now - pod.started < REACTION_SECONDS for pod in pods)):
+        severity = "progressing"
+    evidence = f"a master has tried it: {error}"
+    return [_down_cause(inquiry, configuration, webhook, severity, evidence, _hint_for(error)), *causes]
+
+
+async def _try(inquiry: Inquiry, configuration: Object, webhook: Object) -> str:
+    """Why a master cannot call a webhook, or "". Webhooks that differ only in their path are tried once."""
+    errors, config = await inquiry.once(_trial_errors), webhook["clientConfig"]
+    key = str((config.get("url"), (config.get("service") or {}) | {"path": ""}, config.get("caBundle")))
+    if key not in errors and inquiry.reader.allow_costly_request("webhooks were tried"):
+        resource = f"{configuration['kind'].lower()}s"
+        params = {"resource": resource, "name": name_of(configuration), "webhook": webhook["name"]}
+        response = await inquiry.reader.ask_master(_TRIAL_PATH, params, f"the webhook {webhook['name']}")
+        errors[key] = str(at(response, "error") or "")
+    return errors.get(key, "")
+
+
+async def _trial_errors(_inquiry: Inquiry) -> dict[str, str]:
+    return {}
+
+
+def _hint_for(error: str) -> str:
+    if "x509" in error or "certificate" in error:
+        return "check its caBundle, and the names and dates of its certificate"
+    return "check that its server runs, and that the API server reaches it"
+
+
+def _down_cause(
+    inquiry: Inquiry, configuration: Object, webhook: Object, severity: Severity, evidence: str, hint: str
+) -> Cause:
+    rejects = webhook.get("failurePolicy") != "Ignore"
+    return inquiry.cause(
+        severity if rejects else "warning",
+        "WebhookDown",
+        f"the webhook {webhook['name']} is down",
+        ref_of(configuration),
+        evidence,
+        "the requests that it matches " + ("are rejected" if rejects else "skip it (failurePolicy: Ignore)"),
+        hint=f"{hint}; if the webhook is no longer needed, remove it from {title(configuration)}",
+    )
 
 
 async def _unreachable_causes(inquiry: Inquiry, configuration: Object, webhook: Object) -> list[Cause]:
@@ -42,18 +103,10 @@ async def _unreachable_causes(inquiry: Inquiry, configuration: Object, webhook: 
         is_restarting = True
     else:
         return []
-    rejects = webhook.get("failurePolicy") != "Ignore"
     causes = (await inquiry.check(service)).causes if service else ()
     severity: Severity = "progressing" if is_restarting and is_in_progress(causes) else "error"
-    cause = inquiry.cause(
-        severity if rejects else "warning",
-        "WebhookDown",
-        f"the webhook {webhook['name']} is down",
-        ref_of(configuration),
-        f"its Service {namespace}/{name} {state}",
-        "the requests that it matches " + ("are rejected" if rejects else "skip it (failurePolicy: Ignore)"),
-        hint=f"repair its Service; if the webhook is no longer needed, remove it from {title(configuration)}",
-    )
+    evidence = f"its Service {namespace}/{name} {state}"
+    cause = _down_cause(inquiry, configuration, webhook, severity, evidence, "repair its Service")
     if service is MISSING:
         cause.set_missing(SERVICES, name, namespace)
     return [cause, *causes]
@@ -64,17 +117,14 @@ async def failing_webhook_causes(inquiry: Inquiry, name: str, caller: ObjectRef,
     webhooks, is_complete = await inquiry.once(_rejecting_webhooks)
     where, target = caller, ""
     for configuration, webhook in webhooks.get(name, ()):
-        if causes := await _unreachable_causes(inquiry, configuration, webhook):
+        if causes := await _down_causes(inquiry, configuration, webhook):
             causes[0].evidence.append(error)
             return causes
         where, target = ref_of(configuration), f"it is in {title(configuration)}"
     if is_complete and name not in webhooks:
         return []
-    hint = "check that its server runs, and that the API server reaches it"
-    if "x509" in error or "certificate" in error:
-        hint = "check its caBundle, and the names and dates of its certificate"
     text = f"the last call of the webhook {name} failed"
-    return [inquiry.cause("error", "WebhookDown", text, where, error, target, hint=hint, identity=name)]
+    return [inquiry.cause("error", "WebhookDown", text, where, error, target, hint=_hint_for(error), identity=name)]
 
 
 async def _rejecting_webhooks(inquiry: Inquiry) -> tuple[dict[str, list[tuple[Object, Object]]], bool]:

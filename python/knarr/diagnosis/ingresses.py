@@ -12,7 +12,7 @@ from knarr.client.resources import INGRESS_CLASSES, SECRETS, SERVICES
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis import traefik_rules
 from knarr.diagnosis.blocked_ports import route_policy_causes
-from knarr.diagnosis.certificates import certificate_causes, unless_renewal_fails
+from knarr.diagnosis.certificates import certificate_causes, name_causes, unless_renewal_fails
 from knarr.diagnosis.entrances.routes import CLASS_ANNOTATION, ingress_paths
 from knarr.diagnosis.entrances.rows import Backend
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, has_error
@@ -22,6 +22,7 @@ from knarr.diagnosis.route_faults import (
     FAULTS_MAX,
     Fault,
     acme_faults,
+    is_covered,
     is_route_reason,
     secrets_of,
     tls_host_faults,
@@ -131,6 +132,7 @@ async def _certificate_causes(inquiry: Inquiry, ingress: Object, faults: list[Fa
     for name in secrets_of(ingress):
         if await inquiry.reader.get(SECRETS, name, namespace, metadata=True) is not MISSING:
             dates[name] = await certificate_causes(inquiry, namespace, name, ingress)
+            dates[name] += await name_causes(inquiry, ingress, _hosts_served(ingress, name), namespace, name)
             continue
         if wants_certificate(ingress):
             failure = failures.get(f"Secret {name}")
@@ -142,6 +144,16 @@ async def _certificate_causes(inquiry: Inquiry, ingress: Object, faults: list[Fa
             causes.append(inquiry.missing(SECRETS, name, namespace, evidence, hint=hint))
     causes += await fault_causes(inquiry, ingress, (each for each in faults if each not in explained))
     return causes + unless_renewal_fails(dates, faults, causes)
+
+
+def _hosts_served(ingress: Object, secret: str) -> list[str]:
+    """The hosts that have both a rule and this Secret. An only entry of `tls` without hosts is for all rules."""
+    entries = ingress["spec"]["tls"]
+    secured = [host for each in entries if each.get("secretName") == secret for host in each.get("hosts") or ()]
+    routed = dict.fromkeys(rule.get("host") or "" for rule in ingress["spec"].get("rules") or [{}])
+    if not secured and len(entries) == 1:
+        return [host for host in routed if host]
+    return secured if "" in routed else [host for host in routed if is_covered(host, secured)]
 
 
 def _unissued_cause(inquiry: Inquiry, ingress: Object, secret: str, failure: str) -> Cause:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
@@ -49,6 +50,8 @@ async def _trouble_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause 
             return _full_mount_cause(inquiry, pod, trouble, where)
         case "locked" | "unwritable-empty" | "unwritable":
             return await _unwritable_cause(inquiry, pod, trouble, where)
+        case "unwritable-host-path":
+            return await _host_path_cause(inquiry, pod, trouble, where)
         case "no-pids":
             text = "a pod is at its limit of processes, so it can start no process or thread"
             evidence = f"pod {pod.name} on node {pod.node} may have {trouble.detail}; zombies count too"
@@ -61,6 +64,8 @@ async def _trouble_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause 
             return await _stray_data_cause(inquiry, pod, trouble, where)
         case "killed" | "killed-and-missing" | "killed-often":
             return await _killed_process_cause(inquiry, pod, trouble, where)
+        case "no-network":
+            return await connections.no_network_cause(inquiry, pod, trouble, where, await _replace_hint(inquiry, pod))
         case "api-unreachable":
             return await connections.api_cause(inquiry, pod, trouble, where)
         case "dead-address":
@@ -172,6 +177,24 @@ async def _unwritable_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
     detail = f"pod {pod.name} on node {pod.node}: {trouble.detail}"
     severity: Severity = "error" if is_certain else "warning"
     return inquiry.cause(severity, "ClaimNotWritable", text, where, detail, evidence, hint=hint)
+
+
+async def _host_path_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
+    """The host may fill the directory for a container that only reads it, so only a complaint shows harm."""
+    with inquiry.reader.ignoring_denials():
+        item = pod.stub() | {"spec": {"nodeName": pod.node}}
+        lines = await inquiry.reader.log(item, trouble.container, previous=False, is_for_fault=True) or []
+    path = re.compile(rf"(?<![\w/.]){re.escape(trouble.path.rstrip('/'))}(?![-\w.])")
+    denials = [each for each in lines if "permission denied" in each.lower() and path.search(each)]
+    text = f"container {trouble.container} cannot create files in {trouble.path}, where it has a hostPath"
+    hint = (
+        "give the directory on the node to the container's user, because fsGroup does not apply to a hostPath; "
+        "if the container only reads it, mount it with readOnly: true"
+    )
+    detail = f"pod {pod.name} on node {pod.node}: {trouble.detail}"
+    cause = inquiry.cause("error" if denials else "warning", "HostPathNotWritable", text, where, detail, hint=hint)
+    cause.logs = denials[-1:]
+    return cause
 
 
 async def _token_cause(inquiry: Inquiry, pod: Pod, issued_for: tuple[str, ...]) -> Cause | None:

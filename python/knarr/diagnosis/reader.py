@@ -273,6 +273,24 @@ class Reader:
             (namespace_of(each), name_of(each)): each for each in trimmed
         }
 
+    async def untrimmed(self, resource: Resource, namespace: str) -> list[Object]:
+        """The whole objects of a namespace, which are not kept. This read is optional."""
+        try:
+            return [each async for each in list_items(self._http, resource.path(namespace), {})]
+        except ApiError as error:
+            self._check_connection(error, resource.group_resource)
+            self._record_failure(error, "list", resource.group_resource, namespace, optional=True)
+            return []
+
+    async def ask_master(self, path: str, params: dict[str, str], subject: str) -> Object | None:
+        """The response of one of knarr's own routes. None in the past, without the right, or without that route."""
+        try:
+            return None if time_of(self._http) else json_loads(await self._http.request("GET", path, params=params))
+        except ApiError as error:
+            if not isinstance(error, NotFound):
+                self._record_failure(error, "try", subject, "", optional=True)
+            return None
+
     async def wait(self, seconds: float) -> None:
         await self._http.wire.sleep(seconds)
 

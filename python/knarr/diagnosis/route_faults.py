@@ -143,8 +143,8 @@ def tls_host_faults(ingress: Object) -> Iterator[Fault]:
         return
     secured = {host for each in entries for host in each["hosts"]}
     wildcards = {_wildcard_of(host) for host in routed}
-    plain = format_names(sorted(host for host in routed if not _is_covered(host, secured)))
-    unused = format_names(sorted(host for host in secured if not _is_covered(host, routed) and host not in wildcards))
+    plain = format_names(sorted(host for host in routed if not is_covered(host, secured)))
+    unused = format_names(sorted(host for host in secured if not is_covered(host, routed) and host not in wildcards))
     hint = "use the same names in tls.hosts and in the rules"
     if plain and unused:
         yield Fault("TlsHostMismatch", f"tls.hosts has {unused}, but the rules have {plain}", hint)
@@ -156,7 +156,7 @@ def _wildcard_of(host: str) -> str:
     return f"*.{host.partition('.')[2]}"
 
 
-def _is_covered(host: str, names: Container[str]) -> bool:
+def is_covered(host: str, names: Container[str]) -> bool:
     return host in names or _wildcard_of(host) in names
 
 

@@ -15,10 +15,12 @@ from knarr.diagnosis.blocked_ports import service_policy_causes
 from knarr.diagnosis.entrances.backends import SERVICE_NAME, SYSTEM_SERVICES, PortsByKey, ports_by_key
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
 from knarr.diagnosis.labels import LabelIndex, Labelled
+from knarr.diagnosis.mixed_releases import mixed_release_causes
 from knarr.diagnosis.pod_index import Pod, PodIndex
 from knarr.diagnosis.ports import port_causes
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.restarts import safe_restart_hint
+from knarr.diagnosis.service_names import external_name_causes
 from knarr.diagnosis.stale import stale_causes
 from knarr.kits.objects import at, name_of, namespace_of, title
 from knarr.kits.text.wording import command, format_count, format_fraction, format_names
@@ -45,7 +47,8 @@ async def _count_ready_endpoints(inquiry: Inquiry, namespace: str, name: str) ->
 async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     spec, where = service["spec"], ref_of(service)
     if spec.get("type") == "ExternalName":
-        return Verdict(f"it is a DNS alias of {spec['externalName']}, which was not looked up", conclusive=False)
+        summary = f"it is a DNS alias of {spec['externalName']}, which was not looked up"
+        return Verdict(summary, await external_name_causes(inquiry, service), conclusive=False)
     causes = await _load_balancer_causes(inquiry, service)
     ready = await ready_endpoints(inquiry, service)
     summary = "its endpoints cannot be read" if ready is None else f"it has {format_count(ready, 'ready endpoint')}"
@@ -62,7 +65,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     if found is not None and not pods:
         return Verdict("it selects no pod", causes + await _missing_pods_causes(inquiry, service, found))
     causes += await _ipv6_causes(inquiry, service, pods) + await port_causes(inquiry, service, pods)
-    causes += await service_policy_causes(inquiry, service)
+    causes += await service_policy_causes(inquiry, service) + await mixed_release_causes(inquiry, service, pods)
     causes += await inquiry.causes_of_pods(pod for pod in pods if not pod.ready) + await stale_causes(inquiry, pods)
     if ready == 0 and only_warnings(causes):
         severity = "error" if found is None else "progressing"

@@ -19,6 +19,7 @@ from knarr.diagnosis.ports import unreachable_pod_causes
 from knarr.diagnosis.rejections import creation_causes
 from knarr.diagnosis.restarts import NOT_YET, next_start_causes, obstacles_of
 from knarr.diagnosis.rollbacks import annotation_causes, failed_restart_causes, rollback_causes
+from knarr.diagnosis.service_names import pod_name_causes
 from knarr.diagnosis.stale import stale_causes
 from knarr.kits.objects import (
     annotations_of,
@@ -108,7 +109,7 @@ async def check_replica_set(inquiry: Inquiry, item: Object) -> Verdict:
 async def check_stateful_set(inquiry: Inquiry, item: Object) -> Verdict:
     spec, status = item["spec"], item.get("status") or {}
     pods = await pods_of(inquiry, item, {uid_or_name(item)})
-    causes = await _pod_causes(inquiry, item, pods)
+    causes = await _pod_causes(inquiry, item, pods) + await pod_name_causes(inquiry, item)
     desired, ready = spec["replicas"], status.get("readyReplicas", 0)
     if status.get("replicas", 0) < desired:
         causes += await creation_causes(inquiry, item)

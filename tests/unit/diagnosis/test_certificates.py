@@ -1,4 +1,4 @@
-"""Goal: `why` checks the dates of the certificates that routes serve. Method: objects from memory, with real
+"""Goal: `why` checks the dates and names of the certificates that routes serve. Method: objects from memory, with real
 certificates. Dates are days from now."""
 
 import base64
@@ -18,10 +18,13 @@ KEY = make_key()
 KEY_PEM = pem_of_key(KEY).decode()
 
 
-def certificate(start, end, subject="web", issuer="intermediate"):
+def certificate(start, end, subject="web", issuer="intermediate", hosts=()):
     names = [x509.Name.from_rfc4514_string(f"CN={each}") for each in (issuer, subject)]
     dates = [clock.now() + timedelta(each) for each in (start, end)]
-    return pem_of(x509.CertificateBuilder(*names, KEY.public_key(), 1, *dates).sign(KEY, hashes.SHA256()))
+    builder = x509.CertificateBuilder(*names, KEY.public_key(), 1, *dates)
+    if hosts:
+        builder = builder.add_extension(x509.SubjectAlternativeName(map(x509.DNSName, hosts)), critical=False)
+    return pem_of(builder.sign(KEY, hashes.SHA256()))
 
 
 def secret(*blocks, name="web"):
@@ -35,7 +38,7 @@ def ingress(name="web", secret_name="web"):
 
 
 def gateway(mode="Terminate"):
-    listener = {"tls": {"mode": mode, "certificateRefs": [{"name": "web"}]}}
+    listener = {"hostname": "web.test", "tls": {"mode": mode, "certificateRefs": [{"name": "web"}]}}
     return stored(
         "Gateway", "web", {"listeners": [listener]}, {"conditions": [{"type": "Programmed", "status": "True"}]}
     )
@@ -69,6 +72,32 @@ OLD_INTERMEDIATE = certificate(-900, -1, "intermediate", "root")
 )
 def test_the_dates_of_the_certificate_and_its_intermediates_count(route, blocks, expected):
     assert verdicts(WithGateways([route, secret(*blocks)]).why()) == expected
+
+
+@pytest.mark.parametrize("route", [ingress(), gateway()], ids=lambda each: each["kind"])
+@pytest.mark.parametrize(
+    ("host", "expected"),
+    [
+        ("WEB.test", []),
+        ("*.test", []),
+        ("old.test", ["error CertificateNameMismatch"]),
+        ("*.web.test", ["error CertificateNameMismatch"]),
+    ],
+)
+def test_the_certificate_must_be_for_the_host(route, host, expected):
+    assert verdicts(WithGateways([route, secret(certificate(-10, 80, hosts=[host]))]).why()) == expected
+
+
+def test_the_certificate_of_another_ingress_may_serve_the_host():
+    secrets = [secret(certificate(-10, 80, hosts=[host]), name=name) for name, host in (("web", "a"), ("b", "*.test"))]
+    assert not FakeApi([ingress(), ingress("shop", "b"), *secrets]).why().findings
+
+
+def test_a_host_that_an_issuer_may_still_add_is_only_a_warning():
+    route = ingress()
+    route["metadata"]["annotations"] = {"cert-manager.io/issuer": "ca"}
+    diagnosis = FakeApi([route, secret(certificate(-10, 80, hosts=["old.test"]))]).why()
+    assert verdicts(diagnosis) == ["warning CertificateNameMismatch"]
 
 
 def test_a_secret_has_one_finding_for_all_routes_that_serve_it():

@@ -24,6 +24,7 @@ def why(state, *others, claim="x", **spec):
         ("locked", ["error ClaimNotWritable"]),
         ("unwritable-empty", ["error ClaimNotWritable"]),
         ("unwritable", ["warning ClaimNotWritable"]),
+        ("no-network", ["error PodNetworkLost"]),
         ("no-pids", ["error ProcessLimitReached"]),
         ("data-beside-claim", ["error DataBesideClaim"]),
         ("files-beside-claim", ["warning DataBesideClaim"]),
@@ -50,6 +51,20 @@ def test_a_host_path_that_was_moved_is_only_a_warning():
 )
 def test_a_pod_may_only_read_what_another_workload_writes(state, expected):
     assert verdicts(why(state, running("writer", "Job", **WITH_CLAIM))) == expected
+
+
+@pytest.mark.parametrize(
+    ("log", "severity"),
+    [
+        ("sh: can't create /x/a: Permission denied", "error"),
+        ("open /xy/a: permission denied", "warning"),
+        ("no files in /x", "warning"),
+    ],
+)
+def test_an_unwritable_host_path_is_an_error_if_the_container_complains(log, severity):
+    cluster = Cluster([running()], troubles=[["unwritable-host-path", "c", "/x"]])
+    cluster.log = log
+    assert verdicts(cluster.why()) == [f"{severity} HostPathNotWritable"]
 
 
 def test_a_mount_that_hangs_is_no_all_clear():

@@ -108,8 +108,11 @@ def _examine_mount(
             if source.has_own_space and status.st_dev != node_device and (state := judge_space(usage)):
                 is_scratch = rows[-1].kind == "tmpfs" and not source.claim and point != "/dev/shm"
                 return "full-in-memory" if state == "full" and is_scratch else state, ""
-            if source.claim and rows[-1].kind in _LOCAL_TYPES and len(container.processes) <= _PROCESSES_MAX:
-                return _judge_users(container, directory)
+            is_judged = rows[-1].kind in _LOCAL_TYPES and len(container.processes) <= _PROCESSES_MAX
+            if is_judged and (source.claim or source.host_path) and (found := _judge_users(container, directory)):
+                if source.claim:
+                    return found
+                return None if found[0] == "unwritable" else ("unwritable-host-path", found[1])
     except OSError as error:
         if error.errno in _DEAD_MOUNT and source.host_path and source.host_path.is_dir():
             return "detached", str(source.host_path)

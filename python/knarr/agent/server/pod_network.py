@@ -83,6 +83,9 @@ class PodNetworkChecks:
 
     def _find(self, situation: _Situation, containers: Sequence[RunningContainer]) -> Iterator[Trouble]:
         pod, node = situation.pod, situation.node
+        if "." in situation.address and not any(map(has_routes, containers)):
+            yield Trouble("no-network", detail=situation.address)
+            return
         oldest = min(containers, key=lambda each: each.started)
         if situation.address and self._has_proxy and (dead := self._dead_address_of(situation.address)):
             yield Trouble("dead-address", detail=dead)
@@ -115,6 +118,11 @@ def dead_addresses(attempts: Iterable[Attempt], service_ranges: Sequence[IPv4Net
         for (client, (address, port)), left in sorted(times.items())
         if max(left) - min(left) >= RETRY_SECONDS and any(IPv4Address(address) in each for each in service_ranges)
     }
+
+
+def has_routes(container: RunningContainer) -> bool:
+    """Whether one of its processes has an IPv4 route. Some may have a network namespace of their own."""
+    return any(len((each / "net/route").read_bytes().splitlines()) > 1 for each in container.processes)
 
 
 def can_connect(process: Path, address: tuple[str, int]) -> bool:

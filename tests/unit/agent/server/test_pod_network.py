@@ -34,6 +34,13 @@ def test_only_lasting_attempts_at_a_cluster_ip_count(address, seconds_left, expe
     assert dead_addresses(attempts, [IPv4Network("10.96.0.0/16")]) == expected
 
 
+@pytest.mark.parametrize(("routes", "expected"), [("", False), ("eth0\t00000000\n", True)])
+def test_a_pod_without_its_interface_has_no_route(tmp_path, routes, expected):
+    (tmp_path / "net").mkdir()
+    (tmp_path / "net/route").write_text(f"Iface\tDestination\n{routes}")
+    assert pod_network.has_routes(RunningContainer("c", [tmp_path], 0, [])) == expected
+
+
 def test_a_connection_succeeds_only_while_the_port_accepts():
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
