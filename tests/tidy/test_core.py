@@ -38,6 +38,7 @@ IMPORTERS = {
     "apiserver/policies.py": "the type check of CEL",
     "apiserver/registry.py": "the machinery and the gateway",
     "apiserver/quota.py": "the quota of the store",
+    "apiserver/routes/webhook_trial.py": "the TLS verifier of real calls to webhooks",
     "apiserver/running_pods.py": "a view that picks the fields of pods for their metrics",
     "apiserver/server.py": "the composition of the server",
     "cluster/hosts/join_request.py": "the feature level of this build",

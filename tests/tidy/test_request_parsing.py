@@ -41,8 +41,8 @@ def files_with(pattern: str, places: tuple[str, ...]) -> set[str]:
         # The raw path selects routes that are no resources. The proxies forward it and build links with it.
         # Authentication and audit compare it with their lists of paths.
         (r"\b(?:info|target|request)\.path\b(?!\()", GATEWAY, {"serve.rs", "endpoint.rs", "mod.rs", "proxy.rs"}),
-        # The audit webhook parses the URL of its receiver.
-        (r"\b(?:parse_qsl?|urlsplit|urlparse|unquote)\b", PYTHON_SERVERS, {"webhook.py"}),
+        # The audit webhook parses the URL of its receiver, and the trial of an admission webhook that of its server.
+        (r"\b(?:parse_qsl?|urlsplit|urlparse|unquote)\b", PYTHON_SERVERS, {"webhook.py", "webhook_trial.py"}),
         (r"path\.(?:split|r?partition|[lr]?strip|startswith)\(", PYTHON_SERVERS[1:], {"access.py"}),
         # Discovery uses it as the key of a cache. Other routes have `request.params`.
         (r"\brequest\.path\b", PYTHON_SERVERS[:1], {"discovery.py"}),

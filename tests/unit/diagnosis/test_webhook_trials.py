@@ -5,9 +5,11 @@ import socket
 import ssl
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from types import SimpleNamespace
 
 import pytest
-from knarr.apiserver.routes.webhook_trial import try_endpoints
+from knarr.apiserver.routes.webhook_trial import get_webhook_trial, try_endpoints
+from knarr.errors import StatusError
 
 from tests.unit.diagnosis.fake_api import FakeApi, ago, stored, verdicts
 from tests.unit.diagnosis.test_certificates import KEY_PEM, certificate
@@ -48,6 +50,12 @@ def test_a_failed_trial_is_an_error_if_requests_depend_on_the_webhook(error, fie
 
 def test_a_new_webhook_may_still_get_its_ca():
     assert set(verdicts(Master("x509", created=ago(-3600)).why())) == {"progressing WebhookDown"}
+
+
+def test_only_an_administrator_may_make_a_master_connect():
+    request = SimpleNamespace(user=SimpleNamespace(name="ann", groups=["system:authenticated"]))
+    with pytest.raises(StatusError, match="system:masters"):
+        get_webhook_trial(None, request)
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import errno
 import os
 import re
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
@@ -43,6 +43,9 @@ class RunningContainer(NamedTuple):
     processes: Sequence[Path]
     started: float
     mounts: Sequence[VolumeMount]
+
+
+NetworkCheck = Callable[[Sequence[RunningContainer]], Iterator[Trouble]]
 
 
 class _Row(NamedTuple):

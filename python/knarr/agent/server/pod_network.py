@@ -22,15 +22,13 @@ from knarr.network.linux.conntrack import Attempt, unanswered_attempts
 
 from ..config import AgentConfig
 from ..pods.podspec import NodeFacts
-from .container_mounts import RunningContainer
+from .container_mounts import NetworkCheck, RunningContainer
 from .pod_facts import mounts_token
 from .pod_names import SearchDomains, find_unresolved_service
 
 if TYPE_CHECKING:
     from ..node.networking import Networking
     from ..pods import v1
-
-NetworkCheck = Callable[[Sequence[RunningContainer]], Iterator[Trouble]]
 
 API_PORT: Final = 443
 SETTLE_SECONDS: Final = 30.0  # A new pod's rules may still change.

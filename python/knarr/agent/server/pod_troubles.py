@@ -21,13 +21,12 @@ from ..pods.podspec import every_container
 from ..pods.resources import is_sidecar
 from ..runtime import Container, ContainerState
 from ..volumes.source import VolumeSource
-from .container_mounts import RunningContainer, VolumeMount, examine
+from .container_mounts import NetworkCheck, RunningContainer, VolumeMount, examine
 from .killed_processes import examine_kills
 from .stray_data import find_stray_data
 
 if TYPE_CHECKING:
     from ..pods import v1
-    from .pod_network import NetworkCheck
 
 WAIT_SECONDS: Final = 2.0  # The API server waits 5 seconds for all facts.
 HANGING_SECONDS: Final = 30.0
