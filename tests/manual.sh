@@ -1,7 +1,8 @@
 #!/bin/sh
 # Runs one of the tests that take too long for tests/run.sh. It first installs and builds what the test needs.
 # usage: sh tests/manual.sh NAME [ARGUMENT ...]      docs/maintainers/testing.md says what each does, and which need root
-#   addons, backups, compose, csi, dashboard, databases, encryption, faults, history, ingress, keys, login, odd, runtimes, vm     the arguments are pytest's
+#   addons, backups, compose, csi, dashboard, databases, encryption, faults, history, ingress, keys, login, odd, operators,
+#   runtimes, vm                                                             the arguments are pytest's
 #   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
 #   coverage [PATH ...]                                                      these tests instead of tests/unit
 #   tutorial                                                                 likewise; -s prints the session
@@ -251,6 +252,14 @@ test_mutations() {
 test_odd() {
     use_python
     ODD_SEEDS=${ODD_SEEDS:-100} python -m pytest tests/unit/*/test_odd_*.py "$@"
+}
+
+test_operators() {
+    use_containers
+    install_packages pg_ctlcluster=postgresql curl=curl openssl=openssl
+    get_programs helm prometheus weed
+    sh tests/programs/operators.sh >/dev/null
+    offline $PYTEST "$@"
 }
 
 test_services() {

@@ -78,6 +78,7 @@ jobs:
           - manifests
           - metrics_server
           - addons
+          - operators
           - gateway
           - ingress
           - tutorial

@@ -96,9 +96,8 @@ class Site:
 
     def last_entry(self) -> str:
         """The id of the administrator's last entry in the history."""
-        done = self.command(KNARR, "undo", "--dry-run", "-o", "json")
-        assert done.out, done.err
-        return str(json.loads(done.out)["entry"]["id"])
+        listed = self.ok(KNARR, "history", "-A", "--by=kubernetes-admin", "--limit=1", "-o", "json")
+        return str(json.loads(listed)["entries"][0]["id"])
 
     def remove_finalizers(self, collection: str) -> None:
         """End deletions that wait for an operator which is gone, as its uninstaller would."""

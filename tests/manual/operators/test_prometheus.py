@@ -40,7 +40,7 @@ def site(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[Sit
 @pytest.fixture
 def namespace(site: Site) -> Iterator[str]:
     """It has a Prometheus that scrapes the API server and the node."""
-    version = re.findall(r"version (\S+)", site.ok(program("prometheus"), "--version"))[0]
+    version = program("prometheus").parent.name.removeprefix("prometheus-")
     with site.namespace(f"monitoring-{next(NUMBERS)}") as name:
         site.wait_for_deployment("default", "prometheus-operator")
         site.apply(name, OBJECTS.replace("NAMESPACE", name).replace("IMAGE", IMAGE).replace("VERSION", version))
