@@ -43,6 +43,7 @@ PARTS = {
     "why": "bench.why:measure",
     "verdict": "bench.verdict:measure",
     "plan": "bench.plan:measure",
+    "undo": "bench.undo:measure",
     "scheduler": "bench.scheduler:measure",
     "rules": "bench.rules:measure",
     "devices": "bench.devices:measure",
