@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
+from knarr.cluster.assembly import create_certificates, write_kubeconfig
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import pem_of_key
 from knarr.sdk.sync import SyncClient
-from knarr.testing.assembly import create_certificates, write_kubeconfig
 from knarr.testing.envtest import assets
 from knarr.testing.envtest.credentials import Credentials
 from knarr.testing.envtest.flags import Flags

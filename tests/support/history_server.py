@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.history.options import PATH, HistoryOptions
 from knarr.apiserver.http import User
-from knarr.testing import assembly
+from knarr.cluster import assembly
 
 ADMIN = User("admin", groups=("system:masters", "system:authenticated"))
 

@@ -28,7 +28,7 @@ IMPORTERS = {
     "apiserver/encryption/manager.py": "the encryption of the store",
     "apiserver/encryption/state.py": "the record of its keys",
     "apiserver/history": "the record of changes, and the requests to other masters for it",
-    "testing/rehearsal/scheduling.py": "the scheduler of a plan's copy",
+    "plan_engine/scheduling.py": "the scheduler of a plan's copy",
     "apiserver/health.py": "the gateway's health checks",
     "apiserver/log_search/victorialogs.py": "queries and rows of VictoriaLogs",
     "apiserver/metrics.py": "the metrics of the store",

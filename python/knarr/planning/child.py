@@ -1,7 +1,7 @@
 """The process that runs a plan's copy. It is a process of its own, because it makes its clock jump.
 
 Each message is a line of JSON. A call is `{"call": NAME, ...arguments}`, and its reply has `result` or `error`. Before
-the reply, the child may ask `{"admit": POD}`. testing/rehearsal/__main__.py is the other side.
+the reply, the child may ask `{"admit": POD}`. plan_engine/__main__.py is the other side.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Any, Final
 from knarr.client.protocol import Object, Resource
 from knarr.planning.errors import PlanError
 
-_MODULE: Final = "knarr.testing.rehearsal"
+_MODULE: Final = "knarr.plan_engine"
 _EXIT_SECONDS_MAX: Final = 30
 
 

@@ -17,7 +17,7 @@ from knarr.planning.dry_runs import DryRuns
 from knarr.planning.errors import CommandStuck, NamespaceNotCopied, PlanError
 from knarr.planning.guard import read_only
 from knarr.planning.mirror import Mirror
-from knarr.planning.report import Harm, PlanReport, WorkloadChange
+from knarr.planning.report import Harm, PlanReport, Unknown, WorkloadChange
 from knarr.planning.snapshot import Snapshot
 
 _ASSUMPTIONS: Final = (
@@ -34,6 +34,7 @@ class Rehearsal:
     def __init__(self, real: HttpClient, namespaces: Iterable[str], child: Child) -> None:
         self.real = real  # It can change nothing.
         self.harms: list[Harm] = []  # those that only the command can see
+        self.unknowns: list[Unknown] = []  # likewise
         self._child = child
         self._snapshot = snapshot = Snapshot(real, namespaces)
         self._dry_runs = DryRuns(real)
@@ -95,6 +96,7 @@ class Rehearsal:
             workloads=tuple(sorted(workloads)),
             harms=tuple(sorted(harms)),
             assumptions=tuple(assumptions),
+            unknowns=tuple(sorted([*self.unknowns, *(Unknown(**each) for each in found["unknowns"])])),
             unread=tuple(self._snapshot.coverage.unread()),
         )
 

@@ -6,7 +6,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from knarr.kits.text.wording import format_count, format_names, printable
 
@@ -14,6 +14,9 @@ _FORMAT_VERSION: Final = 1
 _WORKLOADS_SHOWN_MAX: Final = 8
 _HARMS_SHOWN_MAX: Final = 8
 _WIDTH: Final = 118
+Impact = Literal["data", "lasting", "brief"]
+"""`data`: data is lost or out of reach. `lasting`: something stays down. `brief`: it ends by itself, as a restart."""
+
 _COUNTS: Final = ("start", "restart", "move", "stop", "pending")
 
 
@@ -57,6 +60,15 @@ class Harm(_Named):
 
     type: str
     message: str
+    impact: Impact = "lasting"
+
+
+@dataclass(frozen=True, slots=True, order=True, kw_only=True)
+class Unknown(_Named):
+    """A consequence for one object that a plan cannot foresee. `type` is a code for programs."""
+
+    type: str
+    message: str
 
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
@@ -78,6 +90,7 @@ class PlanReport:
     harms: tuple[Harm, ...]
     assumptions: tuple[str, ...]
     unread: tuple[Unread, ...]
+    unknowns: tuple[Unknown, ...] = ()
 
     @property
     def harmful(self) -> bool:

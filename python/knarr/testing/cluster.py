@@ -28,6 +28,7 @@ from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.history.options import HistoryOptions
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
+from knarr.cluster import assembly
 from knarr.cluster.config import Config
 from knarr.controllers import load
 from knarr.controllers.runtime import RunConfig
@@ -38,13 +39,12 @@ from knarr.kits.text.quantity import quantity
 from knarr.load.devices import DEVICES_SHAPE, Devices, is_devices
 from knarr.sdk.client import Client
 from knarr.sdk.sync import SyncClient
-from knarr.testing import assembly
 from knarr.testing.wires import InterruptibleAsyncio, InterruptibleBlocking, raise_mistakes
 
 if TYPE_CHECKING:
     from knarr.load.nodes import HollowNodes
+    from knarr.testing.live_copy import LiveCopy
     from knarr.testing.operator import RunningOperator, StrictOperator
-    from knarr.testing.rehearsal.live_copy import LiveCopy
 
 T = TypeVar("T")
 _HOST: Final = "127.0.0.1"
@@ -92,7 +92,7 @@ class Cluster:
         """A cluster that starts with the objects of a real one, like the copy of `knarr plan`. The real cluster is only
         read. The copy has no webhooks and no values of Secrets, and its new pods become Ready without running anything.
         Raises ApiError, ConfigError, PlanError; so does `start`."""
-        from knarr.testing.rehearsal.live_copy import LiveCopy
+        from knarr.testing.live_copy import LiveCopy
 
         copy = LiveCopy(kubeconfig, context)
         cluster = Cluster(controllers=copy.controllers)

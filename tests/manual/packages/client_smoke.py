@@ -19,7 +19,7 @@ from pathlib import Path
 
 import knarr
 from knarr.cli.root import CLIENT_VERBS
-from knarr.testing.assembly import create_certificates
+from knarr.cluster.assembly import create_certificates
 
 KNARR = Path(sys.executable).with_name("knarr")
 CLIENT_SIDE = (

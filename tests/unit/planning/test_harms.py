@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from knarr.plan_engine.controllers import with_changes
+from knarr.plan_engine.course import Course
+from knarr.plan_engine.harms import control_plane_harms, service_harms, storage_harms
+from knarr.plan_engine.records import Claim, Node, Pod, Ref, Service, State, Volume, Workload
+from knarr.plan_engine.workloads import Findings, assess_workloads
 from knarr.planning import Harm, ObjectChange, PlanReport, Unread, WorkloadChange
-from knarr.testing.rehearsal.controllers import with_changes
-from knarr.testing.rehearsal.course import Course
-from knarr.testing.rehearsal.harms import control_plane_harms, service_harms, storage_harms
-from knarr.testing.rehearsal.records import Claim, Node, Pod, Ref, Service, State, Volume, Workload
-from knarr.testing.rehearsal.workloads import Findings, assess_workloads
 
 WEB = Ref("StatefulSet", "n", "web")
 KEY = ("n", "x")

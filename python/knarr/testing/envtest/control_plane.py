@@ -47,7 +47,7 @@ def control_plane(options: Options, parts: Parts, kubeconfig: Path | None = None
             raise Refusal(str(error)) from None
         plane, pki = ControlPlane(server, lambda: None), Path(options.pki_dir)
         if parts.controllers or kubeconfig:
-            from knarr.testing.assembly import write_kubeconfig
+            from knarr.cluster.assembly import write_kubeconfig
             from knarr.testing.envtest.workers import run_workers
 
             server.port = server.gateway.serve("127.0.0.1", 0, pki / "apiserver.crt", pki / "apiserver.key")

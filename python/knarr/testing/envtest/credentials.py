@@ -52,7 +52,7 @@ class Credentials:
         pki, own_ca = directory / "pki", b""
         pki.mkdir(mode=0o700, parents=True)
         if for_controllers or not self._client_ca or "sa.key" not in self._files:
-            from knarr.testing.assembly import create_certificates
+            from knarr.cluster.assembly import create_certificates
 
             create_certificates(directory)
             own_ca = (pki / "ca.crt").read_bytes()

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from knarr.apiserver import Options
+from knarr.cluster.assembly import create_certificates, temporary_folder
 from knarr.cluster.refusal import Refusal
 from knarr.kits.log_format import log_to_stderr
-from knarr.testing.assembly import create_certificates, temporary_folder
 from knarr.testing.envtest.control_plane import control_plane
 from knarr.testing.envtest.parts import chosen_parts
 

@@ -13,9 +13,9 @@ from typing import Final
 from knarr.apiserver import ApiServer
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
+from knarr.cluster.assembly import await_untainted, controller_settings, ensure_account
 from knarr.controllers.runtime import RunConfig
 from knarr.controllers.runtime.main import serve
-from knarr.testing.assembly import await_untainted, controller_settings, ensure_account
 from knarr.testing.envtest.parts import Parts
 
 _CAPACITY: Final = {"cpu": "8", "memory": "32Gi", "pods": "110"}

@@ -9,10 +9,10 @@ from knarr.client import resources
 from knarr.client.protocol import Object
 from knarr.controllers.storage._rows import PROVISIONED_BY
 from knarr.errors import NotFound
+from knarr.plan_engine.inventory import Inventory, load_objects
+from knarr.plan_engine.records import LOCAL_PATH, Claim, Key
 from knarr.planning import substitutes
 from knarr.planning.kinds import Coverage
-from knarr.testing.rehearsal.inventory import Inventory, load_objects
-from knarr.testing.rehearsal.records import LOCAL_PATH, Claim, Key
 
 _HOST: Final = "kubernetes.io/hostname"
 _ZONE: Final = "topology.kubernetes.io/zone"

@@ -16,14 +16,14 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import connect
 from knarr.client.wire import Blocking
 from knarr.errors import AlreadyExists, Conflict, NotFound
+from knarr.plan_engine.control_plane import disabled_plugins
+from knarr.plan_engine.controllers import controller_names
+from knarr.plan_engine.inventory import Inventory, load_objects
+from knarr.plan_engine.kubelets import Kubelets
+from knarr.plan_engine.provisioners import serve_volumes
+from knarr.plan_engine.scheduling import bind_anywhere
 from knarr.planning.guard import read_only
 from knarr.planning.snapshot import Snapshot
-from knarr.testing.rehearsal.control_plane import disabled_plugins
-from knarr.testing.rehearsal.controllers import controller_names
-from knarr.testing.rehearsal.inventory import Inventory, load_objects
-from knarr.testing.rehearsal.kubelets import Kubelets
-from knarr.testing.rehearsal.provisioners import serve_volumes
-from knarr.testing.rehearsal.scheduling import bind_anywhere
 
 _POLL_SECONDS: Final = 0.02
 _FURTHER_CONTROLLERS: Final = ("clusterrole_aggregation", "endpoints", "endpointslice", "root_ca")

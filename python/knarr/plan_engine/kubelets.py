@@ -11,11 +11,11 @@ from knarr.diagnosis.references import Reference, environment_references, volume
 from knarr.errors import Conflict, NotFound
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
+from knarr.plan_engine.inventory import Inventory
+from knarr.plan_engine.records import Key, Pod, Ref
 from knarr.planning.cleaning import unreachable_addresses
 from knarr.planning.kinds import Coverage
 from knarr.planning.snapshot import OBJECTS_MAX
-from knarr.testing.rehearsal.inventory import Inventory
-from knarr.testing.rehearsal.records import Key, Pod, Ref
 
 #: The cluster puts these into each namespace.
 _PUBLISHED: Final = ("kube-root-ca.crt", "openshift-service-ca.crt")

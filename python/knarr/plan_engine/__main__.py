@@ -64,8 +64,8 @@ class _Parent:
 def main() -> None:
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
     logging.disable(logging.CRITICAL)
-    from knarr.testing import assembly  # Imported now, because the imports allocate most.
-    from knarr.testing.rehearsal.control_plane import ControlPlane
+    from knarr.cluster import assembly  # Imported now, because the imports allocate most.
+    from knarr.plan_engine.control_plane import ControlPlane
 
     with assembly.temporary_folder() as folder:
         parent = _Parent(folder)

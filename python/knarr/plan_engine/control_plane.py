@@ -17,6 +17,7 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.protocol import Object, Resource
 from knarr.client.wire import Blocking, finish
+from knarr.cluster import assembly
 from knarr.controllers import load
 from knarr.controllers.runtime import RunConfig
 from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch
@@ -26,15 +27,14 @@ from knarr.conventions.rollouts import ROLLBACK_ON_FAILURE
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
 from knarr.kits.text.wording import format_names
+from knarr.plan_engine import explanations, harms
+from knarr.plan_engine.controllers import PodCreation, controller_names
+from knarr.plan_engine.course import Course, top_owner
+from knarr.plan_engine.inventory import Inventory, load_objects
+from knarr.plan_engine.records import Key, Ref, State
+from knarr.plan_engine.steps import Steps
+from knarr.plan_engine.workloads import Findings, assess_workloads, new_pending_pods
 from knarr.planning.kinds import COPIED, Coverage
-from knarr.testing import assembly
-from knarr.testing.rehearsal import explanations, harms
-from knarr.testing.rehearsal.controllers import PodCreation, controller_names
-from knarr.testing.rehearsal.course import Course, top_owner
-from knarr.testing.rehearsal.inventory import Inventory, load_objects
-from knarr.testing.rehearsal.records import Key, Ref, State
-from knarr.testing.rehearsal.steps import Steps
-from knarr.testing.rehearsal.workloads import Findings, assess_workloads, new_pending_pods
 
 _PLUGINS: Final = {
     resources.PRIORITY_CLASSES: "Priority",
@@ -186,6 +186,7 @@ class ControlPlane:
         return {
             "workloads": list(map(asdict, workloads)),
             "harms": list(map(asdict, found)),
+            "unknowns": [],
             "assumptions": self._assumptions(),
         }
 

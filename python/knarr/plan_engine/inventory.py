@@ -12,8 +12,8 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.workload_resources import workload_resources
 from knarr.conventions.workload_kinds import SELECTOR_KINDS
 from knarr.errors import NotFound
-from knarr.testing.rehearsal import records
-from knarr.testing.rehearsal.records import Key, Ref, State
+from knarr.plan_engine import records
+from knarr.plan_engine.records import Key, Ref, State
 
 _PAGE: Final = 250
 _WORKLOADS: Final = workload_resources(SELECTOR_KINDS)

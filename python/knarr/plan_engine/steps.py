@@ -19,13 +19,13 @@ from typing import Final
 from knarr.client import resources
 from knarr.controllers.runtime.hooks import Hooks
 from knarr.kits import clock
+from knarr.plan_engine import scheduling
+from knarr.plan_engine.inventory import Inventory, place_of
+from knarr.plan_engine.kubelets import Kubelets
+from knarr.plan_engine.provisioners import serve_volumes
 from knarr.planning.errors import PlanError
 from knarr.planning.kinds import Coverage
 from knarr.planning.snapshot import PODS_MAX
-from knarr.testing.rehearsal import scheduling
-from knarr.testing.rehearsal.inventory import Inventory, place_of
-from knarr.testing.rehearsal.kubelets import Kubelets
-from knarr.testing.rehearsal.provisioners import serve_volumes
 
 _POLL_SECONDS_MIN: Final = 0.001
 _POLL_SECONDS_MAX: Final = 0.02

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection
 
 from knarr.conventions.workload_kinds import INTERMEDIATE_KINDS
-from knarr.testing.rehearsal.records import Key, Pod, Ref, Service, State
+from knarr.plan_engine.records import Key, Pod, Ref, Service, State
 
 
 class Course:

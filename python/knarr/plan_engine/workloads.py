@@ -10,10 +10,10 @@ from typing import Final
 
 from knarr.conventions.workload_kinds import BATCH_KINDS
 from knarr.kits.text.wording import format_count
+from knarr.plan_engine.course import Course, top_owner
+from knarr.plan_engine.records import Key, Pod, Ref, State
 from knarr.planning.dry_runs import is_quota_refusal
 from knarr.planning.report import Harm, WorkloadChange
-from knarr.testing.rehearsal.course import Course, top_owner
-from knarr.testing.rehearsal.records import Key, Pod, Ref, State
 
 _PREEMPTED: Final = "PreemptionByScheduler"
 #: The name of a refused pod is random, and would make the report differ from run to run.

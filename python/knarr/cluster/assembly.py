@@ -1,4 +1,4 @@
-"""The steps that `Cluster` and `knarr envtest` share to set up a control plane."""
+"""The steps that `Cluster`, `knarr envtest` and the copy of a plan share to set up a control plane in one process."""
 
 from __future__ import annotations
 

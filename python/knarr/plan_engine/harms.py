@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from knarr.kits.text.wording import format_names
+from knarr.plan_engine.course import Course, find_endpoints
+from knarr.plan_engine.records import Key, Node, Ref, Service, State, Volume
+from knarr.plan_engine.workloads import harm
 from knarr.planning.report import Harm
 from knarr.pods import Placement
-from knarr.testing.rehearsal.course import Course, find_endpoints
-from knarr.testing.rehearsal.records import Key, Node, Ref, Service, State, Volume
-from knarr.testing.rehearsal.workloads import harm
 
 
 def binned_volumes(before: State, after: State) -> Iterator[str]:

@@ -10,10 +10,10 @@ from knarr.client.wire import finish
 from knarr.diagnosis.devices import with_template_names
 from knarr.kits.objects import find_condition
 from knarr.kits.text.wording import format_count
+from knarr.plan_engine.inventory import Inventory
+from knarr.plan_engine.records import Key, Ref
+from knarr.plan_engine.workloads import harm
 from knarr.planning.report import Harm
-from knarr.testing.rehearsal.inventory import Inventory
-from knarr.testing.rehearsal.records import Key, Ref
-from knarr.testing.rehearsal.workloads import harm
 from knarr.values import selector_matches, selector_text
 
 

@@ -18,9 +18,9 @@ from knarr.conventions.resource_claims import pod_claims
 from knarr.errors import Conflict, NotFound
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import condition_status
+from knarr.plan_engine.inventory import Inventory
+from knarr.plan_engine.records import Key
 from knarr.planning.errors import PlanError
-from knarr.testing.rehearsal.inventory import Inventory
-from knarr.testing.rehearsal.records import Key
 
 _POLL_SECONDS: Final = 0.003
 _ROUND_SECONDS_MAX: Final = 300.0

@@ -20,7 +20,7 @@ from knarr.controllers.runtime.declare import Controller, Views
 from knarr.controllers.runtime.hooks import Hooks
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.conventions.workload_kinds import WORKLOAD_KINDS
-from knarr.testing.rehearsal.records import Ref, State, owner_of
+from knarr.plan_engine.records import Ref, State, owner_of
 
 _NAMES: Final = (
     *("daemonset", "deployment", "job", "job_orphans", "replicaset", "replicationcontroller", "statefulset"),
