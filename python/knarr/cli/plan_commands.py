@@ -22,11 +22,15 @@ from knarr.kubectl.flags import Flag, Line, parse
 from knarr.kubectl.help import format_help
 from knarr.kubectl.session import GLOBAL, Session
 from knarr.planning import PlanError, PlanReport
+from knarr.planning.harm_types import check_acceptable
 from knarr.planning.rehearsal import Rehearsal, rehearse
 
-_HARM: Final = 2
+_EXIT_CODES: Final = {"no-harm": 0, "harm": 2, "cannot-tell": 3}
 _ACTIONS: Final = ("apply", "delete", "drain", "lose", "compose")
 _OUTPUT: Final = Flag("output", "json, or text.", short="o")
+_ACCEPT: Final = Flag(
+    "accept", "Impacts and types that do not count for the exit code, such as brief.", (), commas=True
+)
 _HELP: Final = Flag("help", "Explain the command.", default=False, short="h")
 _LOSE: Final = Command("NODE... [flags]", "Let nodes stop responding for good.", None)
 _REJECTED: Final = {"dry-run": "a plan changes nothing anyway", "raw": "a plan needs objects, not a path"}
@@ -69,9 +73,13 @@ def run(arguments: list[str]) -> int:
         output = line.flags.output
         if output not in ("", "text", "json"):
             raise UsageError(f'-o must be json or text, not "{output}"')
+        try:
+            check_acceptable(line.flags.accept)
+        except ValueError as error:
+            raise UsageError(f"--accept: {error}") from None
         session = _Session(line)
         session.hints = hints
-        report = _plan(action, command, session, line)
+        report = _plan(action, command, session, line).accepting(*line.flags.accept)
         session.check_warnings()
     except PlanError as error:
         raise Refusal(printable(str(error))) from None
@@ -81,7 +89,7 @@ def run(arguments: list[str]) -> int:
         return 1
     use_utf8_output()
     print(json.dumps(report.to_dict(), indent=2) if output == "json" else highlight(str(report), sys.stdout))
-    return _HARM if report.harmful else 0
+    return _EXIT_CODES[report.verdict]
 
 
 def _command_of(action: str) -> Command:
@@ -91,7 +99,7 @@ def _command_of(action: str) -> Command:
     else:
         command = _LOSE if action == "lose" else import_module(f"knarr.kubectl.commands.{action}").COMMAND
     flags = [replace(each, unsupported=_REJECTED.get(each.name, each.unsupported)) for each in command.flags]
-    return replace(command, flags=(_OUTPUT, *(each for each in flags if each.name != _OUTPUT.name)))
+    return replace(command, flags=(_OUTPUT, _ACCEPT, *(each for each in flags if each.name != _OUTPUT.name)))
 
 
 def _parse(arguments: list[str]) -> tuple[str, Command, Line]:

@@ -10,6 +10,6 @@ Start reading at rehearsal.py. snapshot.py reads the cluster, and report.py has 
 """
 
 from knarr.planning.errors import PlanError
-from knarr.planning.report import Harm, ObjectChange, PlanReport, Unread, WorkloadChange
+from knarr.planning.report import Harm, ObjectChange, PlanReport, Unknown, Unread, WorkloadChange
 
-__all__ = ["Harm", "ObjectChange", "PlanError", "PlanReport", "Unread", "WorkloadChange"]
+__all__ = ["Harm", "ObjectChange", "PlanError", "PlanReport", "Unknown", "Unread", "WorkloadChange"]

@@ -1,23 +1,15 @@
-"""The result of a plan, as values, as JSON and as text."""
+"""The result of a plan, as values and as JSON."""
 
 from __future__ import annotations
 
-import textwrap
-from collections import Counter
-from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final, Literal
 
-from knarr.kits.text.wording import format_count, format_names, printable
+from knarr.planning.harm_types import Impact as Impact
+from knarr.planning.harm_types import check_acceptable
+from knarr.planning.report_text import format_report
 
 _FORMAT_VERSION: Final = 1
-_WORKLOADS_SHOWN_MAX: Final = 8
-_HARMS_SHOWN_MAX: Final = 8
-_WIDTH: Final = 118
-Impact = Literal["data", "lasting", "brief"]
-"""`data`: data is lost or out of reach. `lasting`: something stays down. `brief`: it ends by itself, as a restart."""
-
-_COUNTS: Final = ("start", "restart", "move", "stop", "pending")
 
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
@@ -34,9 +26,13 @@ class _Named:
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
 class ObjectChange(_Named):
-    """An object that the command itself writes. action: create, update or delete."""
+    """An object that the command itself writes. action: create, update or delete.
+
+    `fields` has a line for each field that an update changes. It never holds a Secret's value.
+    """
 
     action: str
+    fields: tuple[str, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
@@ -91,88 +87,47 @@ class PlanReport:
     assumptions: tuple[str, ...]
     unread: tuple[Unread, ...]
     unknowns: tuple[Unknown, ...] = ()
+    accepted: tuple[str, ...] = ()  # the names that `accepting` was given
 
     @property
     def harmful(self) -> bool:
-        """Whether there is any harm."""
+        """Whether there is any harm, accepted or not. To decide whether to go on, use `verdict`."""
         return bool(self.harms)
+
+    @property
+    def verdict(self) -> Literal["no-harm", "harm", "cannot-tell"]:
+        """What the exit code of `knarr plan` says. Whatever is accepted does not count."""
+        if not all(map(self.accepts, self.harms)):
+            return "harm"
+        return "no-harm" if all(map(self.accepts, self.unknowns)) else "cannot-tell"
+
+    def accepting(self, *names: str) -> PlanReport:
+        """A copy that accepts these impacts and types, as `--accept` does. Raises ValueError for any other name."""
+        check_acceptable(names)
+        return replace(self, accepted=tuple(sorted({*self.accepted, *names})))
+
+    def accepts(self, finding: Harm | Unknown) -> bool:
+        """Whether a harm or an unknown is accepted."""
+        return finding.type in self.accepted or (isinstance(finding, Harm) and finding.impact in self.accepted)
 
     def to_dict(self) -> dict[str, Any]:
         """Return the structure that `knarr plan -o json` prints."""
         return {
             "version": _FORMAT_VERSION,
             "change": self.change,
+            "verdict": self.verdict,
             "harmful": self.harmful,
+            "accepted": list(self.accepted),
             "objects": list(map(_to_dict, self.objects)),
             "workloads": list(map(_to_dict, self.workloads)),
             "harms": list(map(_to_dict, self.harms)),
+            "unknowns": list(map(_to_dict, self.unknowns)),
             "assumptions": list(self.assumptions),
             "unread": list(map(_to_dict, self.unread)),
         }
 
     def __str__(self) -> str:
-        verdict = format_count(len(self.harms), "harm") if self.harms else "no harm"
-        blocks = [
-            [printable(f"Plan for {self.change}: {verdict}. {self._objects_sentence()}")],
-            list(self._workload_lines()) or ["No pod starts or stops."],
-            list(self._harm_lines()),
-            list(self._footer_lines()),
-        ]
-        return "\n\n".join("\n".join(lines) for lines in blocks if lines)
-
-    def _objects_sentence(self) -> str:
-        actions = Counter(each.action for each in self.objects)
-        parts = [f"{action}s {format_count(count, 'object')}" for action, count in sorted(actions.items())]
-        return f"It {', '.join(parts)}." if parts else "It writes no object."
-
-    def _workload_lines(self) -> Iterator[str]:
-        harmed = {each.title for each in self.harms}
-        shown = sorted(self.workloads, key=lambda each: each.title not in harmed)[:_WORKLOADS_SHOWN_MAX]
-        if not shown:
-            return
-        rows = [("WORKLOAD", "READY NOW", "LOWEST", "AFTER", "PODS")]
-        for each in shown:
-            ready = str(each.ready_before), str(each.ready_lowest), str(each.ready_after)
-            rows.append((printable(each.title), *ready, _format_counts([each]) or "-"))
-        widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
-        for row in rows:
-            yield "   ".join(map(str.ljust, row, widths)).rstrip()
-        if more := len(self.workloads) - len(shown):
-            yield f"and {more:,} more, which -o json shows. In all: {_format_counts(list(self.workloads)) or '-'}"
-
-    def _harm_lines(self) -> Iterator[str]:
-        """Each type of harm is shown once before any is shown twice."""
-        seen: Counter[str] = Counter()
-        ranks = []
-        for each in self.harms:
-            ranks.append((seen[each.type], each))
-            seen[each.type] += 1
-        ranked = [each for _, each in sorted(ranks)]
-        for each in sorted(ranked[:_HARMS_SHOWN_MAX]):
-            yield from _wrapped("harm: ", f"{each.title}: {each.message}" if each.title else each.message)
-        if rest := Counter(each.type for each in ranked[_HARMS_SHOWN_MAX:]):
-            types = ", ".join(f"{count:,} {name}" for name, count in sorted(rest.items()))
-            yield f"and {rest.total():,} more, which -o json shows: {types}"
-
-    def _footer_lines(self) -> Iterator[str]:
-        yield from _wrapped("assumed: ", "; ".join(map(printable, self.assumptions)), is_printable=True)
-        by_consequence: dict[str, list[str]] = {}
-        for each in self.unread:
-            name = each.resource.partition(".")[0] + (f" in {each.namespace}" if each.namespace else "")
-            by_consequence.setdefault(each.consequence, []).append(name)
-        for consequence, names in by_consequence.items():
-            yield from _wrapped("not read: ", f"{format_names(names)}, so {consequence}")
-
-
-def _format_counts(workloads: list[WorkloadChange]) -> str:
-    totals = {name: sum(getattr(each, name) for each in workloads) for name in _COUNTS}
-    return ", ".join(f"{count:,} {'to ' * (name != 'pending')}{name}" for name, count in totals.items() if count)
-
-
-def _wrapped(label: str, text: str, *, is_printable: bool = False) -> list[str]:
-    text = text if is_printable else printable(text)
-    indent = " " * len(label)
-    return textwrap.wrap(text, _WIDTH, initial_indent=label, subsequent_indent=indent, break_on_hyphens=False)
+        return format_report(self)
 
 
 def _to_dict(record: _Named | Unread) -> dict[str, Any]:

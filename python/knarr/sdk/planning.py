@@ -30,11 +30,11 @@ def _nodes(name: str, value: Any) -> None:
 
 class Planning(Writing):
     """The part of `Client` that plans. Each method changes nothing, and returns what `knarr plan` reports: `print` it,
-    or look at `harmful`. They raise PlanError, and the errors of the change itself."""
+    or look at `verdict`. They raise PlanError, and the errors of the change itself."""
 
     @checked()
     async def plan_apply(self, what: Manifest, *, namespace: str | None = None, force: bool = True) -> PlanReport:
-        """What `apply` would do to pods, volumes and Services. It changes nothing."""
+        """What `apply` would do to addresses, data and pods. It changes nothing."""
         what = list(what) if isinstance(what, Iterator) else what  # The command may run twice.
 
         async def apply(copy: Writing, rehearsal: Rehearsal) -> None:
@@ -51,7 +51,7 @@ class Planning(Writing):
     async def plan_delete(
         self, target: Any, name: str = "", namespace: str | None = None, *, propagation: Propagation = ""
     ) -> PlanReport:
-        """What `delete` would do to pods, volumes and Services. It changes nothing."""
+        """What `delete` would do to addresses, data and pods. It changes nothing."""
         target = list(target) if isinstance(target, Iterator) else target
         return await self._plan(
             "delete", namespace, lambda copy, _: copy.delete(target, name, namespace, propagation=propagation)

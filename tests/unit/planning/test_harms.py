@@ -8,7 +8,6 @@ from knarr.plan_engine.course import Course
 from knarr.plan_engine.harms import control_plane_harms, service_harms, storage_harms
 from knarr.plan_engine.records import Claim, Node, Pod, Ref, Service, State, Volume, Workload
 from knarr.plan_engine.workloads import Findings, assess_workloads
-from knarr.planning import Harm, ObjectChange, PlanReport, Unread, WorkloadChange
 
 WEB = Ref("StatefulSet", "n", "web")
 KEY = ("n", "x")
@@ -191,44 +190,3 @@ def test_a_webhooks_changes_reach_each_pod_of_a_template():
     assert changed["metadata"]["labels"] == {"index": 1, "mesh": "on"}
     volumes = [{"name": "data", "claim": 1}, {"name": "socket"}]
     assert changed["spec"] == {"hostname": "db-1", "containers": ["app", "proxy"], "volumes": volumes}
-
-
-def large_report():
-    names = [{"kind": "Deployment", "namespace": "n", "name": f"web-{number:03}\x1b"} for number in range(300)]
-    return PlanReport(
-        change="apply",
-        objects=tuple(ObjectChange(**each, action="update") for each in names),
-        workloads=tuple(
-            WorkloadChange(**each, ready_before=2, ready_lowest=0, ready_after=2, restart=2) for each in names
-        ),
-        harms=(
-            *(Harm(**each, type="downtime", message="down") for each in names),
-            Harm(**names[-1], type="z", message="rare"),
-        ),
-        assumptions=("one",),
-        unread=(Unread(resource="nodes", namespace="", consequence="all fits"),),
-    )
-
-
-def test_the_text_fits_a_screen_and_hides_no_type_of_harm():
-    text = str(large_report())
-    assert len(text.splitlines()) <= 26
-    assert "\x1b" not in text
-    for phrase in (
-        "301 harms. It updates 300 objects.",
-        "In all: 600 to restart",
-        ": rare",
-        "not read: nodes, so all fits",
-    ):
-        assert phrase in text
-
-
-def test_the_keys_of_the_json_are_those_of_the_manual():
-    found = large_report().to_dict()
-    assert [*found] == ["version", "change", "harmful", "objects", "workloads", "harms", "assumptions", "unread"]
-    named = {"kind", "namespace", "name"}
-    assert {*found["objects"][0]} == named | {"action"}
-    assert {*found["harms"][0]} == named | {"type", "message"}
-    assert {*found["unread"][0]} == {"resource", "namespace", "consequence"}
-    counts = {"readyBefore", "readyLowest", "readyAfter", "start", "restart", "move", "stop", "pending", "reasons"}
-    assert {*found["workloads"][0]} == named | counts

@@ -19,7 +19,7 @@ class _Command(click.Command):
 @click.argument("arguments", metavar="apply|delete|drain|lose|compose up ...", nargs=-1, type=click.UNPROCESSED)
 @click.pass_context
 def command(context: click.Context, /, arguments: tuple[str, ...]) -> None:
-    """Show what a change would do to pods, volumes and Services, without making it.
+    """Show what a change would do to addresses, data and pods, without making it.
 
     \b
       knarr plan apply -f app.yaml
@@ -28,8 +28,8 @@ def command(context: click.Context, /, arguments: tuple[str, ...]) -> None:
       knarr plan lose NODE
       knarr plan compose up
 
-    Each takes the flags of the real command, and -o json. It tries the change on a copy of any Kubernetes cluster. The
-    exit code is 0 for a harmless change, 2 for harm, and 1 for an error."""
+    Each takes the flags of the real command, -o json, and --accept. It tries the change on a copy of any Kubernetes
+    cluster. The exit code is 0 for no harm, 2 for harm, 3 if it cannot tell, and 1 for an error."""
     import gc
 
     from knarr.cli.plan_commands import run

@@ -1,0 +1,44 @@
+"""The types of harm and of unknown, and the impacts: the names that `--accept` takes. The reference explains each."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, Literal, get_args
+
+from knarr.kits.text.wording import printable
+
+Impact = Literal["data", "lasting", "brief"]
+"""`data`: data is lost or out of reach. `lasting`: something stays down. `brief`: it ends by itself, as a restart."""
+
+IMPACTS: Final[tuple[Impact, ...]] = get_args(Impact)  # the worst first
+HARM_TYPES: Final = (
+    "address-lost",
+    "admission",
+    "budget",
+    "claim-deleted",
+    "control-plane",
+    "data-hidden",
+    "degraded",
+    "downtime",
+    "no-endpoints",
+    "pending",
+    "pod-lost",
+    "preemption",
+    "quota",
+    "rollback",
+    "stopped",
+    "stranded",
+    "stuck",
+    "volume-deleted",
+)
+UNKNOWN_TYPES: Final[tuple[str, ...]] = (
+    "operator",
+)  # fmt: skip
+
+
+def check_acceptable(names: Iterable[str]) -> None:
+    """Raises ValueError for a name that is no impact and no type."""
+    known = (*IMPACTS, *HARM_TYPES, *UNKNOWN_TYPES)
+    for name in names:
+        if name not in known:
+            raise ValueError(f'cannot accept "{printable(str(name))}"; the choices are {", ".join(known)}')
