@@ -138,9 +138,8 @@ class PodFactReader:
         return name not in self._silent
 
     async def _fetch(self, node: str, namespace: str) -> dict[str, Facts]:
-        params = {"node": node, **({"namespace": namespace} if namespace else {})}
         try:
-            return _parse(await self._http.request("GET", _PATH, params=params, timeout_seconds=_TIMEOUT_SECONDS))
+            return await fetch_facts(self._http, node, namespace)
         except ApiError as error:
             if isinstance(error, Forbidden | NotFound) and not error.details.get("kind"):
                 self._refusal = "this cluster does not report them"
@@ -168,6 +167,12 @@ class PodFactReader:
             if isinstance(error, ConnectionFailed) or error.details.get("kind") == "pods":
                 raise
         return ""
+
+
+async def fetch_facts(http: HttpClient, node: str, namespace: str) -> dict[str, Facts]:
+    """The facts of a node's pods, by uid. namespace: "" for all. Raises ApiError, and others for an invalid report."""
+    params = {"node": node, **({"namespace": namespace} if namespace else {})}
+    return _parse(await http.request("GET", _PATH, params=params, timeout_seconds=_TIMEOUT_SECONDS))
 
 
 def _parse(body: bytes) -> dict[str, Facts]:

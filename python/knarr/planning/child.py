@@ -1,7 +1,8 @@
 """The process that runs a plan's copy. It is a process of its own, because it makes its clock jump.
 
 Each message is a line of JSON. A call is `{"call": NAME, ...arguments}`, and its reply has `result` or `error`. Before
-the reply, the child may ask `{"admit": POD}`. plan_engine/__main__.py is the other side.
+the reply, the child may ask `{"admit": POD}` or `{"sockets": [NODE, NAMESPACE]}`. plan_engine/__main__.py is the other
+side.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ class Child:
 
     def __init__(self) -> None:
         self.admit: Callable[[Object], Object] = lambda pod: {}
+        self.read_sockets: Callable[[str, str], Object] = lambda node, namespace: {}
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - `close` closes it
         # The child talks only to itself, and must not do so through a proxy.
         environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
@@ -51,8 +53,9 @@ class Child:
     def call(self, name: str, **arguments: Any) -> Any:
         """Raises PlanError."""
         reply = self._exchange({"call": name, **arguments})
-        while "admit" in reply:
-            reply = self._exchange(self.admit(reply["admit"]))
+        while "admit" in reply or "sockets" in reply:
+            answer = self.admit(reply["admit"]) if "admit" in reply else self.read_sockets(*reply["sockets"])
+            reply = self._exchange(answer)
         if "error" in reply:
             raise PlanError(reply["error"])
         return reply["result"]

@@ -16,10 +16,11 @@ _WORKLOADS: Final = "what they do to their pods is unknown"
 _VOLUMES: Final = "every claim is assumed to get a volume, and reclaim policies are unknown"
 _DEVICES: Final = "which pods get devices may be reported wrongly"
 _CHECKS: Final = "some checks are skipped"
+_ENTRANCES: Final = "where addresses lead is not known in full"
 _REFERENCES: Final = "pods are assumed to find those that they use"
 
-#: The kinds that affect pods, each with the consequence of not reading it. They are listed in this order, dependents
-#: before owners, so that an object that is created meanwhile does not look like garbage.
+#: The kinds that affect pods or entrances, each with the consequence of not reading it. They are listed in this order,
+#: dependents before owners, so that an object that is created meanwhile does not look like garbage.
 COPIED: Final[dict[Resource, str]] = {
     resources.PODS: "",
     resources.REPLICA_SETS: "",
@@ -28,6 +29,10 @@ COPIED: Final[dict[Resource, str]] = {
     resources.PERSISTENT_VOLUME_CLAIMS: "pods with claims may be reported as Pending, and deleted claims are missed",
     resources.PERSISTENT_VOLUMES: _VOLUMES,
     resources.SERVICES: "harm to Services is missed",
+    resources.ENDPOINT_SLICES: _ENTRANCES,
+    resources.INGRESSES: _ENTRANCES,
+    resources.INGRESS_CLASSES: _ENTRANCES,
+    resources.NETWORK_POLICIES: _ENTRANCES,
     resources.CONFIG_MAPS: _REFERENCES,
     resources.SECRETS: _REFERENCES,
     resources.SERVICE_ACCOUNTS: _CHECKS,
@@ -57,9 +62,6 @@ COPIED: Final[dict[Resource, str]] = {
 REQUIRED: Final = (resources.PODS, resources.REPLICA_SETS)
 #: A test's copy also has these, and all custom objects.
 COPIED_FOR_TESTS: Final = (
-    resources.INGRESSES,
-    resources.INGRESS_CLASSES,
-    resources.NETWORK_POLICIES,
     resources.HORIZONTAL_POD_AUTOSCALERS,
     resources.ROLES,
     resources.ROLE_BINDINGS,

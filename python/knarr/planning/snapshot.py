@@ -16,6 +16,7 @@ from knarr.client.http import HttpClient
 from knarr.client.pages import Query, continue_token, read_pages
 from knarr.client.protocol import Object, Resource
 from knarr.client.wire import finish
+from knarr.diagnosis.entrances.objects import GROUPS
 from knarr.planning import substitutes
 from knarr.planning.cleaning import Cleaner
 from knarr.planning.errors import PlanError
@@ -28,6 +29,13 @@ _LARGE_OBJECTS_PAGE: Final = 50
 _DEFAULT_SERVICE_RANGE: Final = "10.96.0.0/12"
 #: No pod uses these. Helm's are large, and the controller that restarts workloads writes its records anew.
 _SKIPPED_SECRETS: Final = ("helm.sh/release.v1", "knarr.dev/restart-record")
+_FILTERS: Final = {
+    resources.SECRETS: {"fieldSelector": ",".join(f"type!={each}" for each in _SKIPPED_SECRETS)},
+    # A Service with a selector leads to its pods, so its slices add nothing.
+    resources.ENDPOINT_SLICES: {
+        "labelSelector": "endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io"
+    },
+}
 
 Batch = tuple[Resource, list[Object]]
 
@@ -47,6 +55,7 @@ class Snapshot:
         self.service_range = _DEFAULT_SERVICE_RANGE
         self.scheduler_names = {"default-scheduler"}
         self.owner_kinds: list[Resource] = []  # The custom kinds that were copied.
+        self.gateway_kinds: list[Resource] = []  # The kinds of the Gateway API. Their objects were copied whole.
         self._ipv6_address = ""  # That of any Service.
         self._objects = 0
         self._pods = 0
@@ -85,6 +94,7 @@ class Snapshot:
         yield from missing.objects()
         yield from self._ipv6_service_ranges()
         yield from self._definitions() if self._for_tests else ()
+        yield from self._gateway_objects()
         yield from self._custom_owners()
 
     def _ipv6_service_ranges(self) -> Iterator[Batch]:
@@ -125,7 +135,8 @@ class Snapshot:
         items = page["items"] or []
         if not items and not continue_token(page):
             self._empty.add((resource, namespace))
-        self._count(resource, len(items) + (page["metadata"].get("remainingItemCount") or 0))
+        if resource != resources.ENDPOINT_SLICES:  # Few of them are copied.
+            self._count(resource, len(items) + (page["metadata"].get("remainingItemCount") or 0))
         if resource == resources.SERVICES and items and "." in (address := items[0]["spec"].get("clusterIP", "")):
             self.service_range = str(ipaddress.ip_network(f"{address}/12", strict=False))
         return True
@@ -139,9 +150,7 @@ class Snapshot:
 
     def _pages(self, resource: Resource) -> Iterator[list[Object]]:
         is_large = resource in (resources.SECRETS, resources.CONFIG_MAPS)
-        query = {"limit": str(_LARGE_OBJECTS_PAGE if is_large else _PAGE)}
-        if resource == resources.SECRETS:
-            query["fieldSelector"] = ",".join(f"type!={each}" for each in _SKIPPED_SECRETS)
+        query = {"limit": str(_LARGE_OBJECTS_PAGE if is_large else _PAGE)} | _FILTERS.get(resource, {})
         for namespace in self.coverage.partial.get(resource.group_resource, [""]):
             if (resource, namespace) in self._empty:
                 continue
@@ -193,6 +202,14 @@ class Snapshot:
                 if served is not None and (items := self._custom_objects(served)) is not None:
                     yield resources.CUSTOM_RESOURCE_DEFINITIONS, [each]
                     yield served.resource, self._cleaned(served.resource, items)
+
+    def _gateway_objects(self) -> Iterator[Batch]:
+        for key in sorted(self._custom.keys() & {(group, kind) for kind, group in GROUPS.items()}):
+            served = self._custom.pop(key)
+            if (items := self._custom_objects(served)) is not None:
+                self.gateway_kinds.append(served.resource)
+                yield resources.CUSTOM_RESOURCE_DEFINITIONS, [substitutes.definition_of(served)]
+                yield served.resource, self._cleaned(served.resource, items)
 
     def _custom_owners(self) -> Iterator[Batch]:
         """The custom objects that own copied ones, so that deleting them has its effect."""
