@@ -100,7 +100,7 @@ def data_table(
     index = _Index(objects, bin_entries or {})
     table: DataTable = {}
     for workload in index.workloads:
-        if runs_pods(workload) and not _has_workload_as_owner(workload):
+        if runs_pods(workload) and not has_workload_as_owner(workload):
             table.update(_rows(workload, index, image_volumes or {}))
     return table
 
@@ -181,7 +181,7 @@ def _identity(volume: Object) -> str:
     return json.dumps([place, host_of(volume)], sort_keys=True)
 
 
-def _has_workload_as_owner(item: Object) -> bool:
+def has_workload_as_owner(item: Object) -> bool:
     owner = controller_of(item)
     return workload_kind(owner.get("apiVersion", ""), owner.get("kind", "")) is not None
 
@@ -211,23 +211,25 @@ def _rows(
     nodes = frozenset(pod["spec"]["nodeName"] for pod in pods)
     of_pods = DataRow(source="emptyDir", nodes=nodes, pod_uids=frozenset(map(uid_of, pods)))
     for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
-        mounts = _mounts(container)
+        mounts = mounts_of(container)
         for path, mount in mounts.items():
             part = mount.get("subPath") or mount.get("subPathExpr") or ""
-            is_read_only = bool(mount.get("readOnly"))
+            volume = volumes.get(mount["name"], {})
+            is_read_only = bool(mount.get("readOnly") or at(volume, "persistentVolumeClaim", "readOnly"))
             if mount["name"] in templates:
                 for ordinal in ordinals_of(workload):
                     own = index.row_of_claim(ref.namespace, f"{mount['name']}-{ref.name}-{ordinal}")
                     own = replace(own, directory=_joined(part), is_from_template=True, is_read_only=is_read_only)
                     yield DataPath(ref, ordinal, container["name"], path), own
-            elif row := _volume_row(volumes.get(mount["name"], {}), part, ref.namespace, index, of_pods):
+            elif row := _volume_row(volume, part, ref.namespace, index, of_pods):
                 yield DataPath(ref, None, container["name"], path), replace(row, is_read_only=is_read_only)
         for path in map(_joined, image_volumes.get(container.get("image", ""), ())):
             if path not in mounts:  # The runtime covers it with a new directory, even inside a mounted volume.
                 yield DataPath(ref, None, container["name"], path), replace(of_pods, source="image")
 
 
-def _mounts(container: Object) -> dict[str, Object]:
+def mounts_of(container: Object) -> dict[str, Object]:
+    """The mounts and block devices, by their paths."""
     mounts = {_joined("/", each["mountPath"]): each for each in container.get("volumeMounts") or ()}
     return mounts | {_joined("/", each["devicePath"]): each for each in container.get("volumeDevices") or ()}
 
