@@ -10,7 +10,7 @@
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
 #   accidents, authorization, clients, conformance, dra, drill, fuzz, histories, instructions, kubelet, packages, plan, record,
-#   scheduler, services, mutants, mutations, soak, suites, upgrade           NAME --help lists the arguments
+#   scheduler, services, mutants, mutations, soak, suites, upgrade, verdicts NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
 # ROUNDS=N, SEED=N: databases makes this many backups, and chooses its kills by this seed.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
@@ -292,6 +292,14 @@ test_user_namespaces() {
     # The plugin creates its devices in /tmp. `knarr down` must not see a cluster of the host in the same directory.
     unshare --mount --net --pid --fork --mount-proc sh -c 'mount -t tmpfs tmpfs /tmp && "$@"' sh \
         sh tests/manual/csi/isolate.sh shared $PYTEST -x "$@"
+}
+
+test_verdicts() {
+    use_traefik
+    install_packages cc=gcc
+    compose=$(program_path docker-compose)
+    PATH=$(dirname "$compose"):$PATH
+    offline python -m tests.chaos.verdicts "$@"
 }
 
 test_why() {

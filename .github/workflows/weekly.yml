@@ -90,6 +90,7 @@ jobs:
           - soak
           - suites
           - user_namespaces
+          - verdicts
           - vm
           - why knarr
           - why kubernetes
