@@ -23,7 +23,7 @@ def cluster():
         cluster.add_nodes(1)
         for name, policy in (("db", "Delete"), ("keeper", "Retain")):
             database = plans.database(name)
-            database["spec"]["persistentVolumeClaimRetentionPolicy"] = {"whenDeleted": policy}
+            database["spec"]["persistentVolumeClaimRetentionPolicy"] = {"whenDeleted": policy, "whenScaled": policy}
             cluster.client.apply(database)
             cluster.client.wait(f"statefulset/{name}", timeout=DEADLINE_SECONDS)
         yield cluster
@@ -43,7 +43,9 @@ def disk(cluster, monkeypatch):
     return inventory
 
 
-@pytest.mark.parametrize("command", ["delete pvc data-db-0", "delete pvc --all", "delete statefulset db"])
+@pytest.mark.parametrize(
+    "command", ["delete pvc data-db-0", "delete pvc --all", "delete statefulset db", "scale sts db --replicas=0"]
+)
 def test_a_deletion_on_a_terminal_asks_first(cluster, disk, monkeypatch, capsys, command):
     monkeypatch.setattr(data_at_stake, "is_interactive", lambda: True)
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
@@ -51,6 +53,7 @@ def test_a_deletion_on_a_terminal_asks_first(cluster, disk, monkeypatch, capsys,
     assert f"warning: claim default/data-db-0: {TOO_FULL}" in capsys.readouterr().err
     for name in ("pvc/data-db-0", "statefulset/db"):
         assert "deletionTimestamp" not in cluster.client.get(name)["metadata"]
+    assert cluster.client.get("statefulset/db").spec.replicas == 1
 
 
 def test_a_script_is_warned_and_goes_on_and_a_deletion_without_claims_is_quiet(cluster, disk, capsys):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections import defaultdict
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -13,7 +12,8 @@ from knarr.client.bin_forecast import warnings_of_loss
 from knarr.client.errors import ApiError
 from knarr.client.pages import read_items
 from knarr.client.resources import CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, PERSISTENT_VOLUME_CLAIMS
-from knarr.kits.objects import name_of, owners_of
+from knarr.diagnosis.data_table import ordinals_of
+from knarr.kits.objects import at, name_of, namespace_of, owners_of
 from knarr.kits.system.terminal import is_interactive
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Object, Place, Session
@@ -23,9 +23,23 @@ _BUILT_IN_WITH_CLAIMS: Final = ("namespaces", "persistentvolumeclaims", "statefu
 
 def confirm_loss_of_data(session: Session, places: Iterable[Place], orphans: bool) -> None:
     """orphans: whether dependents stay. Raises CommandError if the user declines."""
-    if session.is_rehearsal:
+    if not session.is_rehearsal:
+        _confirm(session, _doomed_claims(session, places, orphans))
+
+
+def confirm_scaling(session: Session, workload: Object, replicas: int) -> None:
+    """Likewise for a StatefulSet that deletes the claims of the pods that it no longer has."""
+    if session.is_rehearsal or at(workload, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled") != "Delete":
         return
-    lines = session.finish(warnings_of_loss(session.http, _doomed_claims(session, places, orphans)))
+    templates = workload["spec"].get("volumeClaimTemplates") or ()
+    ordinals = ordinals_of(workload)[replicas:]
+    names = {f"{name_of(each)}-{name_of(workload)}-{ordinal}" for each in templates for ordinal in ordinals}
+    if names:
+        _confirm(session, [each for each in _claims_in(session, namespace_of(workload)) if name_of(each) in names])
+
+
+def _confirm(session: Session, claims: list[Object]) -> None:
+    lines = session.finish(warnings_of_loss(session.http, claims))
     for line in lines:
         session.warn(line)
     if lines and not session.is_kubectl and is_interactive():
@@ -40,11 +54,16 @@ def _doomed_claims(session: Session, places: Iterable[Place], orphans: bool) -> 
         by_namespace[place.name if _is(place, NAMESPACES.group_resource) else place.namespace].append(place)
     doomed = []
     for namespace, deleted in by_namespace.items():
-        path = PERSISTENT_VOLUME_CLAIMS.path(namespace)
-        with suppress(ApiError):  # A user may delete what they may not list.
-            claims = read_items(partial(session.ask, "GET", path))
-            doomed += [claim for claim in claims if any(_takes(each, claim, orphans) for each in deleted)]
+        claims = _claims_in(session, namespace)
+        doomed += [claim for claim in claims if any(_takes(each, claim, orphans) for each in deleted)]
     return doomed
+
+
+def _claims_in(session: Session, namespace: str) -> list[Object]:
+    try:
+        return list(read_items(partial(session.ask, "GET", PERSISTENT_VOLUME_CLAIMS.path(namespace))))
+    except ApiError:  # A user may delete what they may not list.
+        return []
 
 
 def _is(place: Place, group_resource: str) -> bool:
