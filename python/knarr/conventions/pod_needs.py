@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 _Fields = Mapping[str, Any]
@@ -34,6 +34,13 @@ class Need(NamedTuple):
     variable: str = ""
     volume: str = ""
     is_for_pulls: bool = False  # A pod starts without such a Secret unless its registry wants a login.
+
+
+def unmet_need(need: Need, keys: Container[str] | None) -> Need | None:
+    """What is absent of a need: its whole object, its key, or nothing. keys: the object's, or None if it is absent."""
+    if keys is None:
+        return need._replace(key="")
+    return need if need.key and need.key not in keys else None
 
 
 def environment_needs(container: _Fields) -> Iterator[Need]:

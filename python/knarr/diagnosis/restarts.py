@@ -16,7 +16,7 @@ from knarr.client import resources
 from knarr.client.protocol import Object
 from knarr.client.workload_resources import workload_resources
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.conventions.pod_needs import Need
+from knarr.conventions.pod_needs import Need, unmet_need
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS
 from knarr.diagnosis.inquiry import CAUSES_MAX, Cause, Inquiry
 from knarr.diagnosis.object_refs import ref_to
@@ -26,7 +26,7 @@ from knarr.diagnosis.references import describe_use, missing_key_cause
 from knarr.kits.objects import at, is_terminating
 from knarr.kits.text.wording import command, format_names
 
-_RESOURCES: Final = {
+NEEDED_RESOURCES: Final = {
     each.kind: each
     for each in (
         resources.SECRETS,
@@ -81,7 +81,7 @@ async def obstacles_of(inquiry: Inquiry, pod: Pod) -> Obstacles:
 async def _look_up(inquiry: Inquiry, namespace: str, needs: tuple[Need, ...]) -> Obstacles:
     absent, deleted_claims, unread, doubtful = [], [], [], []
     for need in needs:
-        resource, is_claim = _RESOURCES[need.kind], need.kind == "PersistentVolumeClaim"
+        resource, is_claim = NEEDED_RESOURCES[need.kind], need.kind == "PersistentVolumeClaim"
         found = await inquiry.reader.get(resource, need.name, namespace, metadata=not is_claim, optional=True)
         if found and need.key and need.key not in found["keys"]:  # The metadata names only keys that have a manager.
             found = await inquiry.reader.get(resource, need.name, namespace, optional=True)
@@ -89,10 +89,8 @@ async def _look_up(inquiry: Inquiry, namespace: str, needs: tuple[Need, ...]) ->
             unread.append(need)
         elif found is MISSING and need.is_for_pulls:
             doubtful.append(need)
-        elif found is MISSING:
-            absent.append(need._replace(key=""))
-        elif need.key and need.key not in found["keys"]:
-            absent.append(need)
+        elif unmet := unmet_need(need, None if found is MISSING else found.get("keys", ())):
+            absent.append(unmet)
         elif is_claim and is_terminating(found):
             deleted_claims.append(found)
     return Obstacles(absent, deleted_claims, unread=unread, doubtful=doubtful)
@@ -126,7 +124,7 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
 
 async def _absence_cause(inquiry: Inquiry, pod: Pod, need: Need) -> Cause:
     """Pods that already fail for this reason share the cause."""
-    resource, use = _RESOURCES[need.kind], describe_use(pod.name, need)
+    resource, use = NEEDED_RESOURCES[need.kind], describe_use(pod.name, need)
     if need.key:
         found = await inquiry.reader.get(resource, need.name, pod.namespace, optional=True)
         cause = missing_key_cause(inquiry, ref_to(resource, need.name, pod.namespace), need.key, found, use)

@@ -34,7 +34,7 @@ def storage_harms(before: State, after: State, bin_problems: Mapping[str, str]) 
             when = "it is deleted" if is_gone else "it is deleted as soon as no pod uses it"
             fate = bin_problems.get(claim.volume) or _fate_of_data(before.volumes.get(("", claim.volume)))
             message = f"{when}; {fate}"
-            yield harm("claim-deleted", Ref("PersistentVolumeClaim", *key), message)
+            yield harm("claim-deleted", Ref("PersistentVolumeClaim", *key), message, "data")
     usable = _usable_nodes(after)
     withdrawn = {key: node for key, node in _usable_nodes(before).items() if key not in usable}
     for key, volume in before.volumes.items():
@@ -45,15 +45,15 @@ def storage_harms(before: State, after: State, bin_problems: Mapping[str, str]) 
         of_claim = f" of the claim {'/'.join(volume.claim)}" if volume.claim else ""
         if current is None or current.is_terminating:
             fate = bin_problems.get(key[1]) or _fate_of_data(current or volume)
-            yield harm("volume-deleted", ref, f"this volume{of_claim} is deleted; {fate}")
+            yield harm("volume-deleted", ref, f"this volume{of_claim} is deleted; {fate}", "data")
         elif volume.phase == "Bound" and current.phase != "Bound":
             message = (
                 f"this volume{of_claim} keeps its data, but no new claim can bind it (reclaim policy {current.policy})"
             )
-            yield harm("stranded", ref, message)
+            yield harm("stranded", ref, message, "data")
         elif volume.phase == "Bound" and any(_reaching(volume, withdrawn)) and not any(_reaching(volume, usable)):
             nodes = format_names(sorted(_reaching(volume, withdrawn)))
-            yield harm("stranded", ref, f"this volume{of_claim} can be used only on {nodes}")
+            yield harm("stranded", ref, f"this volume{of_claim} can be used only on {nodes}", "data")
 
 
 def _fate_of_data(volume: Volume | None) -> str:
@@ -80,7 +80,7 @@ def _reaching(volume: Volume, nodes: dict[Key, Node]) -> Iterator[str]:
 
 def service_harms(course: Course, after: State) -> Iterator[Harm]:
     before = course.before
-    lost_addresses = {address for node in _lost_nodes(before, after).values() for address in node.addresses}
+    lost_addresses = {address for node in lost_nodes(before, after).values() for address in node.addresses}
     for key, service in before.services.items():
         if loss := _lost_address(service, after.services.get(key), lost_addresses):
             yield harm("address-lost", Ref("Service", *key), loss)
@@ -108,7 +108,7 @@ def _lost_address(old: Service, new: Service | None, lost_addresses: set[str]) -
     return ""
 
 
-def _lost_nodes(before: State, after: State) -> dict[Key, Node]:
+def lost_nodes(before: State, after: State) -> dict[Key, Node]:
     working = {key: node for key, node in before.nodes.items() if node.state == "True"}
     return {key: node for key, node in working.items() if after.node_state(key[1]) == "Unknown"}
 
@@ -116,9 +116,11 @@ def _lost_nodes(before: State, after: State) -> dict[Key, Node]:
 def control_plane_harms(before: State, after: State) -> Iterator[Harm]:
     masters = [key for key, node in before.nodes.items() if node.is_master]
     left = sum(after.node_state(key[1]) == "True" for key in masters)
-    for key, node in _lost_nodes(before, after).items() if 2 * left <= len(masters) else ():
+    for key, node in lost_nodes(before, after).items() if 2 * left <= len(masters) else ():
         if node.is_master:
             message = (
                 f"{left} of {len(masters)} masters remain. If they hold the store, the API stops, and no pod moves"
             )
+            if len(masters) == 1:
+                message += ". The cluster's backups are lost with it, unless they are on another disk or in a bucket"
             yield harm("control-plane", Ref("Node", *key), message)

@@ -7,18 +7,19 @@ from typing import Final
 
 from knarr.client import resources
 from knarr.client.protocol import Object
-from knarr.diagnosis.references import Reference, environment_references, volume_references
+from knarr.conventions.pod_needs import pod_needs
 from knarr.errors import Conflict, NotFound
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
+from knarr.plan_engine.images import NodeImages, local_images
 from knarr.plan_engine.inventory import Inventory
+from knarr.plan_engine.needs import Needs
 from knarr.plan_engine.records import Key, Pod, Ref
 from knarr.planning.cleaning import unreachable_addresses
 from knarr.planning.kinds import Coverage
 from knarr.planning.snapshot import OBJECTS_MAX
 
-#: The cluster puts these into each namespace.
-_PUBLISHED: Final = ("kube-root-ca.crt", "openshift-service-ca.crt")
+_READ_BY_NODES: Final = ("ConfigMap", "Secret")
 _CONDITIONS: Final = ("PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready")
 
 
@@ -28,7 +29,8 @@ class Kubelets:
     def __init__(self, inventory: Inventory, coverage: Coverage) -> None:
         self._inventory = inventory
         self._coverage = coverage
-        self._keys: dict[tuple[str, str, str], set[str] | None] = {}  # Those of ConfigMaps and Secrets, for one pass.
+        self._needs = Needs(inventory, coverage)
+        self._images = NodeImages(inventory)
         self._ended: set[str] = set()
         self._started = 0
         self.completing_jobs: set[Ref] = set()
@@ -58,7 +60,7 @@ class Kubelets:
 
     def start_pods(self) -> bool:
         state = self._inventory.state
-        self._keys.clear()
+        self._needs = Needs(self._inventory, self._coverage)
         waiting = [
             (key, pod)
             for key, pod in state.pods.items()
@@ -80,7 +82,10 @@ class Kubelets:
         return bool(done)
 
     def _start(self, key: Key, pod: Pod, item: Object, users: dict[Key, set[str]]) -> bool:
-        if obstacle := self._missing(item) or self._unusable_claim(key[0], pod, users):
+        obstacle = (
+            self._missing(item) or self._unusable_claim(key[0], pod, users) or self._missing_image(item, pod.node)
+        )
+        if obstacle:
             self.obstacles[pod.uid] = obstacle
             return False
         self.obstacles.pop(pod.uid, None)
@@ -99,26 +104,15 @@ class Kubelets:
         """Which ConfigMap, Secret or key the pod lacks, in the words of `why`."""
         if not pod:
             return ""
-        containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
-        in_environment = [reference for each in containers for reference in environment_references(pod, each)]
-        namespace = pod["metadata"]["namespace"]
-        for reference in (*volume_references(pod), *in_environment):
-            if reference.name in _PUBLISHED or not self._coverage.has(reference.resource, namespace):
-                continue
-            keys = self._keys_of(namespace, reference)
-            if keys is None:
-                return f"{reference.resource.kind} {reference.name} does not exist"
-            if reference.key and reference.key not in keys:
-                return f"{reference.resource.kind} {reference.name} has no key {reference.key}"
-        return ""
+        needs = (each for each in pod_needs(pod["spec"]) if each.kind in _READ_BY_NODES and not each.is_for_pulls)
+        return next((text for _, text in self._needs.unmet(pod["metadata"]["namespace"], needs)), "")
 
-    def _keys_of(self, namespace: str, reference: Reference) -> set[str] | None:
-        cache_key = reference.resource.kind, namespace, reference.name
-        if cache_key not in self._keys:
-            found = self._inventory.get(reference.resource, (namespace, reference.name))
-            keys = {*(found.get("data") or ()), *(found.get("binaryData") or ())} if found else None
-            self._keys[cache_key] = keys
-        return self._keys[cache_key]
+    def _missing_image(self, pod: Object, node_name: str) -> str:
+        node = self._inventory.get(resources.NODES, ("", node_name)) if any(local_images(pod["spec"])) else None
+        missing = self._images.missing(pod["spec"], node) if node else None
+        if missing is None or not missing.is_certain:
+            return ""
+        return f"node {node_name} does not have the image {missing.name}, and {missing.why}"
 
     def _nodes_by_claim(self) -> dict[Key, set[str]]:
         """The nodes to which each claim's volume is attached."""

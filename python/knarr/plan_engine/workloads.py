@@ -13,7 +13,8 @@ from knarr.kits.text.wording import format_count
 from knarr.plan_engine.course import Course, top_owner
 from knarr.plan_engine.records import Key, Pod, Ref, State
 from knarr.planning.dry_runs import is_quota_refusal
-from knarr.planning.report import Harm, WorkloadChange
+from knarr.planning.harm_types import Impact
+from knarr.planning.report import Harm, Unknown, WorkloadChange
 
 _PREEMPTED: Final = "PreemptionByScheduler"
 #: The name of a refused pod is random, and would make the report differ from run to run.
@@ -41,8 +42,16 @@ class _Pods:
     pending: list[Key] = field(default_factory=list)
 
 
-def harm(kind: str, subject: Ref, message: str) -> Harm:
-    return Harm(type=kind, kind=subject.kind, namespace=subject.namespace, name=subject.name, message=message)
+def harm(kind: str, subject: Ref, message: str, impact: Impact = "lasting") -> Harm:
+    return Harm(type=kind, **subject._asdict(), message=message, impact=impact)
+
+
+def unknown(kind: str, subject: Ref, message: str) -> Unknown:
+    return Unknown(type=kind, **subject._asdict(), message=message)
+
+
+def without_pod_name(refusal: str) -> str:
+    return _REFUSED_NAME.sub("", refusal)
 
 
 def new_pending_pods(before: State, after: State) -> list[Key]:
@@ -76,7 +85,7 @@ def assess_workloads(course: Course, after: State, findings: Findings) -> tuple[
         )
         found = list(_obstacles(ref, change, own, findings))
         if ref in refusals and _is_new_refusal(course.before, after, refusals[ref][0], change, findings):
-            message = _REFUSED_NAME.sub("", refusals[ref][1])
+            message = without_pod_name(refusals[ref][1])
             found.append(
                 harm("quota" if is_quota_refusal(message) else "admission", ref, f"its pods are refused: {message}")
             )
@@ -131,9 +140,8 @@ def _obstacles(ref: Ref, change: WorkloadChange, pods: _Pods, findings: Findings
         count = f"{format_count(change.pending, 'pod')} {'stays' if change.pending == 1 else 'stay'} Pending"
         yield harm("pending", ref, ": ".join([count, *change.reasons[:1]]))
     if pods.preempted:
-        yield harm(
-            "preemption", ref, f"the scheduler evicts {pods.preempted:,} of its pods for ones of higher priority"
-        )
+        message = f"the scheduler evicts {pods.preempted:,} of its pods for ones of higher priority"
+        yield harm("preemption", ref, message, "lasting" if change.stop else "brief")
     if ref in findings.rolled_back:
         reason = findings.rolled_back[ref]
         yield harm("rollback", ref, "its rollout fails, and is rolled back" + (f": {reason}" if reason else ""))
@@ -156,7 +164,9 @@ def _outages(ref: Ref, change: WorkloadChange, pods: _Pods, after: State, *, is_
     elif not change.ready_lowest:
         period = "until its pods are evicted (by default after five minutes)" if pods.held else "for a moment"
         when = period if change.ready_after else "afterwards"
-        yield harm("downtime", ref, f"it has no ready pod {when}{held}")
+        wanted = min(change.ready_before, workload.wanted) if workload else change.ready_before
+        is_brief = change.ready_after >= max(wanted, 1) and not pods.held
+        yield harm("downtime", ref, f"it has no ready pod {when}{held}", "brief" if is_brief else "lasting")
     elif workload and change.ready_after < min(change.ready_before, workload.wanted) and not is_explained:
         yield harm(
             "degraded", ref, f"only {change.ready_after:,} of {workload.wanted:,} pods are ready afterwards{held}"

@@ -14,10 +14,13 @@ IMPACTS: Final[tuple[Impact, ...]] = get_args(Impact)  # the worst first
 HARM_TYPES: Final = (
     "address-lost",
     "admission",
+    "backups",
     "budget",
+    "cannot-start",
     "claim-deleted",
     "control-plane",
     "data-hidden",
+    "data-lost",
     "degraded",
     "downtime",
     "no-endpoints",
@@ -32,7 +35,10 @@ HARM_TYPES: Final = (
     "volume-deleted",
 )
 UNKNOWN_TYPES: Final[tuple[str, ...]] = (
+    "data-at-risk",
+    "missing-image",
     "operator",
+    "pull-secret",
 )  # fmt: skip
 
 

@@ -23,7 +23,7 @@ from ..runtime import Container, ContainerState
 from ..volumes.source import VolumeSource
 from .container_mounts import NetworkCheck, RunningContainer, VolumeMount, examine
 from .killed_processes import examine_kills
-from .stray_data import find_stray_data
+from .stray_data import find_stray_data, find_unkept_data
 
 if TYPE_CHECKING:
     from ..pods import v1
@@ -120,6 +120,19 @@ def find_troubles(
     yield from without_readers(subject, unwritable)
     if check_network and examined:
         yield from check_network(examined)
+    initial = {each["name"] for each in subject.pod["spec"].get("initContainers") or () if not is_sidecar(each)}
+    prepared = max((each.finished_at for each in subject.containers if each.name in initial), default=0) / 1e9
+    for running in (each for each in examined if each.name not in initial):
+        yield from find_unkept_data(running, _unkept_paths(subject.pod, specs[running.name]), prepared)
+
+
+def _unkept_paths(pod: v1.Pod, container: v1.Container) -> list[str]:
+    """Where the container may write to a volume that ends with the pod."""
+    unkept = {each["name"] for each in pod["spec"].get("volumes") or () if "emptyDir" in each or "ephemeral" in each}
+    mounts = (each for each in container.get("volumeMounts") or () if each["name"] in unkept)
+    return [os.path.normpath(f"/{each['mountPath'].lstrip('/')}") for each in mounts if not each.get("readOnly")][
+        :_MOUNTS_MAX
+    ]
 
 
 def _writable_claims(container: v1.Container, sources: Mapping[str, VolumeSource]) -> list[tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""Finds the data that a container writes beside its claims, while these stay empty.
+"""Finds the data that a container writes beside its claims while these stay empty, and data that ends with its pod.
 
 What a container has written outside its volumes is in the upper directory of its overlay, or in the directories that
 the runtime makes for the image's VOLUMEs. Programs also keep caches and generated settings there, so a file counts as
@@ -16,7 +16,8 @@ from itertools import islice
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
-from knarr.conventions.container_troubles import Trouble
+from knarr.conventions.container_troubles import State, Trouble
+from knarr.conventions.scratch_space import DISPOSABLE_NAME, SYSTEM_DIRECTORY, is_scratch_path
 
 from .container_mounts import RunningContainer, open_in_root
 
@@ -25,14 +26,6 @@ DEPTH_MAX: Final = 12
 START_UP_SECONDS: Final = 30.0  # What is written earlier can be written again at the next start.
 LARGE_BYTES: Final = 1 << 20
 _OPEN: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_SYSTEM: Final = re.compile(
-    r"/(etc|run|dev|bin|sbin|lib|lib64|usr/(s?bin|lib\w*|include|share/(doc|man|locale|zoneinfo)|local/(s?bin|lib))"
-    r"|var/(run|lock|lib/(apt|dpkg|rpm|dnf|yum|apk|ucf|systemd|nginx|php|clamav|logrotate)))"
-)
-_DISPOSABLE: Final = re.compile(
-    r"(?i)\.?(te?mp|logs?|.*caches?_*|npm|pki|node_modules|site-packages|lost\+found|thumbs\.db)"
-    r"|.*[._](log(\.\w+)*|pid|lock|tmp|pyc|history)|.*(health|heartbeat|alive|ready|geoip|geolite).*"
-)
 _DATABASE: Final = re.compile(
     r"(?i).*\.(sqlite3?|db|rdb|aof|ibd|wt|sst|ldb)(-wal)?|PG_VERSION|ibdata1|WiredTiger|MANIFEST-\d+"
 )
@@ -62,8 +55,7 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
     root = container.processes[0] / "root"
     if not claims:
         return None
-    lines = os.fsdecode((container.processes[0] / "mountinfo").read_bytes()).split("\n")[:-1]
-    mounts = [_Mount(fields[3], fields[4], fields[-1]) for fields in (line.split(" ") for line in lines)]
+    mounts = _read_mounts(container)
     if not all(_is_empty(root, path, {each.point for each in mounts}) for path, _ in claims):
         return None
     suspect = None
@@ -76,6 +68,44 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
         if is_late or (is_own and status.st_size >= LARGE_BYTES):
             suspect = suspect or Trouble("files-beside-claim", container.name, path, claim, str(file))
     return suspect
+
+
+def find_unkept_data(container: RunningContainer, paths: Sequence[str], prepared: float) -> Iterator[Trouble]:
+    """What is in the volumes that end with the pod: those at `paths`, and the image's VOLUMEs.
+
+    prepared: when the init containers had ended. They write older files again for the next pod.
+    """
+    try:
+        mounts = _read_mounts(container)
+    except OSError:  # Without a result, a reader assumes that there may be data.
+        return
+    of_image = [each.point for each in mounts if _IMAGE_VOLUME.fullmatch(each.source)]
+    since = dict.fromkeys(of_image, container.started) | dict.fromkeys(paths, prepared)
+    points = {each.point for each in mounts}
+    for path in (each for each in since if not is_scratch_path(each)):
+        with (
+            suppress(OSError),
+            open_in_root(container.processes[0] / "root", path) as (directory, point),
+            closing(_walk(directory, ".", PurePosixPath(point), points.__contains__)) as entries,
+        ):
+            state, file = _judge_files(list(islice(entries, ENTRIES_MAX)), since[path], container.started)
+            yield Trouble(state, container.name, path, detail=file)
+
+
+def _judge_files(entries: Sequence[File], since: float, started: float) -> tuple[State, str]:
+    """Returns the state, and a file that shows it."""
+    suspect = ""
+    for file, status in entries:
+        if stat.S_ISREG(status.st_mode) and status.st_size and status.st_mtime > since:
+            if _DATABASE.fullmatch(file.name) or status.st_mtime > started + START_UP_SECONDS:
+                return "unkept-data", str(file)
+            suspect = suspect or str(file)
+    return ("unkept-files" if suspect or len(entries) == ENTRIES_MAX else "unkept-nothing"), suspect
+
+
+def _read_mounts(container: RunningContainer) -> list[_Mount]:
+    lines = os.fsdecode((container.processes[0] / "mountinfo").read_bytes()).split("\n")[:-1]
+    return [_Mount(fields[3], fields[4], fields[-1]) for fields in (line.split(" ") for line in lines)]
 
 
 def _is_empty(root: Path, path: str, mount_points: Container[str]) -> bool:
@@ -95,14 +125,14 @@ def _written_files(root: Path, mounts: Sequence[_Mount]) -> Iterator[File]:
     for source, point, options in mounts:
         if point == "/" and (upper := _UPPER.search(options)):
             yield from _list_files(None, upper[1], point)
-        elif _IMAGE_VOLUME.fullmatch(source) and not any(map(_DISPOSABLE.fullmatch, point.split("/"))):
+        elif _IMAGE_VOLUME.fullmatch(source) and not any(map(DISPOSABLE_NAME.fullmatch, point.split("/"))):
             with open_in_root(root, point) as (directory, _):
                 yield from _list_files(directory, ".", point)
 
 
 def _list_files(parent: int | None, name: str, point: str) -> list[File]:
     """The files with content among a tree's first entries. point: the tree's path in the container."""
-    with closing(_walk(parent, name, PurePosixPath(point), _SYSTEM.fullmatch)) as entries:
+    with closing(_walk(parent, name, PurePosixPath(point), SYSTEM_DIRECTORY.fullmatch)) as entries:
         first = islice(entries, ENTRIES_MAX)
         return [(file, status) for file, status in first if stat.S_ISREG(status.st_mode) and status.st_size]
 
@@ -116,7 +146,7 @@ def _walk(
         with os.scandir(directory) as listing:
             for entry in listing:
                 child = path / entry.name
-                if _DISPOSABLE.fullmatch(entry.name) or is_skipped(str(child)):
+                if DISPOSABLE_NAME.fullmatch(entry.name) or is_skipped(str(child)):
                     continue
                 with suppress(FileNotFoundError, NotADirectoryError):  # The container has just changed it.
                     status = entry.stat(follow_symlinks=False)

@@ -1,0 +1,136 @@
+"""The checks that look into workloads: whether each keeps its data, gets its images, and could start once more."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from knarr.client import resources
+from knarr.kits.objects import name_of
+from knarr.plan_engine import backups, data_harms
+from knarr.plan_engine.course import Course
+from knarr.plan_engine.data_harms import Moment
+from knarr.plan_engine.harms import lost_nodes
+from knarr.plan_engine.images import NodeImages, local_images
+from knarr.plan_engine.inventory import Inventory
+from knarr.plan_engine.next_starts import NextStarts
+from knarr.plan_engine.outlines import Outlines, pod_spec_of
+from knarr.plan_engine.records import Key, Ref
+from knarr.plan_engine.workloads import unknown
+from knarr.planning.guard import parse_path
+from knarr.planning.kinds import Coverage
+from knarr.planning.pod_data import EndedPod
+from knarr.planning.report import Harm, Unknown
+
+#: The types of harm which already say that a workload's new pods do not start.
+_FAILED_STARTS: Final = ("admission", "pending", "quota", "rollback")
+
+Selectors = dict[Key, dict[str, str]]
+
+
+class Result(NamedTuple):
+    """ended_pods: those about which only their real nodes can tell more."""
+
+    harms: list[Harm]
+    unknowns: list[Unknown]
+    ended_pods: list[EndedPod]
+
+
+class WorkloadChecks:
+    """Create it when the copy is at rest before the change."""
+
+    def __init__(self, inventory: Inventory, coverage: Coverage) -> None:
+        self._inventory = inventory
+        self._coverage = coverage
+        self._before = Outlines(inventory)
+        self._images = NodeImages(inventory)
+        self._starts = NextStarts(inventory, coverage, self._before, self._images)
+        self._selectors: dict[str, Selectors] = {}  # Those of the Services before the change, by namespace.
+
+    def before_request(self, method: str, path: str) -> None:
+        if method != "GET" and (target := parse_path(path)):
+            self._starts.before_write(target)
+            if target.namespace and target.namespace not in self._selectors:
+                self._selectors[target.namespace] = self._read_selectors(target.namespace)
+
+    def finish(self, course: Course, earlier: list[Harm]) -> Result:
+        """earlier: the other harms. The result has them too, with the paths and backups of their volumes."""
+        before = Moment.of(course, course.before, self._before)
+        after = Moment.of(course, self._inventory.state, Outlines(self._inventory))
+        touched = data_harms.touched_workloads(before, after)
+        failed = {Ref(each.kind, each.namespace, each.name) for each in earlier if each.type in _FAILED_STARTS}
+        found = [
+            *self._with_details(earlier, before),
+            *data_harms.path_harms(before, after, touched, self._takeovers(before, after)),
+            *self._starts.judge(after.outlines, failed),
+            *self._doubtful_images(before, after, touched - failed),
+            *self._backups(before, after),
+        ]
+        return Result(
+            [each for each in found if isinstance(each, Harm)],
+            [each for each in found if isinstance(each, Unknown)],
+            list(data_harms.ended_pods(before, after, touched, course.restarted)),
+        )
+
+    def _with_details(self, harms: list[Harm], before: Moment) -> Iterator[Harm]:
+        claims = {each: _claim_of(each, before) for each in harms}
+        paths = data_harms.claim_paths(before, {each for each in claims.values() if each})
+        for each in harms:
+            details = [paths[claim]] if (claim := claims[each]) in paths and claim else []
+            if each.type == "stranded" and (volume := before.outlines.volume(each.name)):
+                details.append(backups.describe_backup(volume, time.time()))
+            yield replace(each, message="; ".join([each.message, *details]))
+
+    def _read_selectors(self, namespace: str) -> Selectors:
+        services = self._inventory.objects(resources.SERVICES, namespace)
+        return {(namespace, name_of(each)): each["spec"].get("selector") or {} for each in services}
+
+    def _takeovers(self, before: Moment, after: Moment) -> dict[Ref, list[Ref]]:
+        """For each workload with lasting volumes, the new ones that get requests of a Service that has led to it."""
+        added = sorted(after.outlines.workloads.keys() - before.outlines.workloads.keys())
+        takeovers: dict[Ref, list[Ref]] = {}
+        for namespace in {each.namespace for each in added} & self._selectors.keys():
+            heirs = _labels(after, [each for each in added if each.namespace == namespace])
+            stored = (ref for ref, text in before.outlines.workloads.items() if "Claim" in text or "hostPath" in text)
+            earlier = _labels(before, [each for each in stored if each.namespace == namespace])
+            for key, selector in self._read_selectors(namespace).items() if earlier else ():
+                if selected := _selected(selector, heirs):
+                    for ref in _selected(self._selectors[namespace].get(key, {}), earlier):
+                        takeovers.setdefault(ref, []).extend(selected)
+        return takeovers
+
+    def _doubtful_images(self, before: Moment, after: Moment, refs: set[Ref]) -> Iterator[Unknown]:
+        """The real scheduler may choose another node than the copy's, and a node may not tell all of its images."""
+        for ref in sorted(refs & after.outlines.workloads.keys()):
+            workload = after.outlines.workload(ref)
+            spec = pod_spec_of(workload)
+            has_new_pods = after.uids(ref) - before.uids(ref)
+            for node in after.outlines.places(workload) if has_new_pods and any(local_images(spec)) else ():
+                if missing := self._images.missing(spec, node):
+                    lacks = "lacks" if missing.is_certain else "may lack"
+                    text = f"its pods may go to {name_of(node)}, which {lacks} the image {missing.name}"
+                    yield unknown("missing-image", ref, f"{text}, and {missing.why}")
+                    break
+
+    def _backups(self, before: Moment, after: Moment) -> Iterator[Harm | Unknown]:
+        if lost := {name for _, name in lost_nodes(before.state, after.state)}:
+            listing = self._inventory.get(resources.CONFIG_MAPS, backups.BACKUP_MASTERS)
+            working = {name for (_, name), node in after.state.nodes.items() if node.state == "True"}
+            yield from backups.backup_harms(listing, lost, working)
+
+
+def _claim_of(harm: Harm, before: Moment) -> Key | None:
+    if harm.type == "claim-deleted":
+        return harm.namespace, harm.name
+    return before.state.volumes["", harm.name].claim if harm.type == "stranded" else None
+
+
+def _labels(moment: Moment, refs: list[Ref]) -> dict[Ref, dict[str, str]]:
+    """The labels of a pod of each workload that has one."""
+    return {ref: dict(pod.labels) for ref in refs for pod in list(moment.pods.get(ref, {}).values())[:1]}
+
+
+def _selected(selector: dict[str, str], labels: dict[Ref, dict[str, str]]) -> list[Ref]:
+    return [ref for ref, own in labels.items() if selector and selector.items() <= own.items()]
