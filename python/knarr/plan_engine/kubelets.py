@@ -26,11 +26,11 @@ _CONDITIONS: Final = ("PodReadyToStartContainers", "Initialized", "ContainersRea
 class Kubelets:
     """Each method acts on the inventory as it is, and returns whether it has changed anything."""
 
-    def __init__(self, inventory: Inventory, coverage: Coverage) -> None:
+    def __init__(self, inventory: Inventory, coverage: Coverage, *, has_any_image: bool = False) -> None:
         self._inventory = inventory
         self._coverage = coverage
         self._needs = Needs(inventory, coverage)
-        self._images = NodeImages(inventory)
+        self._images = None if has_any_image else NodeImages(inventory)
         self._ended: set[str] = set()
         self._started = 0
         self.completing_jobs: set[Ref] = set()
@@ -109,7 +109,7 @@ class Kubelets:
 
     def _missing_image(self, pod: Object, node_name: str) -> str:
         node = self._inventory.get(resources.NODES, ("", node_name)) if any(local_images(pod["spec"])) else None
-        missing = self._images.missing(pod["spec"], node) if node else None
+        missing = self._images.missing(pod["spec"], node) if node and self._images else None
         if missing is None or not missing.is_certain:
             return ""
         return f"node {node_name} does not have the image {missing.name}, and {missing.why}"

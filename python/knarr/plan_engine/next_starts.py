@@ -12,7 +12,7 @@ from typing import Final
 
 from knarr.client import resources
 from knarr.client.protocol import Object
-from knarr.codec import parse_quantity
+from knarr.codec import Quantity
 from knarr.conventions.pod_needs import Need, pod_needs
 from knarr.conventions.workload_kinds import WORKLOAD_KINDS
 from knarr.errors import StatusError
@@ -160,4 +160,4 @@ def _fits_in_place_of_another(refusal: str) -> bool:
     used, limited = (
         {key: value for key, _, value in (each.partition("=") for each in part.split(","))} for part in match.groups()
     )
-    return all(parse_quantity(used[name]) <= parse_quantity(limited[name]) for name in used)
+    return all(Quantity(used[name]) <= Quantity(limited[name]) for name in used)

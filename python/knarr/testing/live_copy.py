@@ -63,7 +63,7 @@ class LiveCopy:
         """Run the stand-ins for kubelets and provisioners during the block."""
         inventory = Inventory(server)
         inventory.refresh()
-        kubelets = Kubelets(inventory, self._snapshot.coverage)
+        kubelets = Kubelets(inventory, self._snapshot.coverage, has_any_image=True)
         stop = threading.Event()
 
         def run() -> None:
