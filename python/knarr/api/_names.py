@@ -22,11 +22,6 @@ def _names_table() -> Mapping[str, Any]:
     return dict(json.loads(package_file("api/_tables/kinds.json").read_bytes()))
 
 
-def built_in_groups() -> frozenset[str]:
-    """The API groups of Kubernetes' own kinds; "" is the core group."""
-    return frozenset("/".join(name.split("/")[:-2]) for name in _names_table())
-
-
 def complete_kind(kind: Kind) -> Kind:
     """Fill in a kind's names, scope, verbs, type and column descriptions from Kubernetes' table. Kinds that are not in
     the table are returned unchanged."""

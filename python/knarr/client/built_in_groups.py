@@ -7,4 +7,5 @@ from typing import Final
 from knarr.client import resources
 from knarr.client.protocol import Resource
 
-BUILT_IN_GROUPS: Final = frozenset(each.group for each in vars(resources).values() if isinstance(each, Resource))
+_GROUPS: Final = frozenset(each.group for each in vars(resources).values() if isinstance(each, Resource))
+BUILT_IN_GROUPS: Final = _GROUPS | {"events.k8s.io"}  # `resources` has only the Events of the core group.

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import math
-from functools import lru_cache
 from typing import Final
 
-from knarr.api._names import built_in_groups
 from knarr.client import resources
+from knarr.client.built_in_groups import BUILT_IN_GROUPS
 from knarr.client.protocol import Object
 from knarr.client.workload_resources import workload_resources
 from knarr.conventions.faults import Severity, ref_of
@@ -27,9 +26,8 @@ _FINAL_TYPES: Final = ("Succeeded", "Stalled", "Failed", "Failure", "Denied")  #
 _OWNED_RESOURCES: Final = (*workload_resources(), resources.SERVICES, resources.PERSISTENT_VOLUME_CLAIMS)
 
 
-@lru_cache(maxsize=256)
 def is_custom(group: str) -> bool:
-    return group not in built_in_groups()
+    return group not in BUILT_IN_GROUPS
 
 
 def is_young(inquiry: Inquiry, item: Object) -> bool:
