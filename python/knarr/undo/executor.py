@@ -161,7 +161,8 @@ class Executor:
                 dependents[index] = step, await self._read_again(step, written)
 
     def _take_adoptable(self, dependents: list[tuple[Step, Object]], current: Step) -> list[tuple[Step, Object]]:
-        """Remove and return those whose owners all exist now. Claims come first."""
+        """Remove and return those whose owners all exist now. Claims come first: CloudNativePG does nothing until it
+        owns its Services, and could promote a stale replica if it then saw only that one's claim."""
 
         def is_adoptable(step: Step) -> bool:
             return all(owner["uid"] in self._plan.new_uids for owner in step.owners)
