@@ -7,6 +7,7 @@ cd "$(dirname "$0")/../.."
 . deploy/lib.sh
 [ $# = 0 ] || usage_error tests/programs/operators.sh "expected no arguments"
 
+libraries=v0.$(kubernetes_version | cut -d. -f2-)
 velero_version=v1.18.3
 modules="
 github.com/bitnami/sealed-secrets v0.40.0
@@ -20,7 +21,7 @@ github.com/vmware-tanzu/velero-plugin-for-aws v1.14.3
 source_controller=github.com/fluxcd/source-controller@v1.9.6
 
 go=$(sh tests/programs/go.sh)
-directory=${PROGRAMS_DIR:-$PWD/.cache/programs}/operators-$(echo "$modules $source_controller" | cksum | cut -d' ' -f1)
+directory=${PROGRAMS_DIR:-$PWD/.cache/programs}/operators-$(echo "$modules $source_controller $libraries" | cksum | cut -d' ' -f1)
 mkdir -p "$directory/sources"
 cd "$directory"
 exec 9>lock
@@ -35,12 +36,12 @@ module operators
 go 1.26.8
 
 require ($modules
-k8s.io/apiextensions-apiserver v0.37.4
-k8s.io/apiserver v0.37.4
-k8s.io/cli-runtime v0.37.4
-k8s.io/component-base v0.37.4
-k8s.io/kube-aggregator v0.37.4
-k8s.io/kubectl v0.37.4
+k8s.io/apiextensions-apiserver $libraries
+k8s.io/apiserver $libraries
+k8s.io/cli-runtime $libraries
+k8s.io/component-base $libraries
+k8s.io/kube-aggregator $libraries
+k8s.io/kubectl $libraries
 )
 
 replace github.com/opencontainers/go-digest => github.com/opencontainers/go-digest v1.0.1-0.20220411205349-bde1400a84be

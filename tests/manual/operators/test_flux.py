@@ -173,11 +173,13 @@ def test_a_revision_is_applied_repaired_and_pruned(site: Site, application: Appl
     assert not has_settings(application)
 
 
-@pytest.mark.parametrize("accident", ACCIDENTS)
+@pytest.mark.parametrize("accident", ["definition", *ACCIDENTS])
 def test_an_undo_brings_back_a_pruned_claim_with_its_file(site: Site, application: Application, accident: str) -> None:
     application.shell("echo kept >/data/file")
 
     match accident:
+        case "definition":
+            site.delete("crd", "kustomizations.kustomize.toolkit.fluxcd.io")
         case "object":
             site.delete("kustomization", "web", "-n", application.namespace)
         case "namespace":
