@@ -268,7 +268,7 @@ def test_compose_up_does_harm_if_a_service_loses_sight_of_its_data(tmp_path):
     assert done.code == 2, done.out + done.err
     (harm,) = json.loads(done.out)["harms"]
     assert [harm[key] for key in ("type", "kind", "namespace", "name")] == ["data-hidden", "Deployment", "blog", "db"]
-    assert harm["message"].endswith("What it writes to /data is not kept")
+    assert harm["message"].endswith("What it writes to /data is not kept. The data is at /dta")
 
 
 @pytest.mark.parametrize(

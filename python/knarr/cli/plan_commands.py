@@ -79,7 +79,7 @@ def run(arguments: list[str]) -> int:
             raise UsageError(f"--accept: {error}") from None
         session = _Session(line)
         session.hints = hints
-        report = _plan(action, command, session, line).accepting(*line.flags.accept)
+        report, text = _plan(action, command, session, line)
         session.check_warnings()
     except PlanError as error:
         raise Refusal(printable(str(error))) from None
@@ -88,7 +88,7 @@ def run(arguments: list[str]) -> int:
         print(*lines, sep="\n", file=sys.stderr)
         return 1
     use_utf8_output()
-    print(json.dumps(report.to_dict(), indent=2) if output == "json" else highlight(str(report), sys.stdout))
+    print(json.dumps(report.to_dict(), indent=2) if output == "json" else highlight(text, sys.stdout))
     return _EXIT_CODES[report.verdict]
 
 
@@ -135,7 +135,8 @@ def _parse_as(action: str, command: Command, arguments: list[str]) -> Line:
     return line
 
 
-def _plan(action: str, command: Command, session: Session, line: Line) -> PlanReport:
+def _plan(action: str, command: Command, session: Session, line: Line) -> tuple[PlanReport, str]:
+    """The report, and its text."""
     flags = line.flags
     change = " ".join([action, *line.words])
     for name in _OVERRIDDEN.keys() & {each.name for each in command.flags}:
@@ -147,12 +148,17 @@ def _plan(action: str, command: Command, session: Session, line: Line) -> PlanRe
     if action == "compose":
         from knarr.cli.plan_compose import prepare
 
-        namespace, make_change = prepare(session, line)
-    else:
-        namespace, make_change = session.namespace, _kubectl_change(action, command, session, line)
-        change = " ".join([change, *(flags.filename if "filename" in flags else ())])
+        project, bring_up = prepare(session, line)
+        report = project.complete(_rehearse(session, project.namespace, change, bring_up))
+        return report, str(project.reword(report))
+    change = " ".join([change, *(flags.filename if "filename" in flags else ())])
+    report = _rehearse(session, session.namespace, change, _kubectl_change(action, command, session, line))
+    return report, str(report)
+
+
+def _rehearse(session: Session, namespace: str, change: str, make_change: Callable[[Rehearsal], None]) -> PlanReport:
     real = session.http
-    return rehearse(real, namespace, change, make_change, wire=real.wire)
+    return rehearse(real, namespace, change, make_change, wire=real.wire).accepting(*session.flags.accept)
 
 
 def _kubectl_change(action: str, command: Command, session: Session, line: Line) -> Callable[[Rehearsal], None]:

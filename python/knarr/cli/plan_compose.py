@@ -9,22 +9,22 @@ from typing import Final
 
 import click
 
+from knarr.cli.plan_compose_terms import ProjectChange
 from knarr.cli.verbs import compose
 from knarr.client.wire import finish
 from knarr.compose.convert import convert
+from knarr.compose.images import foresee_images
 from knarr.compose.names import PART_OF, object_name
 from knarr.compose.reader import Selection, read_project
-from knarr.compose.stored import WORKLOADS, Stored
+from knarr.compose.stored import ROUTES, WORKLOADS, Stored
 from knarr.compose.target import data_directory, examine
 from knarr.compose.up import Output, Up
 from knarr.compose.waiting import Clock, Failure
-from knarr.kits.objects import name_of
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import GLOBAL, Session
 from knarr.planning.errors import CommandStuck
 from knarr.planning.rehearsal import Rehearsal
-from knarr.planning.report import Harm
 
 _IDLE_SLEEP_SECONDS: Final = 5.0  # What a sleep lasts while the copy is at rest. Its steps take no time.
 _OPTIONS: Final = [each for each in (*compose.command.params, *compose.up.params) if isinstance(each, click.Option)]
@@ -63,8 +63,8 @@ class _CopyClock:
         self._seconds += _IDLE_SLEEP_SECONDS if self._mirror.idle_sleeps else 0.0
 
 
-def prepare(session: Session, line: Line) -> tuple[str, Callable[[Rehearsal], None]]:
-    """Read the project. Returns its namespace, and the function that brings it up. Raises Refusal, UsageError."""
+def prepare(session: Session, line: Line) -> tuple[ProjectChange, Callable[[Rehearsal], None]]:
+    """Read the project. The returned function brings it up, and fills in the change. Raises Refusal, UsageError."""
     if line.words != ["up"]:
         raise line.usage_error("only `compose up` can be planned, and it takes no service")
     flag_names = {each.name: each.opts[-1][2:] for each in _OPTIONS}
@@ -74,31 +74,33 @@ def prepare(session: Session, line: Line) -> tuple[str, Callable[[Rehearsal], No
     project = read_project(selection)
     name = object_name(project.name)
     namespace = line.flags.namespace or name
+    change = ProjectChange(namespace)
 
     def bring_up(rehearsal: Rehearsal) -> None:
         client = rehearsal.client
-        application = convert(project, examine(client, project, data_directory(session.kubeconfigs)))
+        data_dir = data_directory(session.kubeconfigs)
+        application = convert(project, examine(client, project, data_dir))
         for warning in application.warnings:
             session.warn(f"warning: {warning}")
         components = application.components
-        if any(each.build for each in components):
-            rehearsal.assumptions.append("each service with `build` gets a new image")
         tasks = [each for each in components if each.restarts.is_job and not each.restarts.serves]
         rehearsal.complete_jobs(namespace, [each.name for each in tasks])
         rehearsal.mirror.awaits_deletion = lambda resource: resource.kind in WORKLOADS
         output = Output(lambda title, state: None, lambda text: session.warn(f"warning: {text}"))
-        up = _Up(Stored(client, namespace, {PART_OF: name}), application, project.inactive, output)
+        stored = Stored(client, namespace, {PART_OF: name})
+        up = _Up(stored, application, project.inactive, output)
         up.check(selection.naming_directory())
         up.warn_of_deleted_volumes(rehearsal.real)
+        foresee_images(components, rehearsal.real.connection, data_dir)
+        change.titles = {each.name: each.title for each in components}
+        change.before = stored.own(*WORKLOADS, *ROUTES)
         clock = _CopyClock(rehearsal)
         try:
             up.run(math.inf, Clock(clock.now, clock.sleep))
         except Failure as failure:
             raise CommandStuck(str(failure)) from None
         finally:
-            rehearsal.harms += [
-                Harm(type="data-hidden", kind=item["kind"], namespace=namespace, name=name_of(item), message=text)
-                for item, text in up.hidden_data
-            ]
+            change.after = stored.own(*WORKLOADS, *ROUTES)
+            change.hidden_data = up.hidden_data
 
-    return namespace, bring_up
+    return change, bring_up

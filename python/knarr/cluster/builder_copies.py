@@ -33,7 +33,7 @@ class _Copy(NamedTuple):
 def record(config: Config, builder: tuple[str, ...], name: str, say: Say) -> None:
     """Remember the image that was just built. If that fails, the image merely stays."""
     try:
-        built = [_Copy(builder, name, image_id) for image_id, names in _names_by_id(builder).items() if name in names]
+        built = [_Copy(builder, name, image_id) for image_id, names in names_by_id(builder).items() if name in names]
         _write(config, [each for each in _read(config) if each not in built] + built)
     except _ERRORS as error:
         say(f"warning: {builder[0]} will keep its copy of {name}: {error}")
@@ -60,12 +60,12 @@ def remove_old(config: Config, say: Say) -> None:
 
 
 def _remove(copy: _Copy) -> None:
-    names = _names_by_id(copy.builder).get(copy.id)
+    names = names_by_id(copy.builder).get(copy.id)
     if names is not None and (copy.name in names or not names):
         _run(*copy.builder, "rmi", copy.name if names else copy.id)
 
 
-def _names_by_id(builder: Sequence[str]) -> dict[str, set[str]]:
+def names_by_id(builder: Sequence[str]) -> dict[str, set[str]]:
     found = defaultdict[str, set[str]](set)
     for line in _run(*builder, "images", "--no-trunc", "--format", _LIST_FORMATS[builder[0]]).splitlines():
         image_id, name = line.split()

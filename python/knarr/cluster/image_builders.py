@@ -129,6 +129,11 @@ def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str
     return tagged.removeprefix("docker.io/library/")
 
 
+def builder_images(config: Config) -> dict[str, set[str]]:
+    """The names of the builder's own images, by their ids. Raises Refusal, OSError, CalledProcessError."""
+    return builder_copies.names_by_id(_find_builder(config))
+
+
 def _build_repeatably_with_buildah(arguments: Sequence[str], say: Say) -> None:
     """Its cache fails on a base image without a history. Fixed times then keep the id, if each step is repeatable."""
     output = bytearray()

@@ -51,6 +51,7 @@ class Paths:
     volume_backup_target = _Entry("volume-backup-target")  # The id and the location of `volume-backup-dir`.
     volume_backup_cache = _Entry("run/restic-cache")
     built_images = _Entry("built-images.json")  # The copies that `knarr image build` has left with the builder.
+    compose_builds = _Entry("compose-builds.json")  # The image that each build of `compose up` gave.
     notifications = _Entry("notifications.json")  # The reported faults, and the messages that are yet to be sent.
     agent = _Entry("agent")
     logs = _Entry("logs")

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from knarr.client.kubeconfig import Connection, load_kubeconfig
@@ -13,6 +14,7 @@ from knarr.cluster.config import load as load_config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.compose.builds import Build
+from knarr.compose.changed_keys import UNBUILT_TAG
 from knarr.compose.component import Component
 from knarr.compose.waiting import Show
 
@@ -46,6 +48,38 @@ def _share_a_ca(first: Connection, second: Connection) -> bool:
 
 def build_images(config: Config, components: Sequence[Component], show: Show, say: Say) -> None:
     """Set the built image in each container that has `build`, or names the `image` of one that has. Raises Refusal."""
+
+    def image_of(title: str, build: Build, name: str) -> str:
+        from knarr.compose import build_inputs, build_records
+
+        show(title, "building")
+        digest = build_inputs.inputs_digest(build)
+        image = _build(config, build, name, say)
+        build_records.record(config, build, name, digest, image)
+        return image
+
+    _set_images(components, image_of)
+
+
+def foresee_images(components: Sequence[Component], connection: Connection, data_dir: str | None) -> None:
+    """Like `build_images`, but it builds nothing. An image counts as new unless this host knows better."""
+    try:
+        config = building_host(components, connection, data_dir)
+    except (Refusal, OSError):
+        config = None
+
+    def image_of(title: str, build: Build, name: str) -> str:
+        if config is not None:
+            from knarr.compose.build_records import known_image
+
+            if image := known_image(config, build, name):
+                return image
+        return f"{re.sub(r'(:[^/@]*)?(@.*)?$', '', name)}:{UNBUILT_TAG}"
+
+    _set_images(components, image_of)
+
+
+def _set_images(components: Sequence[Component], image_of: Callable[[str, Build, str], str]) -> None:
     built: dict[Build, str] = {}
     replacements: dict[str, str] = {}
     for component in components:
@@ -53,8 +87,7 @@ def build_images(config: Config, components: Sequence[Component], show: Show, sa
             continue
         name = component.container["image"]
         if component.build not in built:
-            show(component.title, "building")
-            built[component.build] = _build(config, component.build, name, say)
+            built[component.build] = image_of(component.title, component.build, name)
         replacements[name] = built[component.build]
         component.container["image"] = built[component.build]
     for component in components:

@@ -10,10 +10,11 @@ from pathlib import Path
 from typing import Final
 
 from knarr.client.http import HttpClient
-from knarr.compose import checks, deleted_volumes, going_back, identity, mount_changes
+from knarr.compose import checks, deleted_volumes, going_back, identity
 from knarr.compose.addresses import Addresses
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
+from knarr.compose.hidden_data import Release, find_hidden_data
 from knarr.compose.names import object_name, reference_to
 from knarr.compose.progress import is_backing_off
 from knarr.compose.removal import CLAIM, DEPENDS_ON, stop_workloads
@@ -77,10 +78,10 @@ class Up:
     def run(self, seconds: float, clock: Clock) -> dict[str, list[str]]:
         """Returns each service's addresses. Also raises Failure."""
         components = self._application.components
+        self._warn_of_hidden_data()
         self._remove_leftovers(seconds, only_obstacles=True)
         self._present = {reference_to(each): each for each in self._stored.own(*WORKLOADS)}
         self._find_changes()
-        self._warn_of_hidden_data()
         for item in self._new:
             self._stored.create(item)
         self._stored.write(self._application.policy)
@@ -203,22 +204,23 @@ class Up:
         stored.delete(unused_versions(stored.own(*DATA), users))
 
     def _warn_of_hidden_data(self) -> None:
-        for component in self._components.values():
-            if present := self._present.get(reference_to(component.workload)):
-                for text in mount_changes.warnings_for(component, present):
-                    self._output.warn(text)
-                    self.hidden_data.append((present, text))
-        # After `down`, or for a renamed service, only the claims show that a volume may have been renamed.
-        new_claims = self._new_claims()
-        for claim in self._unused_claims() if new_claims and not self.hidden_data else ():
-            text = f"the volume {new_claims[0]} starts empty, and nothing is copied from the volume {name_of(claim)}"
+        workloads = self._stored.own(*WORKLOADS)
+        release = Release(
+            components=self._application.components,
+            replaced=[each for each in workloads if service_of(each) not in self._inactive],
+            untouched=[each for each in workloads if service_of(each) in self._inactive],
+            claims=self._stored.own(CLAIM),
+            new_claims=self._new_claims(),
+        )
+        self.hidden_data = find_hidden_data(release)
+        for _, text in self.hidden_data:
             self._output.warn(text)
-            self.hidden_data.append((claim, text))
 
     def _new_claims(self) -> list[str]:
         return [name_of(each) for each in self._new if each["kind"] == CLAIM]
 
     def _unused_claims(self) -> list[Object]:
+        """None while a profile is inactive, because its services may use any of them."""
         used = {name for each in self._components.values() for name in each.claims}
         return [] if self._inactive else [each for each in self._stored.own(CLAIM) if name_of(each) not in used]
 

@@ -127,10 +127,13 @@ NOT_KEPT = ". What it writes to /var/db is not kept"
     ("volumes", "warnings"),
     [
         ([volume("data", "/var/db"), volume("more", "/more")], []),
-        ([volume("renamed", "/var/db")], [GONE]),
-        ([volume("data", "/var/db", volume={"subpath": "part"})], [GONE]),
-        ([volume("data", "/var")], [GONE]),
-        ([volume("data", "/var/d")], [GONE + NOT_KEPT]),
+        ([volume("renamed", "/var/db")], [GONE + ". It gets the volume renamed"]),
+        (
+            [volume("data", "/var/db", volume={"subpath": "part"})],
+            [GONE + ". It gets the directory part of the volume data"],
+        ),
+        ([volume("data", "/var")], [GONE + ". It gets the directory db of the volume data"]),
+        ([volume("data", "/var/d")], [GONE + NOT_KEPT + ". The data is at /var/d"]),
         ([{"type": "tmpfs", "target": "/var/db"}], [GONE + NOT_KEPT]),
         ([], [GONE + NOT_KEPT]),
     ],
@@ -146,6 +149,14 @@ def test_a_volume_that_is_renamed_after_down_causes_a_warning(session):
     removal.down(session.stored, None, session.show, 120)
     session.up({"db": {"scale": 0, "volumes": [volume("renamed")]}})
     assert session.warnings[0] == "the volume renamed starts empty, and nothing is copied from the volume data"
+
+
+def test_an_inactive_profile_hides_no_renamed_volume_and_its_own_volume_is_left_out(session):
+    kept = {"kept": {"scale": 0}}
+    tool = {"scale": 0, "volumes": [volume("data"), volume("tools", "/tools")]}
+    session.up(kept | {"db": {"scale": 0, "volumes": [volume("data")]}, "tool": tool})
+    session.up(kept | {"store": {"scale": 0, "volumes": [volume("renamed")]}}, inactive=["tool"])
+    assert session.warnings == ["the volume renamed starts empty, and nothing is copied from the volume data"]
 
 
 def test_the_way_back_leads_to_what_last_worked_and_its_values_are_kept(session):

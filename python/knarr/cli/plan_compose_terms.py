@@ -1,0 +1,86 @@
+"""Rewords the plan of `compose up` in the terms of a Compose file: services, volumes and keys. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
+
+from knarr.compose.changed_keys import changed_keys
+from knarr.compose.removal import CLAIM
+from knarr.compose.stored import DATA, WORKLOADS, service_of
+from knarr.kits.objects import Object, name_of
+from knarr.planning.report import Harm, ObjectChange, PlanReport, Unknown, WorkloadChange
+
+_Record = TypeVar("_Record", ObjectChange, WorkloadChange, Harm, Unknown)
+
+
+@dataclass(slots=True)
+class ProjectChange:
+    """A project's workloads and routes, before and after `up`."""
+
+    namespace: str
+    titles: Mapping[str, str] = field(default_factory=dict)  # the services' names in the file, by those of workloads
+    before: Sequence[Object] = ()
+    after: Sequence[Object] = ()
+    hidden_data: Sequence[tuple[Object, str]] = ()  # what `up` warns of
+
+    def complete(self, report: PlanReport) -> PlanReport:
+        """The report with one harm for each cause."""
+        harms = [*self._without_name_services(report.harms), *self._further_hidden_data(report.harms)]
+        return replace(report, harms=tuple(sorted(harms)))
+
+    def _further_hidden_data(self, harms: Sequence[Harm]) -> Iterator[Harm]:
+        """`up` also knows the paths of services that do not run, and the volumes that are left after `down`."""
+        known = {(each.kind, each.namespace, each.name) for each in harms if each.type == "data-hidden"}
+        for item, text in self.hidden_data:
+            kind, name = item["kind"], name_of(item)
+            if (kind, self.namespace, name) not in known:
+                yield Harm(
+                    type="data-hidden", impact="data", kind=kind, namespace=self.namespace, name=name, message=text
+                )
+
+    def _without_name_services(self, harms: Sequence[Harm]) -> list[Harm]:
+        """Each service has a Service for its name, which is down whenever its workload is. One harm says both."""
+        names = {
+            name_of(each): service_of(each)
+            for each in self.before
+            if each["kind"] == "Service" and not each["spec"].get("ports")
+        }
+        own = [each for each in harms if each.namespace == self.namespace]
+        down = {each.name for each in own if each.kind in WORKLOADS and each.type in ("downtime", "stopped")}
+        repeated = {each for each in own if each.kind == "Service" and names.get(each.name) in down}
+        return [each for each in harms if each not in repeated]
+
+    def reword(self, report: PlanReport) -> PlanReport:
+        """Only for the text. Programs get the objects' own kinds and names."""
+        owners = {(each["kind"], name_of(each)): service_of(each) for each in (*self.before, *self.after)}
+
+        def renamed(record: _Record) -> _Record:
+            if record.namespace == self.namespace and record.kind == CLAIM:
+                return replace(record, kind="volume", namespace="")
+            if record.namespace == self.namespace and (service := owners.get((record.kind, record.name))):
+                return replace(record, kind="service", namespace="", name=self.titles.get(service, service))
+            return record
+
+        written = {owners.get((each.kind, each.name), "") for each in report.objects} - {""}
+        services = [self._change_of(each) for each in sorted(written)]
+        others = [each for each in map(renamed, report.objects) if each.kind != "service"]
+        if services:  # Their Secrets, ConfigMaps and the project's policy follow from their keys.
+            others = [each for each in others if each.kind not in (*DATA, "NetworkPolicy")]
+        return replace(
+            report,
+            objects=(*services, *others),
+            workloads=tuple(map(renamed, report.workloads)),
+            harms=tuple(dict.fromkeys(map(renamed, report.harms))),
+            unknowns=tuple(dict.fromkeys(map(renamed, report.unknowns))),
+        )
+
+    def _change_of(self, service: str) -> ObjectChange:
+        before = [each for each in self.before if service_of(each) == service]
+        after = [each for each in self.after if service_of(each) == service]
+        action = "delete" if service not in self.titles else "update" if before else "create"
+        keys = changed_keys(before, after) if action == "update" and after else []
+        name = self.titles.get(service, service)
+        fields = (", ".join(keys),) if keys else ()
+        return ObjectChange(kind="service", namespace="", name=name, action=action, fields=fields)

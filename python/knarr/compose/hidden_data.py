@@ -1,0 +1,56 @@
+"""Finds the data that a release hides from its services, by comparing the tables of data before and after it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from knarr.compose.component import Component
+from knarr.diagnosis.data_losses import data_losses
+from knarr.diagnosis.data_table import data_table
+from knarr.kits.objects import Object, name_of
+
+
+class Release(NamedTuple):
+    components: Sequence[Component]
+    replaced: Sequence[Object]  # the present workloads that it updates or removes
+    untouched: Sequence[Object]  # those of other profiles
+    claims: Sequence[Object]  # the project's present ones
+    new_claims: Sequence[str]
+
+
+def find_hidden_data(release: Release) -> list[tuple[Object, str]]:
+    """Each workload or claim, with its warning."""
+    before = _as_running(release.replaced)
+    after = _as_running([each.workload for each in release.components])
+    titles = {each.name: each.title for each in release.components}
+    present = {name_of(each): each for each in release.replaced}
+    lost_paths = [
+        (present[name], titles[name] + loss.text.removeprefix("it"))
+        for loss in data_losses(before, after)
+        if (name := loss.path.workload.name) in titles
+    ]
+    if lost_paths or not release.new_claims:
+        return lost_paths
+    # After `down`, or for a renamed service, only the claims show that a volume may have been renamed.
+    of_other_profiles = _claims(_as_running(release.untouched)) - _claims(before)
+    used = _claims(after) | of_other_profiles
+    text = f"the volume {release.new_claims[0]} starts empty, and nothing is copied from the volume"
+    return [(each, f"{text} {name_of(each)}") for each in release.claims if name_of(each) not in used]
+
+
+def _claims(workloads: Sequence[Object]) -> set[str]:
+    return {row.claim for row in data_table(workloads).values()}
+
+
+def _as_running(workloads: Sequence[Object]) -> list[Object]:
+    """A service's paths count also while it does not run, and if it turns from a Job into a Deployment."""
+    return [
+        {
+            "apiVersion": "apps/v1",
+            "kind": "Deployment",
+            "metadata": {"name": name_of(each)},
+            "spec": {"template": each["spec"]["template"]},
+        }
+        for each in workloads
+    ]
