@@ -19,7 +19,7 @@ from knarr.conventions import resource_claims
 ADDRESSES: Final = "knarr.dev/real-addresses"
 #: The API version of an owner that was not copied. No server has it, so the garbage collector keeps the dependents.
 UNKNOWN_OWNER: Final = "not-copied.knarr.dev/v1"
-#: The finalizers that a controller of the copy removes. All others are assumed to be removed at once.
+#: The finalizers that a controller of the copy removes. It never sees the others.
 _FINALIZERS: Final = (
     "foregroundDeletion",
     "orphan",
@@ -52,6 +52,7 @@ class Cleaner:
         self._key = os.urandom(32)  # It never leaves this process, so the copy cannot test guesses of a value.
         self._masks: set[str] = set()
         self._addresses = 0
+        self.dropped_finalizers: dict[tuple[str, str, str], list[str]] = {}  # By kind, namespace and name.
 
     def clean(self, resource: Resource, item: Object) -> Object:
         """Return a cleaned object or merge patch. The argument is not changed."""
@@ -68,6 +69,11 @@ class Cleaner:
             self._addresses += 1
             status = _without(item["status"], "hostIP", "hostIPs")
             item["status"] = status | addresses
+        elif resource == resources.ENDPOINT_SLICES and item.get("endpoints"):
+            item["endpoints"] = [
+                each | {"addresses": list(map(self._mask_address, each.get("addresses") or ()))}
+                for each in item["endpoints"]
+            ]
         elif resource == resources.JOBS and item.get("spec"):  # The copy's clock jumps, which must not end a Job.
             item["spec"] = _without(item["spec"], "activeDeadlineSeconds")
         elif resource == resources.RESOURCE_SLICES and (item.get("spec") or {}).get("devices"):
@@ -82,8 +88,12 @@ class Cleaner:
 
     def _clean_metadata(self, resource: Resource, metadata: Object) -> Object:
         metadata = _without(metadata, "managedFields") if resource in _WITHOUT_MANAGERS else dict(metadata)
-        if kept := [each for each in metadata.pop("finalizers", None) or () if each in _FINALIZERS]:
+        finalizers = metadata.pop("finalizers", None) or ()
+        if kept := [each for each in finalizers if each in _FINALIZERS]:
             metadata["finalizers"] = kept
+        if len(kept) < len(finalizers) and "deletionTimestamp" not in metadata:
+            key = resource.kind, metadata.get("namespace", ""), metadata.get("name", "")
+            self.dropped_finalizers[key] = [each for each in finalizers if each not in kept]
         if owners := metadata.get("ownerReferences"):
             namespace = metadata.get("namespace", "")
             metadata["ownerReferences"] = [
@@ -91,6 +101,15 @@ class Cleaner:
                 for each in owners
             ]
         return metadata
+
+    def _mask_address(self, address: str) -> str:
+        """An unreachable address that changes with the real one. One that returns from the copy stays as it is."""
+        if address not in self._masks:
+            network = _DISCARDED_RANGE if ":" in address else _RESERVED_RANGE
+            digest = hmac.digest(self._key, address.encode(errors="replace"), "sha256")
+            address = str(network[1 + int.from_bytes(digest[:3])])
+            self._masks.add(address)
+        return address
 
     def _mask_secret(self, secret: Object) -> None:
         """Equal values get equal masks. Fields that a Secret does not have may be misspelled ones, and are dropped."""

@@ -36,9 +36,13 @@ HARM_TYPES: Final = (
 )
 UNKNOWN_TYPES: Final[tuple[str, ...]] = (
     "data-at-risk",
+    "finalizer",
     "missing-image",
+    "not-judged",
+    "not-read",
     "operator",
     "pull-secret",
+    "ungated",
 )  # fmt: skip
 
 

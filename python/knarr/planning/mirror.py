@@ -22,6 +22,7 @@ from knarr.client.errors import Conflict, Forbidden, Invalid, NotFound, TooManyR
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.client.wire import finish
+from knarr.planning.changed_fields import changed_fields
 from knarr.planning.child import Child, resource_fields
 from knarr.planning.dry_runs import DryRuns
 from knarr.planning.errors import CommandStuck, NamespaceNotCopied, PlanError
@@ -29,6 +30,7 @@ from knarr.planning.guard import Target, decoded, parse_path, request_of
 from knarr.planning.kinds import COPIED
 from knarr.planning.report import ObjectChange
 from knarr.planning.snapshot import Snapshot
+from knarr.planning.writes import Write
 
 _JSON: Final = "application/json"
 #: A command that sleeps this often while the copy is at rest waits in vain. A drain retries after five sleeps.
@@ -60,8 +62,9 @@ class Mirror:
         self._child = child
         self._dry_runs = dry_runs
         self._resources = {(each.resource.group, each.resource.plural): each.resource for each in snapshot.served}
-        self._copied = {(each.group, each.version, each.plural): each for each in COPIED}
+        self._copied = {(each.group, each.version, each.plural): each for each in (*COPIED, *snapshot.gateway_kinds)}
         self._changes: dict[Key, ObjectChange] = {}
+        self._writes: dict[Key, Write] = {}
         self._written: dict[Key, Object | None] = {}  # Each object after its last write, or None if it was deleted.
         self.idle_sleeps = 0
         self.blocked_pods: set[tuple[str, str]] = set()  # Their last eviction was refused.
@@ -72,6 +75,10 @@ class Mirror:
     @property
     def changes(self) -> list[ObjectChange]:
         return sorted(self._changes.values())
+
+    @property
+    def writes(self) -> list[Write]:
+        return list(self._writes.values())
 
     async def do(self, method: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         verb, path, body = request_of(method, arguments)
@@ -146,7 +153,8 @@ class Mirror:
                     self._write_to_copy(resource, write, None)
             response = self._write_to_copy(resource, _for_copy(resource, target, write, before, result), result)
         if not write.is_dry_run and (before is None or _content(before) != _content(response)):
-            self._record(target, "create" if before is None else "update", response)
+            is_guess = resource is None and result is None
+            self._record(target, before, response, is_guess=is_guess)
             if resource == resources.NAMESPACES:
                 self._child.call("react")  # Pods need its ServiceAccount.
         return response
@@ -202,13 +210,14 @@ class Mirror:
         if self._held(target) and (before is not None or result is None):
             response = self._in_copy("DELETE", path, options)
         elif resource == resources.CUSTOM_RESOURCE_DEFINITIONS:
-            for kind in (each for each in self._snapshot.owner_kinds if each.group_resource == target.name):
+            custom_kinds = (*self._snapshot.owner_kinds, *self._snapshot.gateway_kinds)
+            for kind in (each for each in custom_kinds if each.group_resource == target.name):
                 for item in self._in_copy("GET", kind.path())["items"]:
                     self._in_copy("DELETE", kind.path(item["metadata"].get("namespace", ""), item["metadata"]["name"]))
         for kind in self._snapshot.owner_kinds:
             if kind.group_resource == resource.group_resource and _key(target) not in self._written:
                 self._in_copy("DELETE", kind.path(target.namespace, target.name), options)
-        self._record(target, "delete", None)
+        self._record(target, before, None)
         while self.awaits_deletion(resource) and self._is_still_there(target, before):
             if not self._child.call("step"):
                 raise CommandStuck(f"{resource.kind} {target.name} is never gone")
@@ -232,13 +241,22 @@ class Mirror:
         self.idle_sleeps = 0
         return response
 
-    def _record(self, target: Target, action: str, item: Object | None) -> None:
+    def _record(self, target: Target, before: Object | None, item: Object | None, *, is_guess: bool = False) -> None:
+        action = "delete" if item is None else "create" if before is None else "update"
         name = target.name or (item or {})["metadata"].get("generateName", "")
         key = _key(target._replace(name=name))
         if (earlier := self._changes.get(key)) and action != "delete":
             action = "create" if earlier.action == "create" else "update"
-        kind = self._resources[target.group, target.plural].kind
-        self._changes[key] = ObjectChange(kind=kind, namespace=target.namespace, name=name, action=action)
+        held = self._held(target)
+        resource = replace(self._resources[target.group, target.plural], version=target.version)
+        first = self._writes[key].before if key in self._writes else before
+        after = self._current(target) if held and target.subresource else item
+        self._writes[key] = Write(resource, target.namespace, name, first, after, is_copied=held is not None)
+        is_whole = not is_guess and bool(held or not target.subresource)
+        fields = changed_fields(resource.kind, first, after) if is_whole else ()
+        self._changes[key] = ObjectChange(
+            kind=resource.kind, namespace=target.namespace, name=name, action=action, fields=fields
+        )
         self._written[key] = item
         self._dry_runs.note(target, is_deletion=item is None)
         self.idle_sleeps = 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from dataclasses import asdict
-from typing import Final
+from functools import partial
 
 from knarr.client import resources
 from knarr.client.bin_forecast import bin_problems
@@ -18,14 +18,13 @@ from knarr.planning.errors import CommandStuck, NamespaceNotCopied, PlanError
 from knarr.planning.guard import read_only
 from knarr.planning.mirror import Mirror
 from knarr.planning.report import Harm, PlanReport, Unknown, WorkloadChange
+from knarr.planning.report_text import STANDING_ASSUMPTIONS
 from knarr.planning.snapshot import Snapshot
-
-_ASSUMPTIONS: Final = (
-    "new pods become Ready",
-    "stopped pods end in time",
-    "operators, autoscalers and CronJobs do nothing",
-)
-_EXTENSIONS: Final = ("WebhookConfiguration", "AdmissionPolicy", "AdmissionPolicyBinding")
+from knarr.planning.sockets import read_sockets
+from knarr.planning.unknowns import find_unknowns
+from knarr.planning.unknowns.census import Census
+from knarr.planning.unknowns.change import Change
+from knarr.planning.unknowns.operators import split_budgets
 
 
 class Rehearsal:
@@ -38,11 +37,14 @@ class Rehearsal:
         self._child = child
         self._snapshot = snapshot = Snapshot(real, namespaces)
         self._dry_runs = DryRuns(real)
-        self.assumptions = list(_ASSUMPTIONS)
+        self.assumptions = list(STANDING_ASSUMPTIONS)
+        self._census = Census()
         child.admit = self._dry_runs.admit
+        child.read_sockets = partial(read_sockets, real)
         child.call("open", service_range=snapshot.service_range, coverage=asdict(snapshot.coverage))
         for resource, objects in snapshot.batches():
             if objects:
+                self._census.note(resource, objects)
                 child.call("load", resource=resource_fields(resource), objects=objects)
         child.call(
             "start",
@@ -81,23 +83,35 @@ class Rehearsal:
         if stuck and not any(each.type == "budget" for each in harms):
             message = f"the command does not finish: {str(stuck) or 'what it waits for never happens'}"
             harms.append(Harm(type="stuck", kind="", namespace="", name="", message=message))
+        harms, budgets = split_budgets(self._census, harms)
         workloads = [WorkloadChange(**each | {"reasons": tuple(each["reasons"])}) for each in found["workloads"]]
-        objects = self.mirror.changes
+        unknowns = [*self.unknowns, *budgets, *(Unknown(**each) for each in found["unknowns"])]
+        named = {each.title for each in unknowns}
+        unknowns += [each for each in find_unknowns(self._change(workloads)) if each.title not in named]
         assumptions = [*self.assumptions, *found["assumptions"]]
         if unasked := self._dry_runs.unasked:
             assumptions.append(
                 f"webhooks and policies accept {format_names(sorted(unasked))} (no dry run was possible)"
             )
-        if any(each.kind.endswith(_EXTENSIONS) for each in objects):
-            assumptions.append("webhooks and admission policies work as before the change")
         return PlanReport(
             change=change,
-            objects=tuple(objects),
+            objects=tuple(self.mirror.changes),
             workloads=tuple(sorted(workloads)),
             harms=tuple(sorted(harms)),
             assumptions=tuple(assumptions),
-            unknowns=tuple(sorted([*self.unknowns, *(Unknown(**each) for each in found["unknowns"])])),
+            unknowns=tuple(sorted(unknowns)),
             unread=tuple(self._snapshot.coverage.unread()),
+        )
+
+    def _change(self, workloads: list[WorkloadChange]) -> Change:
+        return Change(
+            real=self.real,
+            served=self._snapshot.served,
+            coverage=self._snapshot.coverage,
+            census=self._census,
+            finalizers=self._snapshot.cleaner.dropped_finalizers,
+            writes=self.mirror.writes,
+            workloads=workloads,
         )
 
 

@@ -1,0 +1,24 @@
+"""Finds the consequences of a change that its copy cannot show. Each one makes the verdict "cannot tell".
+
+operators.py   a program that does not run in the copy decides
+unjudged.py    the copy ignores what is written; for RBAC, see permissions.py
+releases.py    the copy's pods always work, and nothing would hold back real ones that do not
+unread.py      the copy lacks something that matters to this change
+
+They ask change.py, which reads the real cluster only for what the change touches.
+"""
+
+from __future__ import annotations
+
+from knarr.planning.report import Unknown
+from knarr.planning.unknowns import operators, releases, unjudged, unread
+from knarr.planning.unknowns.change import Change
+
+
+def find_unknowns(change: Change) -> list[Unknown]:
+    """At most one for each object: the first, which is the most specific."""
+    found: dict[str, Unknown] = {}
+    for module in (operators, releases, unjudged, unread):
+        for each in module.find(change):
+            found.setdefault(each.title, each)
+    return list(found.values())

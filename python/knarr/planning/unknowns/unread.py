@@ -1,0 +1,76 @@
+"""What could not be read, and matters to this change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from knarr.client import resources
+from knarr.client.protocol import Resource
+from knarr.conventions.pod_needs import pod_needs
+from knarr.conventions.workload_kinds import POD_SPEC_PATHS
+from knarr.kits.objects import at
+from knarr.kits.text.wording import format_count, format_names
+from knarr.planning.kinds import COPIED
+from knarr.planning.report import Unknown
+from knarr.planning.unknowns.census import Ref
+from knarr.planning.unknowns.change import Change, changes_content, ref_of, unknown
+from knarr.planning.writes import Write
+
+_NEEDED: Final = {
+    each.kind: each for each in (resources.CONFIG_MAPS, resources.SECRETS, resources.PERSISTENT_VOLUME_CLAIMS)
+}
+
+
+def find(change: Change) -> Iterator[Unknown]:
+    """Call it last, because it reports the reads of the others."""
+    for write in change.writes:
+        if message := _about_write(change, write):
+            yield unknown("not-read", ref_of(write), message)
+    has = change.coverage.has
+    for each in change.workloads:
+        replaced = format_count(each.restart + each.move, "pod")
+        if not each.ready_before or each.ready_lowest == each.ready_before:
+            continue
+        if each.restart + each.move and not each.ready_lowest and not has(resources.NODES):
+            message = _message(resources.NODES, f"whether there is room for {replaced} after the old ones have stopped")
+        elif each.move and not has(resources.POD_DISRUPTION_BUDGETS, each.namespace):
+            message = _message(resources.POD_DISRUPTION_BUDGETS, f"whether {replaced} may be evicted")
+        elif not has(resources.SERVICES, each.namespace):
+            message = _message(resources.SERVICES, "which addresses lead to the pods that stop")
+        else:
+            continue
+        yield unknown("not-read", ref_of(each), message)
+    failed: dict[tuple[str, str], list[str]] = {}
+    for (resource, namespace), question in change.failed_reads.items():
+        failed.setdefault((namespace, question), []).append(resource.plural)
+    for (namespace, question), plurals in failed.items():
+        subject = Ref("Namespace", "", namespace) if namespace else Ref("", "", "")
+        yield unknown("not-read", subject, f"{format_names(plurals)} could not be read, so it is open {question}")
+
+
+def _message(resource: Resource, question: str) -> str:
+    return f"{resource.plural} could not be read, so it is open {question}"
+
+
+def _about_write(change: Change, write: Write) -> str:
+    resource, has = write.resource, change.coverage.has
+    if resource not in COPIED or not changes_content(write):
+        return ""
+    if resource == resources.NAMESPACES:
+        missing = [each for each in COPIED if each.namespaced and not has(each, write.name)]
+        return _message(missing[0], "what goes with this namespace") if missing and write.after is None else ""
+    is_new = write.before is None and write.after is not None
+    if not has(resource, write.namespace) and not is_new:
+        return _message(resource, "what this change does to pods and data")
+    if not resource.namespaced and not is_new and not has(resources.PODS):
+        return _message(resources.PODS, "what this change does in other namespaces")
+    if resource.kind in POD_SPEC_PATHS and write.after is not None:
+        old, new = (at(each, *POD_SPEC_PATHS[resource.kind]) for each in (write.before, write.after))
+        known = {each[:3] for each in pod_needs(old)} if old else set()
+        for need in pod_needs(new):
+            source = _NEEDED.get(need.kind)
+            is_written = Ref(need.kind, write.namespace, need.name) in change.written
+            if source and not has(source, write.namespace) and need[:3] not in known and not is_written:
+                return _message(source, f"whether its pods find the {need.kind} {need.name}")
+    return ""

@@ -1,0 +1,18 @@
+"""An object that a change writes, as it is before and after."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from knarr.client.protocol import Object, Resource
+
+
+class Write(NamedTuple):
+    """`before` is None if the object is new or unreadable, and `after` if it is deleted. Secrets are masked."""
+
+    resource: Resource
+    namespace: str
+    name: str
+    before: Object | None
+    after: Object | None
+    is_copied: bool = True  # Whether the copy holds its kind, in this version.
