@@ -169,7 +169,16 @@ def plan(real, capsys, *arguments):
 
 def plan_apply(real, capsys, folder, *objects):
     (folder / "app.yaml").write_text("---\n".join(map(yaml_dump, objects)))
-    return plan(real, capsys, "apply", "--server-side", "--force-conflicts", "-f", str(folder / "app.yaml"))
+    return plan(
+        real,
+        capsys,
+        "apply",
+        "--server-side",
+        "--field-manager=knarr-client",
+        "--force-conflicts",
+        "-f",
+        str(folder / "app.yaml"),
+    )
 
 
 def check(report, expected):

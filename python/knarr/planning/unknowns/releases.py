@@ -199,8 +199,9 @@ def _is_called(change: Change, namespace: str, service: Object) -> bool:
                 containers = template["spec"]["containers"]
                 settings += ([each.get(key) for key in ("env", "command", "args")] for each in containers)
                 used |= {use.name for use in pod_specs.configuration_uses(template["spec"]) if use.kind == "ConfigMap"}
-    maps = change.after(resources.CONFIG_MAPS, namespace, _WHO_CALLS) if used else []
-    settings += (each.get("data") for each in maps if name_of(each) in used)
+    if used and change.coverage.has(resources.CONFIG_MAPS, namespace):
+        maps = change.after(resources.CONFIG_MAPS, namespace, _WHO_CALLS)
+        settings += (each.get("data") for each in maps if name_of(each) in used)
     return any(isinstance(each, str) and as_host.search(each) for each in nested_values(settings))
 
 
