@@ -9,11 +9,12 @@ SYSTEM_DIRECTORY: Final = re.compile(
     r"/(etc|run|dev|bin|sbin|lib|lib64|usr/(s?bin|lib\w*|include|share/(doc|man|locale|zoneinfo)|local/(s?bin|lib))"
     r"|var/(run|lock|lib/(apt|dpkg|rpm|dnf|yum|apk|ucf|systemd|nginx|php|clamav|logrotate)))"
 )
-DISPOSABLE_NAME: Final = re.compile(
-    r"(?i)\.?(te?mp|logs?|.*caches?_*|npm|pki|node_modules|site-packages|lost\+found|thumbs\.db)"
-    r"|.*[._](log(\.\w+)*|pid|lock|tmp|pyc|history)|.*(health|heartbeat|alive|ready|geoip|geolite).*"
+_DISPOSABLE: Final = (
+    r"\.?(te?mp|logs?|.*caches?_*|npm|pki|node_modules|site-packages|lost\+found|thumbs\.db)"
+    r"|.*[._](log(\.\w+)*|pid|lock|tmp|pyc|history)"
 )
-_SCRATCH_NAMES: Final = ("scratch", "sockets")
+DISPOSABLE_NAME: Final = re.compile(rf"(?i){_DISPOSABLE}|.*(health|heartbeat|alive|ready|geoip|geolite).*")
+_SCRATCH_DIRECTORY: Final = re.compile(rf"(?i){_DISPOSABLE}|scratch|sockets?")
 
 
 def is_scratch_path(path: str) -> bool:
@@ -21,4 +22,4 @@ def is_scratch_path(path: str) -> bool:
     parts = path.split("/")
     if any(SYSTEM_DIRECTORY.fullmatch("/".join(parts[: length + 1])) for length in range(len(parts))):
         return True
-    return any(each in _SCRATCH_NAMES or DISPOSABLE_NAME.fullmatch(each) for each in parts)
+    return any(map(_SCRATCH_DIRECTORY.fullmatch, parts))

@@ -66,6 +66,12 @@ class NodeImages:
     def _loaded(self) -> dict[str, tuple[str, ...]]:
         return loaded_images(self._inventory.get(resources.CONFIG_MAPS, LOADED_IMAGES))
 
+    def pulled_although_loaded(self, spec: Object) -> set[str]:
+        """The loaded images that a pod pulls at each start, although no registry may have them."""
+        containers = (*(spec.get("initContainers") or ()), *spec["containers"])
+        images = {each.get("image", "") for each in containers if each.get("imagePullPolicy") == "Always"}
+        return {each for each in images if self._loaded and full_image_name(each) in self._loaded}
+
     def missing(self, spec: Object, node: Object) -> MissingImage | None:
         """The first image that a pod lacks on a node. A hollow node starts any image."""
         if (at(node, "status", "nodeInfo", "containerRuntimeVersion") or "").startswith("hollow:"):

@@ -27,7 +27,14 @@ from knarr.planning.guard import Target
 from knarr.planning.kinds import Coverage
 from knarr.planning.report import Harm, Unknown
 
-_ADMITTING: Final = ("limitranges", "namespaces", "priorityclasses", "resourcequotas", "runtimeclasses")
+_ADMITTING: Final = (
+    "limitranges",
+    "namespaces",
+    "priorityclasses",
+    "resourcequotas",
+    "runtimeclasses",
+    "serviceaccounts",
+)
 #: Only the message has the amounts. Source: apiserver `pkg/admission/plugin/resourcequota`.
 _EXCEEDED: Final = re.compile(r"exceeded quota: .*, used: (\S+), limited: (\S+)")
 

@@ -24,8 +24,8 @@ from knarr.planning.kinds import Coverage
 from knarr.planning.pod_data import EndedPod
 from knarr.planning.report import Harm, Unknown
 
-#: The types of harm which already say that a workload's new pods do not start.
-_FAILED_STARTS: Final = ("admission", "pending", "quota", "rollback")
+#: The types of harm which already say that a workload gets no new pods, unless they are brief.
+_FAILED_STARTS: Final = ("admission", "degraded", "downtime", "pending", "quota", "rollback", "stopped")
 
 Selectors = dict[Key, dict[str, str]]
 
@@ -60,7 +60,8 @@ class WorkloadChecks:
         before = Moment.of(course, course.before, self._before)
         after = Moment.of(course, self._inventory.state, Outlines(self._inventory))
         touched = data_harms.touched_workloads(before, after)
-        failed = {Ref(each.kind, each.namespace, each.name) for each in earlier if each.type in _FAILED_STARTS}
+        lasting = (each for each in earlier if each.type in _FAILED_STARTS and each.impact != "brief")
+        failed = {Ref(each.kind, each.namespace, each.name) for each in lasting}
         found = [
             *self._with_details(earlier, before),
             *data_harms.path_harms(before, after, touched, self._takeovers(before, after)),
@@ -106,6 +107,11 @@ class WorkloadChecks:
         for ref in sorted(refs & after.outlines.workloads.keys()):
             workload = after.outlines.workload(ref)
             spec = pod_spec_of(workload)
+            earlier = pod_spec_of(before.outlines.workload(ref)) if ref in before.outlines.workloads else None
+            pulled = self._images.pulled_although_loaded(spec)
+            for image in sorted(pulled - self._images.pulled_although_loaded(earlier) if earlier else pulled):
+                text = f"its pull policy is Always, so a registry must have the loaded image {image}"
+                yield unknown("missing-image", ref, text)
             has_new_pods = after.uids(ref) - before.uids(ref)
             for node in after.outlines.places(workload) if has_new_pods and any(local_images(spec)) else ():
                 if missing := self._images.missing(spec, node):

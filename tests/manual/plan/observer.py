@@ -14,6 +14,8 @@ COUNTS = ("start", "restart", "move", "stop", "pending")
 READY_COUNTS = ("readyBefore", "readyLowest", "readyAfter")
 
 Harm = tuple[str, str]
+#: These would show only at a later restart, or in real containers.
+UNOBSERVED = ("cannot-start", "data-hidden")
 """Its type, and the name of the object."""
 
 
@@ -28,7 +30,8 @@ class Outcome:
     @staticmethod
     def of_plan(plan: Object) -> Outcome:
         counts = {each["name"]: {key: each[key] for key in COUNTS + READY_COUNTS} for each in plan["workloads"]}
-        return Outcome(counts, frozenset((each["type"], each["name"]) for each in plan["harms"]))
+        harms = (each for each in plan["harms"] if each["type"] not in UNOBSERVED)
+        return Outcome(counts, frozenset((each["type"], each["name"]) for each in harms))
 
 
 def differences(planned: Outcome, real: Outcome) -> list[str]:

@@ -24,6 +24,7 @@ from .container_mounts import RunningContainer, open_in_root
 ENTRIES_MAX: Final = 2000  # of one tree
 DEPTH_MAX: Final = 12
 START_UP_SECONDS: Final = 30.0  # What is written earlier can be written again at the next start.
+_START_LAG_SECONDS: Final = 5.0  # The runtime records a start after the process has begun.
 LARGE_BYTES: Final = 1 << 20
 _OPEN: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _DATABASE: Final = re.compile(
@@ -80,7 +81,7 @@ def find_unkept_data(container: RunningContainer, paths: Sequence[str], prepared
     except OSError:  # Without a result, a reader assumes that there may be data.
         return
     of_image = [each.point for each in mounts if _IMAGE_VOLUME.fullmatch(each.source)]
-    since = dict.fromkeys(of_image, container.started) | dict.fromkeys(paths, prepared)
+    since = dict.fromkeys(of_image, container.started - _START_LAG_SECONDS) | dict.fromkeys(paths, prepared)
     points = {each.point for each in mounts}
     for path in (each for each in since if not is_scratch_path(each)):
         with (

@@ -5,7 +5,7 @@ import os
 
 import pytest
 from knarr.agent.server.container_mounts import RunningContainer
-from knarr.agent.server.stray_data import find_stray_data
+from knarr.agent.server.stray_data import find_stray_data, find_unkept_data
 
 STARTED = 1_000_000
 AT_START, LATER, IN_THE_IMAGE = 1, 100, -100
@@ -80,3 +80,31 @@ def test_links_do_not_lead_to_files_of_the_host(tmp_path):
     (tmp_path / "upper").mkdir()
     (tmp_path / "upper/data").symlink_to(tmp_path / "host")
     assert judge(tmp_path) is None
+
+
+def unkept(process, paths, mounts=""):
+    (process / "mountinfo").write_text(mounts)
+    found = find_unkept_data(RunningContainer("c", [process], STARTED, []), paths, STARTED - 1)
+    return {each.path: each.state for each in found}
+
+
+@pytest.mark.parametrize(
+    ("file", "seconds", "expected"),
+    [
+        ("rows", LATER, "unkept-data"),
+        ("a/shop.db", AT_START, "unkept-data"),
+        ("settings.json", AT_START, "unkept-files"),
+        ("of-an-init-container.db", -2, "unkept-nothing"),
+        ("server.log", LATER, "unkept-nothing"),
+    ],
+)
+def test_a_volume_of_the_pod_is_judged_by_what_its_containers_wrote(tmp_path, file, seconds, expected):
+    write(tmp_path / "root/data" / file, seconds)
+    assert unkept(tmp_path, ["/data"]) == {"/data": expected}
+
+
+def test_volumes_of_the_image_end_with_the_pod_too_and_caches_do_not_count(tmp_path):
+    write(tmp_path / "root/health/PG_VERSION", -0.1)
+    write(tmp_path / "root/var/cache/app/rows")
+    mounts = f"2 1 8:1 /docker/volumes/{'b' * 64}/_data /health rw - ext4 disk rw\n"
+    assert unkept(tmp_path, ["/var/cache/app"], mounts) == {"/health": "unkept-data"}
