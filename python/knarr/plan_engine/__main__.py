@@ -48,6 +48,10 @@ class _Parent:
         self.send({"admit": pod})
         return self.receive()
 
+    def read_sockets(self, node: str, namespace: str) -> Object:
+        self.send({"sockets": [node, namespace]})
+        return self.receive()
+
     def _leave_on_hangup(self) -> None:
         """The main thread may be busy for a long time."""
         poller = select.poll()
@@ -69,7 +73,7 @@ def main() -> None:
 
     with assembly.temporary_folder() as folder:
         parent = _Parent(folder)
-        control_plane = ControlPlane(folder, parent.admit)
+        control_plane = ControlPlane(folder, parent.admit, parent.read_sockets)
         while True:
             arguments = parent.receive()
             name = arguments.pop("call")

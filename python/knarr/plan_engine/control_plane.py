@@ -28,13 +28,17 @@ from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
 from knarr.kits.text.wording import format_names
 from knarr.plan_engine import explanations, harms
+from knarr.plan_engine.addresses import taken_ports
 from knarr.plan_engine.controllers import PodCreation, controller_names
 from knarr.plan_engine.course import Course, top_owner
-from knarr.plan_engine.inventory import Inventory, load_objects
+from knarr.plan_engine.entrance_harms import judge_entrances
+from knarr.plan_engine.inventory import Inventory, gateway_kind, load_objects
+from knarr.plan_engine.listening import Sockets, judge_probes
 from knarr.plan_engine.records import Key, Ref, State
 from knarr.plan_engine.steps import Steps
 from knarr.plan_engine.workloads import Findings, assess_workloads, new_pending_pods
 from knarr.planning.kinds import COPIED, Coverage
+from knarr.planning.report import Harm, Unknown
 
 _PLUGINS: Final = {
     resources.PRIORITY_CLASSES: "Priority",
@@ -60,11 +64,15 @@ def _has_contention(before: State, after: State) -> bool:
 
 
 class ControlPlane:
-    """Call `open`, `load` and `start` first, and `finish` last. `admit` asks the real cluster about a pod."""
+    """Call `open`, `load` and `start` first, and `finish` last. The two functions ask the real cluster."""
 
-    def __init__(self, folder: Path, admit: Callable[[Object], Object]) -> None:
+    def __init__(
+        self, folder: Path, admit: Callable[[Object], Object], read_sockets: Callable[[str, str], Object]
+    ) -> None:
         self._folder = folder
         self._admit = admit
+        self._read_sockets = read_sockets
+        self._gateway_kinds: list[Resource] = []
         self._config = assembly.create_certificates(folder)
         self._loop = assembly.JumpingLoop()
         self._stall_reasons: dict[Ref, str] = {}
@@ -86,6 +94,8 @@ class ControlPlane:
 
     def load(self, resource: list[Any], objects: list[Object]) -> None:
         load_objects(self._server, Resource(*resource), objects)
+        if Resource(*resource) == resources.CUSTOM_RESOURCE_DEFINITIONS:
+            self._gateway_kinds += filter(None, map(gateway_kind, objects))
 
     def start(self, coverage: Object, owner_kinds: list[list[Any]], scheduler_names: list[str], is_knarr: bool) -> None:
         """Start the controllers, and let happen what would happen without the change."""
@@ -93,14 +103,17 @@ class ControlPlane:
         kubeconfig = self._config.paths.admin_kubeconfig
         assembly.write_kubeconfig(self._folder, self._server.port, kubeconfig)
         self._client = HttpClient(load_kubeconfig(kubeconfig), wire=Blocking())
-        self._inventory = inventory = Inventory(self._server)
+        self._inventory = inventory = Inventory(self._server, self._gateway_kinds)
         inventory.refresh()
         self._creation = PodCreation(self._admit, inventory.state)
-        self._start_controllers([*COPIED, *(Resource(*each) for each in owner_kinds)], is_knarr)
+        self._start_controllers([*COPIED, *self._gateway_kinds, *(Resource(*each) for each in owner_kinds)], is_knarr)
         self._steps = Steps(inventory, Coverage(**coverage), self._creation, self._loop, scheduler_names)
         self._steps.settle()
         self._earlier_refusals = frozenset(self._creation.refusals)
         self._creation.begin_change()
+        self._coverage = Coverage(**coverage)
+        self._is_knarr = is_knarr
+        self._first_revision = self._server.store.revision()
         self._course = Course(inventory.state)
         self._steps.on_moment = lambda: self._course.observe(inventory.state)
         self._steps.on_stall = self._explain_stalled_rollouts
@@ -180,15 +193,28 @@ class ControlPlane:
         )
         workloads, found = assess_workloads(course, after, findings)
         found += harms.storage_harms(course.before, after, bin_problems)
-        found += harms.service_harms(course, after)
+        at_entrances = self._judge_entrances()
+        found += (each for each in at_entrances if isinstance(each, Harm))
         found += harms.control_plane_harms(course.before, after)
         found += explanations.budget_harms(self._inventory, [(namespace, name) for namespace, name in blocked_pods])
         return {
             "workloads": list(map(asdict, workloads)),
             "harms": list(map(asdict, found)),
-            "unknowns": [],
+            "unknowns": [asdict(each) for each in at_entrances if isinstance(each, Unknown)],
             "assumptions": self._assumptions(),
         }
+
+    def _judge_entrances(self) -> list[Harm | Unknown]:
+        course, inventory, after = self._course, self._inventory, self._inventory.state
+        course.observe(after)
+        kinds = resources.CONFIG_MAPS, resources.SECRETS
+        edited = {ref for each in kinds for ref in inventory.written_since(self._first_revision, each)}
+        sockets = Sockets(course.before, self._read_sockets, edited)
+        return [
+            *judge_entrances(course, after, sockets, self._coverage),
+            *judge_probes(course, after, sockets),
+            *(taken_ports(course, after) if self._is_knarr else ()),
+        ]
 
     def _assumptions(self) -> list[str]:
         after = self._inventory.state

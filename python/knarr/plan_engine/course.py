@@ -3,10 +3,38 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from typing import NamedTuple, TypeVar
 
+from knarr.client.protocol import Object
 from knarr.conventions.workload_kinds import INTERMEDIATE_KINDS
-from knarr.plan_engine.records import Key, Pod, Ref, Service, State
+from knarr.plan_engine.records import Key, Pod, Ref, State
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class Moment(NamedTuple):
+    """What has changed since the moment before. None stands for an object that is gone."""
+
+    pods: dict[Key, Pod | None]
+    routing: dict[Ref, Object | None]
+
+    def apply(self, state: State) -> None:
+        _update(state.pods, self.pods)
+        _update(state.routing, self.routing)
+
+
+def _changes(old: dict[K, V], new: dict[K, V]) -> dict[K, V | None]:
+    changed: dict[K, V | None] = {key: value for key, value in new.items() if old.get(key) is not value}
+    return changed | dict.fromkeys(old.keys() - new.keys())
+
+
+def _update(table: dict[K, V], changes: dict[K, V | None]) -> None:
+    for key, value in changes.items():
+        if value is None:
+            del table[key]
+        else:
+            table[key] = value
 
 
 class Course:
@@ -18,8 +46,8 @@ class Course:
         self.disruptions: dict[str, str] = {}  # The reason for which a pod was evicted, by its uid.
         self.ready_before = self.count_ready(state)
         self.ready_lowest = Counter(self.ready_before)
-        self._endpoints = find_endpoints(state, state.services)  # Of the Services that have always had one.
-        self.lost_endpoints: set[Key] = set()
+        self.moments: list[Moment] = []
+        self._latest = State(pods=dict(state.pods), routing=dict(state.routing))
         self.restarted: set[str] = set()  # The pods whose containers have got other images.
 
     def observe(self, state: State) -> None:
@@ -33,19 +61,10 @@ class Course:
             state = state.copy()
             state.pods.update({key: state.pods[key]._replace(is_ready=False) for key in restarting})
         self.ready_lowest &= self.count_ready(state)
-        self._check_endpoints(state)
-
-    def _check_endpoints(self, state: State) -> None:
-        doubtful = {
-            key
-            for key, pod in self._endpoints.items()
-            if key in state.services and not _is_endpoint(state.services[key], state.pods.get(pod))
-        }
-        others = find_endpoints(state, doubtful)
-        self._endpoints |= others
-        for key in doubtful - others.keys():
-            del self._endpoints[key]
-            self.lost_endpoints.add(key)
+        moment = Moment(_changes(self._latest.pods, state.pods), _changes(self._latest.routing, state.routing))
+        if moment.pods or moment.routing:
+            moment.apply(self._latest)
+            self.moments.append(moment)
 
     def _begins_restart(self, old: Pod, new: Pod) -> bool:
         return (
@@ -70,27 +89,3 @@ def top_owner(state: State, owner: Ref) -> Ref:
     """The workload that users know a pod's direct owner by."""
     workload = state.workloads.get(owner)
     return workload.owner if workload and workload.owner and owner.kind in INTERMEDIATE_KINDS else owner
-
-
-def find_endpoints(state: State, services: Collection[Key]) -> dict[Key, Key]:
-    """For each of the Services that has one, a pod that gets its connections."""
-    labels = {(key[0], label) for key in services for label in state.services[key].selector}
-    by_label: dict[tuple[str, tuple[str, str]], list[Key]] = {}
-    for key, pod in state.pods.items() if labels else ():
-        for label in pod.labels:
-            if (key[0], label) in labels:
-                by_label.setdefault((key[0], label), []).append(key)
-    found = {}
-    for key in services:
-        service = state.services[key]
-        candidates = min((by_label.get((key[0], label), []) for label in service.selector), key=len, default=[])
-        if pod_key := next((each for each in candidates if _is_endpoint(service, state.pods[each])), None):
-            found[key] = pod_key
-    return found
-
-
-def _is_endpoint(service: Service, pod: Pod | None) -> bool:
-    if pod is None or pod.phase != "Running" or not (pod.is_ready or service.publishes_unready):
-        return False
-    has_port = not service.port_names or any(each in pod.port_names for each in service.port_names)
-    return has_port and all(label in pod.labels for label in service.selector)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from knarr.apiserver import ApiServer
@@ -11,7 +12,9 @@ from knarr.client.pages import Query, read_items
 from knarr.client.protocol import Object, Resource
 from knarr.client.workload_resources import workload_resources
 from knarr.conventions.workload_kinds import SELECTOR_KINDS
+from knarr.diagnosis.entrances.objects import GROUPS
 from knarr.errors import NotFound
+from knarr.kits.objects import name_of, namespace_of
 from knarr.plan_engine import records
 from knarr.plan_engine.records import Key, Ref, State
 
@@ -23,10 +26,20 @@ _TABLES: Final[dict[Resource, tuple[str, Callable[[Object], Any]]]] = {
     resources.NODES: ("nodes", records.node_record),
     resources.PERSISTENT_VOLUME_CLAIMS: ("claims", records.claim_record),
     resources.PERSISTENT_VOLUMES: ("volumes", records.volume_record),
-    resources.SERVICES: ("services", records.service_record),
     resources.RESOURCE_CLAIMS: ("allocations", records.allocation_record),
     **dict.fromkeys(_WORKLOADS, ("workloads", records.workload_record)),
 }
+_ROUTING: Final = (
+    resources.SERVICES,
+    resources.ENDPOINT_SLICES,
+    resources.INGRESSES,
+    resources.INGRESS_CLASSES,
+    resources.NETWORK_POLICIES,
+    resources.SECRETS,
+    resources.NAMESPACES,
+)
+#: These tables hold several kinds, so their keys are `Ref`s.
+_MIXED: Final = ("workloads", "routing")
 
 
 def place_of(resource: Resource) -> tuple[str, str, str]:
@@ -45,11 +58,22 @@ def load_objects(server: ApiServer, resource: Resource, objects: list[Object]) -
         server.definitions.reconcile()
 
 
+def gateway_kind(definition: Object) -> Resource | None:
+    """The kind of a copy's CRD, if the table of entrances reads it."""
+    spec, names = definition["spec"], definition["spec"]["names"]
+    if GROUPS.get(names["kind"]) != spec["group"]:
+        return None
+    version = spec["versions"][0]["name"]
+    return Resource(spec["group"], version, names["plural"], names["kind"], spec["scope"] == "Namespaced")
+
+
 class Inventory:
     """`state` is current after `refresh`. `version` grows whenever a record changes."""
 
-    def __init__(self, server: ApiServer) -> None:
+    def __init__(self, server: ApiServer, gateway_kinds: Iterable[Resource] = ()) -> None:
         self.server = server
+        routing = {each: ("routing", partial(records.routing_record, each)) for each in (*_ROUTING, *gateway_kinds)}
+        self._tables = _TABLES | routing
         self.state = State()
         self.version = 0
         self._revision = 0
@@ -58,7 +82,7 @@ class Inventory:
         revision = self.server.store.revision()
         if revision == self._revision:
             return
-        for resource in _TABLES:
+        for resource in self._tables:
             changed = (
                 self.server.machinery.changed_keys(*place_of(resource), self._revision) if self._revision else None
             )
@@ -67,6 +91,13 @@ class Inventory:
             for namespace, _, name in (each.partition("/") for each in set(changed or ())):
                 self._put(resource, (namespace, name), self.get(resource, (namespace, name)))
         self._revision = revision
+
+    def written_since(self, revision: int, resource: Resource) -> set[Ref]:
+        """All objects count as written if the store no longer knows."""
+        changed = self.server.machinery.changed_keys(*place_of(resource), revision)
+        if changed is None:
+            changed = [f"{namespace_of(each)}/{name_of(each)}" for each in self.objects(resource)]
+        return {Ref(resource.kind, *each.split("/", 1)) for each in changed}
 
     def get(self, resource: Resource, key: Key) -> Object | None:
         try:
@@ -88,8 +119,8 @@ class Inventory:
         return read_items(get, {"limit": str(_PAGE)})
 
     def _list(self, resource: Resource) -> None:
-        table = getattr(self.state, _TABLES[resource][0])
-        gone = {key[-2:] for key in table if resource not in _WORKLOADS or key.kind == resource.kind}
+        name = self._tables[resource][0]
+        gone = {key[-2:] for key in getattr(self.state, name) if name not in _MIXED or key.kind == resource.kind}
         for item in self.objects(resource):
             key = item["metadata"].get("namespace", ""), item["metadata"]["name"]
             gone.discard(key)
@@ -98,9 +129,9 @@ class Inventory:
             self._put(resource, key, None)
 
     def _put(self, resource: Resource, key: Key, item: Object | None) -> None:
-        name, to_record = _TABLES[resource]
+        name, to_record = self._tables[resource]
         table = getattr(self.state, name)
-        full_key = Ref(resource.kind, *key) if name == "workloads" else key
+        full_key = Ref(resource.kind, *key) if name in _MIXED else key
         record = None if item is None else to_record(item)
         if record == table.get(full_key):
             return

@@ -5,10 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from knarr.client.protocol import Object
+from knarr.client.protocol import Object, Resource
 from knarr.controllers.storage._rows import PROVISIONED_BY, PROVISIONER, SELECTED_NODE
 from knarr.conventions.pod_claims import claim_names
 from knarr.kits.objects import (
+    annotations_of,
     condition_status,
     find_condition,
     find_controller,
@@ -16,11 +17,14 @@ from knarr.kits.objects import (
     is_ready,
     is_terminating,
 )
+from knarr.plan_engine.programs import Program, program_of
 from knarr.planning.cleaning import ADDRESSES
 from knarr.planning.substitutes import ASSUMED
 
 LOCAL_PATH: Final = "knarr.dev/local-path"
 _CONTROL_PLANE: Final = "node-role.kubernetes.io/control-plane"
+_ROUTING_METADATA: Final = ("namespace", "name", "uid", "creationTimestamp", "labels")
+_LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 
 Key = tuple[str, str]  # namespace, name
 
@@ -40,7 +44,7 @@ class Pod(NamedTuple):
     is_terminating: bool = False
     disruption: str = ""  # The reason of its condition DisruptionTarget.
     labels: tuple[tuple[str, str], ...] = ()
-    port_names: tuple[str, ...] = ()
+    program: Program = Program()
     images: tuple[str, ...] = ()
     claims: tuple[str, ...] = ()
 
@@ -93,17 +97,6 @@ class Volume(NamedTuple):
     exclusive_driver: str = ""  # Its CSI driver, if only one node can use it at a time.
 
 
-class Service(NamedTuple):
-    uid: str
-    type: str = "ClusterIP"
-    cluster_ips: tuple[str, ...] = ()
-    node_ports: tuple[int, ...] = ()
-    addresses: tuple[str, ...] = ()  # Those of its load balancer.
-    selector: tuple[tuple[str, str], ...] = ()
-    port_names: tuple[str, ...] = ()  # Its target ports, if all of them are names.
-    publishes_unready: bool = False
-
-
 @dataclass(slots=True)
 class State:
     """The records of a cluster. Cluster-scoped objects have the namespace ""."""
@@ -113,7 +106,7 @@ class State:
     nodes: dict[Key, Node] = field(default_factory=dict)
     claims: dict[Key, Claim] = field(default_factory=dict)
     volumes: dict[Key, Volume] = field(default_factory=dict)
-    services: dict[Key, Service] = field(default_factory=dict)
+    routing: dict[Ref, Object] = field(default_factory=dict)  # What the table of entrances reads, besides pods.
     allocations: dict[Key, str] = field(default_factory=dict)  # The uid of each ResourceClaim that has devices.
 
     def copy(self) -> State:
@@ -123,7 +116,7 @@ class State:
             dict(self.nodes),
             dict(self.claims),
             dict(self.volumes),
-            dict(self.services),
+            dict(self.routing),
             dict(self.allocations),
         )
 
@@ -160,7 +153,7 @@ def pod_record(pod: Object) -> Pod:
         is_terminating=is_terminating(pod),
         disruption=disruption.get("reason", "") if disruption.get("status") == "True" else "",
         labels=_pairs(pod["metadata"].get("labels")),
-        port_names=tuple(port["name"] for each in containers for port in each.get("ports", ()) if "name" in port),
+        program=program_of(spec),
         images=tuple(each.get("image", "") for each in containers),
         claims=tuple(claim_names(pod)),
     )
@@ -220,20 +213,13 @@ def allocation_record(claim: Object) -> str | None:
     return str(claim["metadata"]["uid"]) if (claim.get("status") or {}).get("allocation") else None
 
 
-def service_record(service: Object) -> Service:
-    spec = service["spec"]
-    ports = spec.get("ports") or ()
-    targets = [each.get("targetPort") for each in ports]
-    ingress = ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
-    return Service(
-        uid=service["metadata"]["uid"],
-        type=spec.get("type", "ClusterIP"),
-        cluster_ips=tuple(
-            each for each in spec.get("clusterIPs") or [spec.get("clusterIP")] if each and each != "None"
-        ),
-        node_ports=tuple(each["nodePort"] for each in ports if each.get("nodePort")),
-        addresses=tuple(each.get("ip") or each.get("hostname", "") for each in ingress),
-        selector=() if spec.get("type") == "ExternalName" else _pairs(spec.get("selector")),
-        port_names=tuple(targets) if all(isinstance(each, str) for each in targets) else (),
-        publishes_unready=bool(spec.get("publishNotReadyAddresses")),
-    )
+def routing_record(resource: Resource, item: Object) -> Object | None:
+    """The object without what no entrance depends on. A Secret counts only if it has a certificate."""
+    metadata = {name: item["metadata"][name] for name in _ROUTING_METADATA if name in item["metadata"]}
+    record = {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata}
+    if resource.kind == "Secret":
+        return record if "tls.crt" in (item.get("data") or ()) else None
+    if resource.kind == "Namespace":
+        return record
+    metadata["annotations"] = {name: value for name, value in annotations_of(item).items() if name != _LAST_APPLIED}
+    return item | record

@@ -23,10 +23,14 @@ HARM_TYPES: Final = (
     "data-lost",
     "degraded",
     "downtime",
+    "entrance-closed",
+    "entrance-misled",
     "no-endpoints",
     "pending",
     "pod-lost",
+    "port-taken",
     "preemption",
+    "probe",
     "quota",
     "rollback",
     "stopped",
@@ -36,11 +40,13 @@ HARM_TYPES: Final = (
 )
 UNKNOWN_TYPES: Final[tuple[str, ...]] = (
     "data-at-risk",
+    "entrance",
     "finalizer",
     "missing-image",
     "not-judged",
     "not-read",
     "operator",
+    "probe-port",
     "pull-secret",
     "ungated",
 )  # fmt: skip

@@ -101,15 +101,17 @@ class Backends:
         if not (selected := self._selected[key]):
             return Way(end=obstacle("service", "NoEndpoints"))
         self._objects.budget.spend(key[0], sum(len(each.pods) for each in selected))
+        takes_unready = bool(spec.get("publishNotReadyAddresses"))
         if port is None:
-            ready = [pod for each in selected for pod in _ready(each)]
+            ready = [pod for each in selected for pod in _ready(each, takes_unready=takes_unready)]
             return _way_to_pods(ready) if ready else Way(end=obstacle("pod", "NoReadyPod"))
         numbers = ((each, self._target_ports.number(port, each.sample)) for each in selected)
         targets = [Target(each, port["protocol"], number) for each, number in numbers if number]
         if not targets:
             return Way(end=obstacle("pod", "PortMismatch", port=port_text(port["targetPort"], port["protocol"])))
         service_ports = tuple(filter(None, (port["port"], port.get("nodePort"))))
-        return self.way_to_targets(targets, source, service_ports, needs_ipv6=spec.get("ipFamilies") == ["IPv6"])
+        needs_ipv6 = spec.get("ipFamilies") == ["IPv6"]
+        return self.way_to_targets(targets, source, service_ports, needs_ipv6=needs_ipv6, takes_unready=takes_unready)
 
     def ways_by_name(self, service: Object) -> Iterator[tuple[int, str, Way]]:
         """For a Service without ports, as Compose makes them: each port that its pods declare, or where they accept
@@ -136,11 +138,12 @@ class Backends:
         service_ports: tuple[int, ...] = (),
         *,
         needs_ipv6: bool = False,
+        takes_unready: bool = False,
     ) -> Way:
         ways = []
         end = obstacle("pod", "NoReadyPod")
         for target in targets:
-            ready = _ready(target.replicas)
+            ready = _ready(target.replicas, takes_unready=takes_unready)
             if ready and needs_ipv6:
                 ready = [pod for pod in ready if pod.has_ipv6]
                 end = obstacle("pod", "NoIPv6Address")
@@ -195,7 +198,9 @@ class Backends:
         return found
 
 
-def _ready(replicas: Replicas) -> list[Pod]:
+def _ready(replicas: Replicas, *, takes_unready: bool) -> list[Pod]:
+    if takes_unready:
+        return [pod for pod in replicas.pods if pod.phase == "Running"]
     return [pod for pod in replicas.pods if pod.ready and not pod.deleted]
 
 

@@ -242,6 +242,19 @@ class Policies:
         found = frozenset(client_of(each) for each in candidates if self._gets_through(each, target))
         return found | {OUTSIDE} if has_addresses else found
 
+    def refusal(self, client: Client, targets: Iterable[Target]) -> Obstacle | None:
+        """Why a workload does not get through to one of these ports. None if it does, or has no pods."""
+        pods = self._by_client.get(client)
+        rulings = (self._judge_pods(each, pods, needs_dns=True) for each in targets) if pods else ()
+        return next((each.end for each in rulings if each.end), None)
+
+    @cached_property
+    def _by_client(self) -> dict[Client, list[Replicas]]:
+        found = defaultdict(list)
+        for each in self._all_replicas:
+            found[client_of(each)].append(each)
+        return found
+
     def _gets_through(self, client: Replicas, target: Target) -> bool:
         return self.allows(client, target) and self._resolves_names(client)
 

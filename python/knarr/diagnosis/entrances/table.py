@@ -32,12 +32,16 @@ class Entrances:
     def rows(self) -> dict[Key, Entrance]:
         """Of several objects that offer one entrance, the oldest has it. An object that cannot be judged has one row
         with a doubt, which is named after it."""
-        found: dict[Key, Entrance] = {}
         items = (item for kind in ("Ingress", *ROUTE_KINDS, "Service") for item in self._objects.of_kind(kind))
+        return self.rows_among(items, has_host_ports=True)
+
+    def rows_among(self, items: Iterable[Object], *, has_host_ports: bool) -> dict[Key, Entrance]:
+        """As `rows`, if only these Services, Ingresses and routes offered any."""
+        found: dict[Key, Entrance] = {}
         for item in sorted(items, key=_seniority):
             for row in self._guarded(ref_of(item), self.rows_of(item)):
                 found[row.key] = _winner(found[row.key], row) if row.key in found else row
-        for row in self._host_port_rows():
+        for row in self._host_port_rows() if has_host_ports else ():
             found.setdefault(row.key, row)
         return found
 

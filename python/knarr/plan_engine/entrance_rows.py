@@ -1,0 +1,262 @@
+"""Compares a row of the table of entrances with what has become of it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.diagnosis.entrances.objects import client_of
+from knarr.diagnosis.entrances.routes import BUILT_IN, CLASS_ANNOTATION
+from knarr.diagnosis.entrances.rows import OUTSIDE, Client, Entrance, Key, Obstacle, Target, port_text
+from knarr.diagnosis.entrances.table import Entrances
+from knarr.kits.objects import annotations_of, at
+from knarr.kits.text.wording import format_names
+from knarr.plan_engine.course import Course
+from knarr.plan_engine.entrance_tables import Tables
+from knarr.plan_engine.entrance_wording import describe
+from knarr.plan_engine.listening import Sockets
+from knarr.plan_engine.records import Ref, State
+
+CLOSED: Final = "entrance-closed"
+DOUBTED: Final = "entrance"
+_MISLED: Final = "entrance-misled"
+#: These depend on which clients run, so they say nothing about a port in the cluster unless a client is shut out.
+_OF_CLIENTS: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed", "UnknownClient")
+#: Their pods use no Service of an application, except through a route, which has its own row.
+_SYSTEM_NAMESPACES: Final = ("kube-system", BUILT_IN[0])
+
+
+class Failure(NamedTuple):
+    """What happens to a row. Rows with equal failures share a line of the report.
+
+    code: the obstacle's, or "Removed".
+    clients: those who are shut out, if others are not.
+    """
+
+    type: str
+    subject: Ref
+    cause: str
+    code: str = ""
+    is_partial: bool = False
+    clients: frozenset[Client] = frozenset()
+
+
+class Side(NamedTuple):
+    state: State
+    table: Entrances
+    rows: Mapping[Key, Entrance]
+
+
+def source_of(row: Entrance) -> Ref:
+    if row.source.kind == "Pod" and row.way.targets:
+        client = client_of(row.way.targets[0].replicas)
+        return Ref(client.kind, client.namespace, client.name)
+    return Ref(row.source.kind, row.source.namespace, row.source.name)
+
+
+def heir_of(key: Key, rows: Mapping[Key, Entrance]) -> Entrance | None:
+    """The row that gets the requests of a key: its own, or a route with a shorter path or a wildcard."""
+    if key in rows or key.kind != "route":
+        return rows.get(key)
+    scheme, _, rest = key.name.partition("://")
+    authority, _, path = rest.partition("/")
+    host, colon, port = authority.partition(":")
+    parts = path.split("/")
+    for name in (host, f"*.{host.partition('.')[2]}", "*"):
+        origin = f"{scheme}://{name}{colon}{port}/"
+        prefixes = (Key("route", origin + "/".join(parts[:count])) for count in range(len(parts), -1, -1))
+        if found := next((rows[each] for each in prefixes if each in rows), None):
+            return found
+    return rows.get(Key("route", f"{scheme}://*{colon}{port}/", "default"))
+
+
+class Comparison:
+    """One moment beside the time before the change. Its methods raise TooMuchWork."""
+
+    def __init__(self, course: Course, tables: Tables, sockets: Sockets, before: Side, now: Side) -> None:
+        self._course = course
+        self._records = tables.records
+        self._sockets = sockets
+        self._before = before
+        self._now = now
+
+    def failures(self, old: Entrance, *, has_clients: bool) -> list[Failure]:
+        """has_clients: whether to compare who gets through the policies."""
+        if old.way.state == "closed":
+            return []
+        new = heir_of(old.key, self._now.rows)
+        if new is None:
+            return self._removal(old)
+        end = self._end(old, new)
+        if end and (old.key.kind != "service" or end.code not in _OF_CLIENTS):
+            subject = self._subject(old, new, end)
+            return [Failure(CLOSED, subject, describe(end), end.code, is_partial=bool(new.way.ready and new.way.end))]
+        if has_clients and old.key.kind == "service" and (found := list(self._lost_clients(old, new))):
+            return found
+        failure = self._strangers(old, new) or self._lost_nodes(old, new) or self._doubt(old, new)
+        return [failure] if failure else []
+
+    def capture(self, new: Entrance) -> Failure | None:
+        """A new route that leads nowhere, and takes requests that another one has served."""
+        old = heir_of(new.key, self._before.rows)
+        end = new.way.end
+        if old and old.key != new.key and not old.way.end and end and end.link in ("service", "pod", "policy"):
+            return Failure(CLOSED, source_of(new), describe(end), is_partial=bool(new.way.ready))
+        return None
+
+    def _removal(self, old: Entrance) -> list[Failure]:
+        source = source_of(old)
+        item = self._now.state.routing.get(source)
+        if old.source.kind == "Pod":
+            cause = "no running pod has this host port"
+        elif item is None:
+            cause = "it is deleted"
+        elif source.kind != "Service":
+            cause = "it no longer has this host and path"
+        elif not (item["spec"].get("ports") or self._before.state.routing[source]["spec"].get("ports")):
+            return []  # These rows come and go with the pods, and the Service's name has its own.
+        else:
+            cause = "it no longer has this port"
+        return [Failure(CLOSED, source, cause, "Removed")]
+
+    def _end(self, old: Entrance, new: Entrance) -> Obstacle | None:
+        doubt = new.way.doubt
+        if doubt and doubt.code == "UnknownClass" and not (old.way.doubt and old.way.doubt.code == doubt.code):
+            return doubt  # It had a class, so the address in its status is that of the former controller.
+        return None if old.way.end and new.way.ready else new.way.end
+
+    def _subject(self, old: Entrance, new: Entrance, end: Obstacle) -> Ref:
+        """The object that all rows with this cause have in common."""
+        if end.code == "ControllerDown":
+            return Ref("Service", *BUILT_IN)
+        if end.link == "policy":
+            return _policy_of(end)
+        if end.link in ("service", "pod") and len(new.backends) == 1 and new.backends == old.backends:
+            return Ref("Service", *new.backends[0][:2])
+        return source_of(new if new.way.targets or new.source.kind != "Pod" else old)
+
+    def _lost_clients(self, old: Entrance, new: Entrance) -> Iterator[Failure]:
+        if not (old.way.targets and new.way.targets):
+            return
+        servers = {client_of(each.replicas) for each in new.way.targets}
+        lost = self._before.table.clients(old) - self._now.table.clients(new) - servers - {OUTSIDE}
+        by_cause: defaultdict[tuple[Ref, str], set[Client]] = defaultdict(set)
+        for client in (each for each in lost if each.namespace not in _SYSTEM_NAMESPACES):
+            if end := self._now.table.policies.refusal(client, new.way.targets):
+                by_cause[_policy_of(end), describe(end)].add(client)
+        for (policy, cause), clients in by_cause.items():
+            if _address_blocks(self._now.state.routing.get(policy)):
+                yield Failure(DOUBTED, policy, "it lets addresses pass, and those of pods are not known")
+            else:
+                yield Failure(CLOSED, policy, cause, clients=frozenset(clients))
+
+    def _strangers(self, old: Entrance, new: Entrance) -> Failure | None:
+        """A workload that is new, and has an image of the same name, is taken for a new version."""
+        if not old.way.targets:
+            return None
+        known = {client_of(each.replicas) for each in old.way.targets}
+        images = {name for each in old.way.targets for name in self._image_names(each)}
+        strangers = {
+            str(client)
+            for each in new.way.targets
+            if (client := client_of(each.replicas)) not in known
+            and (
+                self._course.ready_before[Ref(client.kind, client.namespace, client.name)]
+                or images.isdisjoint(self._image_names(each))
+            )
+        }
+        if not strangers:
+            return None
+        subject = Ref("Service", *new.backends[0][:2]) if new.backends == old.backends != () else source_of(new)
+        cause = f"{format_names(sorted(strangers))}, where {format_names(sorted(map(str, known)))} answered"
+        return Failure(_MISLED, subject, cause)
+
+    def _image_names(self, target: Target) -> set[str]:
+        images = self._records[target.replicas.sample.uid].images
+        return {each.partition("@")[0].rpartition("/")[2].partition(":")[0] for each in images}
+
+    def _lost_nodes(self, old: Entrance, new: Entrance) -> Failure | None:
+        """A load balancer with an address of its own follows the pods. Clients of a node do not."""
+        has_own_address = old.key.kind == "published" and not old.key.name.endswith("of the nodes")
+        if not new.is_local or not new.way.nodes or has_own_address:
+            return None
+        served = old.way.nodes if old.is_local else self._working_nodes
+        if silent := sorted((served & self._working_nodes) - new.way.nodes):
+            cause = f"only nodes with a ready pod answer, and {format_names(silent)} has none"
+            return Failure(CLOSED, source_of(new), cause, is_partial=True)
+        return None
+
+    @cached_property
+    def _working_nodes(self) -> frozenset[str]:
+        return frozenset(name for (_, name), node in self._now.state.nodes.items() if node.state == "True")
+
+    def _doubt(self, old: Entrance, new: Entrance) -> Failure | None:
+        source, doubt = source_of(new), new.way.doubt
+        if port := self._unproven_port(old, new):
+            subject = Ref("Service", *new.backends[0][:2]) if new.backends == old.backends != () else source
+            return Failure(DOUBTED, subject, f"it is not known whether the pods serve the same on port {port}")
+        items = self._before.state.routing.get(source_of(old)), self._now.state.routing.get(source)
+        if doubt and doubt.code != "PortMismatch" and (old.key.kind != "service" or doubt.code not in _OF_CLIENTS):
+            has_changed = doubt != old.way.doubt or _links(items[0]) != _links(items[1])
+            if has_changed and (old.key.kind == "route" or doubt.code != "HostConflict"):
+                return Failure(DOUBTED, source, describe(doubt))
+        if old.key.kind == "service":
+            return None
+        earlier, current = map(_conditions, items)
+        if changed := sorted(name for name in {*earlier, *current} if earlier.get(name) != current.get(name)):
+            return Failure(DOUBTED, source, f"a plan does not judge {format_names(changed)}")
+        for target in new.way.targets[:1] if old.key.kind == "published" and old.way.targets else ():
+            blocks = _admitted_blocks(self._now.table, target)
+            if blocks and "0.0.0.0/0" not in blocks and not _is_wider(blocks, self._before.table, old.way.targets[0]):
+                return Failure(DOUBTED, source, f"policies let in only {format_names(sorted(blocks))}")
+        return None
+
+    def _unproven_port(self, old: Entrance, new: Entrance) -> str:
+        """A port that requests did not go to. Only a new program that must open it to be ready proves it."""
+        used = {(each.protocol, each.port) for each in old.way.targets}
+        for target in (each for each in new.way.targets if used and (each.protocol, each.port) not in used):
+            pod = target.replicas.sample
+            if target.port not in pod.probed_ports or self._sockets.runs_as_before(
+                pod.namespace, self._records[pod.uid]
+            ):
+                return port_text(target.port, target.protocol)
+        return ""
+
+
+def _policy_of(end: Obstacle) -> Ref:
+    return Ref("NetworkPolicy", end.fields["namespace"], end.fields["policies"].partition(",")[0])
+
+
+def _address_blocks(policy: Object | None, peers: tuple[str, ...] = ("from", "to")) -> set[str]:
+    rules = (*(at(policy, "spec", "ingress") or ()), *(at(policy, "spec", "egress") or ()))
+    blocks = (peer.get("ipBlock") for rule in rules for name in peers for peer in rule.get(name) or ())
+    return {" except ".join((each["cidr"], *(each.get("except") or ()))) for each in blocks if each}
+
+
+def _admitted_blocks(table: Entrances, target: Target) -> set[str]:
+    policies = table.policies.selecting(target.replicas, "ingress")
+    return {block for each in policies for block in _address_blocks(each, ("from",))}
+
+
+def _is_wider(blocks: set[str], earlier: Entrances, target: Target) -> bool:
+    admitted = _admitted_blocks(earlier, target)
+    return bool(admitted) and admitted <= blocks
+
+
+def _links(route: Object | None) -> list[object]:
+    """What a route says about its controller and its certificates."""
+    fields = [at(route, "spec", name) for name in ("ingressClassName", "tls", "parentRefs")]
+    return [*fields, annotations_of(route).get(CLASS_ANNOTATION)]
+
+
+def _conditions(item: Object | None) -> Object:
+    """The settings with which a controller may turn requests away, or send them elsewhere."""
+    found: Object = {name: value for name, value in annotations_of(item).items() if "ingress.kubernetes.io/" in name}
+    if ranges := at(item, "spec", "loadBalancerSourceRanges"):
+        found["loadBalancerSourceRanges"] = ranges
+    if filters := [each["filters"] for each in at(item, "spec", "rules") or () if each.get("filters")]:
+        found["filters"] = filters
+    return found
