@@ -254,7 +254,7 @@ def _links(route: Object | None) -> list[object]:
 
 def _conditions(item: Object | None) -> Object:
     """The settings with which a controller may turn requests away, or send them elsewhere."""
-    found: Object = {name: value for name, value in annotations_of(item).items() if "ingress.kubernetes.io/" in name}
+    found: Object = {}
     if ranges := at(item, "spec", "loadBalancerSourceRanges"):
         found["loadBalancerSourceRanges"] = ranges
     if filters := [each["filters"] for each in at(item, "spec", "rules") or () if each.get("filters")]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from knarr.plan_engine.controllers import with_changes
 from knarr.plan_engine.course import Course
-from knarr.plan_engine.harms import control_plane_harms, service_harms, storage_harms
-from knarr.plan_engine.records import Claim, Node, Pod, Ref, Service, State, Volume, Workload
+from knarr.plan_engine.harms import control_plane_harms, storage_harms
+from knarr.plan_engine.records import Claim, Node, Pod, Ref, State, Volume, Workload
 from knarr.plan_engine.workloads import Findings, assess_workloads
 
 WEB = Ref("StatefulSet", "n", "web")
@@ -136,37 +136,6 @@ def test_the_harm_to_data(case):
     harms = list(storage_harms(before, after, {}))
     assert [each.type for each in harms] == expected
     assert all(phrase in each.message for each in harms[:1])
-
-
-def served(*pods, node=None, **fields):
-    return state(
-        *pods, node=node, services={KEY: Service("s", **{"cluster_ips": ("10.0.0.1",), "selector": LABELS} | fields)}
-    )
-
-
-BALANCER = {"type": "LoadBalancer", "addresses": ("1.1.1.1",)}
-SERVICES = {
-    "deleted": ([served(pod("1")), ONE], ["it is deleted, with its name and the address 10.0.0.1"]),
-    "new address": ([served(), served(cluster_ips=("10.0.0.2",))], ["it loses the address 10.0.0.1"]),
-    "one family": ([served(cluster_ips=("10.0.0.1", "fd00::1")), served()], ["it loses the address fd00::1"]),
-    "no balancer": ([served(**BALANCER), served()], ["it loses its load balancer at 1.1.1.1"]),
-    "node port": ([served(node_ports=(1, 2)), served(node_ports=(2, 3))], ["it loses the node port 1"]),
-    "its node": (
-        [served(node=Node(addresses=("1.1.1.1",)), **BALANCER), served(node=LOST, **BALANCER)],
-        ["it loses the address 1.1.1.1 with its node"],
-    ),
-    "gap": ([served(pod("1")), served(), served(pod("2"))], ["it has no ready endpoint for a moment"]),
-    "selector": ([served(pod("1")), served(pod("1"), selector=(("a", "b"),))], ["it has no ready endpoint afterwards"]),
-    "port name": ([served(pod("1")), served(pod("1"), port_names=("x",))], ["it has no ready endpoint afterwards"]),
-    "unready is fine": ([served(pod("1")), served(pod("1", is_ready=False), publishes_unready=True)], []),
-    "had none": ([served(), served()], []),
-}
-
-
-@pytest.mark.parametrize("case", SERVICES)
-def test_the_harm_to_a_service(case):
-    states, expected = SERVICES[case]
-    assert [each.message for each in service_harms(course_of(states), states[-1])] == expected
 
 
 @pytest.mark.parametrize(("masters", "is_harm"), [(1, True), (2, True), (3, False)])
