@@ -36,6 +36,7 @@ from knarr.plan_engine.inventory import Inventory, gateway_kind, load_objects
 from knarr.plan_engine.listening import Sockets, judge_probes
 from knarr.plan_engine.records import Key, Ref, State
 from knarr.plan_engine.steps import Steps
+from knarr.plan_engine.workload_checks import WorkloadChecks
 from knarr.plan_engine.workloads import Findings, assess_workloads, new_pending_pods
 from knarr.planning.kinds import COPIED, Coverage
 from knarr.planning.report import Harm, Unknown
@@ -113,6 +114,7 @@ class ControlPlane:
         self._creation.begin_change()
         self._coverage = Coverage(**coverage)
         self._is_knarr = is_knarr
+        self._checks = WorkloadChecks(inventory, self._coverage)
         self._first_revision = self._server.store.revision()
         self._course = Course(inventory.state)
         self._steps.on_moment = lambda: self._course.observe(inventory.state)
@@ -154,6 +156,7 @@ class ControlPlane:
             self._controllers.result()
 
     def request(self, method: str, path: str, body: Any, content_type: str, accept: str) -> Object:
+        self._checks.before_request(method, path)
         data = None if body is None else json.dumps(body).encode()
         try:
             response = finish(self._client.request(method, path, body=data, content_type=content_type, accept=accept))
@@ -197,10 +200,13 @@ class ControlPlane:
         found += (each for each in at_entrances if isinstance(each, Harm))
         found += harms.control_plane_harms(course.before, after)
         found += explanations.budget_harms(self._inventory, [(namespace, name) for namespace, name in blocked_pods])
+        checked = self._checks.finish(course, found)
+        unknowns = [*checked.unknowns, *(each for each in at_entrances if isinstance(each, Unknown))]
         return {
+            "ended_pods": checked.ended_pods,
             "workloads": list(map(asdict, workloads)),
-            "harms": list(map(asdict, found)),
-            "unknowns": [asdict(each) for each in at_entrances if isinstance(each, Unknown)],
+            "harms": list(map(asdict, checked.harms)),
+            "unknowns": list(map(asdict, unknowns)),
             "assumptions": self._assumptions(),
         }
 

@@ -18,6 +18,7 @@ from knarr.plan_engine.course import Course
 from knarr.plan_engine.entrance_rows import CLOSED, DOUBTED, Comparison, Failure, Side, source_of
 from knarr.plan_engine.entrance_tables import Scope, Scopes, Tables, rows_in
 from knarr.plan_engine.entrance_wording import describe
+from knarr.plan_engine.harms import lost_nodes
 from knarr.plan_engine.listening import Sockets
 from knarr.plan_engine.records import Ref, State
 from knarr.planning.harm_types import Impact
@@ -51,8 +52,7 @@ class _Replay:
         self._after = after
         self._sockets = sockets
         self._tables = tables
-        working = (name for (_, name), node in before.nodes.items() if node.state == "True")
-        self._lost_nodes = {name for name in working if after.node_state(name) == "Unknown"}
+        self._lost_nodes = {name for _, name in lost_nodes(before, after)}
         self._old_rows: dict[Key, Entrance] = {}
         self._failures: dict[Key, tuple[list[Failure], bool]] = {}  # with whether they last
         self._emptied: dict[Ref, bool] = {}  # The Services without a ready endpoint, with whether that lasts.

@@ -1,12 +1,11 @@
-"""The harm that a change has done to claims, volumes, Services and the control plane. Pure functions."""
+"""The harm that a change has done to claims, volumes and the control plane. Pure functions."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
 from knarr.kits.text.wording import format_names
-from knarr.plan_engine.course import Course, find_endpoints
-from knarr.plan_engine.records import Key, Node, Ref, Service, State, Volume
+from knarr.plan_engine.records import Key, Node, Ref, State, Volume
 from knarr.plan_engine.workloads import harm
 from knarr.planning.report import Harm
 from knarr.pods import Placement
@@ -76,36 +75,6 @@ def _reaching(volume: Volume, nodes: dict[Key, Node]) -> Iterator[str]:
         affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": volume.affinity}}
         placement = Placement({"affinity": affinity})
         yield from (name for (_, name), node in nodes.items() if placement.selects(name, dict(node.labels)))
-
-
-def service_harms(course: Course, after: State) -> Iterator[Harm]:
-    before = course.before
-    lost_addresses = {address for node in lost_nodes(before, after).values() for address in node.addresses}
-    for key, service in before.services.items():
-        if loss := _lost_address(service, after.services.get(key), lost_addresses):
-            yield harm("address-lost", Ref("Service", *key), loss)
-    emptied = course.lost_endpoints & after.services.keys()
-    recovered = find_endpoints(after, emptied)
-    for key in emptied:
-        if after.services[key].selector:  # Otherwise somebody else now writes its endpoints.
-            when = "for a moment" if key in recovered else "afterwards"
-            yield harm("no-endpoints", Ref("Service", *key), f"it has no ready endpoint {when}")
-
-
-def _lost_address(old: Service, new: Service | None, lost_addresses: set[str]) -> str:
-    """What the Service loses, or ""."""
-    if new is None:
-        addresses = [*old.addresses, *old.cluster_ips]
-        return f"it is deleted, with its name{f' and the address {format_names(addresses)}' if addresses else ''}"
-    if old.type == "LoadBalancer" and (new.type != old.type or new.uid != old.uid):
-        return f"it loses its load balancer{f' at {format_names(old.addresses)}' if old.addresses else ''}"
-    if lost := [each for each in old.cluster_ips if each not in new.cluster_ips]:
-        return f"it loses the address {format_names(lost)}"
-    if ports := sorted({*old.node_ports} - {*new.node_ports}):
-        return f"it loses the node port {format_names(list(map(str, ports)))}"
-    if old.addresses and lost_addresses.issuperset(old.addresses):
-        return f"it loses the address {format_names(old.addresses)} with its node"
-    return ""
 
 
 def lost_nodes(before: State, after: State) -> dict[Key, Node]:
