@@ -1,7 +1,8 @@
-"""`knarr plan` in clusters of 1,000 and 10,000 pods on hollow nodes, and its refusal of a cluster that is too large.
+"""`knarr plan` beside that of the last release, with 1,000 and 10,000 pods on hollow nodes, and with too many pods.
 
-Each Deployment has ten pods and a Service, and each node twenty pods. The figures are the medians of three runs. They
-cover the command and its copy, but not the real cluster. Memory is the sum of the processes' peak resident sizes.
+Each Deployment has ten pods and a Service, and each node twenty pods. The two commands take turns on the same cluster,
+and each figure is the median of three runs. It covers the command and its copy, but not the real cluster. Memory is
+the sum of the processes' peak resident sizes.
 """
 
 from __future__ import annotations
@@ -12,7 +13,9 @@ import re
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
@@ -20,7 +23,8 @@ from typing import Any, NamedTuple
 from knarr import Cluster
 from knarr.planning.snapshot import PODS_MAX
 
-from bench.harness.results import Figure
+from bench.harness.results import KNARR, RELEASE, Figure
+from bench.release import compile_python, release
 from tests.support.polling import eventually
 from tests.support.processes import with_children
 
@@ -28,11 +32,9 @@ SIZES = (1_000, 10_000)
 REPLICAS, NODE_PODS, RUNS = 10, 20, 3
 SAMPLE_SECONDS = 0.01
 READY_SECONDS_MAX = 900.0
-KNARR = Path(sys.executable).with_name("knarr")
 
 
 class Usage(NamedTuple):
-    seconds: float
     cpu_seconds: float
     peak_mib: float
 
@@ -60,23 +62,40 @@ def _peaks_kib(pid: int) -> dict[int, int]:
     return peaks
 
 
-def run_plan(cluster: Cluster, output: Path, *words: str) -> Usage:
+def run_plan(program: Path, cluster: Cluster, output: Path, words: Sequence[str]) -> Usage:
     """Both streams of the command go to `output`."""
     peaks_kib: dict[int, int] = {}
-    before, began = os.times(), time.monotonic()
-    command = [str(KNARR), "plan", *words, "-o", "json", f"--kubeconfig={cluster.kubeconfig}"]
+    before = os.times()
+    command = [str(program), "plan", *words, "-o", "json", f"--kubeconfig={cluster.kubeconfig}"]
     with output.open("wb") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
         while process.poll() is None:
             peaks_kib |= _peaks_kib(process.pid)
             time.sleep(SAMPLE_SECONDS)
     after = os.times()
     cpu_seconds = after.children_user + after.children_system - before.children_user - before.children_system
-    return Usage(time.monotonic() - began, cpu_seconds, sum(peaks_kib.values()) / 1024)
+    return Usage(cpu_seconds, sum(peaks_kib.values()) / 1024)
 
 
-def median_usage(cluster: Cluster, output: Path, *words: str) -> Usage:
-    runs = [run_plan(cluster, output, *words) for _ in range(RUNS)]
-    return Usage(*map(median, zip(*runs, strict=True)))
+def compare(cluster: Cluster, output: Path, words: Sequence[str], is_right: Callable[[str], bool]) -> dict[str, Usage]:
+    """The median usage of each release."""
+    programs = {RELEASE: release(), KNARR: Path(sys.executable).with_name("knarr")}
+    runs: dict[str, list[Usage]] = {name: [] for name in programs}
+    for _ in range(RUNS):
+        for name, program in programs.items():
+            runs[name].append(run_plan(program, cluster, output, words))
+            assert is_right(output.read_text()), output.read_text()
+    return {name: Usage(*map(median, zip(*own, strict=True))) for name, own in runs.items()}
+
+
+def figures_of(label: str, usages: dict[str, Usage]) -> list[Figure]:
+    return [
+        Figure(f"{label}: CPU time", "s", {name: each.cpu_seconds for name, each in usages.items()}),
+        Figure(f"{label}: peak memory", "MiB", {name: each.peak_mib for name, each in usages.items()}),
+    ]
+
+
+def _has_count(count: str, expected: int, text: str) -> bool:
+    return text.startswith("{") and sum(each[count] for each in json.loads(text)["workloads"]) == expected
 
 
 def measure_size(directory: Path, pods: int) -> list[Figure]:
@@ -90,18 +109,13 @@ def measure_size(directory: Path, pods: int) -> list[Figure]:
         eventually(lambda: _available_pods(cluster) == pods, READY_SECONDS_MAX, step=1.0)
         on_node = sum(pod.spec["nodeName"] == node for pod in cluster.client.list("pods"))
         changes = (
-            ("a new image", ("apply", "--server-side", "--force-conflicts", "-f", str(changed)), "restart", REPLICAS),
-            ("a drain", ("drain", node), "move", on_node),
-            ("a lost node", ("lose", node), "move", on_node),
+            ("new image", ("apply", "--server-side", "--force-conflicts", "-f", str(changed)), "restart", REPLICAS),
+            ("drain", ("drain", node), "move", on_node),
+            ("lost node", ("lose", node), "move", on_node),
         )
         for label, words, count, expected in changes:
-            usage = median_usage(cluster, output, *words)
-            text = output.read_text()
-            assert text.startswith("{"), text
-            assert sum(each[count] for each in json.loads(text)["workloads"]) == expected, text
-            column = f"{pods // NODE_PODS} nodes, {pods:,} pods"
-            figures.append(Figure(f"{label}: CPU time", "s", {column: usage.cpu_seconds}))
-            figures.append(Figure(f"{label}: peak memory", "MiB", {column: usage.peak_mib}))
+            usages = compare(cluster, output, words, partial(_has_count, count, expected))
+            figures += figures_of(f"{pods:,} pods, {label}", usages)
     return figures
 
 
@@ -117,15 +131,10 @@ def measure_refusal(directory: Path) -> list[Figure]:
     ]
     with Cluster() as cluster:
         cluster.client.create(pods)
-        usage = median_usage(cluster, output, "delete", "pod", "p0")
-    assert "too large" in output.read_text(), output.read_text()
-    column = f"{len(pods):,} pods"
-    return [
-        Figure("the refusal: time", "s", {column: usage.seconds}),
-        Figure("the refusal: CPU time", "s", {column: usage.cpu_seconds}),
-        Figure("the refusal: peak memory", "MiB", {column: usage.peak_mib}),
-    ]
+        usages = compare(cluster, output, ("delete", "pod", "p0"), lambda text: "too large" in text)
+    return figures_of(f"{len(pods):,} pods, refusal", usages)
 
 
 def measure(directory: Path) -> list[Figure]:
+    compile_python(RELEASE)
     return [*(figure for pods in SIZES for figure in measure_size(directory, pods)), *measure_refusal(directory)]

@@ -74,7 +74,8 @@ def foresee_images(components: Sequence[Component], connection: Connection, data
 
             if image := known_image(config, build, name):
                 return image
-        return f"{re.sub(r'(:[^/@]*)?(@.*)?$', '', name)}:{UNBUILT_TAG}"
+        repository = re.sub(r"(:[^/@]*)?(@.*)?$", "", name)
+        return f"{repository.removeprefix('localhost/')}:{UNBUILT_TAG}"  # A plan expects nodes to have localhost/.
 
     _set_images(components, image_of)
 
