@@ -39,6 +39,7 @@ RELEASES = {
         NEW_IMAGE,
         "image replaces 1 working pod behind the Service unprobed, and the container app has no",
     ),
+    "pulled": ({"imagePullPolicy": "Always"}, limit("64Mi"), "its tag is pulled again"),
     "variable": ({}, VARIABLE, "a change of env"),
     "user": ({}, {"securityContext": {"runAsUser": 0}}, "a change of securityContext"),
     "less-memory": (limit("64Mi"), limit("32Mi"), "a change of memory limit"),

@@ -14,6 +14,7 @@ from typing import Any, Final
 from knarr.client import resources
 from knarr.client.protocol import Object, Resource
 from knarr.conventions import resource_claims
+from knarr.planning.node_images import IMAGES, summarize_images
 
 #: On a Node: its addresses, separated by spaces. In its status, they would let the copy call the real node.
 ADDRESSES: Final = "knarr.dev/real-addresses"
@@ -169,5 +170,6 @@ def _ready_to_bind(devices: Iterable[Object]) -> list[Object]:
 
 def _hide_node(node: Object) -> None:
     addresses = " ".join(each["address"] for each in node["status"].get("addresses") or ())
-    node["metadata"]["annotations"] = (node["metadata"].get("annotations") or {}) | {ADDRESSES: addresses}
+    hidden = {ADDRESSES: addresses, IMAGES: summarize_images(node)}
+    node["metadata"]["annotations"] = (node["metadata"].get("annotations") or {}) | hidden
     node["status"] = _without(node["status"], "addresses", "daemonEndpoints", "images")

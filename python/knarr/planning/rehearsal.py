@@ -6,17 +6,20 @@ from collections.abc import Callable, Iterable
 from contextlib import closing
 from dataclasses import asdict
 from functools import partial
+from typing import Final
 
 from knarr.client import resources
 from knarr.client.bin_forecast import bin_problems
 from knarr.client.http import HttpClient
 from knarr.client.wire import Wire, finish
+from knarr.kits.objects import labels_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.child import Child, resource_fields
 from knarr.planning.dry_runs import DryRuns
 from knarr.planning.errors import CommandStuck, NamespaceNotCopied, PlanError
 from knarr.planning.guard import read_only
 from knarr.planning.mirror import Mirror
+from knarr.planning.pod_data import EndedPod, judge_ended_pods
 from knarr.planning.report import Harm, PlanReport, Unknown, WorkloadChange
 from knarr.planning.report_text import STANDING_ASSUMPTIONS
 from knarr.planning.snapshot import Snapshot
@@ -25,6 +28,8 @@ from knarr.planning.unknowns import find_unknowns
 from knarr.planning.unknowns.census import Census
 from knarr.planning.unknowns.change import Change
 from knarr.planning.unknowns.operators import split_budgets
+
+_MASTER: Final = "node-role.kubernetes.io/control-plane"
 
 
 class Rehearsal:
@@ -64,7 +69,11 @@ class Rehearsal:
         if not self._snapshot.coverage.has(resources.NODES):
             raise PlanError("this plan must list the nodes, which you may not do")
         for name in nodes:
-            finish(self.client.get(resources.NODES, name))
+            node = finish(self.client.get(resources.NODES, name))
+            is_master = self._snapshot.is_knarr and _MASTER in labels_of(node)
+            if is_master and not self._snapshot.coverage.has(resources.CONFIG_MAPS, "kube-system"):
+                message = "the configmaps of kube-system could not be read, so it is open whether it makes backups"
+                self.unknowns.append(Unknown(type="not-read", kind="Node", namespace="", name=name, message=message))
             self._child.call("lose", node=name)
         self.assumptions.append("the control plane keeps working")
 
@@ -79,7 +88,10 @@ class Rehearsal:
             blocked_pods=sorted(self.mirror.blocked_pods) if stuck else [],
             bin_problems={name: str(problem) for name, problem in problems.items()},
         )
-        harms = self.harms + [Harm(**each) for each in found["harms"]]
+        ended = [EndedPod(*each) for each in found["ended_pods"]]
+        lost_data, doubts = judge_ended_pods(self.real, ended, is_knarr=self._snapshot.is_knarr)
+        self.unknowns += doubts
+        harms = self.harms + lost_data + [Harm(**each) for each in found["harms"]]
         if stuck and not any(each.type == "budget" for each in harms):
             message = f"the command does not finish: {str(stuck) or 'what it waits for never happens'}"
             harms.append(Harm(type="stuck", kind="", namespace="", name="", message=message))

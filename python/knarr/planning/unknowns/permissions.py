@@ -62,7 +62,7 @@ def _is_narrowed(old: Object, new: Object) -> bool:
     if _aggregating_labels(old) - _aggregating_labels(new):
         return True
     if old.get("aggregationRule"):  # A controller writes its rules.
-        return old["aggregationRule"] != new.get("aggregationRule")
+        return bool(old["aggregationRule"] != new.get("aggregationRule"))
     for rule in old.get("rules") or ():
         for right in product(*(rule.get(field) or ["*"] for field in _RULE_FIELDS)):
             if not any(_grants(each, right) for each in new.get("rules") or ()):

@@ -83,6 +83,10 @@ def _differences(
         write = change.written.get(Ref(use.kind, workload.namespace, use.name))
         if write and write.before and _uses_any(use, changed_keys(write)):
             found.setdefault(use.container, []).append(f"{use.kind} {use.name}")
+    for container in new["containers"][:1]:  # Doubting each sidecar too would make most releases unknown.
+        fields = found.get(container["name"], [])
+        if container.get("imagePullPolicy") == "Always" and "@" not in container["image"] and "image" not in fields:
+            found[container["name"]] = [*fields, "image (its tag is pulled again)"]
     strategy = at(before, "spec", "updateStrategy") or {}
     is_held_back = at(before, "spec", "paused") or at(strategy, "rollingUpdate", "partition")
     if is_held_back or (strategy.get("type") == "OnDelete" and _has_outdated_pods(before)):

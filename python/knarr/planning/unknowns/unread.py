@@ -36,6 +36,8 @@ def find(change: Change) -> Iterator[Unknown]:
             message = _message(resources.NODES, f"whether there is room for {replaced} after the old ones have stopped")
         elif each.move and not has(resources.POD_DISRUPTION_BUDGETS, each.namespace):
             message = _message(resources.POD_DISRUPTION_BUDGETS, f"whether {replaced} may be evicted")
+        elif not has(resources.PERSISTENT_VOLUME_CLAIMS, each.namespace) and _has_data(change, ref_of(each)):
+            message = _message(resources.PERSISTENT_VOLUME_CLAIMS, "what becomes of the data of the pods that stop")
         elif not has(resources.SERVICES, each.namespace):
             message = _message(resources.SERVICES, "which addresses lead to the pods that stop")
         else:
@@ -47,6 +49,16 @@ def find(change: Change) -> Iterator[Unknown]:
     for (namespace, question), plurals in failed.items():
         subject = Ref("Namespace", "", namespace) if namespace else Ref("", "", "")
         yield unknown("not-read", subject, f"{format_names(plurals)} could not be read, so it is open {question}")
+
+
+def _has_data(change: Change, workload: Ref) -> bool:
+    census = change.census
+    return any(each.has_data and census.workload_of(each) == workload for each in census.pods(workload.namespace))
+
+
+def _is_mounted(change: Change, write: Write) -> bool:
+    uses = (use for pods in change.census.pods(write.namespace) for use in pods.live_uses)
+    return any((each.kind, each.name) == (write.resource.kind, write.name) for each in uses)
 
 
 def _message(resource: Resource, question: str) -> str:
@@ -61,7 +73,7 @@ def _about_write(change: Change, write: Write) -> str:
         missing = [each for each in COPIED if each.namespaced and not has(each, write.name)]
         return _message(missing[0], "what goes with this namespace") if missing and write.after is None else ""
     is_new = write.before is None and write.after is not None
-    if not has(resource, write.namespace) and not is_new:
+    if not has(resource, write.namespace) and (not is_new or _is_mounted(change, write)):
         return _message(resource, "what this change does to pods and data")
     if not resource.namespaced and not is_new and not has(resources.PODS):
         return _message(resources.PODS, "what this change does in other namespaces")
