@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from functools import cached_property
 from typing import Final, NamedTuple
 
@@ -215,15 +215,29 @@ class Comparison:
         return None
 
     def _unproven_port(self, old: Entrance, new: Entrance) -> str:
-        """A port that requests did not go to. Only a new program that must open it to be ready proves it."""
+        """A port that requests did not go to, or that a new program seems to have left. A probe proves it for one."""
         used = {(each.protocol, each.port) for each in old.way.targets}
-        for target in (each for each in new.way.targets if used and (each.protocol, each.port) not in used):
+        named = [_named_ports(each) for each in old.way.targets]
+        for target in new.way.targets if used else ():
             pod = target.replicas.sample
-            if target.port not in pod.probed_ports or self._sockets.runs_as_before(
-                pod.namespace, self._records[pod.uid]
-            ):
+            is_same = self._sockets.runs_as_before(pod.namespace, self._records[pod.uid])
+            if not is_same and target.port in pod.probed_ports:
+                continue
+            has_moved = not is_same and all(_has_left(target.port, each, _named_ports(target)) for each in named)
+            if has_moved or (target.protocol, target.port) not in used:
                 return port_text(target.port, target.protocol)
         return ""
+
+
+def _named_ports(target: Target) -> tuple[Set[int], Set[int]]:
+    """The ports that the pods declare, and those that they must open to be ready."""
+    pod = target.replicas.sample
+    return {number for _, number, _ in pod.ports}, pod.probed_ports
+
+
+def _has_left(port: int, old: tuple[Set[int], Set[int]], new: tuple[Set[int], Set[int]]) -> bool:
+    """Whether another port has taken the place of one, among those of either sort."""
+    return any(port not in now and now - then and then - now for then, now in zip(old, new, strict=True))
 
 
 def _policy_of(end: Obstacle) -> Ref:

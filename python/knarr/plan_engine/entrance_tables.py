@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
@@ -58,7 +58,8 @@ class Scopes:
         self._has_policies = False
         self._labels = {(key[0], course.workloads[pod.uid], pod.labels) for key, pod in course.before.pods.items()}
         self._workloads = course.workloads
-        for objects in (course.before.routing, *(each.routing for each in course.moments)):
+        versions: list[Mapping[Ref, Object | None]] = [each.routing for each in course.moments]
+        for objects in (course.before.routing, *versions):
             for ref, item in objects.items():
                 if item:
                     self._index(ref, item)

@@ -201,6 +201,37 @@ def test_a_new_port_is_unknown_where_nodes_do_not_tell(change):
     assert "port 81" in line
 
 
+def test_a_new_program_that_moves_its_probe_may_leave_the_services_port():
+    old, new = (
+        probed("web-1", "readiness", 8000),
+        probed("web-2", "readiness", 81, args=["81"], ports=[{"containerPort": 81, "protocol": "TCP"}]),
+    )
+    [line] = findings([old, service()], [new, service()])
+    assert line.startswith("unknown entrance web: requests to web.n:80 may fail")
+
+
+def system_service(namespace, name, **fields):
+    made = service(name, selector={"app": "system"}, **fields)
+    made["metadata"]["namespace"] = namespace
+    return made
+
+
+def test_the_built_in_controller_takes_its_routes_with_it():
+    own_class = CLASS | {"metadata": CLASS["metadata"] | {"labels": {"app.kubernetes.io/managed-by": "knarr-ingress"}}}
+    rest = [*SHOP, own_class, system_service("knarr-ingress", "traefik")]
+    [line] = findings([*rest, pod("system-1", namespace="knarr-ingress")], rest)
+    assert f"no-endpoints traefik: it has no ready endpoint afterwards, so requests to {SITE}" in line
+
+
+def test_names_need_the_dns_pods_and_a_way_to_them():
+    rest = [*WEB, pod("api-1"), system_service("kube-system", "kube-dns", port=53, target=53, protocol="UDP")]
+    before = [*rest, pod("system-1", namespace="kube-system")]
+    [line] = findings(before, rest)
+    assert line.endswith("so pods cannot look up names")
+    [line] = findings(before, [*before, policy("api", "Egress", {"to": [{"podSelector": {}}]})])
+    assert line.endswith("from StatefulSet n/api to web.n:80 fail: it does not let the client look up names")
+
+
 def test_sockets_do_not_carry_over_to_an_edited_configuration():
     settings = {"envFrom": [{"configMapRef": {"name": "settings"}}]}
     moments = [pod(**settings), service()], [pod("web-2", **settings), service(target=81)]
