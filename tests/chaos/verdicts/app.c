@@ -9,6 +9,7 @@
  * if it has one. After SIGTERM, a server goes on for $LINGER seconds.
  *
  * The first line of a response is evidence for the judge: "ok|failed POD_ADDRESS STEP SUBJECT".
+ * So is the port, which a server logs.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -105,6 +106,7 @@ static int serve(void) {
     int listener = socket(AF_INET, SOCK_STREAM, 0), on = 1;
     setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     if (!address.sin_port || bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 64)) return 1;
+    dprintf(STDOUT_FILENO, "{\"port\": %d}\n", ntohs(address.sin_port));
     for (;;) {
         long client = accept(listener, NULL, NULL);
         pthread_t thread;

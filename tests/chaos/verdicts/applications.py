@@ -19,8 +19,9 @@ IMAGE, NEXT_IMAGE = "registry.test/app:1", "registry.test/app:2"
 OWNER_LABEL = "example.com/copy"
 FIRST_PORT = 20000
 PORT_STEP = 4  # A changed port is never that of another copy.
-# What the unchanged programs call, and where they keep their records.
+# What the unchanged programs call, where they keep their records, and where they listen.
 KNOWN_SUBJECTS = frozenset({"api:80", "db:5432", "/data", "/srv/notes"})
+KNOWN_PORTS = {"site": 8080, "api": 9000, "db": 5432, "notes": 3000, "web": 8000}
 HERE = Path(__file__).parent
 
 

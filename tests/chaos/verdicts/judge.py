@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from tests.chaos.verdicts.applications import KNOWN_SUBJECTS
+from tests.chaos.verdicts.applications import KNOWN_PORTS, KNOWN_SUBJECTS
 
 NO_HARM, ERROR, HARM, CANNOT_TELL = 0, 1, 2, 3
 VERDICTS = {NO_HARM: "no harm", ERROR: "error", HARM: "harm", CANNOT_TELL: "cannot tell"}
@@ -30,12 +30,14 @@ class Response:
 @dataclass
 class Observation:
     """losses: how many acknowledged records a list lacked, with that list.
-    probed: the addresses of pods that were seen to pass a probe of their own."""
+    probed: the addresses of pods that were seen to pass a probe of their own.
+    ports: each such pod's workload, with the port on which its program says that it listens."""
 
     request_count: int = 0
     failures: list[Response] = field(default_factory=list)
     losses: list[tuple[int, Response]] = field(default_factory=list)
     probed: set[str] = field(default_factory=set)
+    ports: set[tuple[str, int]] = field(default_factory=set)
 
     def is_inside_container(self, response: Response) -> bool:
         """Whether a program that passes its probe has itself said that its settings are the cause.
@@ -52,7 +54,9 @@ class Observation:
     def harms(self) -> list[str]:
         """What a plan must foresee."""
         lines = [f"{count} records lost: {each}" for count, each in self.losses if not self.is_inside_container(each)]
-        if failures := [each for each in self.failures if not self.is_inside_container(each)]:
+        failures = [each for each in self.failures if not self.is_inside_container(each)]
+        has_moved = any(KNOWN_PORTS.get(workload, port) != port for workload, port in self.ports)
+        if failures and not has_moved:
             lines.append(f"{len(failures)} of {self.request_count} requests failed, first {failures[0]}")
         return lines
 

@@ -39,9 +39,13 @@ class Site:
     hosts: list[HostCluster]
     _numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
 
-    def knarr(self, *words: str) -> Outcome:
+    def knarr(self, *words: str, is_needless: Callable[[], bool] = lambda: False) -> Outcome:
+        """The command is killed as soon as it is needless."""
         master = self.hosts[0]
         with started([*master.prefix, str(KNARR), *words], {"KUBECONFIG": str(master.kubeconfig)}) as command:
+            while command.runs_on(POLL_SECONDS):
+                if is_needless():
+                    command.kill()
             return command.finish()
 
     def new_copy(self, application: str) -> RunningCopy:
@@ -104,21 +108,27 @@ class RunningCopy:
 
     def remove(self) -> None:
         with closing(self._api):
-            self._api.request("DELETE", f"/api/v1/namespaces/{self.copy.name}")
+            self._request("DELETE", f"/api/v1/namespaces/{self.copy.name}")
 
     def pods(self) -> dict[str, Object]:
-        return eventually(lambda: [self._api.by_name(self._pods_path)])[0]
+        return self._list(self._pods_path)
 
     def events(self) -> list[str]:
         """Each begins with its time of day."""
-        events = self._api.by_name(f"/api/v1/namespaces/{self.copy.name}/events").values()
+        events = self._list(f"/api/v1/namespaces/{self.copy.name}/events").values()
         return sorted(
             f"{each['metadata']['creationTimestamp'][11:19]} {each['involvedObject']['name']}: {each.get('message')}"
             for each in events
         )
 
+    def ports(self) -> set[tuple[str, int]]:
+        """Those of `Observation.ports`."""
+        names = [name for name, pod in self.pods().items() if _passes_probe(pod)]
+        logs = {name: self._request("GET", f"{self._pods_path}/{name}/log") for name in names}
+        return {(name.partition("-")[0], log["port"]) for name, log in logs.items() if log}
+
     def delete_pod(self, name: str) -> None:
-        self._api.request("DELETE", f"{self._pods_path}/{name}")
+        self._request("DELETE", f"{self._pods_path}/{name}")
 
     def await_rest(self, before: dict[str, Object], seen: Observation, is_decided: Callable[[], object]) -> bool:
         """Wait until nothing more happens. Returns whether all workloads are then complete."""
@@ -140,11 +150,19 @@ class RunningCopy:
                 return False
             time.sleep(POLL_SECONDS)
 
+    def _request(self, method: str, path: str) -> Object | None:
+        """The server closes a connection that was idle, so a first attempt may fail."""
+        (response,) = eventually(lambda: [self._api.request(method, path)])
+        return response
+
+    def _list(self, path: str) -> dict[str, Object]:
+        return {each["metadata"]["name"]: each for each in self._request("GET", path)["items"] or ()}
+
     def _is_complete(self, pods: dict[str, Object]) -> bool:
         if any(is_terminating(each) or not _is_ready(each) for each in pods.values()):
             return False
         paths = (f"/apis/apps/v1/namespaces/{self.copy.name}/{plural}" for plural in ("deployments", "statefulsets"))
-        return all(_is_rolled_out(each) for path in paths for each in self._api.by_name(path).values())
+        return all(_is_rolled_out(each) for path in paths for each in self._list(path).values())
 
 
 def _names(documents: list[Object]) -> set[str]:

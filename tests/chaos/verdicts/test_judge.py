@@ -48,6 +48,13 @@ def test_a_program_that_passes_its_probe_and_names_its_own_setting_is_exempt(see
     assert Result(4, is_everyday=True, verdict=NO_HARM, observation=seen).failure
 
 
+@pytest.mark.parametrize(("port", "is_exempt"), [(8001, True), (8000, False)])
+def test_a_closed_port_is_exempt_only_if_the_program_has_chosen_another(port: int, is_exempt: bool) -> None:
+    seen = failed(0, "ConnectionRefusedError()")
+    seen.ports = {("web", port), ("db", 5432)}
+    assert (not seen.harms()) == is_exempt
+
+
 def test_an_exempt_failure_does_not_excuse_another() -> None:
     seen = failed(500, f"failed {POD} password wrong")
     seen.failures += failed(502, "Bad Gateway").failures

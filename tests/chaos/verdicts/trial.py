@@ -22,6 +22,7 @@ EVERYDAY_STEP = 4
 NODE_SHARE = 0.03
 SAMPLE_SHARE = 0.15
 DRAW_COUNT_MAX = 8
+FAILURE_COUNT_MAX = 3
 
 
 @dataclass(frozen=True)
@@ -71,6 +72,7 @@ def run_trial(setting: Setting, running: RunningCopy, result: Result) -> bool:
             _check(running, seen)
         result.transcript += [f"# failed: {each}" for each in seen.failures[:3] + seen.failures[3:][-1:]]
         if seen.harms():
+            seen.ports = running.ports()
             result.transcript += [_describe_pod(each) for each in running.pods().values()]
             result.transcript += [f"# {each}" for each in running.events() if each >= began]
     is_reusable = is_complete and seen.is_harmless and not setting.is_of_node
@@ -98,7 +100,7 @@ def _plan(setting: Setting, running: RunningCopy, result: Result) -> Change:
 
 def _run(running: RunningCopy, result: Result, *words: str) -> int:
     began = clock()
-    done = running.site.knarr(*words)
+    done = running.site.knarr(*words, is_needless=lambda: bool(result.observation and _is_decided(result.observation)))
     lines = [line for line in done.output.splitlines() if line and not line.endswith((" unchanged", " configured"))]
     result.transcript += [f"$ knarr {' '.join(words)}", *lines, f"exit code {done.code}, {began} to {clock()}"]
     assert "Traceback (most recent call last)" not in done.output, "the command has crashed"
@@ -125,8 +127,8 @@ def _made(change: Change, running: RunningCopy, result: Result) -> Iterator[None
 
 
 def _is_decided(seen: Observation) -> bool:
-    """Whether there is harm that cannot prove exempt. A program's evidence may arrive before its pod is seen ready."""
-    return any(not each.body.startswith("failed ") for each in seen.failures)
+    """Whether requests keep failing for a cause that the programs do not name."""
+    return sum(not each.body.startswith("failed ") for each in seen.failures) >= FAILURE_COUNT_MAX
 
 
 def _check(running: RunningCopy, seen: Observation) -> None:
