@@ -23,7 +23,7 @@ from knarr.planning.report import Harm, Unknown
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """The cluster before or after the change. pods: the live ones that have a node, by their workload."""
+    """The cluster before or after the change. pods: the live ones on nodes that are not lost, by their workload."""
 
     state: State
     outlines: Outlines
@@ -33,7 +33,7 @@ class Moment:
     def of(cls, course: Course, state: State, outlines: Outlines) -> Moment:
         pods: dict[Ref, dict[Key, Pod]] = {}
         for key, pod in state.pods.items():
-            if pod.is_live and pod.node:
+            if pod.is_live and state.node_state(pod.node) != "Unknown":
                 ref = course.workloads[pod.uid]
                 pods.setdefault(ref if ref in outlines.workloads else Ref("Pod", *key), {})[key] = pod
         return cls(state, outlines, pods)

@@ -14,8 +14,8 @@ COUNTS = ("start", "restart", "move", "stop", "pending")
 READY_COUNTS = ("readyBefore", "readyLowest", "readyAfter")
 
 Harm = tuple[str, str]
-#: These would show only at a later restart, or in real containers.
-UNOBSERVED = ("cannot-start", "data-hidden")
+#: These would show only at a later restart, in real containers, or to a client.
+UNOBSERVED = ("cannot-start", "data-hidden", "entrance-closed")
 """Its type, and the name of the object."""
 
 

@@ -71,9 +71,10 @@ class Stage:
         assert b"Traceback" not in errors, errors.decode()
         if process.returncode == 1:
             return Outcome(is_refused=True), errors.decode()
-        planned = Outcome.of_plan(json.loads(output))
-        assert process.returncode == (2 if planned.harms else 0), f"the plan's exit code is {process.returncode}"
-        return planned, output.decode()
+        report = json.loads(output)
+        code = 2 if report["harms"] else 3 if report["unknowns"] else 0
+        assert process.returncode == code, f"the plan's exit code is {process.returncode}"
+        return Outcome.of_plan(report), output.decode()
 
     async def change(self, case: Case) -> Outcome:
         observer = Observer(self.view, case.change)
