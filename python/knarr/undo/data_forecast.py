@@ -102,7 +102,7 @@ def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Differe
 
 def _way_to_keep(facts: Facts, claim: Key, volume: Object | None) -> str:
     """The deletion of a claim cannot be stopped, and ends with its pods."""
-    if volume is None or volumes.is_lost_with_claim(volume):
+    if volume is None or volumes.is_lost_with_claim(facts, volume):
         return f"its data may be lost for good when its pods stop. `knarr why {claim.arguments}` says how to keep it"
     user = claims_in_use(facts).get(claim, "its workload")
     return f"scale {user} to 0 or delete it, and undo that. This brings the claim back with its data"

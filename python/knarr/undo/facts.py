@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from knarr.client.bin_forecast import BinProblem
 from knarr.client.history import Change, Entry, Gap
 from knarr.client.protocol import Object, Resource
 from knarr.kits.objects import is_terminating, uid_of
@@ -43,6 +44,7 @@ class Facts:
     listed: list[Listed] = field(default_factory=list)  # possible dependents and contents
     volumes: dict[str, Object] | None = None  # all PersistentVolumes, if they matter and the user may read them
     bins: dict[Key, BinSearch] = field(default_factory=dict)  # by claim; lacks those that the user may not search for
+    bin_problems: dict[str, BinProblem] = field(default_factory=dict)  # of the volumes at stake, by name
     entry_starts: dict[str, int] = field(default_factory=dict)  # the first revisions of entries that 0.5 has undone
     early_states: dict[str, Object] = field(default_factory=dict)  # custom objects before the deletion began, by uid
     late_statuses: set[str] = field(default_factory=set)  # the uids of those whose early state is not known

@@ -6,18 +6,20 @@ scale down a StatefulSet that deletes its claims, or give a released volume the 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from knarr.client import resources as kinds
+from knarr.client.protocol import Object
 from knarr.diagnosis.data_table import ordinals_of
-from knarr.kits.objects import at, is_terminating, owners_of, uid_of
+from knarr.kits.objects import is_terminating, owners_of, uid_of
 from knarr.kits.text.wording import format_count, format_names
 from knarr.undo import recreation, volumes
 from knarr.undo.effects import is_orphaned
 from knarr.undo.facts import Facts, Listed
+from knarr.undo.needed_data import operated_workloads
 from knarr.undo.objects import Key
-from knarr.undo.plan import Note, Step
+from knarr.undo.plan import Note, Step, UndoPlan
 
 
 def dangers(facts: Facts, steps: list[Step], own: set[Key]) -> list[Note]:
@@ -25,12 +27,13 @@ def dangers(facts: Facts, steps: list[Step], own: set[Key]) -> list[Note]:
     notes = []
     causes: dict[Key, Key] = {}  # each object that goes, with that of the step that makes it go
     gone: set[str] = set()
+    operated = operated_workloads(facts, facts.effects()) if any(step.key.is_custom for step in steps) else {}
     for step in steps:
         if step.action == "update" and _gets_lost_owners(facts, step, steps):
             text = f"{step.key} gets back an owner that is gone, so the garbage collector deletes it"
             notes.append(Note(text, key=step.key))
         elif step.action != "delete":
-            causes |= dict.fromkeys(_scaled_away(facts, step), step.key)
+            causes |= dict.fromkeys(_scaled_away(facts, step, operated.get(step.key, {})), step.key)
             continue
         gone.add(uid_of(step.live))
         along = _taken_along(facts.listed, step.key, gone, causes)
@@ -44,7 +47,7 @@ def dangers(facts: Facts, steps: list[Step], own: set[Key]) -> list[Note]:
     for key, cause in causes.items():
         if key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS) and (note := volumes.data_loss(facts, key, edited)):
             notes.append(replace(note, key=cause))
-    return notes + [note for each in edits if (note := volumes.reclaim_loss(each))]
+    return notes + [note for each in edits if (note := volumes.reclaim_loss(facts, each))]
 
 
 def _taken_along(listed: list[Listed], root: Key, gone: set[str], known: Iterable[Key]) -> list[Listed]:
@@ -83,13 +86,24 @@ def _gets_lost_owners(facts: Facts, step: Step, steps: list[Step]) -> bool:
     return is_orphaned(step.body, lost)
 
 
-def _scaled_away(facts: Facts, step: Step) -> list[Key]:
-    """The claims that a StatefulSet deletes after an edit."""
-    if step.action != "update" or not step.key.is_a(kinds.STATEFUL_SETS):
-        return []
-    if at(step.body, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled") != "Delete":
-        return []
-    before, after = ordinals_of(step.live), ordinals_of(step.body)
-    claims = volumes.claims_of(step.key, step.body, (each.key for each in facts.listed))
-    ordinals = {each: int(each.name.rpartition("-")[2]) for each in claims}
-    return [claim for claim, ordinal in ordinals.items() if ordinal in before and ordinal not in after]
+def _scaled_away(facts: Facts, step: Step, operated: dict[Key, Object]) -> Iterator[Key]:
+    """The claims that StatefulSets delete after an edit. operated: what the step's object owned before the entry."""
+    if step.action != "update":
+        return
+    claims = [*(each.key for each in facts.listed), *facts.live]
+    for key, wanted in (operated | {step.key: step.body}).items():
+        live = step.live if key == step.key else facts.live.get(key)
+        if live and key.is_a(kinds.STATEFUL_SETS) and volumes.deletes_scaled_claims(wanted):
+            removed = set(ordinals_of(live)) - set(ordinals_of(wanted))
+            yield from (each for each in volumes.claims_of(key, wanted, claims) if volumes.ordinal_of(each) in removed)
+
+
+def unasked_refusals(plan: UndoPlan) -> list[Note]:
+    """Data is deleted for good only for somebody who has seen that and agreed."""
+    hint = (
+        "if the data is not needed, run the undo in a terminal without --yes, which asks; or make that change yourself"
+    )
+    causes = dict.fromkeys(each.key for each in plan.dangers if each.is_for_good)
+    return [
+        Note(f"undoing the change to {key} deletes data for good, and nobody was asked", hint, key) for key in causes
+    ]

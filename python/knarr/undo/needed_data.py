@@ -12,11 +12,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from knarr.client import resources as kinds
+from knarr.client.history import Change
 from knarr.client.protocol import Object
 from knarr.client.workload_resources import workload_resources
-from knarr.diagnosis.data_table import DataRow, data_table
+from knarr.diagnosis.data_table import DataRow, data_table, has_workload_as_owner
 from knarr.kits.objects import at, is_terminating, owners_of, uid_of
-from knarr.undo import recreation
+from knarr.undo import recreation, volumes
 from knarr.undo.effects import Effect
 from knarr.undo.facts import Facts
 from knarr.undo.former_state import former_claim, former_object, known_keys
@@ -142,6 +143,38 @@ def _of_owners(facts: Facts, effects: Sequence[Effect]) -> Iterator[tuple[Key, K
                 yield effect.key, key
             elif key.is_a(*WORKLOADS):
                 yield from ((effect.key, claim) for claim in _claims_taken(item, after))
+            if effect.is_edit and volumes.deletes_scaled_claims(item):
+                yield from ((effect.key, claim) for claim in _scaled_claims(facts, key, item, end))
+
+
+def _scaled_claims(facts: Facts, key: Key, stateful_set: Object, end: float) -> Iterator[Key]:
+    """The claims that went with a scale-down before the revision `end`, or still may. The operator's own write may be
+    yet to come, and the history keeps it for less time than the deletions."""
+    in_use = _all_claims(stateful_set)
+    for claim in volumes.claims_of(key, stateful_set, known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS)):
+        deletions = (each for each in facts.later.get(claim, ()) if each.after is None or is_terminating(each.after))
+        if (deletion := next(deletions, None)) is None:
+            if end == math.inf and claim in in_use and not is_terminating(facts.live.get(claim)):
+                yield claim
+        elif deletion.revision < end and _is_by_program(deletion) and volumes.pod_owning(deletion.before):
+            yield claim
+
+
+def operated_workloads(facts: Facts, effects: Iterable[Effect]) -> dict[Key, dict[Key, Object]]:
+    """For each custom object that the entry has edited, the workloads that it owned, as they were before."""
+    edited = [each for each in effects if each.is_edit and may_have_operator(each)]
+    if not edited:
+        return {}
+    dependents = Dependents(facts)
+    owned = {each.key: dependents.of(each.key, each.before or {}).items() for each in edited}
+    return {
+        owner: {key: item for key, item in found if key.is_a(*WORKLOADS) and not has_workload_as_owner(item)}
+        for owner, found in owned.items()
+    }
+
+
+def _is_by_program(change: Change) -> bool:
+    return change.category == "controller" or (change.category == "edit" and change.user.startswith("system:"))
 
 
 def _of_finalizers(effects: Sequence[Effect], of_workloads: Iterable[tuple[Key, Key]]) -> Iterator[tuple[Key, Key]]:
@@ -175,7 +208,7 @@ def _left_by_operator(facts: Facts, key: Key, former: Object, end: float) -> Obj
     """A dependent after what programs did to it before the revision `end`; None if they have deleted it."""
     changes = [each for each in facts.later.get(key, ()) if each.revision < end and each.operation != "erase"]
     state = former
-    for change in (each for each in changes if each.user.startswith("system:")):
+    for change in filter(_is_by_program, changes):
         if change.after is None or is_terminating(change.after):
             return None
         state = change.after

@@ -13,12 +13,13 @@ from knarr.client.field_diff import FieldChange, field_changes
 from knarr.client.history import Change, read_changes
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.diagnosis.data_table import claim_row
-from knarr.kits.objects import at, is_terminating, labels_of, owners_of, resource_version_of, uid_of
+from knarr.diagnosis.data_table import claim_row, ordinals_of
+from knarr.kits.objects import at, is_terminating, labels_of, resource_version_of, uid_of
 from knarr.kits.text.wording import format_names
 from knarr.undo import recreation, volumes
 from knarr.undo.executor import POLL_SECONDS
 from knarr.undo.facts import Facts
+from knarr.undo.former_state import former_object, known_keys
 from knarr.undo.host_directories import misplaced_pods
 from knarr.undo.needed_data import Need
 from knarr.undo.objects import Key, is_by_undo
@@ -28,6 +29,7 @@ from knarr.undo.surroundings import list_by_key
 _SINGLE_READS_MAX: Final = 5  # More objects of one kind and namespace are read with a list.
 _RECENT_CHANGES: Final = 100  # among which the undo's own write to an object is looked for
 _RELEASE_SECONDS_MAX: Final = 30.0  # how long a StatefulSet that grows again may take to get a claim back from its pod
+_OPERATOR_SECONDS: Final = 5.0  # for the write of an operator that has read the entry, but not the undo
 _CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
 
 
@@ -149,6 +151,7 @@ async def _data_differences(client: HttpClient, facts: Facts, plan: UndoPlan, ne
     expected = {need.claim: facts.live.get(need.claim) for need in needs if need.user not in named}
     expected |= {step.key: step.body for step in plan.steps if step.action == "create" and step.key.is_a(_CLAIMS)}
     claims = {key: claim for key, claim in expected.items() if claim and volumes.volume_key(claim).name}
+    at_risk = await _claims_at_risk(client, facts, plan, needs)
     found = await _settled_claims(client, list(claims))
     differences = {}
     for key, claim in claims.items():
@@ -158,6 +161,8 @@ async def _data_differences(client: HttpClient, facts: Facts, plan: UndoPlan, ne
             differences[key] = "has got another volume meanwhile, so its pods do not find their data"
         elif _goes_with_pod(found[key]):
             differences[key] = "still belongs to its pod, and is deleted with it"
+        elif key in at_risk:
+            differences[key] = "may still be deleted, because its StatefulSet has not been scaled up again yet"
     restored = {step.key for step in plan.steps if step.action == "restore"} & found.keys()
     wanted = {key: volumes.volume_key(found[key]) for key in restored}
     existing = await _read(client, ((kinds.PERSISTENT_VOLUMES, each) for each in wanted.values()))
@@ -176,7 +181,32 @@ async def _settled_claims(client: HttpClient, keys: Sequence[Key]) -> dict[Key, 
 
 
 def _goes_with_pod(claim: Object | None) -> bool:
-    """Whether a StatefulSet has given a claim to its pod. The claim's name ends with that of the pod."""
-    name = at(claim, "metadata", "name") or ""
-    owners = () if is_terminating(claim) else owners_of(claim)
-    return any(each.get("kind") == "Pod" and name.endswith(f"-{each.get('name')}") for each in owners)
+    return not is_terminating(claim) and bool(volumes.pod_owning(claim))
+
+
+async def _claims_at_risk(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Key]:
+    """Wait until each StatefulSet that deletes claims has acted on the undo. Returns the claims that it may still
+    delete after that time. Those that the undo has brought back have no pod to go with."""
+    updated = {step.key for step in plan.steps if step.action == "update"}
+    kept = [need.claim for need in needs if need.user in updated and facts.live.get(need.claim)]
+    live = {key: facts.live.get(key) or {} for key in known_keys(facts, kinds.STATEFUL_SETS)}
+    sets = {
+        key: volumes.claims_of(key, item, kept) for key, item in live.items() if volumes.deletes_scaled_claims(item)
+    }
+    sets = {key: claims for key, claims in sets.items() if claims}
+    if any(key not in updated and at(former_object(facts, key), "spec") == live[key]["spec"] for key in sets):
+        await client.wire.sleep(_OPERATOR_SECONDS)
+    end = time.monotonic() + _RELEASE_SECONDS_MAX
+    while True:
+        found = await _read(client, ((kinds.STATEFUL_SETS, key) for key in sets))
+        at_risk = [claim for key, claims in sets.items() for claim in claims if _may_delete(found.get(key), claim)]
+        if not at_risk or time.monotonic() > end:
+            return at_risk
+        await client.wire.sleep(POLL_SECONDS)
+
+
+def _may_delete(stateful_set: Object | None, claim: Key) -> bool:
+    if stateful_set is None or not volumes.deletes_scaled_claims(stateful_set):
+        return False
+    is_observed = (at(stateful_set, "status", "observedGeneration") or 0) >= stateful_set["metadata"]["generation"]
+    return not is_observed or volumes.ordinal_of(claim) not in ordinals_of(stateful_set)

@@ -18,6 +18,7 @@ from knarr.undo.custom_objects import plan_custom_objects
 from knarr.undo.effects import Effect, is_orphaned
 from knarr.undo.facts import Facts, Listed
 from knarr.undo.field_managers import MANAGER, manager_names
+from knarr.undo.former_state import present_object
 from knarr.undo.holds import without_steps
 from knarr.undo.needed_data import claims_in_use, find_needs
 from knarr.undo.objects import Key, author_of, is_by_undo
@@ -285,7 +286,9 @@ class _Planner:
         """Bring back the claims that the entry's workloads had, although something else has deleted them."""
         facts, plan = self._facts, self._plan
         returning = {each.key for each in self._effects if each.deleted}
-        needed = {each.claim: each.former for each in find_needs(facts, self._effects) if each.claim not in returning}
+        needs = [each for each in find_needs(facts, self._effects) if each.claim not in returning]
+        needed = {each.claim: each.former for each in needs}
+        self._wait_for_doomed_claims([each.claim for each in needs if each.user.is_custom])
         in_use = claims_in_use(facts) if any(is_terminating(facts.live.get(key)) for key in needed) else {}
         for key, former in needed.items():
             if key not in facts.live or not volumes.had_data(facts, key, former):
@@ -299,6 +302,19 @@ class _Planner:
                 plan.waits += [] if key in in_use else [Wait(key, effect.resource, uid_of(live))]
             elif uid_of(live) != uid_of(claim) and volumes.volume_key(live) == volumes.volume_key(claim):
                 self._plan_rest_of_creation(effect, claim, live)
+
+    def _wait_for_doomed_claims(self, claims: list[Key]) -> None:
+        """An operator may be too slow to take claims back from pods that are stopping, and new pods would then start
+        empty. So these claims go first, and come back with their data. Waiting must not cost a pod that still runs."""
+        facts = self._facts
+        present = {key: claim for key in claims if (claim := present_object(facts, key))}
+        if not any(map(volumes.pod_owning, present.values())):
+            return
+        in_use = claims_in_use(facts)
+        unused = {key: claim for key, claim in present.items() if key not in in_use}
+        pods = [Key.of(kinds.PODS, key.namespace, volumes.pod_owning(claim)) for key, claim in unused.items()]
+        if all(pod.name and present_object(facts, pod) is None for pod in pods):
+            self._plan.waits += [Wait(key, kinds.PERSISTENT_VOLUME_CLAIMS, uid_of(unused[key])) for key in unused]
 
     def _wait_for_dependents(self) -> None:
         """The garbage collector would delete these after the undo, because their owners come back with new uids."""

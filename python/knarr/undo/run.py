@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
+from knarr.client.bin_forecast import bin_problems
 from knarr.client.command_headers import one_command
 from knarr.client.field_diff import field_changes
 from knarr.client.history import Entry, History, read_latest
@@ -18,6 +19,7 @@ from knarr.undo.choice import choose, command_of, read_entry, single_entry
 from knarr.undo.executor import Executor, StalePlan, wait_until_gone
 from knarr.undo.facts import Facts
 from knarr.undo.holds import without_unsafe
+from knarr.undo.losses import unasked_refusals
 from knarr.undo.needed_data import Need, find_needs
 from knarr.undo.objects import Key
 from knarr.undo.outcome import check_outcome
@@ -25,6 +27,7 @@ from knarr.undo.plan import UndoFailed, UndoPlan, Wait
 from knarr.undo.planner import make_plan, without_refused
 from knarr.undo.reading import Reader
 from knarr.undo.surroundings import read_surroundings
+from knarr.undo.volumes import volumes_at_stake
 
 _REPLAN_SECONDS: Final = 10.0  # An awaited object may stay, for example because it was given another owner.
 
@@ -132,6 +135,11 @@ async def _checked_plan(client: HttpClient, history: History, only: Key | None, 
     if refused := {each.key for each in plan.refusals if each.key}:
         await reader.add_details(refused)
         plan = make_plan(facts)
+    facts.bin_problems = await bin_problems(client, volumes_at_stake(facts, plan))
+    if facts.bin_problems:
+        plan = make_plan(facts)
+    if request.is_confirmed or request.confirm is None:
+        plan.refusals += unasked_refusals(plan)
     effects = facts.effects()
     if only is not None and not effects:
         raise UndoFailed(f"the entry {facts.entry.id} has not changed {only}", _where_to_look(facts.entry, only))

@@ -26,7 +26,14 @@ from knarr.undo.completeness import erasures
 from knarr.undo.effects import Effect, own_effects
 from knarr.undo.facts import BinSearch, Facts
 from knarr.undo.former_state import known_keys
-from knarr.undo.needed_data import WORKLOADS, find_needs, may_have_operator, may_need_data, takes_claims
+from knarr.undo.needed_data import (
+    WORKLOADS,
+    find_needs,
+    may_have_operator,
+    may_need_data,
+    operated_workloads,
+    takes_claims,
+)
 from knarr.undo.objects import Key
 from knarr.undo.plan import Note
 from knarr.undo.reading import read_current
@@ -156,6 +163,10 @@ class _Reader:
         for namespace in sorted(operated | (doomed if users else set())):
             for resource in WORKLOADS:
                 await self._read_kind(resource, namespace)
+        # An operator's writes to what it owns count as a controller's, which the lasting changes leave out.
+        for key in (key for owned in operated_workloads(facts, users).values() for key in owned):
+            place: Filters = {"group": key.group, "resource": key.plural, "namespace": key.namespace, "name": key.name}
+            facts.add_changes(await self._changes(**place | {"include": "all"}))
         return unchecked
 
     async def read_volumes(self, effects: Sequence[Effect]) -> None:
@@ -164,6 +175,7 @@ class _Reader:
         self._find_owners(claims)
         claims |= {each.key: each.deleted for each in effects if each.deleted and each.key.is_a(_CLAIMS)}
         keys = [each.key for each in effects] + [each.key for each in facts.listed]
+        keys += known_keys(facts, _CLAIMS) if any(map(may_have_operator, effects)) else []
         if not claims and not any(key.is_a(_CLAIMS, kinds.NAMESPACES) for key in keys):
             return
         tasks: dict[str, Object] | None = None

@@ -13,7 +13,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.conventions.volume_backups import PROVISIONED_BY, BackupResult, is_local_path
-from knarr.kits.objects import annotations_of, at, is_terminating, uid_of
+from knarr.kits.objects import annotations_of, at, is_terminating, name_of, owners_of, uid_of
 from knarr.kits.text.wording import command
 from knarr.undo.effects import Effect
 from knarr.undo.facts import Facts
@@ -167,8 +167,24 @@ def _goes_to_bin(volume: Object) -> bool:
     return is_local_path(volume) and annotations_of(volume).get("knarr.dev/bin") != "false"
 
 
-def is_lost_with_claim(volume: Object) -> bool:
-    return goes_with_claim(volume) and not _goes_to_bin(volume)
+def is_lost_with_claim(facts: Facts, volume: Object) -> bool:
+    problem = facts.bin_problems.get(name_of(volume))
+    return goes_with_claim(volume) and (
+        not _goes_to_bin(volume) or (problem is not None and problem.cause != "unknown")
+    )
+
+
+def volumes_at_stake(facts: Facts, plan: UndoPlan) -> list[str]:
+    """The names of the volumes that the plan may delete, or whose deletion it may wait for."""
+    if not plan.dangers and not plan.waits:
+        return []
+    known = {*(each.key for each in facts.listed), *(each.key for each in plan.waits), *facts.live}
+    awaited = {each.key.name for each in plan.waits if each.key.is_a(NAMESPACES)}
+    return [
+        name
+        for name, volume in (facts.volumes or {}).items()
+        if known & {claim_key(volume), Key.of(PERSISTENT_VOLUMES, "", name)} or claim_key(volume).namespace in awaited
+    ]
 
 
 def plan_rescue(facts: Facts, plan: UndoPlan) -> None:
@@ -177,7 +193,7 @@ def plan_rescue(facts: Facts, plan: UndoPlan) -> None:
     for volume in (facts.volumes or {}).values():
         claim = claim_key(volume)
         is_doomed = claim in awaited or Key.of(NAMESPACES, "", claim.namespace) in awaited
-        if is_doomed and at(volume, "status", "phase") == "Bound" and is_lost_with_claim(volume):
+        if is_doomed and at(volume, "status", "phase") == "Bound" and is_lost_with_claim(facts, volume):
             step = _volume_update(volume, {_POLICY: "Retain"})
             plan.steps.append(step)
             plan.dangers.append(
@@ -196,20 +212,26 @@ def data_loss(facts: Facts, claim: Key, edited: dict[str, Object]) -> Note | Non
     volume = edited.get(volume["metadata"]["name"], volume)
     if not goes_with_claim(volume):
         return Note(f"this deletes {claim}. Its data stays in PersistentVolume {volume['metadata']['name']}", key=claim)
-    return Note(f"this deletes {claim} and its data{_fate(volume)}", key=claim)
+    return _loss(facts, f"this deletes {claim}", claim, volume)
 
 
-def reclaim_loss(step: Step) -> Note | None:
+def reclaim_loss(facts: Facts, step: Step) -> Note | None:
     """What happens to a volume's data if an edit leaves it with the policy `Delete` and a claim that is gone."""
     has_other_claim = at(step.body, "spec", "claimRef", "uid") != at(step.live, "spec", "claimRef", "uid")
     is_released = has_other_claim or at(step.live, "status", "phase") != "Bound"
     if not is_released or not goes_with_claim(step.body):
         return None
-    return Note(f"its claim is gone, so this deletes {step.key} and its data{_fate(step.body)}", key=step.key)
+    return _loss(facts, f"its claim is gone, so this deletes {step.key}", step.key, step.body)
 
 
-def _fate(volume: Object) -> str:
-    return ", which stays in the bin for a limited time" if _goes_to_bin(volume) else " FOR GOOD"
+def _loss(facts: Facts, what: str, key: Key, volume: Object) -> Note:
+    if problem := facts.bin_problems.get(name_of(volume)):
+        text = f"{what}; {problem}"
+    elif _goes_to_bin(volume):
+        text = f"{what} and its data, which stays in the bin for a limited time"
+    else:
+        text = f"{what} and its data FOR GOOD"
+    return Note(text, key=key, is_for_good=is_lost_with_claim(facts, volume) and _was_used(volume))
 
 
 def way_to_former_data(facts: Facts, claim: Key, former: Object) -> str:
@@ -227,6 +249,22 @@ def way_to_former_data(facts: Facts, claim: Key, former: Object) -> str:
         return restore
     listing = command("knarr volume list -n {}", claim.namespace)
     return f"`{listing}` shows whether the bin has the former data, and `knarr volume restore` gives it to the claim"
+
+
+def deletes_scaled_claims(workload: Object | None) -> bool:
+    return bool(at(workload, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled") == "Delete")
+
+
+def pod_owning(claim: Object | None) -> str:
+    """The name of the pod to which a StatefulSet has given a claim, so that both go together; or ""."""
+    name = at(claim, "metadata", "name") or ""
+    pods = (each.get("name", "") for each in owners_of(claim) if each.get("kind") == "Pod")
+    return next((pod for pod in pods if name.endswith(f"-{pod}")), "")
+
+
+def ordinal_of(claim: Key) -> int:
+    """claim: one from `claims_of`."""
+    return int(claim.name.rpartition("-")[2])
 
 
 def claims_of(stateful_set: Key, item: Object, candidates: Iterable[Key]) -> list[Key]:
