@@ -41,7 +41,8 @@ def judge_entrances(course: Course, after: State, sockets: Sockets, coverage: Co
 
 def _unread_kinds(coverage: Coverage, namespaces: list[str] | None) -> list[str]:
     built_in = [each.kind for each in COPIED if not all(coverage.has(each, name) for name in namespaces or [""])]
-    custom = [kind for kind in GROUPS if any(each.startswith(kind.lower()) for each in coverage.unread_custom)]
+    names = {(kind, f"{kind.lower()}{ending}.{group}") for kind, group in GROUPS.items() for ending in ("s", "es")}
+    custom = [kind for kind, name in names if name in coverage.unread_custom]
     return built_in + custom
 
 

@@ -75,7 +75,7 @@ def findings(before, *moments, lost="", is_told=True, edited=()):
         course.observe(each)
     uids = [each.uid for each in course.before.pods.values() if is_told]
     sockets = Sockets(course.before, lambda *_: {uid: [["TCP", "::", 8000, False]] for uid in uids}, edited)
-    coverage = Coverage([], [each.group_resource for each in COPIED])
+    coverage = Coverage([], [each.group_resource for each in COPIED], unread_custom=["podmonitors.example.com"])
     found = (
         *judge_entrances(course, states[-1], sockets, coverage),
         *judge_probes(course, states[-1], sockets),
