@@ -253,7 +253,8 @@ class Mirror:
         after = self._current(target) if held and target.subresource else item
         self._writes[key] = Write(resource, target.namespace, name, first, after, is_copied=held is not None)
         is_whole = not is_guess and bool(held or not target.subresource)
-        fields = changed_fields(resource.kind, first, after) if is_whole else ()
+        has_masks = held == resources.ENDPOINT_SLICES  # They would pass for real addresses.
+        fields = changed_fields(resource.kind, first, after) if is_whole and not has_masks else ()
         self._changes[key] = ObjectChange(
             kind=resource.kind, namespace=target.namespace, name=name, action=action, fields=fields
         )
