@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from knarr.client.errors import ApiError
 from knarr.client.resources import NODES
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import binding, copies, objects, pods, room
@@ -61,8 +62,7 @@ class Move:
             with suppress(NodeUnreachable):  # The hold lapses, and the record only makes a pod wait.
                 old = await context.agent(plan.old_node)
                 await old.release({"volume": name, "claim": claim, "forget": True})
-            where = f"the old directory is in the bin of node {plan.old_node} as {context.entry_id('moved', name)}"
-            context.say(f"{claim} is now on node {self._node}; {where}")
+            context.say(f"{claim} is now on node {self._node}; the old directory {await self._fate_of_old(name)}")
             await context.record_event(claim, "Normal", "VolumeMoved", f"Moved from {plan.old_node} to {self._node}")
 
     async def undo(self) -> None:
@@ -72,6 +72,22 @@ class Move:
         await self._take_back()
         entries = [self._context.entry_id("copy", name) for name in self._plan.claims]
         await (await self._context.agent(self._node)).purge({"entries": entries, "own": True})
+
+    async def _fate_of_old(self, name: str) -> str:
+        node = self._plan.old_node
+        entry_id = self._context.entry_id("moved", name)
+        try:
+            report = await read_node(self._client, node, with_sizes=False)
+        except ApiError:
+            return f"went into the bin of node {node} as {entry_id}, but that node does not say whether it keeps it"
+        entry = next((each for each in report["bin"] if each["name"] == entry_id), None)
+        if not report.get("has_bin", True):
+            return f"is not kept, because the bin of node {node} is switched off"
+        if entry is None:
+            return f"is not kept: node {node} has already deleted it from its bin"
+        if entry.get("is_disk_low"):
+            return f"will not be kept while the disk on node {node} is too full for the bin"
+        return f"is in the bin of node {node} as {entry_id}"
 
     async def _make_plan(self) -> bool:
         """Returns False if there is nothing to move."""
