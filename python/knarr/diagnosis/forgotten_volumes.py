@@ -5,15 +5,18 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.client.resources import NODES, PERSISTENT_VOLUMES
+from knarr.client.resources import NODES, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.conventions.faults import FaultType, ref_of
-from knarr.conventions.volume_reports import UnconfirmedVolume, unconfirmed_volumes
+from knarr.conventions.volume_backups import PROVISIONED_BY
+from knarr.conventions.volume_reports import REPORT_ANSWER, REPORT_REQUEST, UnconfirmedVolume, unconfirmed_volumes
 from knarr.diagnosis.inquiry import Cause, Inquiry
 from knarr.diagnosis.reader import MISSING
-from knarr.kits.objects import annotations_of, at, name_of, namespace_of, title
+from knarr.kits.objects import annotations_of, at, is_ready, name_of, namespace_of, title
+from knarr.kits.text.wording import command, format_names
 
 FORGOTTEN: Final = FaultType("ForgottenVolume", "warning")
 HELD: Final = FaultType("EarlierVolumeFound")
+WAITING: Final = FaultType("WaitingForNodes")
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 
 
@@ -22,6 +25,37 @@ async def held_claim_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     more than Events."""
     if at(claim, "spec", "volumeName") or _SELECTED_NODE not in annotations_of(claim):
         return None
+    return await _earlier_volume_cause(inquiry, claim) or await _down_node_cause(inquiry, claim)
+
+
+async def _down_node_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
+    """After a restore, the provisioner waits until each node has reported its volumes."""
+    text = f"{title(claim)} gets no volume while a node that may have its earlier data is down"
+    if (nodes := await inquiry.reader.objects_if_allowed(NODES)) is None:
+        events = await inquiry.reader.events(claim)
+        if not any(each.reason == WAITING.code and each.warning for each in events[:1]):
+            return None
+        hint = "ask an administrator to start that host, or to remove it if it is lost for good"
+        evidence = f"its Event {WAITING.code} names the node"
+        return inquiry.adopt(WAITING.finding(ref_of(claim), text, hint, evidence=[evidence]))
+    down = sorted(name_of(each) for each in nodes if _owes_report(each) and not is_ready(each))
+    class_name = at(claim, "spec", "storageClassName")
+    if not down or not class_name:
+        return None
+    if at(await inquiry.reader.get(STORAGE_CLASSES, class_name), "provisioner") != PROVISIONED_BY[1]:
+        return None
+    evidence = f"node {format_names(down)} has not reported its volumes since the cluster was restored or recovered"
+    remove = command("knarr host remove {}", down[0])
+    hint = f"start that host. Only if it is lost for good, run `{remove}`, and the claim starts empty"
+    return inquiry.adopt(WAITING.finding(ref_of(claim), text, hint, evidence=[evidence]))
+
+
+def _owes_report(node: Object) -> bool:
+    annotations = annotations_of(node)
+    return annotations.get(REPORT_REQUEST, "") not in ("", annotations.get(REPORT_ANSWER))
+
+
+async def _earlier_volume_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     text = f"{title(claim)} gets no volume, so that it does not start empty beside its earlier data"
     if (forgotten := await inquiry.once(_forgotten_by_claim)) is None:
         if not any(each.reason == HELD.code for each in await inquiry.reader.events(claim)):

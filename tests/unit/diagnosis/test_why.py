@@ -280,6 +280,18 @@ def test_a_shared_local_claim_gets_the_mode_that_works(client):
     explained(client, "shared", "pvc/data", "ClaimUnbound", "again with ReadWriteOnce", "csi.md")
 
 
+def test_a_claim_that_waits_for_a_down_node_after_a_restore_names_it(client):
+    annotations = {"knarr.dev/volume-report-request": "group 1"}
+    node = client.create(item("v1", "Node", "down", metadata={"annotations": annotations}))
+    try:
+        scheduled = claim("local-path")
+        scheduled["metadata"]["annotations"] = {"volume.kubernetes.io/selected-node": "down"}
+        create(client, "awaiting", scheduled)
+        explained(client, "awaiting", "pvc/data", "WaitingForNodes", "start that host", "knarr host remove down")
+    finally:
+        client.delete(node)
+
+
 def test_a_claim_that_waits_beside_its_earlier_directory_gets_both_cures(client):
     annotations = {"knarr.dev/volumes": "/v", "unconfirmed.knarr.dev/pvc-old": "forgotten/data"}
     node = client.create(item("v1", "Node", "restored", metadata={"annotations": annotations}))
