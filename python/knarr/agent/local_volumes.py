@@ -3,6 +3,7 @@
     DIR/volumes/NAME, VOLUMES-DIR/NAME    a volume. It is created once, and found by its name
     DIR/volumes/.knarr-disk, ...          a random id, which tells a mounted disk from its empty mount point
     DIR/volumes/.bin, ...                 deleted and replaced volumes; see volume_bin.py
+    VOLUMES-DIR/.records                  see record_copies.py
     DIR/volume-records/NAME.json          a `Record`. It is apart from the volumes, so it outlasts their disk
     DIR/volume-records/volumes-dir        the last VOLUMES-DIR that got an id
     DIR/volume-records/bins               each VOLUMES-DIR that has got a bin, one a line
@@ -31,6 +32,7 @@ from knarr.kits.system.paths import make_directory, short_id, sync_directory, wr
 from knarr.kits.text.quantity import quantity, whole_value
 from knarr.kits.text.timestamps import format_time
 
+from . import record_copies
 from .volume_bin import Bin, BinEntry, Reason, ensure_bin, new_entry_id
 from .volume_holds import Holds
 
@@ -67,6 +69,8 @@ class Record:
     exceeded: str = ""  # the size that it has passed, which an Event has reported
     mounted_inode: str = ""  # of the directory that the last container got
     mounted_since: str = ""  # when that took the place of another one, in RFC 3339
+    pod_uid: str = ""  # of the last pod that mounted it. A pod with one claim does not replace a pod with several.
+    pod_claims: str = ""  # the names of that pod's claims, separated by commas
     # A restore or a move sets the remaining fields. They are about the directory that has this `inode`.
     inode: str = ""
     origin: str = ""  # see `Lineage`
@@ -84,7 +88,7 @@ class Record:
     def with_history_of(self, earlier: Record) -> Record:
         """Take over the fields that a PersistentVolume does not have."""
         return replace(
-            self,
+            self if "," in self.pod_claims or not earlier.pod_claims else self.with_pod_of(earlier),
             is_reused=earlier.is_reused,
             exceeded=earlier.exceeded,
             mounted_inode=earlier.mounted_inode,
@@ -94,6 +98,15 @@ class Record:
             series=earlier.series,
             installed_by=earlier.installed_by,
         )
+
+    def with_pod_of(self, other: Record) -> Record:
+        return replace(self, pod_uid=other.pod_uid, pod_claims=other.pod_claims)
+
+    def used_by(self, pod: Mapping[str, Any]) -> Record:
+        """Note which claims belong together, because a restore may come when the pod is long gone."""
+        sources = (each.get("persistentVolumeClaim") for each in pod["spec"].get("volumes") or ())
+        names = sorted({each["claimName"] for each in sources if each})
+        return replace(self, pod_uid=pod["metadata"]["uid"], pod_claims=",".join(names))
 
     def mounting(self, directory: Path) -> Record:
         """Note the directory that a container is about to get. Raises OSError."""
@@ -169,6 +182,12 @@ class LocalVolumes:
         except (OSError, ValueError, AttributeError):
             return Record()
 
+    def unrecorded(self) -> list[Path]:
+        """The directories for which neither this nor another data directory has a record."""
+        found = {*self.default.glob("pvc-*"), *self.directory.glob("pvc-*")}
+        unknown = (path for path in found if path.is_dir() and self.record(path.name) is None)
+        return sorted(path for path in unknown if path.parent == self.default or not record_copies.has_original(path))
+
     def expected(self, name: str) -> Path:
         """Where a volume was last seen, or would be created."""
         record = self.record(name)
@@ -191,11 +210,14 @@ class LocalVolumes:
         return path.name != ".." and path.parent in (self.default, self.default.resolve(), self.directory.resolve())
 
     def scan(self) -> None:
-        """At startup, record the volumes that an earlier release has created, and those that were moved. Unknown
-        entries of VOLUMES-DIR are left alone, because they may be somebody else's. Raises OSError."""
+        """At startup, record the volumes that an earlier release has created, that were moved, or that a reset has
+        kept. Unknown entries of VOLUMES-DIR are left alone, because they may be somebody else's. Raises OSError."""
         with self._lock:
             if self.directory != self.default and not self.is_disk_absent():
                 self._register_volumes_dir()
+            for path in self.unrecorded():
+                if saved := record_copies.read(path):
+                    self._save_record(path, Record.parse(saved))
             for name in {*self.names(), *(path.name for path in self.default.glob("pvc-*"))}:
                 if len(copies := self.copies(name)) == 1:
                     self._save_record(copies[0], self.record(name) or Record())
@@ -290,6 +312,9 @@ class LocalVolumes:
                 parent = path.parent if entry is None else self._parent_of_bin(path.parent)
                 if present is not None and present != path:
                     self._move_to_bin(present, replaced_id, "replaced")
+                earlier = Record.parse(entry.record) if entry is not None else self.record(source) or Record()
+                if earlier.claim == details.claim:
+                    details = details.with_pod_of(earlier)
                 self._save_record(parent / name, replace(details, inode=inode_of(path)))
                 if entry is not None:
                     self.bin.take(entry, parent / name)
@@ -318,6 +343,7 @@ class LocalVolumes:
         return True
 
     def forget(self, name: str) -> None:
+        record_copies.remove(self.expected(name))
         self._record_file(name).unlink(missing_ok=True)
         self._on_change()
 
@@ -422,6 +448,8 @@ class LocalVolumes:
             make_directory(self.records, 0o700)
             write_atomic(self._record_file(path.name), json.dumps(asdict(record)).encode(), 0o600)
             self._on_change()
+        if not path.parent.resolve().is_relative_to(self.records.parent):
+            record_copies.save(path, asdict(record), self._record_file(path.name))
 
 
 def _in_bin_error(name: str, entry: BinEntry) -> VolumeUnavailable:

@@ -45,7 +45,7 @@ class VolumeInventory:
 
     def _list(self) -> Disks:
         local = self._volumes
-        names = sorted({*local.names(), *(path.name for path in local.default.glob("pvc-*"))})
+        names = sorted({*local.names(), *(path.name for path in local.unrecorded())})
         entries = [entry for entry in local.bin.entries() if entry.reason != "purging"]
         disks: dict[str, Disk] = {}
 
@@ -101,4 +101,6 @@ def _describe(name: str, path: Path, record: Record) -> Directory:
         "access_modes": record.access_modes,
         "origin": lineage.origin if lineage else "",
         "series": lineage.series if lineage else "",
+        "pod_uid": record.pod_uid,
+        "pod_claims": record.pod_claims,
     }

@@ -30,6 +30,8 @@ class Directory(TypedDict):
     access_modes: str
     origin: str
     series: str
+    pod_uid: NotRequired[str]  # see `Record`
+    pod_claims: NotRequired[str]
     files: NotRequired[int]  # known if `used` is
     disk: NotRequired[str]  # a key of `disks`
     is_disk_low: NotRequired[bool]  # whether the bin of that disk is being emptied

@@ -216,7 +216,8 @@ class Claim(Volume):
             local = LocalVolumes(context.volumes_dir.parent, default_name=context.volumes_dir.name)
         is_provisioned = PROVISIONED_BY in annotations.items() and path.name == metadata["name"]
         if local is not None and (is_provisioned or local.owns(path)):
-            path = local.open(path, Record.of(self.source), was_created or CREATED_ANNOTATION in annotations)
+            record = Record.of(self.source).used_by(context.pod)
+            path = local.open(path, record, was_created or CREATED_ANNOTATION in annotations)
         elif path.is_block_device():
             raise self._path_error(path, "is a block device: mount it and name the directory, or use volumeMode Block")
         elif not path.is_dir():

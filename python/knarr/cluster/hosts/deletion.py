@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from knarr.agent import record_copies
 from knarr.agent.host.mounts import mount_points
 from knarr.agent.local_volumes import RECORDS_DIRECTORY, LocalVolumes, Record
 from knarr.agent.volume_bin import BIN_DIRECTORY, BinEntry
@@ -56,7 +57,8 @@ class Volume:
 def volumes_in(data_dir: Path, volumes_dir: str | None = None) -> list[Volume]:
     """The volumes that a host has on its disks or in its records."""
     local = LocalVolumes(data_dir, Path(volumes_dir) if volumes_dir else None)
-    present = {path.name for path in local.default.glob("*") if path.is_dir()} - {LOST_AND_FOUND, BIN_DIRECTORY}
+    present = {path.name for path in local.default.glob("*") if path.is_dir()}
+    present -= {LOST_AND_FOUND, BIN_DIRECTORY, record_copies.DIRECTORY}
     is_linked = local.default.is_symlink()
     return [
         Volume(path, local.record(name) or Record(), path.parent == local.default and not is_linked)

@@ -3,7 +3,8 @@
 a backup                  its tags name its group
 a backup of release 0.5   the other claims of its pods, and their backups from the same run
 what a restore replaced   the ids of those entries begin alike
-a deleted or moved one    the other claims of its pods, if they went into the same bin at that time
+any other on a node       the other claims of its pods, if the same pod used them last, or they went into the same
+                          bin at that time. The node has recorded that pod, so it need not exist
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from knarr.cluster.volumes.inventory import Inventory
 from knarr.cluster.volumes.source_choice import SourceChoice
 from knarr.cluster.volumes.sources import Source
 from knarr.conventions.volume_backups import DUE_ANNOTATION, EXCLUDED, BackupResult
-from knarr.kits.objects import annotations_of
+from knarr.kits.objects import annotations_of, at
 
 SHARED_ID_CHARACTERS: Final = 6
 BACKUP_GAP_SECONDS_MAX: Final = 3600.0  # One run reads its volumes one after another, unless they are frozen.
@@ -34,11 +35,13 @@ async def find_partners(context: Context, inventory: Inventory, choice: SourceCh
     """Adds to the warnings of `choice`. Raises Refusal if a part of the group is lost, and ResticError."""
     on_nodes = sources.on_nodes(inventory)
     bound = {objects.claim_of(each): each for each in inventory.volumes if objects.claim_of(each)}
-    pods = await objects.pods_near(context.client, [source.claim])
-    (group,) = objects.group_by_pods([source.claim], {*bound, *(each.claim for each in on_nodes)}, pods)
-    neighbors = set(group) - {source.claim}
+    neighbors = await _neighbors(context, inventory, choice, source)
     if source.kind != "backup":
-        partners = _in_bin(source, on_nodes, neighbors)
+        partners = _on_node(source, on_nodes, neighbors)
+        missing = neighbors - bound.keys() - {each.claim for each in partners}
+        await _require_none_missing(context, source, missing, on_nodes)
+        if not source.group_claims and not neighbors and not partners:
+            _require_deleted_alone(source, on_nodes)
     elif source.group:
         partners = [await _by_tag(context, source, claim) for claim in source.group_claims if claim != source.claim]
     else:
@@ -48,10 +51,51 @@ async def find_partners(context: Context, inventory: Inventory, choice: SourceCh
             partners += filter(None, [from_same_run(source, choice.backups.readable, theirs)])
     for partner in partners:
         choice.name_newer(partner, on_nodes)
-    left = sorted((neighbors & bound.keys()) - {each.claim for each in partners})
-    if left := [claim for claim in left if annotations_of(bound[claim]).get(DUE_ANNOTATION) != EXCLUDED]:
+    unchanged = {each["claim"] for each in inventory.claimed.values() if each.get("pod_uid") == source.group != ""}
+    excluded = {claim for claim, each in bound.items() if annotations_of(each).get(DUE_ANNOTATION) == EXCLUDED}
+    local = neighbors & {*bound, *(each.claim for each in on_nodes)}
+    if source.note == "deleted":  # No pod of both can have run since, or the other would name that pod.
+        local -= unchanged
+    if left := sorted(local - excluded - {each.claim for each in partners}):
         choice.warnings.append(f"its pods also use {', '.join(left)}, for which no data of the same moment is known")
     return partners
+
+
+async def _neighbors(context: Context, inventory: Inventory, choice: SourceChoice, source: Source) -> set[str]:
+    """The other claims of the source's pods, present or past."""
+    on_nodes = sources.on_nodes(inventory)
+    local = {*map(objects.claim_of, inventory.volumes), *(each.claim for each in on_nodes)}
+    pods = await objects.pods_near(context.client, [source.claim])
+    (group,) = objects.group_by_pods([source.claim], local, pods)
+    recorded = set(source.group_claims)
+    if not recorded or source.kind == "backup":  # A backup that was made while no pod ran names only its own claim.
+        known = (*choice.backups.readable, *on_nodes, *map(Source.of_directory, inventory.claimed.values()))
+        same_data = (each for each in known if (each.claim, each.origin) == (source.claim, source.origin))
+        recorded.update(*(each.group_claims for each in same_data))
+    # A claim that two pods share names only the later one, but the other claims of the earlier pod name it.
+    near = (each for each in on_nodes if _is_same_deletion(source, each))
+    return {*group, *recorded, *(each.claim for each in near if source.claim in each.group_claims)} - {source.claim}
+
+
+async def _require_none_missing(context: Context, source: Source, claims: set[str], on_nodes: Sequence[Source]) -> None:
+    """claims: the neighbors with neither a local volume nor data of that moment. Their pod would get empty ones."""
+    for claim in sorted(claims):
+        found = await objects.find_claim(context.client, claim)
+        if at(found, "status", "phase") == "Bound":
+            continue  # Another storage system has it.
+        message = f"{source.claim} was used together with {claim}, which has no volume, and no data of the same moment"
+        if others := [each for each in on_nodes if each.claim == claim]:
+            message += f", only {others[-1]}"
+        hint = "take backups of both with --from backup; or restore each with --only, and the two may not match"
+        raise Refusal(message, hint)
+
+
+def _require_deleted_alone(source: Source, on_nodes: Sequence[Source]) -> None:
+    """For a source whose pod is unknown, as in a bin of release 0.5."""
+    unknown = (each for each in on_nodes if each.note == "deleted" and not each.group_claims)
+    if names := ", ".join(sorted({each.claim for each in unknown if _is_same_deletion(source, each)})):
+        message = f"{source.claim} was deleted together with {names}, and it is not known whether one pod used them"
+        raise Refusal(message, "restore each claim that you need with --only, before its pod starts")
 
 
 def from_same_run(backup: Source, own: Sequence[Source], theirs: Sequence[Source]) -> Source | None:
@@ -94,15 +138,30 @@ def _recorded_together(claim: str, inventory: Inventory) -> set[str]:
     return {name for name, run in runs.items() if name != claim and run == runs.get(claim)}
 
 
-def _in_bin(source: Source, on_nodes: Sequence[Source], neighbors: set[str]) -> list[Source]:
-    def is_partner(other: Source) -> bool:
-        if (other.kind, other.node, other.note) != ("bin", source.node, source.note) or other.claim == source.claim:
-            return False
-        if source.note == "replaced":
-            is_near = objects.split_claim(other.claim)[0] == objects.split_claim(source.claim)[0]
-            return is_near and other.id[:SHARED_ID_CHARACTERS] == source.id[:SHARED_ID_CHARACTERS]
-        is_close = abs(other.time - source.time) <= BIN_GAP_SECONDS_MAX
-        return source.note in ("deleted", "moved") and other.claim in neighbors and is_close
+def _is_beside(source: Source, other: Source) -> bool:
+    """Whether this is another claim's data, of the same namespace and on the same node."""
+    is_near = objects.split_claim(other.claim)[0] == objects.split_claim(source.claim)[0]
+    return is_near and other.node == source.node and other.claim != source.claim
 
-    nearest_last = sorted(filter(is_partner, on_nodes), key=lambda each: -abs(each.time - source.time))
+
+def _is_same_deletion(source: Source, other: Source) -> bool:
+    is_alike = source.note in ("deleted", "moved") and other.note == source.note
+    return is_alike and _is_beside(source, other) and abs(other.time - source.time) <= BIN_GAP_SECONDS_MAX
+
+
+def _on_node(source: Source, on_nodes: Sequence[Source], neighbors: set[str]) -> list[Source]:
+    def has_same_pod(other: Source) -> bool:
+        return other.group == source.group != ""
+
+    def is_partner(other: Source) -> bool:
+        if not _is_beside(source, other):
+            return False
+        if "replaced" in (source.note, other.note):
+            return other.note == source.note and other.id[:SHARED_ID_CHARACTERS] == source.id[:SHARED_ID_CHARACTERS]
+        return other.claim in neighbors and (has_same_pod(other) or _is_same_deletion(source, other))
+
+    def closeness(other: Source) -> tuple[bool, float]:
+        return has_same_pod(other), -abs(other.time - source.time)
+
+    nearest_last = sorted(filter(is_partner, on_nodes), key=closeness)
     return sorted({each.claim: each for each in nearest_last}.values(), key=lambda each: each.claim)

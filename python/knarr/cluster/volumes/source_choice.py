@@ -74,6 +74,9 @@ class SourceChoice:
             raise self._nothing_found(available)
         if self._silent_nodes and not self._wanted:
             self.warnings.append(f"a bin may have newer data: {self._silent_nodes}")
+        if self._wanted in UNSPECIFIC and (unknown := [each for each in available if not each.claim]):
+            shown = "; ".join(map(str, unknown[:NAMED_SOURCES_MAX]))
+            self.warnings.append(f"data of an unknown claim may be newer (see `knarr volume list`): {shown}")
         self.name_newer(source, available)
         return source
 

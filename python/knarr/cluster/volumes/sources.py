@@ -42,11 +42,12 @@ class Source:
     details: dict[ClaimDetail, str] = field(default_factory=dict)  # the `CLAIM_DETAILS`, which may be ""
     # Only the planning needs the rest, which is not saved.
     files: int = 0
-    group: str = ""  # equal for backups that were made together; release 0.5 recorded none
+    group: str = ""  # equal for backups made together, and for directories last used together; not in release 0.5
     group_claims: tuple[str, ...] = ()
 
     @classmethod
     def of_directory(cls, item: Item | BinItem) -> Source:
+        namespace = item["claim"].partition("/")[0]
         return cls(
             kind="directory",
             id=item["name"],
@@ -58,6 +59,8 @@ class Source:
             series=item["series"],
             note="",
             details={key: item[key] for key in CLAIM_DETAILS},
+            group=item.get("pod_uid", ""),
+            group_claims=tuple(f"{namespace}/{name}" for name in item.get("pod_claims", "").split(",") if name),
         )
 
     @classmethod

@@ -161,6 +161,68 @@ async def test_claims_that_were_deleted_together_come_back_together_for_their_po
     assert contents(world) == ["first"] * 2
 
 
+def remove_pod(world, name="db"):
+    world.workers.clear()
+    world.api.remove(PODS, name, "shop")
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+@pytest.mark.parametrize("loss_of_wal", ["delete_claim", "forget_claim"])
+@pytest.mark.parametrize("loss_of_data", ["delete_claim", "forget_claim"])
+@on_jumping_clock
+async def test_claims_of_a_pod_that_is_gone_come_back_together(world, loss_of_data, loss_of_wal, is_recreated):
+    remove_pod(world)
+    world.add_pod("reader", claims=[CLAIM])
+    remove_pod(world, "reader")
+    world.add_claim("shop/other")
+    world.delete_claim("shop/other")
+    for claim, loss in zip(BOTH, (loss_of_data, loss_of_wal), strict=True):
+        getattr(world, loss)(claim)
+        await asyncio.sleep(600)
+        if is_recreated:
+            world.add_claim(claim, content="empty", name=f"pvc-new-{claim[5:]}")
+    await restore(world)
+    assert (contents(world), world.volume("shop/other")) == (["first"] * 2, None)
+
+
+@on_jumping_clock
+async def test_restored_claims_stay_together_before_a_pod_has_used_them(world):
+    remove_pod(world)
+    for _ in range(2):
+        for claim in BOTH:
+            world.delete_claim(claim)
+        await restore(world, WAL)
+        assert contents(world) == ["first"] * 2
+
+
+@on_jumping_clock
+async def test_a_claim_whose_partner_has_left_the_bin_is_restored_only_on_request(world):
+    remove_pod(world)
+    world.delete_claim()
+    world.hosts["a"].volumes.purge(world.delete_claim(WAL))
+    with pytest.raises(Refusal, match="used together with shop/wal"):
+        await restore(world)
+    await restore(world, only=True)
+    assert world.data() == ("a", {"file": "first"})
+
+
+@on_jumping_clock
+async def test_a_partner_that_no_pod_has_used_since_needs_no_warning(world, capsys):
+    remove_pod(world)
+    world.delete_claim()
+    await restore(world)
+    assert contents(world) == ["first"] * 2 and "warning" not in capsys.readouterr().err
+
+
+@on_jumping_clock
+async def test_claims_that_were_deleted_together_without_a_record_of_their_pod_are_named(world):
+    for claim in ("shop/one", "shop/two"):
+        world.add_claim(claim)
+        world.delete_claim(claim)
+    with pytest.raises(Refusal, match="deleted together with shop/two"):
+        await restore(world, "shop/one")
+
+
 @pytest.mark.parametrize("has_pod", [True, False])
 @on_jumping_clock
 async def test_backups_of_an_older_release_are_matched_by_their_times(world, has_pod):
@@ -191,8 +253,11 @@ def test_an_older_backup_belongs_only_to_the_run_that_made_it(note, own, theirs,
     assert (found and found.time) == wanted
 
 
+@pytest.mark.parametrize("has_pod", [True, False])
 @on_jumping_clock
-async def test_a_claim_of_the_pod_that_is_left_as_it_is_gets_a_warning(world, capsys):
+async def test_a_claim_of_the_pod_that_is_left_as_it_is_gets_a_warning(world, capsys, has_pod):
+    if not has_pod:
+        remove_pod(world)
     await world.back_up(CLAIM)
     await restore(world)
     assert "warning: its pods also use shop/wal" in capsys.readouterr().err

@@ -261,6 +261,10 @@ class World:
         pod = self.api.store(PODS, {"metadata": metadata, "spec": spec, "status": {"phase": "Running"}})
         if is_running:
             names = [name_of(self.volume(each)) for each in claims]
+            local = self.hosts[node].volumes
+            for volume in map(self.volume, claims):
+                if local.copies(name_of(volume)) and not local.holds.get(name_of(volume)):
+                    local.open(local.default / name_of(volume), Record.of(volume["spec"]).used_by(pod), True)
             self.workers[pod["metadata"]["uid"]] = SimpleNamespace(
                 uid=pod["metadata"]["uid"],
                 pod=pod,

@@ -1,0 +1,50 @@
+"""Copies of the records of volumes outside the data directory, so that their claims are known after `knarr reset`.
+
+    VOLUMES-DIR/.records/NAME.json    the record, and as `original` the path of its file in the data directory
+
+Everything here blocks.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from knarr.kits.system.paths import write_atomic
+
+DIRECTORY: Final = ".records"
+
+
+def save(volume: Path, record: Mapping[str, str], original: Path) -> None:
+    """Does nothing on a full disk, where the volume must still be usable."""
+    wanted = {**record, "original": str(original)}
+    if read(volume) != wanted:
+        with suppress(OSError):
+            _file(volume).parent.mkdir(0o700, exist_ok=True)
+            write_atomic(_file(volume), json.dumps(wanted).encode(), 0o600)
+
+
+def read(volume: Path) -> dict[str, str]:
+    """Empty if there is no readable copy."""
+    try:
+        return dict(json.loads(_file(volume).read_bytes()))
+    except (OSError, ValueError, TypeError):
+        return {}
+
+
+def has_original(volume: Path) -> bool:
+    """Whether some data directory on this host still has the volume's record."""
+    return os.path.exists(read(volume).get("original", ""))
+
+
+def remove(volume: Path) -> None:
+    with suppress(OSError):  # A copy without its volume is never read.
+        _file(volume).unlink()
+
+
+def _file(volume: Path) -> Path:
+    return volume.parent / DIRECTORY / f"{volume.name}.json"
