@@ -20,6 +20,7 @@ from knarr.undo.plan import UndoFailed
 _POLL_SECONDS: Final = 0.2
 _NODE_SECONDS_MAX: Final = 60.0
 _CLOCK_SKEW_SECONDS: Final = 300
+_WHOLE: Final = ("deleted", "replaced", "moved", "discarded")  # the reasons of entries that can be restored
 
 
 def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: float) -> str:
@@ -45,14 +46,15 @@ def source_of(task: Object) -> str:
     return at(_part(task, "request"), "options", "from") or "the newest data"
 
 
-def restored_source(task: Object, volume: str, since: float) -> str:
-    """The id of the data that a task has put into this volume after a time, or ""."""
+def restored_source(task: Object, volume: str, since: float) -> Object:
+    """The data that a task has put into this volume after a time, and when that `ended`. Empty if there is none."""
     if labels_of(task).get(volume_tasks.LABEL) != "restore" or namespace_of(task) != volume_tasks.NAMESPACE:
-        return ""
+        return {}
     state = _part(task, "state")
     is_done = state.get("phase") == "done" and state.get("ended", since) >= since
     is_into_volume = at(state, "plan", "volume", "metadata", "name") == volume
-    return str(at(state, "plan", "source", "id")) if is_done and is_into_volume else ""
+    source = at(state, "plan", "source")
+    return {**source, "ended": state.get("ended", since)} if source and is_done and is_into_volume else {}
 
 
 class Bins:
@@ -68,6 +70,7 @@ class Bins:
         if self._nodes is None:
             self._nodes = (await self._client.list(NODES))["items"]
         problem = ""
+        newer: list[tuple[float, str]] = []
         for node in (each for each in self._nodes if _may_have(each, volume)):
             node_name = node["metadata"]["name"]
             if node_name not in self._entries:
@@ -77,7 +80,10 @@ class Bins:
                 problem = f"the bin of node {node_name} cannot be read, because {entries}"
             elif entry := choose_entry(entries, claim, name, deleted):
                 return BinSearch(f"{entry}@{node_name}")
-        return BinSearch(problem=problem)
+            else:
+                own = (each for each in entries if each["claim"] == claim.full_name and each["time"] >= deleted)
+                newer += [(each["time"], f"{each['name']}@{node_name}") for each in own if each["reason"] in _WHOLE]
+        return BinSearch(problem=problem, newer=max(newer)[1] if newer else "")
 
     async def deleted_claims(self, seconds: float) -> set[str]:
         """The full names of the claims whose data is in a bin, as far as the nodes answer in time. Raises ApiError."""

@@ -9,6 +9,7 @@ from datetime import timedelta
 from typing import Final, Unpack
 from urllib.parse import quote, unquote
 
+from knarr.client.errors import Forbidden
 from knarr.client.history import STALE_TEXT, Entry, Filters, History
 from knarr.client.history_commands import read_commands
 from knarr.client.http import HttpClient
@@ -78,10 +79,28 @@ async def _last_entries(client: HttpClient, only: Key | None, namespace: str) ->
         entries = [each for each in commands if not _only_reads_volumes(each)]
         # Another person's entries may hide the user's own, which `_check_origin` looks for.
         if entries and (limit == _RECENT_ENTRIES[-1] or _login_of(entries[0]) in ("", own_origin().login)):
+            if namespace and only is None:
+                entries = [*await _later_volume_tasks(client, user, namespace, entries[0]), *entries]
             _refuse_later_gap(history, entries[0])
             return entries
     what = f"no change to {only}" if only else f"no change in the namespace {namespace}" if namespace else "no change"
     raise UndoFailed(f"the history has {what} by {user}", "name an entry; `knarr history` shows them")
+
+
+async def _later_volume_tasks(client: HttpClient, user: str, namespace: str, last: Entry) -> list[Entry]:
+    """The commands that have changed the data of a namespace's claims, newest first. Their tasks are elsewhere."""
+    filters: Filters = {"user": user, "namespace": volume_tasks.NAMESPACE, "label_selector": volume_tasks.LABEL}
+    try:
+        history = await _read_current(client, **filters | {"after": last.changes[-1].revision})
+    except Forbidden:
+        return []
+
+    def changes_data(entry: Entry) -> bool:
+        tasks = volume_tasks.summarize(each.after for each in entry.changes if each.after)
+        writing = (each for each in tasks if each.operation not in volume_tasks.READING_OPERATIONS)
+        return any(claim.startswith(f"{namespace}/") for each in writing for claim in each.claims)
+
+    return [each for each in history.entries if each.id != last.id and changes_data(each)]
 
 
 async def _read_current(client: HttpClient, *, limit: int | None = None, **filters: Unpack[Filters]) -> History:

@@ -15,13 +15,14 @@ from knarr.client.protocol import Object
 from knarr.diagnosis.data_table import DataRow, claim_row
 from knarr.kits.objects import at, is_terminating
 from knarr.kits.text.wording import command
-from knarr.undo import bin, volumes
+from knarr.undo import volumes
 from knarr.undo.effects import AFTERMATH
 from knarr.undo.facts import BinSearch, Facts
 from knarr.undo.former_state import former_claim, former_volume, known_keys
 from knarr.undo.needed_data import Need, claims_in_use
 from knarr.undo.objects import Key, author_of
 from knarr.undo.plan import Note, UndoPlan, undo_command
+from knarr.undo.restored_data import restored_sources
 
 
 class _Difference(NamedTuple):
@@ -116,7 +117,9 @@ def _former_row(facts: Facts, need: Need) -> DataRow:
 def _other_volume(facts: Facts, need: Need, former: DataRow, present: DataRow) -> _Difference | None:
     text = f"{need.claim} has another volume now"
     hint = volumes.way_to_former_data(facts, need.claim, need.former)
-    if sources := set(_restored_from(facts, present.volume)):  # The user has chosen its data since.
+    if sources := {
+        each["id"] for each in restored_sources(facts, present.volume)
+    }:  # The user has chosen its data since.
         is_back = not former.bin_entry or former.bin_entry.partition("@")[0] in sources
         return None if is_back else _Difference(text, hint, is_recoverable=False)
     search = facts.bins.get(need.claim)
@@ -124,11 +127,3 @@ def _other_volume(facts: Facts, need: Need, former: DataRow, present: DataRow) -
     if former.bin_entry or former.backup.id or is_retained or search is None or search.problem:
         return _Difference(text, hint)
     return _Difference(f"{text}, and the former one is not in the bin", hint, is_recoverable=False)
-
-
-def _restored_from(facts: Facts, volume: str) -> Iterator[str]:
-    """The ids of the backups and the entries of the bin that were put into a volume since the entry."""
-    for key in known_keys(facts, kinds.CONFIG_MAPS):
-        for task in (facts.live.get(key), *(each.before for each in facts.later.get(key, ()))):
-            if task and (source := bin.restored_source(task, volume, facts.entry.time.timestamp())):
-                yield source

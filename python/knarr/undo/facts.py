@@ -24,10 +24,11 @@ class Listed(NamedTuple):
 
 
 class BinSearch(NamedTuple):
-    """The outcome of the search for a deleted local volume. Both are "" if its data is gone."""
+    """The outcome of the search for a deleted local volume. The first two are "" if its data is not found."""
 
     entry: str = ""  # ID@NODE
     problem: str = ""  # why its node could not be asked
+    newer: str = ""  # ID@NODE of later data of the claim. The former data gets a new id if it is restored and replaced.
 
 
 @dataclass(slots=True)

@@ -4,19 +4,21 @@ It judges the steps that are really left, so it covers a partial undo and that o
 
 - a step that grants rights waits for each limit that its namespace had before the entry;
 - a step that starts pods waits for the entry's NetworkPolicies, and for the labels of the Namespace;
-- a step that removes a limit waits until the bindings that the entry gave with it are gone.
+- a step that removes a limit waits until the bindings that the entry gave with it, and later ones, are gone;
+- a step that brings back a binding waits while its role allows more than it did before the entry.
 """
 
 from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 from knarr.client import resources as kinds
-from knarr.client.protocol import Object
+from knarr.client.protocol import Object, Resource
+from knarr.conventions.rbac_rules import uncovered_rules
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS
 from knarr.kits.objects import annotations_of, at, labels_of
 from knarr.kits.text.wording import format_names
@@ -62,7 +64,7 @@ class _Lack(NamedTuple):
 
 def limit_holds(facts: Facts, plan: UndoPlan) -> list[Note]:
     """A note for each step that has to wait."""
-    if not known_keys(facts, *LIMITS, kinds.NAMESPACES) or not plan.steps:
+    if not known_keys(facts, *LIMITS, *GRANTS, kinds.NAMESPACES) or not plan.steps:
         return []
     return _Judge(facts, plan).holds()
 
@@ -80,6 +82,19 @@ def _widens(key: Key, old: Object | None, new: Object | None) -> bool:
     return any(each not in (old.get(field) or ()) for field in ("subjects", "rules") for each in new.get(field) or ())
 
 
+def role_of(key: Key, binding: Object | None) -> tuple[Key, Resource]:
+    name = at(binding, "roleRef", "name") or ""
+    if at(binding, "roleRef", "kind") == "Role":
+        return Key.of(kinds.ROLES, key.namespace, name), kinds.ROLES
+    return Key.of(kinds.CLUSTER_ROLES, "", name), kinds.CLUSTER_ROLES
+
+
+def granted_namespaces(effects: Iterable[Effect]) -> set[str]:
+    """The namespaces in which an entry has given somebody a binding."""
+    bindings = (each for each in effects if each.key.is_a(kinds.ROLE_BINDINGS))
+    return {each.key.namespace for each in bindings if _widens(each.key, each.before, each.after)}
+
+
 def is_limit(key: Key) -> bool:
     return key.is_a(*LIMITS, kinds.NAMESPACES)
 
@@ -94,7 +109,8 @@ class _Judge:
 
     def holds(self) -> list[Note]:
         lacks = list(self._lacks())
-        staying = [each.key for each in self._effects.values() if self._is_staying_binding(each)]
+        staying = {each.key: self._facts.entry.id for each in self._effects.values() if self._is_staying_binding(each)}
+        staying |= self._later_bindings()
         notes = []
         for step in self._steps:
             if needed := [each for each in lacks if self._waits_for(step, each)]:
@@ -103,7 +119,11 @@ class _Judge:
                 notes.append(Note(text, f"first run {cures}", step.key))
             elif bindings := [each for each in staying if self._removes_limit_of(step, each)]:
                 text = f"{step.key} is held back, because it limits {format_names(list(map(str, bindings)))}"
-                hint = f"first run `{undo_command(self._facts.entry.id, bindings[0])}`"
+                hint = f"first run `{undo_command(staying[bindings[0]], bindings[0])}`"
+                notes.append(Note(text, hint, step.key))
+            elif role := self._widened_role(step):
+                text = f"{step.key} is held back, because {role} allows more than it did"
+                hint = f"first take back the changes that `knarr history {role.arguments}` shows"
                 notes.append(Note(text, hint, step.key))
         return notes
 
@@ -223,8 +243,21 @@ class _Judge:
             return False
         if key not in self._facts.live:  # The user may not read it.
             return True
-        states = (effect.before, effect.after, self._result(key))
-        before, after, result = (at(each, "subjects") or () for each in states)
+        return self._keeps_added_subject(key, effect.before, effect.after)
+
+    def _later_bindings(self) -> dict[Key, str]:
+        """Those that were added under the entry's limits, perhaps with its rights. Each has the id of its entry."""
+        namespaces = granted_namespaces(self._effects.values())
+        return {
+            key: change.entry
+            for key in known_keys(self._facts, kinds.ROLE_BINDINGS)
+            if key.namespace in namespaces
+            for change in self._facts.others_changes(key)
+            if self._keeps_added_subject(key, change.before, change.after)
+        }
+
+    def _keeps_added_subject(self, key: Key, old: Object | None, new: Object | None) -> bool:
+        before, after, result = (at(each, "subjects") or () for each in (old, new, self._result(key)))
         return any(each in result and each not in before for each in after)
 
     def _removes_limit_of(self, step: Step, binding: Key) -> bool:
@@ -233,6 +266,17 @@ class _Judge:
         if step.key.is_a(kinds.NAMESPACES) and step.action == "delete":
             return False
         return self._covers(step.key, step.live, binding.namespace, True)
+
+    # Roles that have grown
+
+    def _widened_role(self, step: Step) -> Key | None:
+        if not step.key.is_a(*BINDINGS) or not step_widens(step):
+            return None
+        role, _ = role_of(step.key, step.body)
+        former, result = former_object(self._facts, role), self._result(role)
+        if at(result, "aggregationRule"):  # A controller fills in its rules.
+            return None if at(former, "aggregationRule") == at(result, "aggregationRule") else role
+        return role if uncovered_rules(at(former, "rules") or (), at(result, "rules") or ()) else None
 
 
 def _content(item: Object) -> Object:

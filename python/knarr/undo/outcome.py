@@ -23,6 +23,7 @@ from knarr.undo.former_state import former_object, known_keys
 from knarr.undo.host_directories import misplaced_pods
 from knarr.undo.needed_data import Need
 from knarr.undo.objects import Key, is_by_undo
+from knarr.undo.obstacles import start_obstacles
 from knarr.undo.plan import Note, Step, UndoPlan, undo_command
 from knarr.undo.surroundings import list_by_key
 
@@ -39,11 +40,11 @@ async def check_outcome(client: HttpClient, facts: Facts, plan: UndoPlan, needs:
     try:
         differences = await _data_differences(client, facts, plan, needs) if plan.steps else {}
         differences |= await _object_differences(client, plan)
-        misplaced = await misplaced_pods(client, facts, plan)
+        notes = await misplaced_pods(client, facts, plan) + await start_obstacles(client, facts, plan, needs)
     except ApiError as error:
         return [Note(f"the steps were carried out, but their result could not be read: {error.message}", again)]
     hint = f"{again}. It takes back the rest, or says what is in the way"
-    return [Note(f"{key} {text}", hint, key) for key, text in differences.items()] + misplaced
+    return [Note(f"{key} {text}", hint, key) for key, text in differences.items()] + notes
 
 
 async def _read(client: HttpClient, wanted: Iterable[tuple[Resource, Key]]) -> dict[Key, Object]:

@@ -24,6 +24,7 @@ from knarr.undo.needed_data import claims_in_use, find_needs
 from knarr.undo.objects import Key, author_of, is_by_undo
 from knarr.undo.overwriters import overwriter_warnings
 from knarr.undo.plan import Note, Step, UndoPlan, Wait, undo_command
+from knarr.undo.restored_data import data_in_successor
 from knarr.undo.reversal import Path, editable, path_text, reverse, value_at
 
 _REVERSIBLE_SUBRESOURCES: Final = frozenset({"scale", "resize", "status"})
@@ -197,6 +198,8 @@ class _Planner:
             self._plan_rest_of_creation(effect, item, live)
         elif recreation.is_default_account(key):
             self._plan_update(effect, item, _blank(item), live)
+        elif key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS) and (data := data_in_successor(facts, key, item)):
+            plan.warnings.append(Note(f"{key} is another object now. It stays, because it has {data}", key=key))
         else:
             plan.refusals.append(self._replaced(key))
 

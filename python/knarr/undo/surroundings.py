@@ -140,6 +140,11 @@ class _Reader:
                 await self._read_kind(kinds.NETWORK_POLICIES, facts.only.namespace)
         for namespace in sorted(granting - {""}):
             await self._follow(Key.of(kinds.NAMESPACES, "", namespace), kinds.NAMESPACES)
+        for effect in (each for each in effects if each.before and each.key.is_a(*limits.BINDINGS)):
+            await self._follow(*limits.role_of(effect.key, effect.before))
+        if any(limits.is_limit(each.key) for each in effects):
+            for namespace in sorted(limits.granted_namespaces(own_effects(facts.entry.changes))):
+                await self._read_kind(kinds.ROLE_BINDINGS, namespace)
 
     async def _follow(self, key: Key, resource: Resource) -> None:
         if key not in self._facts.live:

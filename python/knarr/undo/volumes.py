@@ -73,7 +73,7 @@ def had_data(facts: Facts, key: Key, claim: Object) -> bool:
     if not wanted.name or not _was_bound(facts, claim):
         return False
     volume, search = last_state(facts, wanted), facts.bins.get(key)
-    return volume is None or search is None or any(search) or _was_used(volume)
+    return volume is None or search is None or bool(search.entry or search.problem) or _was_used(volume)
 
 
 def _was_used(volume: Object) -> bool:
@@ -123,6 +123,13 @@ def _plan_deleted_volume(facts: Facts, plan: UndoPlan, claim: Key, key: Key) -> 
         plan.missing.append(_waiting(claim, search.problem, "run the undo again when the node is back"))
     elif volume is not None and not _was_used(volume):
         return False
+    elif search.newer:
+        text = f"its data has left the bin, which has later data of this claim ({search.newer})"
+        listing = command("knarr volume list -n {}", claim.namespace)
+        hint = (
+            f"to give it that data, run `{_restore_entry(claim, search.newer)}`. `{listing}` shows all that the bin has"
+        )
+        plan.missing.append(_waiting(claim, text, hint))
     elif restore := _restore_backup(claim, volume):
         plan.missing.append(_waiting(claim, "its data is not in the bin any more", f"{restore}. {_start_empty(claim)}"))
     else:
@@ -130,6 +137,12 @@ def _plan_deleted_volume(facts: Facts, plan: UndoPlan, claim: Key, key: Key) -> 
         hint = f"if it has a backup or other data in the bin, run `{restore}`. {_start_empty(claim)}"
         plan.missing.append(_waiting(claim, "its data is not in the bin any more", hint))
     return True
+
+
+def _restore_entry(claim: Key, entry: str) -> str:
+    """entry: ID@NODE."""
+    name, _, node = entry.partition("@")
+    return command("knarr volume restore {} -n {} --from {}@{}", claim.name, claim.namespace, name, node)
 
 
 def _restore_backup(claim: Key, volume: Object | None, flags: str = "") -> str:
@@ -238,10 +251,7 @@ def way_to_former_data(facts: Facts, claim: Key, former: Object) -> str:
     """The hint for a deleted claim whose name another claim has now."""
     volume, search = volume_key(former), facts.bins.get(claim)
     if search is not None and search.entry and _was_bound(facts, former):
-        entry, _, node = search.entry.partition("@")
-        words = "knarr volume restore {} -n {} --from {}@{} --stop-pods"
-        restore = command(words, claim.name, claim.namespace, entry, node)
-        return f"to give the new claim the former data, run `{restore}`"
+        return f"to give the new claim the former data, run `{_restore_entry(claim, search.entry)} --stop-pods`"
     if volume.name in (facts.volumes or {}):
         return f"the former data is in {volume}. To get it back, delete the new claim, and run this undo again"
     has_left_bin = search is not None and not search.problem and _was_bound(facts, former)

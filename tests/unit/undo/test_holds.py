@@ -3,6 +3,7 @@ the history was erased. Method: hand-written histories, volumes and bins."""
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any
@@ -186,6 +187,35 @@ def test_pods_are_held_back_only_while_the_former_data_can_be_had() -> None:
     check(final_plan(unused, **NOT_IN_BIN), "create StatefulSet")
 
 
+def restore_task(name: str, ended: int, **source: Any) -> Any:
+    plan = {"source": source, "volume": {"metadata": {"name": "pvc-2"}}}
+    state = {"phase": "done", "ended": START.timestamp() + ended, "plan": plan}
+    metadata = {"namespace": volume_tasks.NAMESPACE, "labels": {volume_tasks.LABEL: "restore"}}
+    return new("ConfigMap", name, metadata=metadata, data={"state": json.dumps(state)})
+
+
+def test_a_new_claim_that_was_given_the_former_data_is_not_in_the_way() -> None:
+    known: Any = NOT_IN_BIN | {"volumes": {"pvc-2": merged(volume(), {"metadata": {"name": "pvc-2"}})}}
+    story = Story().delete("ann", SET, CLAIM).write("bob", None, NEW_CLAIM | {"status": {"phase": "Bound"}})
+    check(final_plan(story, **known), "create StatefulSet", "refused")
+    entry = {"id": "0a", "kind": "bin", "note": "deleted", "claim": "shop/data-db-0", "time": START.timestamp() + 2}
+    story.delete("controller", restore_task("first", 10, **entry))
+    check(final_plan(story, **known), "create StatefulSet", "It stays, because it has the former data")
+    story.delete("controller", restore_task("second", 20, id="0b", kind="backup"))
+    check(final_plan(story, **known), "create StatefulSet", "refused")
+
+
+def test_a_new_claim_that_is_bound_to_the_former_volume_is_not_in_the_way() -> None:
+    story = Story().delete("ann", SET, CLAIM).write("bob", None, with_uid(CLAIM) | {"status": {"phase": "Bound"}})
+    check(final_plan(story, volumes={"pvc-1": volume()}), "create StatefulSet", "it has the former volume")
+
+
+def test_later_data_of_the_claim_in_the_bin_is_named() -> None:
+    plan = Story().delete("ann", CLAIM).plan(volumes={}, bins={key_of(CLAIM): BinSearch(newer="0c@host1")})
+    check(plan, CREATE, "which has later data of this claim")
+    assert "`knarr volume restore data-db-0 -n shop --from 0c@host1`" in plan.missing[0].hint
+
+
 # Limits
 
 PLAIN = new("Namespace", "shop")
@@ -261,6 +291,29 @@ def test_limits_go_only_after_the_binding_that_came_with_them() -> None:
     story.write("bob", BINDING, merged(BINDING, {"metadata": {"labels": {"a": "b"}}}))
     expected = ("was changed by bob", "Namespace shop is held back", "ResourceQuota shop/tenant is held back")
     check(final_plan(story, is_partial=True), *expected)
+
+
+def test_limits_stay_while_a_binding_stays_that_was_added_under_them() -> None:
+    later = new("RoleBinding", "ci", subjects=[{"kind": "ServiceAccount", "name": "ci"}])
+    story = Story().write("ann", PLAIN, SHOP).write("ann", None, QUOTA).write("ann", None, BINDING)
+    plan = final_plan(story.write("bob", None, later))
+    check(plan, "delete RoleBinding shop/tenant", "ResourceQuota shop/tenant is held", "Namespace shop is held back")
+    assert f"`knarr undo {LATER} {key_of(later).arguments}`" in plan.missing[0].hint
+    check(final_plan(story.delete("bob", later)), "delete RoleBinding", "delete ResourceQuota", "update Namespace")
+    check(final_plan(Story().write("ann", None, QUOTA).write("bob", None, later)), "delete ResourceQuota")
+
+
+@pytest.mark.parametrize("kind", ["Role", "ClusterRole"])
+@pytest.mark.parametrize(("verbs", "expected"), [(["*"], HELD_BINDING), (["get"], "create RoleBinding")])
+def test_a_binding_does_not_come_back_to_a_role_that_allows_more(kind: str, verbs: list[str], expected: str) -> None:
+    rule = {"apiGroups": [""], "resources": ["pods"], "verbs": ["get", "list"]}
+    role = new(kind, "reader", rules=[rule])
+    changed = role | {"rules": [rule | {"verbs": verbs}]}
+    binding = BINDING | {"roleRef": {"kind": kind, "name": "reader"}}
+    check(final_plan(Story().delete("ann", binding).write("bob", role, changed)), expected)
+    check(
+        final_plan(Story().delete("ann", binding).delete("bob", role).write("bob", None, with_uid(changed))), expected
+    )
 
 
 # Erased objects

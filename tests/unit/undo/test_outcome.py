@@ -10,6 +10,7 @@ import pytest
 from knarr.client.command_headers import one_command
 from knarr.client.errors import ConnectionFailed
 from knarr.client.wire import finish
+from knarr.conventions import volume_tasks
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
 from knarr.undo import UndoPlan, outcome, run
@@ -123,6 +124,57 @@ def test_a_claim_that_goes_during_the_undo_is_named_and_comes_back_next(client: 
     assert [each.key.name for each in plan.missing if each.key] == ["data"]
     assert not client.undo(plan.entry).missing
     assert client.wait("pvc/data", "jsonpath={.status.phase}=Bound").spec.volumeName == name
+
+
+@pytest.mark.parametrize("removal", ["object", "key"])
+def test_a_workload_that_lacks_what_was_deleted_since_is_not_undone(client: SyncClient, removal: str) -> None:
+    variables = [{"name": name, "valueFrom": {"configMapKeyRef": {"name": name, "key": "mode"}}} for name in ("a", "b")]
+    pod = {"containers": [{"name": "main", "image": "web", "env": variables}]}
+    client.create(config_map("a", mode="1"))  # `b` was missing before too.
+    client.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": pod})
+    client.delete("pod/web")
+    entry = last_entry(client)
+    with one_command("another", is_separate=True):
+        client.delete("configmap/a") if removal == "object" else client.patch("cm/a", patch={"data": {"mode": None}})
+    later = last_entry(client)
+    for _ in range(2):
+        [note] = client.undo(entry).missing
+        assert "cannot start new pods" in note.text and f"`knarr undo {later} configmaps/a " in note.hint
+    client.undo(later)
+    assert not client.undo(entry).missing
+
+
+def test_a_workload_whose_volume_is_on_a_lost_node_is_not_undone(client: SyncClient) -> None:
+    common = {"accessModes": ["ReadWriteOnce"], "storageClassName": client.namespace}
+    terms = [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["lost"]}]}]
+    place = {"local": {"path": "/data"}, "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}}
+    mounts = [{"name": "data", "mountPath": "/data"}]
+    specs = {
+        "PersistentVolume": {"capacity": {"storage": "1Gi"}, **place, **common},
+        "PersistentVolumeClaim": {"resources": {"requests": {"storage": "1Gi"}}, **common},
+        "Pod": {
+            "containers": [{"name": "main", "image": "db", "volumeMounts": mounts}],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "stranded"}}],
+        },
+    }
+    for kind, spec in specs.items():
+        client.create({"apiVersion": "v1", "kind": kind, "metadata": {"name": "stranded"}, "spec": spec})
+    client.wait("pvc/stranded", "jsonpath={.status.phase}=Bound")
+    client.delete("pod/stranded")
+    [note] = client.undo().missing
+    assert "cannot reach its data" in note.text and "node lost" in note.text
+
+
+@pytest.mark.parametrize(
+    ("operation", "is_own", "is_last"), [("restore", True, True), ("restore", False, False), ("backup", True, False)]
+)
+def test_a_restore_counts_as_a_change_in_its_claims_namespace(client, operation, is_own, is_last) -> None:
+    client.create(config_map("a"))
+    task = volume_tasks.new_task({"operation": operation, "claims": [f"{client.namespace if is_own else 'other'}/a"]})
+    with one_command("knarr volume", is_separate=True):
+        client.delete(client.create(task, namespace=volume_tasks.NAMESPACE))
+    plan = finish(undo(client.http._http, Request(namespace=client.namespace, seconds=60)))
+    assert bool(plan.steps) != is_last
 
 
 def test_pods_that_come_back_on_another_node_lack_their_host_directory() -> None:
