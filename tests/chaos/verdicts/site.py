@@ -130,7 +130,7 @@ class RunningCopy:
     def delete_pod(self, name: str) -> None:
         self._request("DELETE", f"{self._pods_path}/{name}")
 
-    def await_rest(self, before: dict[str, Object], seen: Observation, is_decided: Callable[[], object]) -> bool:
+    def await_rest(self, before: dict[str, Object], seen: Observation) -> bool:
         """Wait until nothing more happens. Returns whether all workloads are then complete."""
         began = changed = time.monotonic()
         first = last = _states(before)
@@ -140,7 +140,7 @@ class RunningCopy:
             now, states = time.monotonic(), _states(pods)
             if states != last:
                 changed, last = now, states
-            if is_decided() or now - began > CHANGE_SECONDS_MAX:
+            if now - began > CHANGE_SECONDS_MAX:
                 return False
             new_specs = [pods[name]["spec"] for name in pods if states[name] != first.get(name)]
             quiet_seconds = LIVENESS_SECONDS if "livenessProbe" in json.dumps(new_specs) else ROUTES_SECONDS

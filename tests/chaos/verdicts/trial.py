@@ -22,7 +22,7 @@ EVERYDAY_STEP = 4
 NODE_SHARE = 0.03
 SAMPLE_SHARE = 0.15
 DRAW_COUNT_MAX = 8
-FAILURE_COUNT_MAX = 3
+FAILURE_COUNT_MAX = 50
 
 
 @dataclass(frozen=True)
@@ -61,14 +61,13 @@ def run_trial(setting: Setting, running: RunningCopy, result: Result) -> bool:
     with ExitStack() as stack:
         with running.clients.polling(seen):
             stack.enter_context(_made(change, running, result))
-            is_complete = running.await_rest(before, seen, lambda: _is_decided(seen))
-        if not seen.harms():
-            _check(running, seen)
+            is_complete = running.await_rest(before, seen)
+        _check(running, seen)
         if seen.is_harmless and (users := _users(change, before, running.pods())):
             result.transcript.append(f"# deleted the pods {', '.join(users)}, which must start once more")
             for name in users:
                 running.delete_pod(name)
-            is_complete = running.await_rest(before, seen, lambda: False)
+            is_complete = running.await_rest(before, seen)
             _check(running, seen)
         result.transcript += [f"# failed: {each}" for each in seen.failures[:3] + seen.failures[3:][-1:]]
         if seen.harms():
@@ -127,7 +126,7 @@ def _made(change: Change, running: RunningCopy, result: Result) -> Iterator[None
 
 
 def _is_decided(seen: Observation) -> bool:
-    """Whether requests keep failing for a cause that the programs do not name."""
+    """Whether requests keep failing for a cause that the programs do not name. `compose up` would wait for minutes."""
     return sum(not each.body.startswith("failed ") for each in seen.failures) >= FAILURE_COUNT_MAX
 
 
