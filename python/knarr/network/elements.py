@@ -209,7 +209,10 @@ def service_elements(
             here = assign_numbers(numbering, f"{name}-here", usable_endpoints(candidates, local=True))
         elif service.balanced:
             # Prefer local endpoints, which see the client's address. Without any, forward to other nodes.
-            here = assign_numbers(numbering, f"{name}-here", usable_endpoints(candidates, local=True)) or None
+            # A terminating one gives way to a ready one elsewhere.
+            ready = [each for each in candidates if each[0].ready]
+            local = usable_endpoints(ready or candidates, local=True)
+            here = assign_numbers(numbering, f"{name}-here", local) or None
         serving = [(each.address, number) for each, number in candidates if port.protocol == "udp" and each.serving]
         for address in cluster:
             # without endpoints, the filter chain refuses packets to the Service's address

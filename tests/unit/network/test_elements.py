@@ -313,3 +313,13 @@ def test_commands_delete_before_they_add() -> None:
         "add element ip knarr services { a : goto of_2 }",
     ]
     assert base("10.244.0.0/16")[0] == "table ip knarr"
+
+
+def test_a_balancer_prefers_a_ready_pod_elsewhere_to_a_terminating_one_on_its_node():
+    balancer = service(external_addresses=("10.0.0.1",), balanced=True)
+    stopping = Endpoint("10.1.0.1", ready=False, serving=True, terminating=True, local=True)
+    ready = Endpoint("10.1.0.2")
+    both = service_elements(balancer, backends(stopping, ready), {})
+    assert both.maps == service_elements(balancer, backends(ready), {}).maps
+    alone = service_elements(balancer, backends(stopping), {})
+    assert "here_1" in alone.maps["services"]["10.0.0.1 . tcp . 80"]
