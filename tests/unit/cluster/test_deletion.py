@@ -33,14 +33,14 @@ def host(data_dir: Path, *volumes: str, **settings: Any) -> Config:
 
 def test_a_stopped_host_lists_what_it_would_lose(tmp_path: Path) -> None:
     config, said = host(tmp_path, "pvc-1"), list[str]()
-    for path in ("volumes/pvc-old", "backups/knarr-one.tar", "replaced/then"):
+    for path in ("volumes/pvc-old", "backups/one.tar", "replaced/then"):
         (tmp_path / path).mkdir(parents=True)
     config.paths.masters.write_text('["127.0.0.1:6443", "127.0.0.2:6443"]')
     deletion.report_impact(config, said.append)
     for expected in (
         "pvc-1: claim ns/pvc-1, size 1Gi, 0 KiB used, policy Delete when last mounted",
         "pvc-old: claim unknown",
-        "backups/knarr-one.tar",
+        "backups/one.tar",
         "replaced/then",
         "127.0.0.2:6443 (master",
     ):

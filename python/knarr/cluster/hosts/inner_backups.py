@@ -28,8 +28,8 @@ def find(data_dir: Path, config: Config | None) -> list[Path]:
 
 
 def listing(data_dir: Path, config: Config | None) -> list[Path]:
-    """Each snapshot, and each other place as a whole."""
-    return [each for place in find(data_dir, config) for each in sorted(place.glob(_SNAPSHOTS)) or [place]]
+    """What is in those directories, and those files."""
+    return [each for place in find(data_dir, config) for each in sorted(_contents(place)) or [place]]
 
 
 def other_locations(config: Config) -> list[str]:
