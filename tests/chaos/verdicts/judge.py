@@ -31,7 +31,7 @@ class Response:
 class Observation:
     """losses: how many acknowledged records a list lacked, with that list.
     probed: the addresses of pods that were seen to pass a probe of their own.
-    ports: each such pod's workload, with the port on which its program says that it listens."""
+    ports: the workload of each such pod that is new, with the port on which its program says that it listens."""
 
     request_count: int = 0
     failures: list[Response] = field(default_factory=list)

@@ -121,9 +121,10 @@ class RunningCopy:
             for each in events
         )
 
-    def ports(self) -> set[tuple[str, int]]:
-        """Those of `Observation.ports`."""
-        names = [name for name, pod in self.pods().items() if _passes_probe(pod)]
+    def ports(self, before: dict[str, Object]) -> set[tuple[str, int]]:
+        """`Observation.ports` of the pods that have started since."""
+        old = {each["metadata"]["uid"] for each in before.values()}
+        names = [name for name, pod in self.pods().items() if pod["metadata"]["uid"] not in old and _passes_probe(pod)]
         logs = {name: self._request("GET", f"{self._pods_path}/{name}/log") for name in names}
         return {(name.partition("-")[0], log["port"]) for name, log in logs.items() if log}
 

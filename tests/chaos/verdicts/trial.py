@@ -71,7 +71,7 @@ def run_trial(setting: Setting, running: RunningCopy, result: Result) -> bool:
             _check(running, seen)
         result.transcript += [f"# failed: {each}" for each in seen.failures[:3] + seen.failures[3:][-1:]]
         if seen.harms():
-            seen.ports = running.ports()
+            seen.ports = running.ports(before)
             result.transcript += [_describe_pod(each) for each in running.pods().values()]
             result.transcript += [f"# {each}" for each in running.events() if each >= began]
     is_reusable = is_complete and seen.is_harmless and not setting.is_of_node
