@@ -266,7 +266,9 @@ class _Planner:
         hint = _undo_first(change.entry, key) if change and change.category == "edit" else ""
         if key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS):
             former = next((each.deleted for each in self._effects if each.key == key and each.deleted), None)
-            hint = volumes.way_to_former_data(self._facts, key, former) if former else hint
+            if former:
+                again = undo_command(self._facts.entry.id, self._facts.only, self._facts.is_partial)
+                hint = f"{volumes.way_to_former_data(self._facts, key, former)}. Then run `{again}`"
         return Note(f"{key} is another object now, which was created {author_of(change)}", hint, key)
 
     def _check_namespaces(self) -> None:

@@ -253,7 +253,7 @@ def way_to_former_data(facts: Facts, claim: Key, former: Object) -> str:
     if search is not None and search.entry and _was_bound(facts, former):
         return f"to give the new claim the former data, run `{_restore_entry(claim, search.entry)} --stop-pods`"
     if volume.name in (facts.volumes or {}):
-        return f"the former data is in {volume}. To get it back, delete the new claim, and run this undo again"
+        return f"the former data is in {volume}. To get it back, delete the new claim"
     has_left_bin = search is not None and not search.problem and _was_bound(facts, former)
     if has_left_bin and (restore := _restore_backup(claim, last_state(facts, volume), " --stop-pods")):
         return restore
