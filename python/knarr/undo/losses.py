@@ -99,7 +99,7 @@ def _scaled_away(facts: Facts, step: Step, operated: dict[Key, Object]) -> Itera
 
 
 def unasked_refusals(plan: UndoPlan) -> list[Note]:
-    """Data is deleted for good only for somebody who has seen that and agreed."""
+    """A script counts on the bin. Only a person may give up data that a full disk would push out of it."""
     hint = (
         "if the data is not needed, run the undo in a terminal without --yes, which asks; or make that change yourself"
     )

@@ -32,7 +32,7 @@ class Note:
     hint: str = ""
     key: Key | None = None  # the object that it is about
     is_firm: bool = False  # A partial undo cannot go past this refusal.
-    is_for_good: bool = False  # This danger deletes data that no bin keeps.
+    is_for_good: bool = False  # This danger deletes data that a bin would keep if its disk were not full.
 
     def lines(self, label: str) -> list[str]:
         return [f"{label}: {printable(self.text)}", *([f"  hint: {printable(self.hint)}"] if self.hint else [])]

@@ -244,7 +244,8 @@ def _loss(facts: Facts, what: str, key: Key, volume: Object) -> Note:
         text = f"{what} and its data, which stays in the bin for a limited time"
     else:
         text = f"{what} and its data FOR GOOD"
-    return Note(text, key=key, is_for_good=is_lost_with_claim(facts, volume) and _was_used(volume))
+    is_disk_low = problem is not None and problem.cause == "low-disk"
+    return Note(text, key=key, is_for_good=is_disk_low and _was_used(volume))
 
 
 def way_to_former_data(facts: Facts, claim: Key, former: Object) -> str:

@@ -1,4 +1,4 @@
-"""Goal: an undo follows a custom object to the claims that its StatefulSet deletes, and deletes no data for good
+"""Goal: an undo follows a custom object to the claims that its StatefulSet deletes, and empties no full bin
 unasked. Method: hand-written histories, and a control plane in this process on which the tests play the operator."""
 
 from __future__ import annotations
@@ -147,7 +147,11 @@ def test_an_operator_that_acts_on_the_entry_after_its_undo_is_noticed(cluster, c
     assert [each.key.name for each in client.undo().missing if each.key] == ["data-db-0"]
 
 
-def test_only_a_person_who_is_asked_can_delete_data_for_good(client: SyncClient) -> None:
+def test_only_a_person_who_is_asked_can_delete_data_that_a_full_bin_loses(client: SyncClient, monkeypatch) -> None:
+    async def full_disks(_client, names):
+        return dict.fromkeys(names, BinProblem("low-disk", "host1"))
+
+    monkeypatch.setattr(run, "bin_problems", full_disks)
     client.create(live.new("v1/PersistentVolumeClaim", "data", spec=provide_volume(client, "Delete")))
     entry = live.last_entry(client)
     client.wait("pvc/data", "jsonpath={.status.phase}=Bound")
@@ -156,3 +160,11 @@ def test_only_a_person_who_is_asked_can_delete_data_for_good(client: SyncClient)
     asking = Request(entry=entry, seconds=60, confirm=lambda plan: None)
     assert finish(undo(client.http._http, replace(asking, is_confirmed=True))).refusals
     assert finish(undo(client.http._http, asking)).is_done
+
+
+def test_a_program_may_undo_the_creation_of_a_claim_that_has_no_bin(client: SyncClient) -> None:
+    client.create(live.new("v1/PersistentVolumeClaim", "data", spec=provide_volume(client, "Delete")))
+    entry = live.last_entry(client)
+    client.wait("pvc/data", "jsonpath={.status.phase}=Bound")
+    plan = client.undo(entry)
+    assert plan.is_done and "FOR GOOD" in str(plan)
