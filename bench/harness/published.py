@@ -28,6 +28,7 @@ SECTIONS = (
     "volumes",
     "kubectl",
     "verdict",
+    "plan",
     "crowd",
     "scale/1000",
     "scale/1000 --peer",

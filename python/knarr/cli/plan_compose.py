@@ -49,6 +49,9 @@ class _Up(Up):
         """The copy has no load balancer, and issues no certificate."""
         return {}
 
+    def _warn_of_unused_claims(self) -> None:
+        """Its hint would delete a volume that the real cluster still uses."""
+
 
 class _CopyClock:
     def __init__(self, rehearsal: Rehearsal) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
@@ -9,10 +10,12 @@ from typing import TypeVar
 from knarr.compose.changed_keys import changed_keys
 from knarr.compose.removal import CLAIM
 from knarr.compose.stored import DATA, WORKLOADS, service_of
+from knarr.diagnosis.data_table import runs_pods
 from knarr.kits.objects import Object, name_of
 from knarr.planning.report import Harm, ObjectChange, PlanReport, Unknown, WorkloadChange
 
 _Record = TypeVar("_Record", ObjectChange, WorkloadChange, Harm, Unknown)
+_Finding = TypeVar("_Finding", Harm, Unknown)
 
 
 @dataclass(slots=True)
@@ -49,6 +52,7 @@ class ProjectChange:
         }
         own = [each for each in harms if each.namespace == self.namespace]
         down = {each.name for each in own if each.kind in WORKLOADS and each.type in ("downtime", "stopped")}
+        down |= {name_of(each) for each in self.before if each["kind"] == "Job" and not runs_pods(each)}
         repeated = {each for each in own if each.kind == "Service" and names.get(each.name) in down}
         return [each for each in harms if each not in repeated]
 
@@ -63,6 +67,14 @@ class ProjectChange:
                 return replace(record, kind="service", namespace="", name=self.titles.get(service, service))
             return record
 
+        def as_service(mention: re.Match[str]) -> str:
+            service = owners.get((mention[1], mention[2]))
+            return f"service {self.titles.get(service, service)}" if service else mention[0]
+
+        def reworded(finding: _Finding) -> _Finding:
+            mentions = rf"\b(Deployment|Job) (?:{re.escape(self.namespace)}/)?([-a-z0-9]++)(?!/)"
+            return replace(renamed(finding), message=re.sub(mentions, as_service, finding.message))
+
         written = {owners.get((each.kind, each.name), "") for each in report.objects} - {""}
         services = [self._change_of(each) for each in sorted(written)]
         others = [each for each in map(renamed, report.objects) if each.kind != "service"]
@@ -72,8 +84,8 @@ class ProjectChange:
             report,
             objects=(*services, *others),
             workloads=tuple(map(renamed, report.workloads)),
-            harms=tuple(dict.fromkeys(map(renamed, report.harms))),
-            unknowns=tuple(dict.fromkeys(map(renamed, report.unknowns))),
+            harms=tuple(dict.fromkeys(map(reworded, report.harms))),
+            unknowns=tuple(dict.fromkeys(map(reworded, report.unknowns))),
         )
 
     def _change_of(self, service: str) -> ObjectChange:
@@ -81,6 +93,8 @@ class ProjectChange:
         after = [each for each in self.after if service_of(each) == service]
         action = "delete" if service not in self.titles else "update" if before else "create"
         keys = changed_keys(before, after) if action == "update" and after else []
+        if action == "update" and not keys and any(each["kind"] == "Job" for each in after):
+            keys = ["runs again"]
         name = self.titles.get(service, service)
         fields = (", ".join(keys),) if keys else ()
         return ObjectChange(kind="service", namespace="", name=name, action=action, fields=fields)

@@ -2,78 +2,16 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Final, Literal
 
-from knarr.planning.harm_types import Impact as Impact
-from knarr.planning.harm_types import check_acceptable
-from knarr.planning.report_text import format_report
+from knarr.planning.harm_types import Impact, check_acceptable
+from knarr.planning.report_records import Harm, ObjectChange, Unknown, Unread, WorkloadChange
+from knarr.planning.report_text import Content, format_report
+
+__all__ = ["Harm", "Impact", "ObjectChange", "PlanReport", "Unknown", "Unread", "WorkloadChange"]
 
 _FORMAT_VERSION: Final = 1
-
-
-@dataclass(frozen=True, slots=True, order=True, kw_only=True)
-class _Named:
-    namespace: str
-    kind: str
-    name: str
-
-    @property
-    def title(self) -> str:
-        """Such as `Deployment default/web`."""
-        return f"{self.kind} {self.namespace}/{self.name}" if self.namespace else f"{self.kind} {self.name}".strip()
-
-
-@dataclass(frozen=True, slots=True, order=True, kw_only=True)
-class ObjectChange(_Named):
-    """An object that the command itself writes. action: create, update or delete.
-
-    `fields` has a line for each field that an update changes. It never holds a Secret's value.
-    """
-
-    action: str
-    fields: tuple[str, ...] = field(default=(), compare=False)
-
-
-@dataclass(frozen=True, slots=True, order=True, kw_only=True)
-class WorkloadChange(_Named):
-    """What happens to the pods of one workload. `reasons` says why some stay Pending."""
-
-    ready_before: int
-    ready_lowest: int
-    ready_after: int
-    start: int = 0
-    restart: int = 0
-    move: int = 0
-    stop: int = 0
-    pending: int = 0
-    reasons: tuple[str, ...] = ()
-
-
-@dataclass(frozen=True, slots=True, order=True, kw_only=True)
-class Harm(_Named):
-    """A bad consequence for one object. `type` is a code for programs; docs/reference/plan.md lists them."""
-
-    type: str
-    message: str
-    impact: Impact = "lasting"
-
-
-@dataclass(frozen=True, slots=True, order=True, kw_only=True)
-class Unknown(_Named):
-    """A consequence for one object that a plan cannot foresee. `type` is a code for programs."""
-
-    type: str
-    message: str
-
-
-@dataclass(frozen=True, slots=True, order=True, kw_only=True)
-class Unread:
-    """Something that the user may not read. `namespace` is "" if that holds for the cluster as a whole."""
-
-    resource: str
-    namespace: str
-    consequence: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,10 +65,14 @@ class PlanReport:
         }
 
     def __str__(self) -> str:
-        return format_report(self)
+        return format_report(
+            Content(
+                self.change, self.objects, self.workloads, self.harms, self.unknowns, self.assumptions, self.accepts
+            )
+        )
 
 
-def _to_dict(record: _Named | Unread) -> dict[str, Any]:
+def _to_dict(record: ObjectChange | WorkloadChange | Harm | Unknown | Unread) -> dict[str, Any]:
     fields = {}
     for name, value in asdict(record).items():
         first, *others = name.split("_")

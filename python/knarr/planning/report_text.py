@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import textwrap
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, NamedTuple
 
 from knarr.kits.text.wording import format_count, printable
 from knarr.planning.harm_types import IMPACTS
-
-if TYPE_CHECKING:
-    from knarr.planning.report import Harm, PlanReport, Unknown, WorkloadChange
+from knarr.planning.report_records import Harm, ObjectChange, Unknown, WorkloadChange
 
 #: They hold for every plan, so the manual has them, and the text does not.
 STANDING_ASSUMPTIONS: Final = (
@@ -28,6 +26,18 @@ _COUNTS: Final = ("start", "restart", "move", "stop", "pending")
 _POD_SPEC: Final = "spec.template.spec."  # Most changed fields are below it, and are clear without it.
 
 
+class Content(NamedTuple):
+    """What the text shows of a report."""
+
+    change: str
+    objects: Sequence[ObjectChange]
+    workloads: Sequence[WorkloadChange]
+    harms: Sequence[Harm]
+    unknowns: Sequence[Unknown]
+    assumptions: Sequence[str]
+    accepts: Callable[[Harm | Unknown], bool]
+
+
 class _Finding(NamedTuple):
     """A harm or an unknown. The first three fields give the order of the lines."""
 
@@ -38,7 +48,7 @@ class _Finding(NamedTuple):
     label: str
 
 
-def format_report(report: PlanReport) -> str:
+def format_report(report: Content) -> str:
     heading = f"Plan for {report.change}: "
     is_idle = not (report.objects or report.workloads or report.harms or report.unknowns)
     if is_idle and not report.change.startswith("lose "):
@@ -54,7 +64,7 @@ def format_report(report: PlanReport) -> str:
     return "\n\n".join("\n".join(lines) for lines in blocks if lines)
 
 
-def _verdict(report: PlanReport) -> str:
+def _verdict(report: Content) -> str:
     harms = [each for each in report.harms if not report.accepts(each)]
     unknowns = [each for each in report.unknowns if not report.accepts(each)]
     accepted = len(report.harms) + len(report.unknowns) - len(harms) - len(unknowns)
@@ -69,13 +79,14 @@ def _verdict(report: PlanReport) -> str:
     return ", ".join(parts) or "no harm"
 
 
-def _objects_sentence(report: PlanReport) -> str:
+def _objects_sentence(report: Content) -> str:
+    """Empty if the lines below it show every object."""
     actions = Counter(each.action for each in report.objects)
     parts = [f"{action}s {format_count(count, 'object')}" for action, count in sorted(actions.items())]
-    return f" It {', '.join(parts)}." if parts else ""
+    return f" It {', '.join(parts)}." if len(report.objects) > _OBJECTS_SHOWN_MAX else ""
 
 
-def _object_lines(report: PlanReport) -> Iterator[str]:
+def _object_lines(report: Content) -> Iterator[str]:
     """Deletions come first, and then updates, because a new object rarely does harm."""
     ranked = sorted(report.objects, key=lambda each: ("delete", "update", "create").index(each.action))
     for each in ranked[:_OBJECTS_SHOWN_MAX]:
@@ -92,7 +103,7 @@ def _object_lines(report: PlanReport) -> Iterator[str]:
         yield f"and {len(rest):,} more, which -o json shows"
 
 
-def _workload_lines(report: PlanReport) -> Iterator[str]:
+def _workload_lines(report: Content) -> Iterator[str]:
     harmed = {each.title for each in report.harms}
     shown = sorted(report.workloads, key=lambda each: each.title not in harmed)[:_WORKLOADS_SHOWN_MAX]
     if not shown:
@@ -116,7 +127,7 @@ def _format_counts(workloads: Sequence[WorkloadChange]) -> str:
     return ", ".join(parts) or "-"
 
 
-def _findings(report: PlanReport) -> Iterator[_Finding]:
+def _findings(report: Content) -> Iterator[_Finding]:
     def finding(record: Harm | Unknown, rank: int, word: str, detail: str) -> _Finding:
         text = f"{record.title}: {record.message}" if record.title else record.message
         is_accepted = report.accepts(record)
@@ -129,7 +140,7 @@ def _findings(report: PlanReport) -> Iterator[_Finding]:
         yield finding(unknown, len(IMPACTS), "cannot tell", unknown.type)
 
 
-def _finding_lines(report: PlanReport) -> Iterator[str]:
+def _finding_lines(report: Content) -> Iterator[str]:
     """The worst come first. If not all fit, each label is shown once before any is shown twice."""
     seen: Counter[str] = Counter()
     turns = []

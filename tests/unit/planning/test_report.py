@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
 from knarr.planning import Harm, ObjectChange, PlanReport, Unknown, Unread, WorkloadChange
 from knarr.planning.changed_fields import changed_fields
+from knarr.planning.harm_types import HARM_TYPES, UNKNOWN_TYPES
 from knarr.planning.report_text import STANDING_ASSUMPTIONS
+
+from tests.support.programs import ROOT
 
 WEB = {"kind": "Deployment", "namespace": "n", "name": "web"}
 EMPTY = PlanReport(change="apply", objects=(), workloads=(), harms=(), assumptions=STANDING_ASSUMPTIONS, unread=())
@@ -109,3 +113,11 @@ def test_the_keys_of_the_json_are_those_of_the_manual():
     assert {*found["unread"][0]} == {"resource", "namespace", "consequence"}
     counts = {"readyBefore", "readyLowest", "readyAfter", "start", "restart", "move", "stop", "pending", "reasons"}
     assert {*found["workloads"][0]} == named | counts
+
+
+def test_the_reference_explains_exactly_the_types_that_can_be_accepted():
+    page = (ROOT / "docs/reference/plan.md").read_text()
+    for title, types in (("Harms", HARM_TYPES), ("Unknowns", UNKNOWN_TYPES)):
+        section = page.partition(f"\n## {title}\n")[2].partition("\n## ")[0]
+        first_cells = " ".join(re.findall(r"^\| ([^|]*)", section, re.MULTILINE))
+        assert sorted(re.findall(r"`(.*?)`", first_cells)) == sorted(types)

@@ -1,0 +1,53 @@
+"""Goal: the plan of a Compose project speaks of services and keys, and its exit code obeys `--accept`."""
+
+import json
+
+from knarr import Cluster
+from knarr.codec import yaml_dump
+
+from tests.support.clusters import KNARR, run
+from tests.support.compose import search_path, write_files
+from tests.support.polling import DEADLINE_SECONDS
+
+
+def test_an_unchanged_project_changes_nothing_and_a_restart_is_one_brief_harm(tmp_path):
+    def knarr(level, *arguments):
+        worker = {"image": "app:1", "restart": "always", "healthcheck": {"test": "true"}, "environment": {"L": level}}
+        write_files(tmp_path, {"compose.yaml": yaml_dump({"name": "blog", "services": {"my_worker": worker}})})
+        variables = {"PATH": search_path(), "COMPOSE_FILE": str(tmp_path / "compose.yaml")}
+        return run(KNARR, "--kubeconfig", cluster.kubeconfig, *arguments, **variables)
+
+    with Cluster() as cluster:
+        cluster.add_nodes(1)
+        assert knarr("info", "compose", "up").code == 0
+        unchanged = knarr("info", "plan", "compose", "up")
+        edited = knarr("debug", "plan", "compose", "up")
+        accepted = knarr("debug", "plan", "compose", "up", "--accept=brief,operator", "-o", "json")
+        mistyped = knarr("debug", "plan", "compose", "up", "--accept=breif")
+    assert (unchanged.code, unchanged.out) == (0, "Plan for compose up: nothing changes.\n")
+    assert edited.code == 2 and edited.out.startswith("Plan for compose up: 1 brief harm."), edited.out
+    assert "update service my_worker: environment.L\n" in edited.out
+    assert "Deployment" not in edited.out and "Service" not in edited.out
+    assert accepted.code == 0
+    assert [(each["kind"], each["impact"]) for each in json.loads(accepted.out)["harms"]] == [("Deployment", "brief")]
+    assert (mistyped.code, mistyped.out) == (1, "") and 'cannot accept "breif"' in mistyped.err
+
+
+def test_a_renamed_service_is_named_as_in_the_file_and_a_finished_task_may_leave(tmp_path):
+    def knarr(services, *arguments):
+        write_files(tmp_path, {"compose.yaml": yaml_dump({"name": "blog", "services": {"web": server} | services})})
+        variables = {"PATH": search_path(), "COMPOSE_FILE": str(tmp_path / "compose.yaml")}
+        return run(KNARR, "--kubeconfig", cluster.kubeconfig, *arguments, "compose", "up", **variables)
+
+    server = {"image": "web:1", "restart": "always", "healthcheck": {"test": "true"}}
+    db = {"image": "db:1", "restart": "always", "scale": 0, "volumes": ["/data"]}
+    task = {"image": "app:1", "restart": "no", "annotations": {"knarr.dev/exit-code": "0"}}
+    with Cluster() as cluster:
+        cluster.add_nodes(1)
+        assert knarr({"db": db, "task": task}).code == 0
+        cluster.client.wait("job/task", "condition=Complete", namespace="blog", timeout=DEADLINE_SECONDS)
+        without_task = knarr({"db": db}, "plan")
+        renamed = knarr({"store": db, "task": task}, "plan")
+    assert without_task.code == 0 and "delete service task\n" in without_task.out, without_task.out
+    assert "harm (data, data-hidden): volume db-data: the volume store-data starts empty" in renamed.out
+    assert "delete pvc" not in renamed.err
