@@ -29,6 +29,7 @@ SECTIONS = (
     "kubectl",
     "verdict",
     "plan",
+    "undo",
     "crowd",
     "scale/1000",
     "scale/1000 --peer",

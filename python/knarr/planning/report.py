@@ -5,11 +5,14 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final, Literal
 
-from knarr.planning.harm_types import Impact, check_acceptable
-from knarr.planning.report_records import Harm, ObjectChange, Unknown, Unread, WorkloadChange
+from knarr.planning.harm_types import Impact as Impact
+from knarr.planning.harm_types import check_acceptable
+from knarr.planning.report_records import Harm as Harm
+from knarr.planning.report_records import ObjectChange as ObjectChange
+from knarr.planning.report_records import Unknown as Unknown
+from knarr.planning.report_records import Unread as Unread
+from knarr.planning.report_records import WorkloadChange as WorkloadChange
 from knarr.planning.report_text import Content, format_report
-
-__all__ = ["Harm", "Impact", "ObjectChange", "PlanReport", "Unknown", "Unread", "WorkloadChange"]
 
 _FORMAT_VERSION: Final = 1
 
