@@ -51,18 +51,20 @@ def main() -> int:
     if arguments.make_all:
         settings = [replace(each, is_sampled=True) for each in settings]
     results = []
+    folder = Path(tempfile.mkdtemp(prefix="verdicts-")).resolve()
     with ExitStack() as stack:
-        folder = Path(tempfile.mkdtemp(prefix="verdicts-")).resolve()
-        stack.callback(shutil.rmtree, folder)
+        site = stack.enter_context(running_site(folder))
         if forked_commands.IS_SUPPORTED:
             forked_commands.server = stack.enter_context(closing(forked_commands.ForkServer()))
-        site = stack.enter_context(running_site(folder))
+            # A signal to the process group also ends the fork server, and the hosts must still be shut down.
+            stack.callback(setattr, forked_commands, "server", None)
         began = time.monotonic()
         for result in stack.enter_context(closing(run_seeds(site, settings, arguments.jobs))):
             results.append(result)
             print(describe(result, is_verbose=arguments.verbose), flush=True)
         lines, is_met = totals(results)
         print(*lines, f"the changes took {time.monotonic() - began:.0f} s", sep="\n", flush=True)
+    shutil.rmtree(folder)
     return 0 if is_met else 1
 
 
