@@ -11,7 +11,6 @@ from knarr.compose.names import reference_to
 from knarr.compose.progress import current_replica_set, owned_by, revision_of
 from knarr.compose.stored import Stored
 from knarr.compose.waiting import POLL_SECONDS, Clock
-from knarr.conventions.faults import LastEdit
 from knarr.conventions.rollouts import COMPLETED_REVISION, ROLLBACK_ON_FAILURE, is_on
 from knarr.diagnosis import Diagnosis
 from knarr.kits.objects import Object, name_of
@@ -55,13 +54,9 @@ def without_undo_commands(diagnosis: Diagnosis) -> Diagnosis:
     findings = []
     for each in diagnosis.findings:
         hint = "" if each.reason == "RolloutStuck" else each.hint
-        last_edit = _without_undo(each.last_edit) if each.last_edit else None
+        last_edit = replace(each.last_edit, undo="", undo_effects=()) if each.last_edit else None
         findings.append(replace(each, hint=hint, last_edit=last_edit))
     return replace(diagnosis, findings=tuple(findings))
-
-
-def _without_undo(edit: LastEdit) -> LastEdit:
-    return replace(edit, undo="", changes=tuple(each for each in edit.changes if not each.startswith("an undo ")))
 
 
 def roll_back(stored: Stored, failed: Object, clock: Clock) -> bool:

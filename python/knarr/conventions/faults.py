@@ -57,6 +57,7 @@ class LastEdit:
     age: the time since then, such as `5m`.
     changes: one line for each of the first few objects that concern the fault.
     undo: the command that takes back the whole entry, or "" if there is none.
+    undo_effects: what that command does besides.
     """
 
     id: str
@@ -66,6 +67,7 @@ class LastEdit:
     program: str
     changes: tuple[str, ...]
     undo: str
+    undo_effects: tuple[str, ...] = ()
 
     def to_dict(self) -> dict[str, Any]:
         return {
@@ -74,7 +76,7 @@ class LastEdit:
             "age": self.age,
             "user": self.user,
             "program": self.program,
-            "changes": list(self.changes),
+            "changes": [*self.changes, *self.undo_effects],
             "undo": self.undo,
         }
 

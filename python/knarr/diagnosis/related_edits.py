@@ -149,8 +149,6 @@ def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_alo
     commands = dict.fromkeys(map(object_undo_command, changes))
     is_possible = all(commands) and not any(each.values_lost and each.operation != "create" for each in changes)
     undo = " && ".join(commands) if may_undo and is_possible and len(changes) <= _LINES_MAX else ""
-    if undo:
-        lines += _undo_effects(changes)
     return LastEdit(
         id=printable(newest.entry),
         time=newest.time,
@@ -159,6 +157,7 @@ def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_alo
         program=printable(program_of(newest)),
         changes=tuple(map(printable, lines)),
         undo=undo,
+        undo_effects=tuple(map(printable, _undo_effects(changes))) if undo else (),
     )
 
 

@@ -96,7 +96,7 @@ class Diagnosis:
         program = f" with {edit.program}" if edit.program else ""
         user = edit.user or "an unknown user"
         yield f"  history:  the last edit before this fault was {edit.age} ago, by {user}{program}"
-        for line in edit.changes:
+        for line in (*edit.changes, *edit.undo_effects):
             yield f"            {line}"
         if edit.undo:
             yield f"            to take it back: {edit.undo}"

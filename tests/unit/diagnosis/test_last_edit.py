@@ -343,7 +343,7 @@ def test_no_undo_is_offered_that_may_delete_a_claim(created, claims, is_offered)
 def test_an_undo_of_a_creation_says_what_it_deletes():
     changes = [edit(-9, each, operation="create") for each in ("Deployment web", "Secret db")]
     found = ApiWithHistory(with_owners(broken_pod()), changes).why(resources.PODS, "p").findings[0].last_edit
-    assert found.changes[-1] == "an undo deletes Secret db, Deployment web with its pods"
+    assert found.undo_effects[-1] == "an undo deletes Secret db, Deployment web with its pods"
 
 
 @pytest.mark.parametrize("operation", ["create", "update"])
@@ -356,7 +356,9 @@ def test_an_undo_of_a_network_policy_says_that_it_may_open_pods(operation):
     ]
     report = ApiWithHistory(objects, [change]).why()
     (found,) = (each.last_edit for each in report.findings if each.reason == "PolicyPortMismatch")
-    assert found.undo and found.changes[-1] == "an undo may open pods to traffic that NetworkPolicy guard now blocks"
+    assert (
+        found.undo and found.undo_effects[-1] == "an undo may open pods to traffic that NetworkPolicy guard now blocks"
+    )
 
 
 def test_the_workload_is_not_blamed_for_a_load_balancer_without_an_address():
