@@ -3,7 +3,10 @@
 import json
 
 from knarr import Cluster
+from knarr.cli.plan_compose_terms import ProjectChange
 from knarr.codec import yaml_dump
+from knarr.compose.names import NAME
+from knarr.planning.report import Harm, PlanReport
 
 from tests.support.clusters import KNARR, run
 from tests.support.compose import search_path, write_files
@@ -51,3 +54,12 @@ def test_a_renamed_service_is_named_as_in_the_file_and_a_finished_task_may_leave
     assert without_task.code == 0 and "delete service task\n" in without_task.out, without_task.out
     assert "harm (data, data-hidden): volume db-data: the volume store-data starts empty" in renamed.out
     assert "delete pvc" not in renamed.err
+
+
+def test_a_lost_alias_does_not_read_as_a_deleted_service():
+    service = {"kind": "Service", "metadata": {"name": "backend", "labels": {NAME: "api"}}, "spec": {}}
+    message = "it is deleted, with its name"
+    harm = Harm(type="address-lost", kind="Service", namespace="shop", name="backend", message=message)
+    report = PlanReport(change="compose up", objects=(), workloads=(), harms=(harm,), assumptions=(), unread=())
+    [reworded] = ProjectChange("shop", {"api": "api"}, [service]).reword(report).harms
+    assert (reworded.name, reworded.message) == ("api", "it loses the name backend")

@@ -42,6 +42,8 @@ RELEASES = {
     "pulled": ({"imagePullPolicy": "Always"}, limit("64Mi"), "its tag is pulled again"),
     "variable": ({}, VARIABLE, "a change of env"),
     "user": ({}, {"securityContext": {"runAsUser": 0}}, "a change of securityContext"),
+    "probed-user": (PROBE, {"securityContext": {"runAsUser": 1}}, "a probe can pass although"),
+    "disk": (PROBE, {"resources": {"limits": {"ephemeral-storage": "1Ki"}}}, "a pod that exceeds it is evicted"),
     "less-memory": (limit("64Mi"), limit("32Mi"), "a change of memory limit"),
     "probe-removed": (PROBE, NEW_IMAGE | {"readinessProbe": None}, "loses its readiness or startup probe"),
     "other-port": ({"readinessProbe": {"tcpSocket": {"port": 81}}}, NEW_IMAGE, "tries the port 80"),
@@ -206,6 +208,14 @@ def test_a_mounted_file_is_unknown_unless_it_comes_with_a_gated_restart(real, tm
         "Deployment restarted": ("ungated", "a change of ConfigMap restarted"),
     }
     check(report, expected)
+
+
+def test_a_file_that_leaves_its_path_is_unknown_behind_a_probe(real, tmp_path, capsys):
+    moved = reader("mounted", PROBE | {"volumeMounts": [{"name": "settings", "mountPath": "/etc/ap"}]})
+    renamed = reader("one-file", PROBE | ONE_FILE)
+    renamed["spec"]["template"]["spec"]["volumes"][0]["configMap"]["name"] = "next"
+    _, report = plan_apply(real, capsys, tmp_path, moved, renamed, settings("next", "b"))
+    check(report, {"Deployment mounted": ("ungated", "no longer has the file /etc/app/mode")})
 
 
 def test_ordinary_work_exits_with_0(real, tmp_path, capsys):

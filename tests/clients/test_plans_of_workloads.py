@@ -84,6 +84,16 @@ def test_paths_that_lose_their_data_are_harms_and_doubtful_ones_unknown(client):
     assert list(found(report, "data-at-risk")) == ["notes"]
 
 
+def test_a_deadline_ends_a_running_pod_and_a_debug_pod_replaces_nothing(client):
+    [pod] = [each for each in client.list("pods") if each["metadata"]["labels"]["app"] == "web"]
+    limited = plans.core("Pod", pod["metadata"]["name"], spec={"activeDeadlineSeconds": 5})
+    debug = plans.core("Pod", "debug", spec=plans.template("debug")["spec"])
+    debug["metadata"]["labels"] = {"role": "db"}
+    report = client.plan_apply([limited, debug])
+    assert [(each.type, each.name) for each in report.harms] == [("pod-lost", pod["metadata"]["name"])]
+    assert list(found(report, "ungated")) == ["debug"]
+
+
 def test_a_pod_that_may_leave_its_host_directory_gets_no_all_clear(client):
     report = client.plan_apply(mounting("local", {"hostPath": {"path": "/srv/local"}}, image="app:2"))
     assert "/srv/local" in (found(report, "data-hidden") | found(report, "data-at-risk"))["local"]

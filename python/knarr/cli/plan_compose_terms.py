@@ -73,7 +73,11 @@ class ProjectChange:
 
         def reworded(finding: _Finding) -> _Finding:
             mentions = rf"\b(Deployment|Job) (?:{re.escape(self.namespace)}/)?([-a-z0-9]++)(?!/)"
-            return replace(renamed(finding), message=re.sub(mentions, as_service, finding.message))
+            message = re.sub(mentions, as_service, finding.message)
+            is_own = finding.kind == "Service" and finding.namespace == self.namespace
+            if is_own and owners.get(("Service", finding.name)) in self.titles:  # The service itself stays.
+                message = message.replace("it is deleted, with its name", f"it loses the name {finding.name}")
+            return replace(renamed(finding), message=message)
 
         written = {owners.get((each.kind, each.name), "") for each in report.objects} - {""}
         services = [self._change_of(each) for each in sorted(written)]

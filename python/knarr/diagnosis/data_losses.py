@@ -24,6 +24,7 @@ from knarr.diagnosis.data_table import (
     ordinals_of,
     runs_pods,
 )
+from knarr.diagnosis.sub_paths import may_be_equal
 from knarr.kits.objects import Object, at
 from knarr.kits.text.wording import format_names
 
@@ -39,6 +40,7 @@ class DataLoss(NamedTuple):
     path: DataPath
     former: DataRow
     text: str
+    is_certain: bool = True  # It is not if a variable from elsewhere may lead to the same directory.
 
 
 class _Container(NamedTuple):
@@ -80,7 +82,9 @@ def data_losses(
         heirs = (takeovers or {}).get(ref, ()) if ref in new.items else added.get(ref.namespace, ())
         texts = [_loss_in(each, path, former, old, new) for each in heirs if _is_heir(each, path, former, old, new)]
         if text := text or (texts[0] if texts and all(texts) else ""):
-            losses.setdefault((ref, path.path), DataLoss(path, former, text))
+            losses.setdefault(
+                (ref, path.path), DataLoss(path, former, text, not _may_be_same(former, new.table.get(path)))
+            )
     return list(losses.values())
 
 
@@ -131,7 +135,8 @@ def _loss_in(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, n
         candidates = [each for name, each in containers.items() if name not in earlier]
         if not candidates and any(_paths_to(former, each) for each in containers.values()):
             return ""  # A helper was removed, and the others still have the data.
-    subject = "it" if ref == path.workload else f"{ref.kind} {ref.name} takes its place, but"
+    role = "gets its requests" if path.workload in new.items else "takes its place"
+    subject = "it" if ref == path.workload else f"{ref.kind} {ref.name} {role}, but"
     texts = [
         _loss_at(path, former, earlier[path.container], each, ordinal, may_move=ref.kind == "DaemonSet")
         for each in candidates or containers.values()
@@ -194,6 +199,13 @@ def _is_same_data(former: DataRow, present: DataRow) -> bool:
     if former.source == "host":
         return True
     return present.has_data_of(former) if former.identity else former.claim == present.claim
+
+
+def _may_be_same(former: DataRow, present: DataRow | None) -> bool:
+    if present is None or present.directory == former.directory or present.is_read_only > former.is_read_only:
+        return False
+    is_same_volume = _is_same_data(former, replace(present, directory=former.directory))
+    return is_same_volume and may_be_equal(former.directory, present.directory)
 
 
 def _paths_to(former: DataRow, container: _Container) -> list[str]:

@@ -18,6 +18,7 @@ from typing import Final, Literal, NamedTuple
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.conventions.volume_backups import BackupResult, host_of, is_local_path
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS, WORKLOAD_KINDS, workload_kind
+from knarr.diagnosis.sub_paths import sub_path
 from knarr.kits.objects import (
     Object,
     at,
@@ -213,7 +214,7 @@ def _rows(
     for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
         mounts = mounts_of(container)
         for path, mount in mounts.items():
-            part = mount.get("subPath") or mount.get("subPathExpr") or ""
+            part = sub_path(container, mount)
             volume = volumes.get(mount["name"], {})
             is_read_only = bool(mount.get("readOnly") or at(volume, "persistentVolumeClaim", "readOnly"))
             if mount["name"] in templates:

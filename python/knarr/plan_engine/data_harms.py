@@ -74,7 +74,10 @@ def path_harms(
             before.state, after.state, (ref.namespace, loss.former.claim)
         ):
             harmed.add(ref)
-            yield harm("data-hidden", ref, loss.text, "data")
+            if loss.is_certain:
+                yield harm("data-hidden", ref, loss.text, "data")
+            else:
+                yield unknown("data-at-risk", ref, f"a variable decides whether it finds its data at {loss.path.path}")
     for ref in sorted(touched - harmed):
         yield from _possible_move(before, after, ref)
 

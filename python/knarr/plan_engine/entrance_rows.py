@@ -199,6 +199,9 @@ class Comparison:
             subject = Ref("Service", *new.backends[0][:2]) if new.backends == old.backends != () else source
             return Failure(DOUBTED, subject, f"it is not known whether the pods serve the same on port {port}")
         items = self._before.state.routing.get(source_of(old)), self._now.state.routing.get(source)
+        former, host = (at(each, "spec", "externalName") for each in items)
+        if former and former != host:
+            return Failure(DOUBTED, source, f"it leads to {host or 'its own endpoints'} instead of {former}")
         if doubt and doubt.code != "PortMismatch" and (old.key.kind != "service" or doubt.code not in _OF_CLIENTS):
             has_changed = doubt != old.way.doubt or _links(items[0]) != _links(items[1])
             if has_changed and (old.key.kind == "route" or doubt.code != "HostConflict"):

@@ -11,7 +11,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.diagnosis import pod_index
 from knarr.diagnosis.entrances import rows
-from knarr.diagnosis.entrances.backends import SERVICE_NAME
+from knarr.diagnosis.entrances.backends import SERVICE_NAME, aliased_service
 from knarr.diagnosis.entrances.objects import ROUTE_KINDS, Objects
 from knarr.diagnosis.entrances.routes import BUILT_IN, ingress_paths, rule_backends
 from knarr.diagnosis.entrances.table import Entrances
@@ -159,6 +159,12 @@ class Tables:
         services = {Ref("Service", *BUILT_IN), *scope.sources}
         for route in (state.routing[each] for each in scope.sources if each.kind in _ROUTES and each in state.routing):
             services.update(Ref("Service", each.namespace, each.name) for each in _backends(route) if each)
+        pending = list(services)
+        while pending:
+            alias = aliased_service(at(state.routing.get(pending.pop()), "spec", "externalName") or "")
+            if alias and (target := Ref("Service", *alias)) not in services:
+                services.add(target)
+                pending.append(target)
         selectors = (at(state.routing.get(each), "spec", "selector") for each in services if each.kind == "Service")
         labels = {max(each.items()) for each in selectors if each}
         return ((key, pod) for key, pod in running if pod.program.host_ports or not labels.isdisjoint(pod.labels))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.diagnosis.entrances.rows import Code, Obstacle
+from knarr.kits.text.wording import format_names
 
 _CLAUSES: Final[dict[Code, str]] = {
     "UnknownClass": "no controller has the class {class!r}",
@@ -40,4 +41,8 @@ _CLAUSES: Final[dict[Code, str]] = {
 
 
 def describe(obstacle: Obstacle) -> str:
-    return _CLAUSES[obstacle.code].format_map(obstacle.fields)
+    fields = dict(obstacle.fields)
+    first, *others = fields.get("policies", "").split(",")
+    if others:
+        fields["policies"] = f"{first} (together with {format_names(others)})"
+    return _CLAUSES[obstacle.code].format_map(fields)

@@ -93,7 +93,7 @@ class WorkloadChecks:
         added = sorted(after.outlines.workloads.keys() - before.outlines.workloads.keys())
         takeovers: dict[Ref, list[Ref]] = {}
         for namespace in {each.namespace for each in added} & self._selectors.keys():
-            heirs = _labels(after, [each for each in added if each.namespace == namespace])
+            heirs = _labels(after, [each for each in added if each.namespace == namespace and _may_serve(after, each)])
             stored = (ref for ref, text in before.outlines.workloads.items() if "Claim" in text or "hostPath" in text)
             earlier = _labels(before, [each for each in stored if each.namespace == namespace])
             for key, selector in self._read_selectors(namespace).items() if earlier else ():
@@ -131,6 +131,11 @@ def _claim_of(harm: Harm, before: Moment) -> Key | None:
     if harm.type == "claim-deleted":
         return harm.namespace, harm.name
     return before.state.volumes["", harm.name].claim if harm.type == "stranded" else None
+
+
+def _may_serve(moment: Moment, ref: Ref) -> bool:
+    """A single pod that probes no port is taken for a tool. Behind a Service, it is reported as `ungated`."""
+    return ref.kind != "Pod" or any(pod.program.gated_ports for pod in moment.pods.get(ref, {}).values())
 
 
 def _labels(moment: Moment, refs: list[Ref]) -> dict[Ref, dict[str, str]]:

@@ -15,6 +15,7 @@ from knarr.client.wire import Wire, finish
 from knarr.kits.objects import labels_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.child import Child, resource_fields
+from knarr.planning.deadlines import deadline_harms
 from knarr.planning.dry_runs import DryRuns
 from knarr.planning.errors import CommandStuck, NamespaceNotCopied, PlanError
 from knarr.planning.guard import read_only
@@ -92,6 +93,7 @@ class Rehearsal:
         lost_data, doubts = judge_ended_pods(self.real, ended, is_knarr=self._snapshot.is_knarr)
         self.unknowns += doubts
         harms = self.harms + lost_data + [Harm(**each) for each in found["harms"]]
+        harms += deadline_harms(self.mirror.writes)
         if stuck and not any(each.type == "budget" for each in harms):
             message = f"the command does not finish: {str(stuck) or 'what it waits for never happens'}"
             harms.append(Harm(type="stuck", kind="", namespace="", name="", message=message))

@@ -44,10 +44,18 @@ def claim(volume: str) -> Any:
     return new("PersistentVolumeClaim", "data", spec={"volumeName": volume})
 
 
+def in_directory(**variable: Any) -> Any:
+    made = app(mount(subPathExpr="$(DIR)"))
+    variables = [{"name": "PART", **variable}, {"name": "DIR", "value": "of-$(PART)"}]
+    made["spec"]["template"]["spec"]["containers"][0]["env"] = variables
+    return made
+
+
 WEB = app(mount())
 LOSSES = {
     "another path": ([WEB], [app(mount(path="/var/data"))], "is not kept. The data is at /var/data"),
     "another subPath": ([WEB], [app(mount(subPath="a"))], "It gets the directory a of the volume data"),
+    "another variable": ([in_directory(value="a")], [in_directory(value="b")], "It gets the directory of-b"),
     "another claim": ([WEB], [app(mount("other"))], "It gets the volume other"),
     "another volume": ([WEB, claim("a")], [WEB, claim("b")], "another volume of that name"),
     "no mount": ([WEB], [app()], "no longer has the volume data at /data"),
@@ -64,6 +72,7 @@ LOSSES = {
 }
 HARMLESS = {
     "nothing": ([WEB], [WEB]),
+    "a variable written out": ([in_directory(value="a")], [app(mount(subPath="of-a"))]),
     "a trailing slash": ([WEB], [app(mount(path="/data/"))]),
     "a renamed workload": ([WEB], [app(mount(), name="new")]),
     "a renamed container": ([WEB], [app(mount(), container="new")]),
@@ -93,8 +102,14 @@ def test_a_path_that_keeps_its_data_is_not_reported(name):
     assert data_losses(*HARMLESS[name]) == []
 
 
+def test_a_directory_that_a_variable_from_elsewhere_may_name_is_no_certain_loss():
+    after = [in_directory(valueFrom={"configMapKeyRef": {"name": "settings", "key": "part"}})]
+    assert [each.is_certain for each in data_losses([in_directory(value="a")], after)] == [False]
+    assert [each.is_certain for each in data_losses([WEB], after)] == [True]
+
+
 def test_a_workload_that_takes_over_the_requests_must_have_the_data():
     old, heir = database(), database(name="db")
     assert data_losses([old], [old, heir]) == []
     [loss] = data_losses([old], [old, heir], {ref_of(old): [ref_of(heir)]})
-    assert "StatefulSet db takes its place" in loss.text
+    assert "StatefulSet db gets its requests" in loss.text

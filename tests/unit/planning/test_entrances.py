@@ -99,7 +99,18 @@ def probed(name, kind, port, **container):
     return pod(name, **{f"{kind}Probe": {"tcpSocket": {"port": port}}}, **container)
 
 
+def alias(host):
+    return item("Service", "alias", {"type": "ExternalName", "externalName": host})
+
+
+ALIASED = [*WEB, alias("web.n.svc.cluster.local")]
+GUARDS = [policy("web", "Ingress"), policy("web", "Ingress") | {"metadata": {"name": "more", "namespace": "n"}}]
 HARMFUL = {
+    "mistyped alias": (
+        [ALIASED, [*WEB, alias("wbe.n.svc.cluster.local")]],
+        "entrance-closed alias: requests to alias.n fail: the Service n/wbe does not exist",
+    ),
+    "two policies": ([WEB, [*WEB, *GUARDS]], "fail: it (together with more) lets nobody in"),
     "deleted Ingress": ([SHOP, [*WEB, CLASS]], f"lasting entrance-closed web: requests to {SITE} fail: it is deleted"),
     "mistyped host": ([SHOP, [*SHOP, ingress(host="shop.exmaple")]], f"{SITE} fail: it no longer has this host"),
     "narrower path": ([SHOP, [*SHOP, ingress(path="/a")]], f"{SITE} fail: it no longer has this host and path"),
@@ -199,6 +210,12 @@ def test_a_new_port_is_unknown_where_nodes_do_not_tell(change):
     [line] = findings(WEB, change, is_told=False)
     assert line.startswith("unknown")
     assert "port 81" in line
+
+
+@pytest.mark.parametrize("host", ["web.n.svc.cluster.locl", "api.n.svc.cluster.local", "example.com"])
+def test_another_external_name_is_unknown(host):
+    [line] = findings([*ALIASED, *API], [*WEB, *API, alias(host)])
+    assert line.startswith(f"unknown entrance alias: requests to alias.n may fail: it leads to {host} instead of web.n")
 
 
 def test_a_new_program_that_moves_its_probe_may_leave_the_services_port():

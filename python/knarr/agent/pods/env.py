@@ -13,11 +13,11 @@ from binascii import a2b_base64
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
-from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from knarr.kits.text.gofmt import quoted
 from knarr.kits.text.quantity import quantity, resource_amount
+from knarr.kits.text.variable_references import find_variable_references
 
 from ..runtime import RuntimeCallError
 
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from . import v1
 
 _SUBSCRIPT = re.compile(r"metadata\.(labels|annotations)\['(.*)'\]")
-_REFERENCE = re.compile(r"\$\$|\$\(([^)]*)\)")
-_ESCAPE = re.compile(r"\$\$")
 _ESCAPED_BYTE = re.compile(r"[\udc80-\udcff]")
 PROCESS_BYTES_MAX = 8 << 20
 """Limits an environment or command, whose $(VAR) expansion could grow without bound. execve(2) allows less."""
@@ -54,13 +52,6 @@ class Sources:
     host_ips: tuple[str, ...] = ()
     env_files: Mapping[FileName, Mapping[str, str]] = field(default_factory=dict)  # Hollow nodes have none.
     device_variables: Mapping[str, str] = field(default_factory=dict)
-
-
-def find_variable_references(text: str) -> Iterator[re.Match[str]]:
-    """Find each $$ and $(NAME). Group 1 is the name."""
-    # Look for $(NAME) only up to the last ")". Scanning from each unclosed $( would take quadratic time.
-    closed = text.rfind(")") + 1
-    return chain(_REFERENCE.finditer(text, 0, closed), _ESCAPE.finditer(text, closed))
 
 
 def expand(text: str, *environments: Mapping[str, str]) -> str:

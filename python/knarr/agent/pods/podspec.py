@@ -17,12 +17,13 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
+from knarr.kits.text.variable_references import find_variable_references
 from knarr.network.values import canonical_address
 
 from ..host.cgroups import pod_cgroup_path
 from ..runtime import CgroupDriver, ContainerSpec, Image, Mount, PortMapping, SandboxSpec
 from . import env as environment
-from .env import ConfigError, Sources, expand, expand_all, find_variable_references, variable_references
+from .env import ConfigError, Sources, expand, expand_all, variable_references
 from .env_digests import env_annotation
 from .resources import container_limits, is_sidecar, overhead_limits, qos_class, sandbox_limits
 from .security import container_security, namespaces, sandbox_security, sysctls

@@ -27,6 +27,14 @@ def ports_by_key(service: Object, protocol: str = "TCP") -> PortsByKey:
     return {key: each for each in ports for key in (each.get("port"), each.get("name"))}
 
 
+def aliased_service(host: str) -> tuple[str, str] | None:
+    """The namespace and name of the Service that an externalName stands for."""
+    match host.split("."):
+        case [name, namespace, "svc", *_]:
+            return namespace, name
+    return None
+
+
 class TargetPorts:
     """Finds the container's port that a Service's port leads to."""
 
@@ -84,9 +92,8 @@ class Backends:
 
     def _follow_alias(self, host: str, backend: Backend, source: Source, protocol: str) -> Way:
         """Only an ingress controller's options tell whether it serves an alias."""
-        match host.split("."):
-            case [name, namespace, "svc", *_] if source == "cluster" and self._objects.namespaces is None:
-                return self.way_to(Backend(namespace, name, backend.port), source, protocol)
+        if (alias := aliased_service(host)) and source == "cluster" and self._objects.namespaces is None:
+            return self.way_to(Backend(*alias, backend.port), source, protocol)
         return Way(doubt=obstacle("service", "ExternalName", name=host))
 
     def way_of(self, service: Object, port: Object | None, source: Source) -> Way:

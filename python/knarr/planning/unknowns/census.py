@@ -14,7 +14,7 @@ from knarr.conventions.workload_kinds import INTERMEDIATE_KINDS, WORKLOAD_KINDS
 from knarr.kits.objects import controller_of, is_active, is_ready, labels_of, name_of, namespace_of, owners_of, uid_of
 from knarr.kits.text.wording import format_count
 from knarr.planning.cleaning import UNKNOWN_OWNER
-from knarr.planning.unknowns.pod_specs import Use, configuration_uses, has_data
+from knarr.planning.unknowns.pod_specs import Use, configuration_uses, has_data, path_uses
 
 #: What is at stake if its owner changes, by kind.
 _NOUNS: Final = {
@@ -41,6 +41,7 @@ class Pods:
     labels: dict[str, str]
     account: str  # "" if it has no token.
     live_uses: tuple[Use, ...]
+    path_uses: tuple[Use, ...]
     has_data: bool
     count: int = 0
     ready: int = 0
@@ -98,6 +99,7 @@ class Census:
                 labels=labels_of(pod),
                 account=spec.get("serviceAccountName", "default") if has_token else "",
                 live_uses=tuple(each for each in configuration_uses(spec) if each.is_live),
+                path_uses=tuple(path_uses(spec)),
                 has_data=has_data(spec),
             )
         group.count += 1

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final
 
+from knarr.client import resources
 from knarr.client.discovery import ServedResource
 from knarr.client.errors import ApiError, ConnectionFailed, NotFound
 from knarr.client.http import HttpClient
@@ -36,6 +37,7 @@ class Change:
     #: The lists that failed, as a resource and a namespace, each with the question that stays open.
     failed_reads: dict[tuple[Resource, str], str] = field(default_factory=dict)
     _lists: dict[tuple[Resource, str], list[Object]] = field(default_factory=dict)
+    _keys: dict[Ref, frozenset[str]] = field(default_factory=dict)
 
     @cached_property
     def written(self) -> dict[Ref, Write]:
@@ -65,6 +67,28 @@ class Change:
             if namespace in ("", write.namespace):
                 found[write.namespace, write.name] = write.after
         return [each for each in found.values() if each]
+
+    def keys_before(self, namespace: str, kind: str, name: str) -> frozenset[str]:
+        """Those of a ConfigMap or Secret. Its values are not kept."""
+        ref = Ref(kind, namespace, name)
+        if write := self.written.get(ref):
+            return frozenset(entries_of(write.before))
+        if ref not in self._keys:
+            resource = resources.SECRETS if kind == "Secret" else resources.CONFIG_MAPS
+            try:
+                item = finish(self.real.call("GET", resource.path(namespace, name)))
+            except ConnectionFailed:
+                raise
+            except NotFound:
+                item = None
+            except ApiError:  # It is taken to have some file, which no other object has.
+                item = {"data": {f"of the {kind} {name}": ""}}
+            self._keys[ref] = frozenset(entries_of(item))
+        return self._keys[ref]
+
+    def keys_after(self, namespace: str, kind: str, name: str) -> frozenset[str]:
+        write = self.written.get(Ref(kind, namespace, name))
+        return frozenset(entries_of(write.after)) if write else self.keys_before(namespace, kind, name)
 
     @cached_property
     def _writes_by_resource(self) -> dict[Resource, list[Write]]:

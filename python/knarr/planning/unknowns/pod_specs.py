@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.diagnosis.sub_paths import open_variables, sub_path
 from knarr.kits.objects import at
 from knarr.kits.text.quantity import quantity
 
@@ -88,6 +89,21 @@ def configuration_uses(spec: Object) -> Iterator[Use]:
             yield from _volume_uses(volumes.get(mount["name"], {}), name, is_live)
 
 
+def path_uses(spec: Object) -> Iterator[Use]:
+    """The uses that decide which directory a subPathExpr leads to."""
+    for container in all_containers(spec):
+        mounts = (each for each in container.get("volumeMounts") or () if each.get("subPathExpr"))
+        for name in {name for each in mounts for name in open_variables(sub_path(container, each))}:
+            own = [each for each in container.get("env") or () if each["name"] == name]
+            for kind, field in _SOURCES:
+                if own and (source := at(own[-1], "valueFrom", f"{field}KeyRef")):
+                    yield Use(kind, source.get("name", ""), (source["key"],), container["name"])
+                for entry in () if own else container.get("envFrom") or ():
+                    if source := entry.get(f"{field}Ref"):
+                        key = name.removeprefix(entry.get("prefix", ""))
+                        yield Use(kind, source.get("name", ""), (key,), container["name"])
+
+
 def _volume_uses(volume: Object, container: str, is_live: bool) -> Iterator[Use]:
     for holder in (volume, *(at(volume, "projected", "sources") or ())):
         for kind, field in _SOURCES:
@@ -99,13 +115,13 @@ def _volume_uses(volume: Object, container: str, is_live: bool) -> Iterator[Use]
 
 def risky_differences(old: Object, new: Object) -> dict[str, list[str]]:
     """The changed fields that could keep a program from serving, by container. "" stands for the whole pod."""
-    found = {"": _changed_fields(old, new, _SAFE_POD_FIELDS)}
+    found = {"": changed_pod_fields(old, new)}
     earlier = {each["name"]: each for each in all_containers(old)}
     for container in all_containers(new):
         if (former := earlier.pop(container["name"], None)) is None:
             found[container["name"]] = ["image"]
             continue
-        fields = found[container["name"]] = _changed_fields(former, container, _SAFE_CONTAINER_FIELDS)
+        fields = found[container["name"]] = changed_container_fields(former, container)
         if _memory_limit(container) < _memory_limit(former):
             fields.append("memory limit")
         if at(container, "lifecycle", "postStart") not in (None, at(former, "lifecycle", "postStart")):
@@ -117,6 +133,15 @@ def risky_differences(old: Object, new: Object) -> dict[str, list[str]]:
     if earlier:
         found[""].append("containers")
     return {name: fields for name, fields in found.items() if fields}
+
+
+def changed_pod_fields(old: Object, new: Object) -> list[str]:
+    account = {"serviceAccountName": "default"}
+    return _changed_fields(account | old, account | new, _SAFE_POD_FIELDS)
+
+
+def changed_container_fields(old: Object, new: Object) -> list[str]:
+    return _changed_fields(old, new, _SAFE_CONTAINER_FIELDS)
 
 
 def _changed_fields(old: Object, new: Object, safe: Collection[str]) -> list[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Final
 
 from knarr.client import resources
@@ -21,8 +22,10 @@ from knarr.planning.unknowns import pod_specs
 from knarr.planning.unknowns.census import Ref
 from knarr.planning.unknowns.change import Change, changed_keys, entries_of, nested_values, ref_of, unknown
 from knarr.planning.unknowns.pod_specs import Use
+from knarr.planning.unknowns.unprobed import unprobed_changes
 
 _PROGRAM_FIELDS: Final = frozenset({"image", "command", "args"})
+_FILE_FIELD: Final = re.compile("volume|env|ConfigMap |Secret ")  # Otherwise no keys need to be read.
 _WHO_CALLS: Final = "whether new pods get requests before they work"
 
 
@@ -38,6 +41,7 @@ def find(change: Change) -> Iterator[Unknown]:
             message = _newcomer(change, workload) if workload.start and not workload.ready_before else ""
         if message:
             yield unknown("ungated", ref_of(workload), message)
+    yield from _directories(change)
     yield from _mounted_files(change, replaced)
 
 
@@ -48,7 +52,8 @@ def _replacement(change: Change, workload: WorkloadChange) -> str:
     old, new = (at(each, *POD_SPEC_PATHS[workload.kind]) for each in (before, after))
     differences = _differences(change, workload, before, old, new)
     untried = list(pod_specs.untried_liveness_probes(old, new))
-    if not differences and not untried:
+    unprobed = _unprobed(change, workload, before, after, differences)
+    if not differences and not untried and not unprobed:
         return ""
     services = _services(change, workload.namespace, _pod_labels(workload.kind, after), new)
     has_host_port = any("hostPort" in port for each in new["containers"] for port in each.get("ports") or ())
@@ -68,10 +73,22 @@ def _replacement(change: Change, workload: WorkloadChange) -> str:
     if not gap and untried:
         fields = ["livenessProbe"]
         gap = f"that probe of the container {untried[0]} may fail after the old pods are gone"
+    if not gap and unprobed and (is_exposed or has_data):
+        gap = unprobed[0][1]
+        fields = list(dict.fromkeys(field for field, doubt in unprobed if doubt == gap))
     if not gap:
         return ""
     stake = format_count(workload.ready_before, "working pod") + _behind(services) + " with data" * has_data
     return f"a change of {format_names(fields)} replaces {stake}, and {gap}"
+
+
+def _unprobed(
+    change: Change, workload: WorkloadChange, before: Object, after: Object, differences: dict[str, list[str]]
+) -> list[tuple[str, str]]:
+    old, new = (_template(workload.kind, each) for each in (before, after))
+    keys = partial(change.keys_before, workload.namespace), partial(change.keys_after, workload.namespace)
+    may_lose_files = any(_FILE_FIELD.match(field) for each in differences.values() for field in each)
+    return list(unprobed_changes(old, new, keys if may_lose_files else None))
 
 
 def _differences(
@@ -135,7 +152,11 @@ def _versions(change: Change, ref: Ref) -> tuple[Object | None, Object | None]:
 
 
 def _pod_labels(kind: str, item: Object) -> dict[str, str]:
-    return labels_of(item if kind == "Pod" else at(item, *POD_SPEC_PATHS[kind][:-1]))
+    return labels_of(_template(kind, item))
+
+
+def _template(kind: str, item: Object) -> Object:
+    return item if kind == "Pod" else at(item, *POD_SPEC_PATHS[kind][:-1]) or {}
 
 
 def _selects(service: Object, labels: dict[str, str]) -> bool:
@@ -211,6 +232,20 @@ def _is_called(change: Change, namespace: str, service: Object) -> bool:
 
 def _uses_any(use: Use, keys: set[str]) -> bool:
     return not keys.isdisjoint(use.keys) if use.keys else bool(keys)
+
+
+def _directories(change: Change) -> Iterator[Unknown]:
+    """A changed key that a subPathExpr is made of takes effect whenever a container starts again."""
+    for write in change.writes:
+        if write.resource not in (resources.CONFIG_MAPS, resources.SECRETS) or not (write.before and write.after):
+            continue
+        keys = changed_keys(write)
+        for pods in change.census.pods(write.namespace) if keys else ():
+            uses = (each for each in pods.path_uses if (each.kind, each.name) == (write.resource.kind, write.name))
+            if pods.has_data and any(_uses_any(each, keys) for each in uses):
+                message = f"its subPathExpr uses the {write.resource.kind} {write.name}"
+                message += ", so it may not find its data when it starts again"
+                yield unknown("data-at-risk", change.census.workload_of(pods), message)
 
 
 def _mounted_files(change: Change, replaced: set[Ref]) -> Iterator[Unknown]:
