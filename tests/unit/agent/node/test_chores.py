@@ -126,6 +126,8 @@ async def test_a_pod_starts_only_with_its_policies_and_its_host_ports_checked(tm
         hooks.update(given)
         return Fake(
             share_services=None,
+            may_connect_anywhere=None,
+            forwards_names=None,
             check_host_ports=steps.of("ports"),
             secure_pod=steps.awaited("secure"),
             run=steps.awaited("run"),
