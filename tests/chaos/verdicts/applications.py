@@ -39,8 +39,8 @@ class Copy:
 
     @property
     def name(self) -> str:
-        """The name of its namespace."""
-        return f"{self.application}{self.number}"
+        """The name of its namespace. Its number is even, so that a typo never names another copy."""
+        return f"{self.application}{2 * self.number}"
 
     @property
     def port(self) -> int:
