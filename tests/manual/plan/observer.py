@@ -14,9 +14,9 @@ COUNTS = ("start", "restart", "move", "stop", "pending")
 READY_COUNTS = ("readyBefore", "readyLowest", "readyAfter")
 
 Harm = tuple[str, str]
-#: These would show only at a later restart, in real containers, or to a client.
-UNOBSERVED = ("cannot-start", "data-hidden", "entrance-closed")
 """Its type, and the name of the object."""
+#: These would show only at a later restart, in real containers, or to a client. tests/chaos/verdicts checks them.
+UNOBSERVED = ("cannot-start", "data-hidden", "entrance-closed", "entrance-misled")
 
 
 @dataclass(frozen=True)

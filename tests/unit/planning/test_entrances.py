@@ -163,6 +163,10 @@ HARMFUL = {
     "host port": ([[pod(ports=HOST_PORT)], [pod("web-2")]], "port 80 of the nodes fail: no running pod has this host"),
     "host port moves": ([[pod(ports=HOST_PORT)], [pod("web-2", node="b", ports=HOST_PORT)]], "and a has none"),
     "local traffic": ([WEB, [*WEB, service(internalTrafficPolicy="Local")]], "some requests to web.n:80 fail"),
+    "local balancer": (
+        [[pod(), service(addresses=BOTH)], [pod(), service(addresses=BOTH, externalTrafficPolicy="Local")]],
+        "only nodes with a ready pod answer, and b has none",
+    ),
     "taken port": (
         [[service(addresses=BOTH)], [service(addresses=BOTH), pod("api-1", ports=HOST_PORT)]],
         "port-taken api: Service n/web has port 80 of the nodes already",
