@@ -6,7 +6,7 @@ import time
 
 import pytest
 from knarr import Cluster
-from knarr.cli.verbs import compose
+from knarr.cli.compose.up import _explain
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
@@ -184,7 +184,7 @@ def test_a_failed_release_offers_only_one_way_back(session, capsys):
     unschedulable = {"spec": {"nodeSelector": {"no": "node"}}}
     session.stored.patch(web, {"spec": {"progressDeadlineSeconds": 1, "template": unschedulable}})
     eventually(lambda: all(each in str(why(session.stored, web)) for each in ("knarr undo", "knarr rollout undo")))
-    refusal = compose._explain(session.stored, Failure("web does not start", web))
+    refusal = _explain(session.stored, Failure("web does not start", web))
     printed = capsys.readouterr().err
     assert "the last edit" in printed and "undo" not in printed
     assert refusal.hint.count("knarr rollout undo") == 1

@@ -1,0 +1,1 @@
+"""The subcommands of `knarr compose`. Their group is in verbs/compose.py."""
