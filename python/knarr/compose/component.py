@@ -24,6 +24,8 @@ MOUNTED_FILES: Final = "knarr.dev/mounted-inodes"
 SETTLE_SECONDS: Final = 3
 #: In a rolling update, an old pod serves for this long, until the proxies have dropped it.
 DRAIN_SECONDS: Final = 3
+#: With 0, a pod leaves the API before its container has ended, and its successor would write to the same volume.
+GRACE_SECONDS_MIN: Final = 1
 
 
 class Dependency(NamedTuple):
@@ -104,7 +106,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     health_seconds = health.seconds_max if health else 0
 
     lifecycle = container.hooks(keys)
-    grace_seconds = container.seconds(keys.get("stop_grace_period", "10s"))
+    grace_seconds = max(container.seconds(keys.get("stop_grace_period", "10s")), GRACE_SECONDS_MIN)
     if updates.starts_first and "preStop" not in lifecycle:
         lifecycle["preStop"] = {"sleep": {"seconds": DRAIN_SECONDS}}
         grace_seconds += DRAIN_SECONDS

@@ -70,7 +70,7 @@ def test_a_key_becomes_a_field_of_the_container(keys, expected):
     ("keys", "expected"),
     [
         ({}, {"enableServiceLinks": False, "automountServiceAccountToken": False, "terminationGracePeriodSeconds": 10}),
-        ({"stop_grace_period": "0s"}, {"terminationGracePeriodSeconds": 0}),
+        ({"stop_grace_period": "0s"}, {"terminationGracePeriodSeconds": 1}),
         ({"hostname": "A"}, {"hostname": "a", "hostnameOverride": None}),
         ({"hostname": "a", "domainname": "b.example"}, {"hostname": None, "hostnameOverride": "a.b.example"}),
         ({"extra_hosts": ["a=::1", "b:::1"]}, {"hostAliases": [{"ip": "::1", "hostnames": ["a", "b"]}]}),
