@@ -1,0 +1,120 @@
+"""What a caller gives to the transaction: its objects, its steps, and the user's wishes."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
+from threading import Event
+from typing import TYPE_CHECKING, Final, Literal, Protocol
+
+from knarr.conventions.faults import ObjectRef
+from knarr.kits.objects import Object
+from knarr.planning.report import PlanReport
+from knarr.planning.writes import Write
+
+if TYPE_CHECKING:
+    from knarr.planning.rehearsal import Rehearsal
+
+TIMEOUT_SECONDS: Final = 600.0
+WATCH_SECONDS: Final = 10.0
+
+#: When a failed release is taken back. `safe`: unless a new version has run on a volume, or a migration has run.
+Rollback = Literal["safe", "always", "never"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """timeout_seconds: for the preparation and the switch together. Going back gets the same time again.
+    accept: the impacts and types of harm that do not stop the release, as for `knarr plan`.
+    say: gets lines of progress; warn gets warnings, without a prefix. Any thread may call them.
+    stop: another thread sets it to interrupt the release, which then raises KeyboardInterrupt.
+    """
+
+    timeout_seconds: float = TIMEOUT_SECONDS
+    watch_seconds: float = WATCH_SECONDS
+    accept: Collection[str] = ()
+    rollback: Rollback = "safe"
+    say: Callable[[str], object] = lambda text: None
+    warn: Callable[[str], object] = lambda text: None
+    stop: Event = field(default_factory=Event)
+
+
+class Switch(Protocol):
+    """What the steps of a change can use. Each method raises Fault and ApiError."""
+
+    @property
+    def seconds_left(self) -> float: ...
+
+    def gated(self, item: Object) -> Object:
+        """The object to write in place of `item`: a copy with the gate's annotation, if it needs one."""
+
+    def check(self, workloads: Sequence[Object]) -> None:
+        """Fail if the new pods of these written workloads clearly cannot work. A caller's own wait calls it often."""
+
+    def wait(self, workloads: Sequence[Object], meanwhile: Callable[[], object] = ...) -> None:
+        """Wait until these workloads have rolled out, and these Jobs are complete."""
+
+    def sleep(self, seconds: float) -> None: ...
+
+
+class Change(ABC):
+    """One release. The transaction calls `scope`, `writes`, `rehearse` and `review`, and then the three steps.
+
+    A step may raise Fault, ApiError or any other Exception. The release then goes back.
+    """
+
+    #: The command, for the history.
+    command: str
+    #: The default namespace. A plan begins with it, if the user may not read all.
+    namespace: str
+    #: Whether a failed release that has only created objects stays, so that its user can examine it.
+    keeps_first_release: bool = False
+
+    @abstractmethod
+    def scope(self) -> Collection[ObjectRef]:
+        """The objects that it writes. Releases that have one in common take turns."""
+
+    @abstractmethod
+    def writes(self) -> Sequence[Write]:
+        """Each of its objects, also the unchanged ones, with `apiVersion`, `kind` and `metadata.namespace`.
+
+        `before` is the live object, or None. `after` is the result of a dry run if one is possible, and otherwise the
+        object as it will be sent; None for a removal. A Job that is replaced has no uid in `after`, or another one.
+        """
+
+    @abstractmethod
+    def rehearse(self, rehearsal: Rehearsal) -> None:
+        """Make the whole change on the plan's copy. This runs in another thread, and may run more than once."""
+
+    def review(self, report: PlanReport) -> PlanReport:
+        """Add the harms that only the caller can see. The objects must keep their kinds and names."""
+        return report
+
+    @abstractmethod
+    def start(self, switch: Switch) -> None:
+        """Write the workloads and what they need, and wait until they work."""
+
+    @abstractmethod
+    def route(self, switch: Switch) -> None:
+        """Write the Services, routes and policies that `start` has left."""
+
+    @abstractmethod
+    def remove(self, switch: Switch) -> None:
+        """Delete what has left the release. The entrances have answered by now."""
+
+    def title(self, ref: ObjectRef) -> str:
+        """How messages name an object."""
+        return str(ref)
+
+    def position(self, ref: ObjectRef) -> str:
+        """Where the user wrote an object, such as `app.yaml, line 12`; "" if that is not known."""
+        return ""
+
+    def is_migration(self, job: Object) -> bool:
+        """Whether going back is unsafe after this Job has run."""
+        return True
+
+    def may_go_back(self, workload: Object) -> bool:
+        """Whether the user has asked to take this workload back even after it has written data."""
+        return False
