@@ -39,6 +39,7 @@ class BackupResult:
     error: str = ""
     hint: str = ""
     reason: str = ""  # DAMAGED, or "" for any other error
+    as_of: str = ""  # It has every write before this instant, such as that of its freeze, by the node's clock.
 
     @property
     def is_damaged(self) -> bool:

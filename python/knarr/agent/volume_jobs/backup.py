@@ -77,6 +77,7 @@ class VolumeBackup:
         self._sources: list[_Source] = []
         self._version = restic.VERSION_MIN
         self._frozen_seconds = 0.0
+        self._as_of = 0.0  # The last pass has every write before this time.
 
     async def run(self) -> messages.BackupOutcome:
         """Returns the consistency, and the id of each volume's snapshot. Raises JobError, ResticError, OSError."""
@@ -86,6 +87,7 @@ class VolumeBackup:
         limit = min(map(pod_options.freeze_limit, users), default=0.0)
         if hooked := list(filter(pod_options.has_hook, users)):
             self._job.report("running the hook")
+            self._as_of = time.time()  # A dump has the state of its start.
             for worker in hooked:
                 await pod_options.run_hook(self._node.runtime, worker)
             return self._result("hook", (await self._read_live("hook"))[0])
@@ -95,6 +97,7 @@ class VolumeBackup:
         try:
             return await self._read_without_writers(limit if users else pod_options.FREEZE_SECONDS_DEFAULT)
         except _NotFrozen as cause:
+            self._as_of = time.time()
             return self._result("live", (await self._read_live("live"))[0], problem=str(cause))
 
     async def _open(self, volume: messages.BackupVolume) -> _Source:
@@ -114,6 +117,7 @@ class VolumeBackup:
             "consistency": consistency,
             "snapshots": snapshots,
             "frozen_seconds": self._frozen_seconds,
+            "as_of": self._as_of,
             "problem": problem,
         }
 
@@ -123,6 +127,8 @@ class VolumeBackup:
             source.since = await in_disk_thread(partial(changes.sync, source.directory))
             source.before = await in_disk_thread(partial(changes.survey, source.directory))
         snapshots = {source.name: await self._read(source, consistency) for source in self._sources}
+        if consistency == "unchanged":
+            self._as_of = time.time()
         return snapshots, await self._mark_changes() or any(source.is_incomplete for source in self._sources)
 
     async def _mark_changes(self) -> bool:
@@ -190,6 +196,7 @@ class VolumeBackup:
                     # This happens if the runtime has started the pod with another cgroup driver than it reports.
                     if user.is_running() and not freezer.has_processes(path):
                         raise _NotFrozen(f"pod {user.name} runs outside its cgroup, and cannot be frozen")
+                self._as_of = time.time()
                 may_read.set()
                 return await asyncio.gather(*passes)
         except TimeoutError:

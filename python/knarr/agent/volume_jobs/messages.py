@@ -88,6 +88,7 @@ class BackupOutcome(TypedDict):
     consistency: Consistency
     snapshots: dict[str, str]  # by volume
     frozen_seconds: float
+    as_of: NotRequired[float]  # The snapshots have every write before this Unix time. Release 0.5 leaves it out.
     problem: str  # why it is only `live`, unless the pod has asked for that
 
 

@@ -22,7 +22,7 @@ from knarr.cluster.volumes.target import TURN_ON, Target, open_target
 from knarr.conventions.volume_backups import BackupResult
 from knarr.kits import restic
 from knarr.kits.objects import is_ready, name_of
-from knarr.kits.text.timestamps import format_time
+from knarr.kits.text.timestamps import format_micro_time, format_time
 
 if TYPE_CHECKING:
     from knarr.agent.volume_jobs.messages import BackupOutcome, BackupRequest, BackupVolume
@@ -114,8 +114,9 @@ class _GroupBackup:
                 with suppress(Refusal):  # Free what this attempt has written, for the sake of smaller volumes.
                     await repository.prune()
             raise
+        as_of = format_micro_time(outcome["as_of"]) if "as_of" in outcome else ""
         for claim, snapshot in snapshots.items():
-            result = BackupResult(format_time(began), snapshot[:8], outcome["consistency"], target.id)
+            result = BackupResult(format_time(began), snapshot[:8], outcome["consistency"], target.id, as_of=as_of)
             await self._finish(claim, snapshot, result, outcome)
 
     async def _agent(self) -> Agent:

@@ -3,7 +3,9 @@ Method: runs the job with a restic that reports what it would read; see host.py.
 
 import asyncio
 import json
+import time
 from time import sleep as really_sleep
+from unittest.mock import ANY
 
 import pytest
 from knarr.agent.runtime import ExecResult, RuntimeCallError
@@ -78,6 +80,7 @@ async def test_a_volume_that_does_not_change_is_read_once_beside_its_pod(host, r
         "consistency": "unchanged",
         "snapshots": {"pvc-1": "pvc-1 unchanged"},
         "frozen_seconds": 0,
+        "as_of": ANY,
         "problem": "",
     }
     assert await back_up(host) == expected
@@ -124,6 +127,25 @@ async def test_a_backup_that_cannot_be_frozen_is_called_live(host, restic, limit
     assert host.log[-3:] == ["sync", "read live", "mark"]
     assert (outcome["frozen_seconds"], "thaw" in host.log) == ((2, True) if limit == "2s" else (0, False))
     assert asyncio.all_tasks() == {asyncio.current_task()}
+
+
+@pytest.mark.parametrize(
+    ("pod", "changed", "consistency", "seconds"),
+    [
+        ({}, [], "unchanged", 2),  # the end of its only pass
+        ({}, [True], "frozen", 3),  # after a whole pass, and the start of the next restic
+        ({"freeze_limit": "0s"}, [True], "live", 2),  # the start of its second pass
+    ],
+)
+@on_jumping_clock
+async def test_a_backup_names_the_instant_before_which_it_has_every_write(
+    host, restic, pod, changed, consistency, seconds
+):
+    host.add_pod(**pod)
+    restic.changed = list(changed)
+    began = time.time()
+    outcome = await back_up(host)
+    assert (outcome["consistency"], outcome["as_of"] - began) == (consistency, pytest.approx(seconds, abs=0.01))
 
 
 @pytest.mark.parametrize(("is_running", "consistency"), [(True, "live"), (False, "frozen")])
