@@ -2,15 +2,32 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
-from knarr.cluster.settings.declarations import Config, as_config
+from knarr.cluster.settings.declarations import DEFAULTS, Config, as_config
+
+PLACE_FIELDS: Final = ("volume_backup_dir", "volume_backup_password_file")
+POLICY_FIELDS: Final = tuple(
+    name for name in DEFAULTS if name.startswith("volume_backup_") and name not in PLACE_FIELDS
+)
+FIELDS: Final = (*PLACE_FIELDS, *POLICY_FIELDS, *backup_s3_settings.FIELDS)
+"""What `knarr host remove --restore` can change while the master runs."""
+
+
+def with_saved_values(config: Config, saved: Mapping[str, Any]) -> Config:
+    """The settings of a running process, with the `FIELDS` that were saved since it started."""
+    values = {name: saved[name] for name in FIELDS if name in saved}
+    if dataclasses.replace(config, **values) == config:
+        return config
+    origins: dict[str, Any] = {name: tuple(saved.get(name, ())) for name in ("file_fields", "overridden")}
+    return dataclasses.replace(config, **values, **origins)
 
 
 def check_changes(config: Config, saved: Mapping[str, Any]) -> None:

@@ -9,9 +9,10 @@ import dataclasses
 import time
 
 from knarr.cluster import address, startup
-from knarr.cluster.config import Config
+from knarr.cluster.config import Config, saved_settings
 from knarr.cluster.pki.prepare import forget_previous_address, lock_directory
 from knarr.cluster.settings.validation import validate
+from knarr.cluster.settings.volume_backup_settings import with_saved_values
 
 POLL_SECONDS = 2.0
 # A new address must last this long, so that a brief outage of a link does not move the host.
@@ -68,7 +69,8 @@ class AddressWatch:
 def save_new_address(config: Config, node_ip: str) -> Config:
     """Save the settings with a new address. The roles get new certificates after they restart. Raises Refusal,
     OSError."""
-    moved = validate(dataclasses.replace(config, node_ip=node_ip))
+    current = with_saved_values(config, saved_settings(config.data_dir))
+    moved = validate(dataclasses.replace(current, node_ip=node_ip))
     with lock_directory(config.paths.data_dir):
         forget_previous_address(moved)
         moved.save()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 from knarr.agent.volume_jobs import messages
 from knarr.conventions.volume_backups import Verdict
@@ -17,6 +17,7 @@ Options = TypedDict(
         "stop_pods": bool,  # restore
         "only": bool,  # restore: without the claims of the same moment. A command of release 0.5 leaves it out.
         "again": bool,  # restore: even if the last one did the same
+        "lost_host": str,  # restore: only while the volume is still on this host
         "accept": list[str],  # restore, move: see room.py
         "node": str,  # restore, move, discard
         "directory": str,  # discard
@@ -73,6 +74,7 @@ class SavedLineage(TypedDict):
 class MasterEntry(TypedDict):
     address: str
     location: str
+    policy: NotRequired[dict[str, Any]]  # see `policy_of` in masters.py
 
 
 # What the agents report, with the name of the node

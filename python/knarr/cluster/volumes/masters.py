@@ -9,14 +9,17 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
-from knarr.client.errors import AlreadyExists
+from knarr.client.errors import AlreadyExists, NotFound
 from knarr.client.protocol import Client
 from knarr.client.resources import CONFIG_MAPS, ENDPOINTS
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.declarations import DEFAULTS
+from knarr.cluster.settings.volume_backup_settings import POLICY_FIELDS
 from knarr.cluster.volumes import objects, tasks
+from knarr.kits.text.wording import command
 
 if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import MasterEntry
@@ -34,8 +37,7 @@ async def register(client: Client, config: Config) -> tuple[dict[str, str], bool
     wanted = {name: text for name, text in listed.items() if _field(text, "address") != config.node_ip}
     wanted.pop(config.node_name, None)
     if config.volume_backup_dir:
-        entry: MasterEntry = {"address": config.node_ip, "location": config.volume_backup_dir}
-        wanted[config.node_name] = json.dumps(entry)
+        wanted[config.node_name] = _entry_of(config)
     if config_map is None and wanted:
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CONFIG_MAP}, "data": wanted}
         with suppress(AlreadyExists):  # The next round adds this master.
@@ -44,6 +46,32 @@ async def register(client: Client, config: Config) -> tuple[dict[str, str], bool
         changes = {name: wanted.get(name) for name in (*listed, *wanted) if wanted.get(name) != listed.get(name)}
         await client.patch(CONFIG_MAPS, CONFIG_MAP, {"data": changes}, tasks.NAMESPACE)
     return {name: _field(text, "address") for name, text in wanted.items()}, bool(listed) and not wanted
+
+
+async def read_entries(client: Client) -> dict[str, str]:
+    """The entries of the masters that make backups, by name. Raises ApiError."""
+    config_map = await objects.find(client, CONFIG_MAPS, CONFIG_MAP, tasks.NAMESPACE)
+    return dict((config_map or {}).get("data") or {})
+
+
+async def replace_entry(client: Client, lost: str, config: Config) -> None:
+    """List this master in place of a lost one. That also makes its service read its settings. Raises ApiError."""
+    changes = {lost: None, config.node_name: _entry_of(config)}
+    with suppress(NotFound):
+        await client.patch(CONFIG_MAPS, CONFIG_MAP, {"data": changes}, tasks.NAMESPACE)
+    await register(client, config)
+
+
+def location_of(entry: str) -> str:
+    return _field(entry, "location")
+
+
+def policy_of(entry: str) -> dict[str, Any]:
+    """A master's schedule, retention and the like, by field, for its successor. Release 0.5 records none."""
+    with suppress(ValueError, KeyError, TypeError, AttributeError):
+        policy = json.loads(entry)["policy"].items()
+        return {name: value for name, value in policy if name in POLICY_FIELDS and type(value) is type(DEFAULTS[name])}
+    return {}
 
 
 async def is_acting(client: Client, config: Config, listed: Mapping[str, str]) -> bool:
@@ -64,15 +92,20 @@ async def unreachable_backups(client: Client, config: Config) -> Refusal | None:
     """The error for an acting master that has no `volume-backup-dir`, although others do. Raises ApiError."""
     if config.volume_backup_dir:
         return None
-    config_map = await objects.find(client, CONFIG_MAPS, CONFIG_MAP, tasks.NAMESPACE)
-    listed = (config_map or {}).get("data") or {}
+    listed = await read_entries(client)
     if not (name := min(listed.keys() - {config.node_name}, default="")):
         return None
+    takeover = command("`knarr host remove {} --restore --volume-backup-dir PLACE`", name)
     return Refusal(
         f"the backups are in {_field(listed[name], 'location')}, and the master {name}, which uses them, does not work",
-        "if it is only down, start it. If it is lost, make the backups available on another master, set"
-        " volume-backup-dir in that master's config file, and restart it (docs/guides/volume-backups.md#restore)",
+        f"if it is only down, start it. Only if it is lost for good, run on another master: {takeover}",
     )
+
+
+def _entry_of(config: Config) -> str:
+    policy = {name: getattr(config, name) for name in POLICY_FIELDS}
+    entry: MasterEntry = {"address": config.node_ip, "location": config.volume_backup_dir or "", "policy": policy}
+    return json.dumps(entry)
 
 
 def _field(text: str, name: Literal["address", "location"]) -> str:

@@ -16,10 +16,12 @@ from dataclasses import asdict, replace
 from typing import Final
 
 from knarr.client.errors import ApiError, NotFound
-from knarr.client.informer import Informer, ObjectSink
+from knarr.client.informer import Informer, ObjectSink, VersionSink
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import CONFIG_MAPS
-from knarr.cluster.config import Config
+from knarr.cluster.config import Config, saved_settings
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.volume_backup_settings import with_saved_values
 from knarr.cluster.supervision import notify
 from knarr.cluster.volumes import masters, objects, tasks
 from knarr.cluster.volumes.schedule import BACKUPS_MAX
@@ -75,7 +77,8 @@ class VolumeService:
         self._client, self._config = client, config
         self._changed = Latch()
         self._tasks = ObjectSink(lambda *_: self._changed.set())
-        self._scheduler = Scheduler(client, config, self._changed.set) if config.volume_backup_dir else None
+        self._scheduler: Scheduler | None = None
+        self._scheduler_work = TaskSet("volume-schedule")
         self._work = TaskSet("volume-tasks")
         self._runners: dict[str, tuple[Task, asyncio.Task[None]]] = {}
         self._unseen: Task | None = None  # created here, and not yet reported by the watch
@@ -83,9 +86,12 @@ class VolumeService:
 
     async def run(self) -> None:
         watch = Informer(self._client, CONFIG_MAPS, self._tasks, namespace=tasks.NAMESPACE, label_selector=tasks.LABEL)
+        sink, selector = VersionSink(lambda *_: self._changed.set()), f"metadata.name={masters.CONFIG_MAP}"
+        entries = Informer(self._client, CONFIG_MAPS, sink, namespace=tasks.NAMESPACE, field_selector=selector)
         try:
-            for name, informer in ({"tasks": watch} | (self._scheduler.informers if self._scheduler else {})).items():
-                self._work.supervise(f"volume-{name}", informer.run, critical=False)
+            self._work.supervise("volume-tasks", watch.run, critical=False)
+            self._work.supervise("volume-masters", entries.run, critical=False)
+            self._start_scheduler()
             await watch.synced.wait()
             while True:
                 try:
@@ -96,10 +102,30 @@ class VolumeService:
                 await self._changed.wait(None if seconds == math.inf else seconds)
                 await asyncio.sleep(DEBOUNCE_SECONDS)
         finally:
+            await self._scheduler_work.close()
             await self._work.close()
+
+    def _start_scheduler(self) -> None:
+        if self._config.volume_backup_dir:
+            self._scheduler = Scheduler(self._client, self._config, self._changed.set)
+            for name, informer in self._scheduler.informers.items():
+                self._scheduler_work.supervise(f"volume-{name}", informer.run, critical=False)
+
+    async def _follow_settings(self) -> None:
+        """`knarr host remove --restore` gives a running master the backups of a lost one."""
+        try:
+            config = with_saved_values(self._config, saved_settings(self._config.data_dir))
+        except Refusal:  # `knarr status` reports a damaged file.
+            return
+        if config != self._config and config.volume_backup_dir:
+            await self._scheduler_work.close()
+            self._scheduler_work = TaskSet("volume-schedule")
+            self._config = config
+            self._start_scheduler()
 
     async def _step(self) -> float:
         """Returns the seconds until the next step, unless something changes before."""
+        await self._follow_settings()
         known = tasks.in_order(list(self._tasks.objects.values()))
         if self._is_registered and not (known or self._scheduler or self._runners):
             return math.inf
