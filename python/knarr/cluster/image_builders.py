@@ -11,7 +11,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
@@ -19,7 +19,7 @@ from knarr.agent.daemons.docker import wait_for_engine
 from knarr.agent.errors import AgentError
 from knarr.agent.images.store import DockerStore
 from knarr.agent.runtime.docker.engine import SOCKET, Engine
-from knarr.cluster import builder_copies
+from knarr.cluster import buildah, builder_copies
 from knarr.cluster.config import Config
 from knarr.cluster.image_users import repository_of
 from knarr.cluster.images import list_images, load, require_image_store, translate_errors
@@ -102,7 +102,11 @@ def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: 
         say(f"warning: --build-arg {unset} has no value; sudo drops variables, so write {unset}=VALUE")
     builder = _find_builder(config)
     name = full_name(name)  # buildah would put `localhost/` before a short name, and Docker export all its tags.
-    _run_builder(*builder, "build", "--tag", name, *arguments)
+    if builder == BUILDAH:
+        with tempfile.TemporaryDirectory() as scratch:
+            _run_buildah(buildah.prepare(arguments, Path(scratch)), buildah.DOCKER_FORMAT, "--tag", name)
+    else:
+        _run_builder(*builder, "build", "--tag", name, *arguments)
     _load_built(config, builder, name, nodes, say)
 
 
@@ -116,9 +120,10 @@ def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str
     builder = _find_builder(config)
     with tempfile.TemporaryDirectory() as scratch:
         id_file = Path(scratch) / "id"
-        arguments = [f"--iidfile={id_file}", *recipe.command_line()]
+        arguments = recipe.command_line()
+        arguments.insert(1, f"--iidfile={id_file}")
         if builder == BUILDAH:
-            _build_repeatably_with_buildah(arguments, say)
+            _build_repeatably_with_buildah(buildah.prepare(arguments, Path(scratch)), say)
         else:
             _run_builder(*builder, "build", *arguments)
         image_id = id_file.read_text().strip().removeprefix("sha256:")
@@ -134,11 +139,14 @@ def builder_images(config: Config) -> dict[str, set[str]]:
     return builder_copies.names_by_id(_find_builder(config))
 
 
-def _build_repeatably_with_buildah(arguments: Sequence[str], say: Say) -> None:
+def _build_repeatably_with_buildah(invocation: buildah.Invocation, say: Say) -> None:
     """Its cache fails on a base image without a history. Fixed times then keep the id, if each step is repeatable."""
     output = bytearray()
     with subprocess.Popen(
-        [*BUILDAH, "build", "--layers", *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+        [*BUILDAH, "build", "--layers", buildah.DOCKER_FORMAT, *invocation.arguments],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        env=os.environ | invocation.environment,
     ) as process:
         for line in process.stdout or ():
             output += line
@@ -146,9 +154,15 @@ def _build_repeatably_with_buildah(arguments: Sequence[str], say: Say) -> None:
                 sys.stderr.write(line.decode(errors="replace"))
     if process.returncode != 0 and b"internal error: history lists" in output:
         say("the base image has no history, so buildah builds without its cache")
-        _run_builder(*BUILDAH, "build", "--timestamp=1", *arguments)
+        # Docker's format has the id of the working container, so each such build gives a new image.
+        _run_buildah(invocation, buildah.DOCKER_FORMAT if invocation.needs_docker_format else "--timestamp=1")
     elif process.returncode != 0:
-        _fail("buildah", b"" if sys.stderr.isatty() else bytes(output))
+        _fail("buildah", b"" if sys.stderr.isatty() else bytes(output), invocation.cure)
+
+
+def _run_buildah(invocation: buildah.Invocation, *flags: str) -> None:
+    command = (*BUILDAH, "build", *flags, *invocation.arguments)
+    _run_builder(*command, variables=invocation.environment, cure=invocation.cure)
 
 
 def _find_builder(config: Config) -> tuple[str, ...]:
@@ -194,16 +208,16 @@ def _socket_url(endpoint: str) -> str:
     return endpoint if endpoint.startswith("unix://") else f"unix://{endpoint}"
 
 
-def _run_builder(*command: str) -> None:
+def _run_builder(*command: str, variables: Mapping[str, str] | None = None, cure: str = "") -> None:
     """Run a builder. Its output is progress: a terminal shows it at once, and a log gets it only after a failure."""
     # An attestation has the time of the build, so it would change the image's id.
-    environment = os.environ | {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1"}
+    environment = os.environ | {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **(variables or {})}
     output = sys.stderr if sys.stderr.isatty() else subprocess.PIPE
     result = subprocess.run(command, stdout=output, stderr=subprocess.STDOUT, env=environment, check=False)
     if result.returncode != 0:
-        _fail(command[0], result.stdout or b"")
+        _fail(command[0], result.stdout or b"", cure)
 
 
-def _fail(program: str, unseen_output: bytes) -> NoReturn:
+def _fail(program: str, unseen_output: bytes, cure: str) -> NoReturn:
     sys.stderr.write(unseen_output.decode(errors="replace"))
-    raise Refusal(f"{program} failed", "its output above says why")
+    raise Refusal(f"{program} failed", ". ".join(filter(None, ("its output above says why", cure))))

@@ -180,7 +180,8 @@ def test_buildah_gets_the_flags_and_the_full_name_or_is_asked_for(tmp_path, monk
     (tmp_path / "buildah").touch(0o755)
     image_builders.build(*arguments)
     flags = "docker.io/library/web:latest", f"--file={__file__}", "--build-arg=A=b c", "--target=app"
-    image_builders._run_builder.assert_any_call("buildah", "build", "--tag", *flags, str(tmp_path))
+    command = image_builders._run_builder.call_args_list[0].args
+    assert command == ("buildah", "build", "--format=docker", "--tag", *flags, str(tmp_path))
 
 
 def test_a_compose_file_is_recognized(cluster, tmp_path, capsys):

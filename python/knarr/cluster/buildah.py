@@ -1,0 +1,83 @@
+"""Makes buildah build a Dockerfile as Docker would."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+#: The OCI format, which is buildah's default, has no place for SHELL, HEALTHCHECK and ONBUILD.
+DOCKER_FORMAT: Final = "--format=docker"
+SYSTEM_REGISTRIES: Final = Path("/etc/containers/registries.conf")
+_REGISTRIES_VARIABLE: Final = "CONTAINERS_REGISTRIES_CONF"
+_SEARCH_SETTING: Final = re.compile(r"^\s*(unqualified-search-registries\b|\[registries\.)", re.MULTILINE)
+_LINES: Final = re.IGNORECASE | re.MULTILINE
+_FLAGS: Final = r"(?:(?:[ \t]|\\\r?\n)+--\S+)*?"
+#: Only BuildKit's cache depends on these flags, and how soon Docker first runs a check. Older buildahs reject them.
+_SPEED_FLAGS: Final = (
+    re.compile(rf"^([ \t]*(?:COPY|ADD){_FLAGS}(?:[ \t]|\\\r?\n)+)--link(?:=true|=false)?(?=\s)", _LINES),
+    re.compile(rf"^([ \t]*HEALTHCHECK{_FLAGS}(?:[ \t]|\\\r?\n)+)--start-interval=\S+", _LINES),
+)
+_DOCKER_ONLY: Final = re.compile(r"^\s*(SHELL|HEALTHCHECK|ONBUILD)\s", _LINES)
+_USE_DOCKER: Final = "or install Docker with its plugin buildx, which knarr then uses"
+#: Syntax that only some releases of buildah have, and how to do without it.
+_NEWER_SYNTAX: Final = (
+    (
+        re.compile(r"""^[ \t]*(?:RUN|COPY|ADD)\s(?:.*\\\r?\n)*.*?(?<!<)<<-?["']?[A-Za-z_]""", _LINES),
+        "a here-document, which many releases of buildah cannot read. Join the commands with &&, or COPY a file",
+    ),
+    (
+        re.compile(rf"^[ \t]*(?:COPY|ADD){_FLAGS}\s+--(?:parents|exclude|checksum|keep-git-dir)\b", _LINES),
+        "a flag that older releases of buildah lack. Write the step without it",
+    ),
+)
+
+
+class Invocation(NamedTuple):
+    arguments: list[str]  # of `buildah build`
+    environment: dict[str, str]  # variables to add
+    needs_docker_format: bool
+    cure: str  # what may help if the build fails; empty if nothing is known
+
+
+def prepare(arguments: Sequence[str], scratch: Path) -> Invocation:
+    """arguments: those of `docker build`, beginning with --file=. scratch must last until the build ends.
+
+    Raises OSError.
+    """
+    file = arguments[0].removeprefix("--file=")
+    # buildah's plain --pull is its default, and leaves a local base image as it is.
+    rest = ["--pull=always" if each == "--pull" else each for each in arguments[1:]]
+    text = "" if file == "-" else Path(file).read_bytes().decode(errors="surrogateescape")
+    plain = text
+    for flag in _SPEED_FLAGS:
+        plain = flag.sub(r"\1", plain)
+    if plain != text:
+        ignore_files = filter(os.path.isfile, (f"{file}.containerignore", f"{file}.dockerignore"))
+        rest[:0] = [f"--ignorefile={each}" for each in ignore_files][:1]
+        file = str(scratch / "Dockerfile")
+        Path(file).write_bytes(plain.encode(errors="surrogateescape"))
+    needs_docker_format = _DOCKER_ONLY.search(text) is not None
+    return Invocation([f"--file={file}", *rest], _search_docker_hub(scratch), needs_docker_format, _cure(text))
+
+
+def _search_docker_hub(scratch: Path) -> dict[str, str]:
+    """Lets `FROM golang` mean docker.io, unless the administrator has named registries to search."""
+    candidates = (os.environ.get(_REGISTRIES_VARIABLE, ""), os.path.expanduser("~/.config/containers/registries.conf"))
+    source = Path(next(filter(os.path.isfile, candidates), SYSTEM_REGISTRIES))
+    settings = source.read_text() if source.is_file() else ""
+    if _SEARCH_SETTING.search(settings):
+        return {}
+    copy = scratch / "registries.conf"
+    copy.write_text(f'unqualified-search-registries = ["docker.io"]\n{settings}')
+    return {_REGISTRIES_VARIABLE: str(copy)}
+
+
+def _cure(dockerfile: str) -> str:
+    for syntax, advice in _NEWER_SYNTAX:
+        if found := syntax.search(dockerfile):
+            line = dockerfile.count("\n", 0, found.start()) + 1
+            return f"Line {line} of the Dockerfile has {advice}, {_USE_DOCKER}"
+    return ""
