@@ -166,6 +166,7 @@ run_python() { pytest tests/unit tests/tidy -n "${WORKERS:-$((cores + 1))}" "$@"
 prepare_cluster() {
     compile_in_advance
     get_programs $CLUSTER_PROGRAMS
+    sh tests/programs/get.sh docker-compose 2.26.1 >/dev/null
     use_etcd
     use_kubectl
     python -c 'from tests.support.ingress import module_proxy; module_proxy()' # downloads the Gateway API's CRDs

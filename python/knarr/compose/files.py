@@ -16,6 +16,8 @@ from knarr.kits.objects import Object
 #: A ConfigMap or Secret holds 1 MiB.
 COPIES_BYTES_MAX: Final = 1_000_000
 _READABLE: Final = 0o444
+_EXECUTABLE: Final = 0o111
+_ROOT: Final = frozenset({"0", "root"})
 _SECRETS: Final = "secrets"
 _CONFIGS: Final = "configs"
 
@@ -36,7 +38,7 @@ def read_copy(path: Path, target: str) -> Copy:
     is_private = not mode & stat.S_IROTH or ".env" in path.name or b"PRIVATE KEY" in data
     # A copy belongs to root, so the file's owner must get at it like anyone else.
     if status.st_uid != 0:
-        mode |= _READABLE | (0o111 if mode & stat.S_IXUSR else 0)
+        mode |= _READABLE | (_EXECUTABLE if mode & stat.S_IXUSR else 0)
     return Copy(target, data, mode, is_private)
 
 
@@ -45,6 +47,15 @@ def text_of(data: bytes) -> str | None:
         return None if b"\0" in data else data.decode()
     except UnicodeDecodeError:
         return None
+
+
+def _may_read(keys: Keys, mode: int) -> bool:
+    """Whether the service's `user` can read a file of root. Without a group, a user's number gets the group root."""
+    user, _, group = str(keys.values.get("user") or "root").partition(":")
+    groups = {group or ("0" if user.isdecimal() else user), *map(str, keys.values.get("group_add") or ())}
+    if user in _ROOT:
+        return True
+    return bool(mode & (stat.S_IRGRP if groups & _ROOT else stat.S_IROTH))
 
 
 class Files:
@@ -77,11 +88,14 @@ class Files:
         mode = use.get("mode", copy.mode)
         mode = (int(mode, 8) if isinstance(mode, str) else mode) & 0o777
         if source.get("file"):  # Docker mounts the file itself, so whoever could read it still can.
-            mode |= copy.mode & _READABLE
+            mode |= copy.mode & (_READABLE | _EXECUTABLE)
         for key in ("uid", "gid"):
             if use.get(key, "0") != "0":
                 use.warn(key, "has no effect; the file belongs to root, and all users of the container can read it")
                 mode |= _READABLE
+        if not _may_read(self._service.keys, mode):
+            problem = f"belongs to root and has the mode {mode:04o}, so the service's user cannot read it"
+            use.warn("", f"{problem}; set `mode: 0444`")
         if not self.has_room_for(copy):
             use.refuse("", "the service's secrets and configs are larger than 1 MB", "use a bind mount")
         self.add(copy._replace(mode=mode, is_private=copy.is_private or section == _SECRETS))

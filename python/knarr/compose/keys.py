@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.compose.unsupported import GENERAL_WAY, HARMLESS, WAYS
+from knarr.compose.unsupported import DEFAULTS, GENERAL_WAY, HARMLESS, WAYS
 
 EXTENSION: Final = "x-knarr"
 
@@ -80,6 +80,8 @@ class Keys:
         for key, value in self.values.items():
             is_extension = key.startswith("x-") and not get_close_matches(key.lower(), [EXTENSION], cutoff=0.8)
             if key in self._read or is_extension or value is False or value in (None, {}, []):
+                continue
+            if key in DEFAULTS and value == DEFAULTS[key]:
                 continue
             if key in HARMLESS:
                 self.warn(key, f"has no effect; {HARMLESS[key]}")

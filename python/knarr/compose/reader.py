@@ -7,11 +7,11 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from knarr.cluster.refusal import Refusal
 from knarr.codec import yaml_load_all
@@ -23,6 +23,8 @@ INSTALL_HINT: Final = (
     "elsewhere, put the program from https://github.com/docker/compose/releases on your PATH as docker-compose. "
     "Docker itself is not needed"
 )
+#: From this release on, `config` omits `create_host_path: true`. Earlier ones omit `false`.
+_CREATES_BY_DEFAULT_SINCE: Final = 5
 _LOG_LINE: Final = re.compile(r'time="[^"]*" level=\w+ msg=(".*")')
 
 
@@ -56,6 +58,17 @@ class Selection:
         here = Path.cwd()
         return next((each for each in (here, *here.parents) if any(map(Path.is_file, _candidates(each)))), here)
 
+    def paths(self) -> list[Path]:
+        """The Compose files, as far as flags, the environment and the default names tell."""
+        named = self.files or list(filter(None, os.environ.get("COMPOSE_FILE", "").split(os.pathsep)))
+        if named:
+            return [Path(each).resolve() for each in named if each != "-"]
+        main = next(filter(Path.is_file, _candidates(self.project_directory())), None)
+        if main is None:
+            return []
+        overrides = (main.with_suffix(f".override{suffix}") for suffix in (".yml", ".yaml"))
+        return [each.resolve() for each in (main, *overrides) if each.is_file()]
+
 
 def _candidates(directory: Path) -> list[Path]:
     return [directory / name for name in DEFAULT_FILES]
@@ -68,27 +81,67 @@ class Project:
     inactive: frozenset[str] = frozenset()  # the services of other profiles
     variables: Mapping[str, str] | None = None  # those that secrets and configs name in `environment`
     warnings: Sequence[str] = ()
+    files: Sequence[Path] = ()
+    every_profile: Mapping[str, Any] = field(default_factory=dict)  # `config` with all services; empty if unknown
 
     @property
     def name(self) -> str:
         return str(self.config["name"])
 
 
-def read_project(selection: Selection) -> Project:
-    """Raises Refusal."""
+def read_project(selection: Selection, services: Sequence[str] = ()) -> Project:
+    """services: those that the user has named. Their profiles become active. Raises Refusal."""
     text = sys.stdin.buffer.read() if "-" in selection.files else b""
+    every_profile = replace(selection, profiles=["*"])
+    titles = frozenset(_output(_config(every_profile, text, "--services")).split())
+    if unknown := [each for each in services if each not in titles]:
+        raise Refusal(f"no such service: {unknown[0]}", f"the project has {', '.join(sorted(titles))}")
     # Only YAML has the services' extensions, such as x-knarr.
     result = _config(selection, text)
     config = _parse(result)
+    has_all = titles <= (config.get("services") or {}).keys()
+    whole = result if has_all else _config(every_profile, text)
+    if hidden := set(services) - (config.get("services") or {}).keys():
+        selection = _with_profiles_of(hidden, selection, config, _parse(whole))
+        result = _config(selection, text)
+        config = _parse(result)
     unresolved = _config(selection, text, "--no-interpolate")
-    every_profile = _config(replace(selection, profiles=["*"]), text, "--services")
     return Project(
-        config=config,
+        config=_normalized(config),
         written={} if unresolved.returncode else _parse(unresolved),
-        inactive=frozenset(_output(every_profile).split()) - (config.get("services") or {}).keys(),
+        inactive=titles - (config.get("services") or {}).keys(),
         variables=_read_variables(selection, config),
         warnings=_messages(result),
+        files=selection.paths(),
+        every_profile={} if whole.returncode else _normalized(_parse(whole)),
     )
+
+
+def _with_profiles_of(
+    titles: set[str], selection: Selection, active: Mapping[str, Any], whole: Mapping[str, Any]
+) -> Selection:
+    """--profile overrides COMPOSE_PROFILES, so it also gets the profiles of the services that are active already."""
+    profiles = [
+        profile
+        for title in sorted(titles | (active.get("services") or {}).keys())
+        for profile in whole["services"][title].get("profiles") or ()
+    ]
+    return replace(selection, profiles=list(dict.fromkeys([*selection.profiles, *profiles])))
+
+
+def _normalized(config: dict[str, Any]) -> dict[str, Any]:
+    """Give the output of an earlier release the form that has the same meaning in Compose 5."""
+    for service in (config.get("services") or {}).values():
+        if not service.get("networks") and not service.get("network_mode"):
+            service["networks"] = {"default": None}
+        if find_program().major_version < _CREATES_BY_DEFAULT_SINCE:
+            for options in _bind_options(service):
+                options.setdefault("create_host_path", False)
+    return config
+
+
+def _bind_options(service: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+    return (each["bind"] for each in service.get("volumes") or () if each["type"] == "bind" and "bind" in each)
 
 
 def read_project_name(selection: Selection) -> str:
@@ -109,21 +162,28 @@ def _read_variables(selection: Selection, config: Mapping[str, Any]) -> dict[str
 
 
 def _config(selection: Selection, text: bytes, *flags: str) -> subprocess.CompletedProcess[bytes]:
-    command = [*find_program(), *selection.flags(), "config", *flags]
+    command = [*find_program().command, *selection.flags(), "config", *flags]
     return subprocess.run(command, input=text, capture_output=True, check=False)
 
 
+class Program(NamedTuple):
+    command: tuple[str, ...]
+    major_version: int
+
+
 @cache
-def find_program() -> tuple[str, ...]:
-    """The command of Docker Compose 2 or later. Raises Refusal."""
+def find_program() -> Program:
+    """Docker Compose 2 or later. Raises Refusal."""
     problem = "it is not installed"
     for command in PROGRAMS:
         try:
             result = subprocess.run([*command, "version", "--short"], capture_output=True, text=True, check=True)
         except (OSError, subprocess.CalledProcessError):
             continue
-        if not result.stdout.startswith("1."):
-            return command
+        number = re.match(r"v?([0-9]+)\.", result.stdout)
+        major_version = int(number[1]) if number else _CREATES_BY_DEFAULT_SINCE  # A build from source says `dev`.
+        if major_version > 1:
+            return Program(command, major_version)
         problem = f"only version {result.stdout.strip()} is installed"
     raise Refusal(f"knarr reads Compose files with Docker Compose 2 or later, and {problem}", INSTALL_HINT)
 

@@ -36,6 +36,8 @@ def read_updates(service: Service, is_job: bool, starts_first: bool) -> Updates:
     if action not in ("pause", "rollback"):
         update.refuse("failure_action", f"{action} is not supported", "use `pause` or `rollback`")
     updates = Updates(_starts_first(update, starts_first), seconds(update.get("monitor", "0s")), action == "rollback")
+    replicas = int(service.keys.get("scale", deploy.get("replicas", 1)))
+    _check_parallelism(update, updates, replicas)
     _check_rollback_config(deploy.section("rollback_config"), updates)
     if is_job:
         for key, is_set in (("failure_action", updates.rolls_back), ("monitor", updates.monitor_seconds)):
@@ -52,6 +54,18 @@ def _starts_first(section: Keys, default: bool) -> bool:
     return default if order is None else bool(order == "start-first")
 
 
+def _check_parallelism(section: Keys, updates: Updates, replicas: int) -> None:
+    """A rolling update replaces one container at a time, and any other update replaces all at once."""
+    count = section.get("parallelism")
+    if count is None or replicas <= 1:
+        return
+    at_once = min(count or replicas, replicas)  # 0 means all.
+    if updates.starts_first and at_once != 1:
+        section.refuse("parallelism", "must be 1 if new containers start first", "use 1, or `order: stop-first`")
+    elif not updates.starts_first and at_once != replicas:
+        section.warn("parallelism", "has no effect; all containers stop first, unless you set `order: start-first`")
+
+
 def _check_rollback_config(section: Keys, updates: Updates) -> None:
     """A rollback is an update like any other, so it cannot have settings of its own."""
     way = "remove it, or give `update_config` the same value"
@@ -59,5 +73,7 @@ def _check_rollback_config(section: Keys, updates: Updates) -> None:
         section.refuse("order", "must be the same as for updates", way)
     if (monitor := section.get("monitor")) is not None and seconds(monitor) != updates.monitor_seconds:
         section.refuse("monitor", "must be the same as for updates", way)
+    if section.values.get("parallelism") == 1:  # The default. Any other number is refused as unread.
+        section.get("parallelism")
     if (action := section.get("failure_action", "pause")) != "pause":
         section.refuse("failure_action", f"{action} is not supported", "use `pause`")
