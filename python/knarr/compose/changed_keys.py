@@ -48,6 +48,7 @@ _KEYS: Final = (
     (r"shareProcessNamespace", "init"),
     (r"runtimeClassName", "runtime"),
     (r"nodeSelector.*/arch", "platform"),
+    (r"affinity\.nodeAffinity", "deploy.placement"),
     (r"restartPolicy|backoffLimit", "restart"),
     (r"metadata\.labels.*network", "networks"),
     (r"metadata\.annotations.*depends-on", "depends_on"),

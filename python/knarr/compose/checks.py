@@ -13,7 +13,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
 from knarr.compose.names import PART_OF, reference_to
-from knarr.compose.pod import HOSTNAME
+from knarr.compose.placement.constraints import HOSTNAME
 from knarr.compose.removal import CLAIM
 from knarr.compose.stored import MANAGED, Stored
 from knarr.kits.objects import Object, name_of

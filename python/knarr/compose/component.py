@@ -44,6 +44,7 @@ class Component:
     names: list[Object]  # its headless Services
     routes: list[Object]  # its other Services, its Ingress and its NetworkPolicy
     claims: list[str]
+    needs_this_machine: bool  # whether it has a bind mount
     build: Build | None
     dependencies: list[Dependency]
     restarts: Restarts
@@ -137,6 +138,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
             *networks.service_policies(service, names),
         ],
         claims=mounts.claims,
+        needs_this_machine=mounts.needs_this_machine,
         build=read_build(service),
         dependencies=dependencies_of(service),
         restarts=restarts,

@@ -6,19 +6,16 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from graphlib import TopologicalSorter
-from typing import Final
 
 from knarr.codec import yaml_dump
 from knarr.compose.component import Component, convert_service, dependencies_of
 from knarr.compose.keys import Keys, Report
 from knarr.compose.names import NAME, reference_to
 from knarr.compose.networks import project_policy
-from knarr.compose.pod import HOSTNAME
+from knarr.compose.placement.templates import keep_together
 from knarr.compose.reader import Project
 from knarr.compose.service import Context, Service, Target
 from knarr.kits.objects import Object, name_of
-
-VOLUME_GROUP: Final = "knarr.dev/volume-group"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +26,8 @@ class Application:
     external_claims: list[str]
     policy: Object
     warnings: list[str]
+    inactive: list[Component]  # the services of other profiles, which count only for the placement
+    this_host: str  # the hostname label of this machine, if it is a node
 
     def objects(self) -> list[Object]:
         return [self.policy, *self.claims, *(item for each in self.components for item in each.objects())]
@@ -49,7 +48,7 @@ def convert(project: Project, target: Target) -> Application:
     order = TopologicalSorter({title: [each.title for each in own] for title, own in dependencies.items()})
     components = [convert_service(services[title], awaited[title]) for title in order.static_order()]
     policy = project_policy(context)
-    _keep_users_of_a_volume_together(components, context.labels)
+    keep_together(components)
     _refuse_conflicts(components, context.top.section("services"))
     if not target.is_known:
         _warn_of_differences(components, context.top)
@@ -57,8 +56,16 @@ def convert(project: Project, target: Target) -> Application:
         context.top.section(section).skip_rest()
     context.top.report_unread()
     report.raise_refusals()
-    claims = list(context.claims.values())
-    return Application(context.labels, components, claims, sorted(context.external_claims), policy, report.warnings)
+    return Application(
+        labels=context.labels,
+        components=components,
+        claims=list(context.claims.values()),
+        external_claims=sorted(context.external_claims),
+        policy=policy,
+        warnings=report.warnings,
+        inactive=_inactive_components(project, target) if target.is_known else [],
+        this_host=target.node,
+    )
 
 
 def manifests(application: Application, namespace: str = "") -> str:
@@ -68,25 +75,11 @@ def manifests(application: Application, namespace: str = "") -> str:
     return "---\n".join(map(yaml_dump, objects))
 
 
-def _keep_users_of_a_volume_together(components: Sequence[Component], project_labels: dict[str, str]) -> None:
-    """A volume is on one node. If a service uses two, both must be created on the same one."""
-    groups: list[set[str]] = []
-    for claims in (set(each.claims) for each in components if each.claims):
-        joined = claims.union(*(group for group in groups if group & claims))
-        groups = [*(group for group in groups if not group & claims), joined]
-    for group in groups:
-        members = [each for each in components if group.intersection(each.claims)]
-        if len(members) == 1 and members[0].workload["spec"].get("replicas", 1) <= 1:
-            continue
-        label = {VOLUME_GROUP: min(group)}
-        term = {"labelSelector": {"matchLabels": project_labels | label}, "topologyKey": HOSTNAME}
-        nodes = [each.template["spec"].get("nodeSelector", {}).get(HOSTNAME) for each in members]
-        for member in members:
-            member.template["metadata"]["labels"] |= label
-            spec = member.template["spec"]
-            spec["affinity"] = {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
-            if node := next(filter(None, nodes), None):  # One of them has a bind mount.
-                spec.setdefault("nodeSelector", {})[HOSTNAME] = node
+def _inactive_components(project: Project, target: Target) -> list[Component]:
+    """What is wrong with them is reported when their profile is used."""
+    context = Context(project, target, Keys(getattr(project, "every_profile", {}), "", Report()))
+    titles = [each for each in context.top.section("services") if each not in (project.config.get("services") or {})]
+    return [convert_service(Service(context, title), set()) for title in titles]
 
 
 def _refuse_conflicts(components: Sequence[Component], services: Keys) -> None:

@@ -9,10 +9,10 @@ from typing import Final
 
 from knarr.compose.keys import Keys
 from knarr.compose.names import without_empty
+from knarr.compose.placement.constraints import ARCHITECTURE, HOSTNAME, architecture, node_affinity
 from knarr.compose.ports import is_host_name, is_label
 from knarr.kits.objects import Object
 
-HOSTNAME: Final = "kubernetes.io/hostname"
 _ANNOTATION_NAME: Final = re.compile(r"[a-zA-Z0-9]([-._a-zA-Z0-9]{0,61}[a-zA-Z0-9])?")
 
 
@@ -57,13 +57,14 @@ def placement_fields(keys: Keys, node: str) -> Object:
     system, _, processor = keys.get("platform", "linux").partition("/")
     if system != "linux":
         keys.refuse("platform", f"{system} is not supported", "use an image for Linux")
-    elif architecture := processor.partition("/")[0]:
-        selector["kubernetes.io/arch"] = {"x86_64": "amd64", "aarch64": "arm64"}.get(architecture, architecture)
+    elif processor:
+        selector[ARCHITECTURE] = architecture(processor.partition("/")[0])
     runtime = keys.get("runtime", "runc")
     if runtime != "runc":
         keys.warn("runtime", f"the cluster needs the RuntimeClass {runtime} (docs/operating/runtimes.md)")
-    keys.section("deploy").section("placement")
-    return without_empty(nodeSelector=selector, runtimeClassName=runtime != "runc" and runtime)
+    return without_empty(
+        nodeSelector=selector, affinity=node_affinity(keys), runtimeClassName=runtime != "runc" and runtime
+    )
 
 
 def pod_annotations(keys: Keys) -> dict[str, str]:

@@ -15,7 +15,7 @@ from knarr.cluster.config import load as load_config
 from knarr.cluster.config import saved_settings
 from knarr.cluster.ingress.settings import is_own
 from knarr.cluster.refusal import Refusal
-from knarr.compose.pod import HOSTNAME
+from knarr.compose.placement.constraints import HOSTNAME
 from knarr.compose.reader import Project
 from knarr.compose.service import IngressClass, Target
 from knarr.kits.objects import name_of
@@ -32,9 +32,10 @@ def data_directory(kubeconfigs: Sequence[Path]) -> str | None:
 
 def examine(client: HttpClient, project: Project, data_dir: str | None) -> Target:
     """Raises ApiError."""
-    services = (project.config.get("services") or {}).values()
+    services = ((getattr(project, "every_profile", {}) or project.config).get("services") or {}).values()
     has_binds = any(volume["type"] == "bind" for each in services for volume in each.get("volumes") or ())
-    node = _this_node(client, data_dir) if has_binds else ""
+    has_local_ports = any(port.get("host_ip") for each in services for port in each.get("ports") or ())
+    node = _this_node(client, data_dir) if has_binds or has_local_ports else ""
     return Target(is_known=True, node=node, ingress=_ingress_class(client), has_ipv6=_has_ipv6(client))
 
 

@@ -311,17 +311,16 @@ def test_the_names_of_claims_never_change():
     assert object_name("a" * 49) == "a" * 39 + "-8f9bec6a"
 
 
-def test_services_that_are_connected_by_volumes_run_on_one_node():
+def test_in_manifests_the_services_that_are_connected_by_volumes_attract_each_other():
     services = {
         "a": {"volumes": [volume("x")]},
-        "b": {"volumes": [volume("y"), bind("/srv", "/srv")]},
+        "b": {"volumes": [volume("y")]},
         "both": {"volumes": [volume("x"), volume("y", "/y")]},
         "alone": {"volumes": [volume("z")]},
     }
-    templates = {each.title: each.template for each in application(services).components}
+    templates = {each.title: each.template for each in application(services, Target()).components}
     groups = {title: each["metadata"]["labels"].get("knarr.dev/volume-group") for title, each in templates.items()}
     assert groups == {"a": "x", "b": "x", "both": "x", "alone": None}
-    assert [title for title, each in templates.items() if "nodeSelector" in each["spec"]] == ["a", "b", "both"]
 
 
 def test_a_service_gets_its_names_ports_and_site():
