@@ -77,7 +77,7 @@ def manifests(application: Application, namespace: str = "") -> str:
 
 def _inactive_components(project: Project, target: Target) -> list[Component]:
     """What is wrong with them is reported when their profile is used."""
-    context = Context(project, target, Keys(getattr(project, "every_profile", {}), "", Report()))
+    context = Context(project, target, Keys(project.every_profile, "", Report()))
     titles = [each for each in context.top.section("services") if each not in (project.config.get("services") or {})]
     return [convert_service(Service(context, title), set()) for title in titles]
 

@@ -182,6 +182,27 @@ def test_a_tenants_one_off_service_gets_all_volumes_of_its_group_onto_its_node(s
     assert host_of(shop.volume("static")) == host_of(shop.volume("media"))
 
 
+@pytest.mark.parametrize("here", NODES)
+def test_a_volume_is_made_where_another_profile_will_need_it(shop, tmp_path, here):
+    backup = {"backup": TASK | uses("data", binds=[tmp_path])}
+    shop.up({"db": uses("data")}, here=here, inactive=backup)
+    before = shop.components["db"].workload
+    assert shop.place({"db": uses("data")} | backup, here=here)["backup"].fixed_node == here
+    assert shop.components["db"].workload == before
+
+
+def test_volumes_that_only_another_profile_connects_are_made_on_one_node(shop):
+    services = {"db": uses("data") | needing("1"), "web": uses("media") | needing("1")}
+    places = shop.place(services, inactive={"backup": TASK | uses("data", "media")})
+    assert places["db"] == places["web"]
+
+
+def test_another_profiles_conflict_blocks_nothing(shop, tmp_path):
+    shop.up({"db": uses("data") | on("node-2")})
+    inactive = {"backup": uses("data", binds=[tmp_path]) | {"dns": ["10.0.0.1"]}}
+    assert shop.place({"db": uses("data")}, inactive=inactive)["db"].fixed_node == "node-2"
+
+
 def test_services_follow_a_moved_volume_without_another_up(shop):
     services = {"db": uses("data") | LOCAL_PORT, "reader": uses("data")}
     shop.up(services)
