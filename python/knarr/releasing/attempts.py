@@ -1,0 +1,126 @@
+"""Tries one port once: from this machine, or inside a pod through the API server. All functions block."""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from ipaddress import ip_address
+from typing import Final, Literal, NamedTuple
+
+from knarr.client.containers.forward import Forwarder, listen
+from knarr.client.http import HttpClient
+from knarr.client.resources import PODS
+from knarr.conventions.release_gate import Check
+from knarr.kits.crypto.tls import unverified_context
+
+CONNECT_SECONDS: Final = 1.5
+RESPONSE_SECONDS: Final = 10.0
+USER_AGENT: Final = "knarr-release"
+NOT_HTTP: Final = "the reply is not HTTP"
+_HEAD_BYTES_MAX: Final = 1024
+#: A small body is read, so that the server logs no broken connection. A stream is not waited for.
+_BODY_BYTES_MAX: Final = 256 << 10
+_BODY_SECONDS: Final = 0.05
+_STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})\b")
+
+
+class Answer(NamedTuple):
+    """state: `open` if the port accepts connections, `closed` if not, `untried` if that is not known.
+    status: of the HTTP response, or 0. detail: why there is no status."""
+
+    state: Literal["open", "closed", "untried"]
+    status: int = 0
+    detail: str = ""
+
+    def __str__(self) -> str:
+        return f"the status {self.status}" if self.status else f"no answer ({self.detail})"
+
+
+def try_address(address: str, check: Check) -> Answer:
+    """Connect from this machine. Without a path, nothing is sent."""
+    if _is_special(address):
+        return Answer("untried", detail=f"{address} is no address of a server")
+    try:
+        connection = socket.create_connection((address, check.port), CONNECT_SECONDS)
+    except OSError as error:
+        return Answer("closed", detail=_describe(error))
+    with connection:
+        return _ask(connection, check) if check.path else Answer("open")
+
+
+def try_pod(http: HttpClient, namespace: str, name: str, check: Check) -> Answer:
+    """Send a request through `portforward`. Unlike `proxy`, that passes any Host header and no NetworkPolicy stops it.
+
+    It connects to the pod's loopback address, so only a status tells anything about the port."""
+    errors: list[str] = []
+    try:
+        with _forwarded(http, PODS.path(namespace, name, "portforward"), check.port, errors) as connection:
+            answer = _ask(connection, check)
+    except OSError as error:
+        return Answer("untried", detail=_describe(error))
+    return answer._replace(detail=errors[0]) if errors and not answer.status else answer
+
+
+@contextmanager
+def _forwarded(http: HttpClient, path: str, port: int, errors: list[str]) -> Iterator[socket.socket]:
+    listener = listen("127.0.0.1", 0)
+    with (
+        closing(Forwarder(http, path, port, listener, on_error=errors.append)),
+        socket.create_connection(listener.getsockname(), CONNECT_SECONDS) as connection,
+    ):
+        yield connection
+
+
+def _ask(connection: socket.socket, check: Check) -> Answer:
+    """Any certificate is accepted: a new site has none yet, and the request has no secret."""
+    connection.settimeout(RESPONSE_SECONDS)
+    try:
+        if not check.is_tls:
+            return _exchange(connection, check)
+        name = check.host.rpartition(":")[0].strip("[]") if ":" in check.host else check.host
+        with unverified_context().wrap_socket(connection, server_hostname=name or None) as secured:
+            return _exchange(secured, check)
+    except (OSError, UnicodeError) as error:
+        return Answer("open", detail=_describe(error))
+
+
+def _exchange(connection: socket.socket, check: Check) -> Answer:
+    headers = {"Host": check.host or "localhost", "User-Agent": USER_AGENT, "Accept": "*/*", "Connection": "close"}
+    if check.is_behind_tls:
+        headers["X-Forwarded-Proto"] = "https"
+    lines = [f"GET {check.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
+    connection.sendall("\r\n".join(lines).encode())
+    head = b""
+    while b"\n" not in head and len(head) < _HEAD_BYTES_MAX and b"HTTP/".startswith(head[:5]):
+        if not (data := connection.recv(_HEAD_BYTES_MAX)):
+            break
+        head += data
+    if not (found := _STATUS_LINE.match(head)):
+        return Answer("open", detail=NOT_HTTP if head else "the connection was closed")
+    _discard_rest(connection)
+    return Answer("open", int(found[1]))
+
+
+def _discard_rest(connection: socket.socket) -> None:
+    connection.settimeout(_BODY_SECONDS)
+    try:
+        for _ in range(16):
+            if not connection.recv(_BODY_BYTES_MAX // 16):
+                return
+    except OSError:
+        return
+
+
+def _is_special(address: str) -> bool:
+    """Anybody may write an address into a Service, and a cloud's metadata service has a link-local one."""
+    try:
+        parsed = ip_address(address)
+    except ValueError:
+        return False
+    return parsed.is_link_local or parsed.is_multicast or parsed.is_unspecified
+
+
+def _describe(error: Exception) -> str:
+    return (getattr(error, "strerror", None) or str(error) or type(error).__name__).lower()

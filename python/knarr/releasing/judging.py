@@ -1,0 +1,126 @@
+"""Compares what the entrances did before a release and after it. It reads no clock and sends no request."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from knarr.diagnosis.entrances.rows import Key, Obstacle
+from knarr.releasing.attempts import Answer
+from knarr.releasing.trials import Trial
+
+#: How long each kind of fault may last. Without a health check, a program may still be starting.
+STATUS_SECONDS: Final = 5.0  # Traefik takes up to two seconds to load a route.
+GATEWAY_SECONDS: Final = 8.0
+OTHER_PORT_SECONDS: Final = 30.0
+START_SECONDS: Final = 120.0
+UNUSED_PORT_SECONDS: Final = 10.0
+_GATEWAY_STATUSES: Final = (502, 503, 504)
+#: A login, a redirect or a rate limit may be just what the release adds. 400 is Django's answer to an unknown host.
+_BROKEN_STATUSES: Final = (400, 404, 410, 421)
+_ENDS: Final = {
+    "UnknownClass": "no ingress controller has the class {class}",
+    "MissingGateway": "the Gateway {name} does not exist",
+    "NoListener": "no listener of {name} takes it",
+    "MissingService": "the Service {name} does not exist",
+    "MissingPort": "its Service has no port {port}",
+    "NoLoadBalancer": "no load balancer has published it",
+    "NoEndpoints": "its Service selects no pod",
+    "NoReadyPod": "no pod is ready",
+    "PortMismatch": "the pods have no port {port}",
+    "NotListening": "nothing listens on the container's port {port}",
+    "LoopbackOnly": "the container listens on port {port} only at its loopback address",
+}
+
+
+class Complaint(NamedTuple):
+    """seconds: how long to try again before it counts. is_failure: otherwise it is a warning."""
+
+    trial: Trial
+    text: str
+    seconds: float
+    is_failure: bool = True
+
+
+def regression(before: Trial, after: Trial) -> Complaint | None:
+    """How an entrance has become worse."""
+    name = after.key
+    if not before.is_open:
+        return None
+    if after.end and not after.is_open:
+        seconds = _patience(after, UNUSED_PORT_SECONDS)
+        return Complaint(after, f"{name} answered before, but now {_describe(after.end, after)}", seconds)
+    for old, new in ((before.outside, after.outside), (before.inside, after.inside)):
+        if _is_worse(old, new):
+            seconds = GATEWAY_SECONDS if new.status in _GATEWAY_STATUSES else STATUS_SECONDS
+            if not (new.status or after.is_seen):
+                seconds = START_SECONDS
+            earlier = f"gave {old.status}" if old.status else "answered"
+            return Complaint(after, f"{name} {earlier} before, and now gives {new}", seconds)
+    return None
+
+
+def _is_worse(old: Answer, new: Answer) -> bool:
+    if old.state != "open" or new.state == "untried":
+        return False
+    if new.state == "closed" or not (old.status and new.status):
+        return new.state == "closed" or bool(old.status)
+    return (old.status < 500 <= new.status) or (old.status < 400 and new.status in _BROKEN_STATUSES)
+
+
+def of_new(trials: Sequence[Trial], before: Mapping[Key, Trial]) -> list[Complaint]:
+    """Judge the entrances of one Service or route that have no earlier answer to compare with.
+
+    Many programs use only some of their ports, so it fails only if none answers."""
+    complaints = []
+    is_dead = not any(each.is_open for each in trials)
+    for each in trials:
+        earlier = before.get(each.key)
+        if earlier and earlier.is_open:
+            continue
+        name = each.key
+        if each.end and not each.is_open:
+            text = f"{name} does not answer: {_describe(each.end, each)}"
+            if is_dead or each.end.code == "NoLoadBalancer":
+                complaints.append(Complaint(each, text, _patience(each, OTHER_PORT_SECONDS)))
+            else:
+                complaints.append(Complaint(each, text, 0.0 if earlier else UNUSED_PORT_SECONDS, is_failure=False))
+        elif (status := each.outside.status or each.inside.status) >= 500:
+            complaints.append(Complaint(each, f"{name} gives the status {status}", STATUS_SECONDS, is_failure=False))
+        elif each.outside.status == 404 and 0 < each.inside.status < 400:
+            text = f"{name} gives the status 404, although its pod gives {each.inside.status}"
+            complaints.append(Complaint(each, text, STATUS_SECONDS, is_failure=False))
+    return complaints
+
+
+def why_untried(trial: Trial) -> str:
+    """What was not tried of an open entrance; "" if it was tried as well as its protocol allows."""
+    inside, outside = trial.inside, trial.outside
+    if outside.status:
+        return ""
+    if inside.state == "untried" and inside.detail:
+        return f"over HTTP ({inside.detail})"
+    if outside.state == "open":
+        return ""
+    if not (inside.status or trial.is_seen):
+        return "at all (no node reports its sockets)"
+    if outside.detail or trial.key.kind == "route":
+        return f"from outside the pod ({outside.detail or 'it has no address'})"
+    return ""
+
+
+def _patience(trial: Trial, if_listening: float) -> float:
+    """A program that has opened another port has probably finished its start."""
+    code = trial.end.code if trial.end else ""
+    if code in ("NotListening", "LoopbackOnly"):
+        return if_listening if trial.listeners else START_SECONDS
+    return START_SECONDS if code == "NoLoadBalancer" else GATEWAY_SECONDS
+
+
+def _describe(end: Obstacle, trial: Trial) -> str:
+    if end.link == "policy":
+        return f"the NetworkPolicy {end.fields.get('policies', '')} blocks it"
+    text = _ENDS.get(end.code, f"its way ends at the {end.link} ({end.code})").format_map(end.fields)
+    return text + f"; it listens on {', '.join(trial.listeners)}" * (
+        end.code == "NotListening" and bool(trial.listeners)
+    )

@@ -1,0 +1,184 @@
+"""Tries the entrances of a release for real, before and after it.
+
+    probes = Probes(http, items)
+    probes.try_before()
+    probes.gate_for(workload)    what its new pods must answer before they get requests
+    probes.verify(clock)         when the routes have changed
+
+trials.py tries, and judging.py compares. The client must be a blocking one, and the methods raise ApiError.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from knarr.client.http import HttpClient
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.conventions.release_gate import Check
+from knarr.diagnosis.entrances.objects import ROUTE_KINDS, client_of
+from knarr.diagnosis.entrances.rows import Entrance, Key, obstacle
+from knarr.kits.objects import Object, at, namespace_of
+from knarr.kits.text.wording import format_names
+from knarr.pods import selects
+from knarr.releasing import judging
+from knarr.releasing.gates import Gates, leads_to
+from knarr.releasing.judging import Complaint
+from knarr.releasing.problems import Clock, Problem
+from knarr.releasing.survey import Survey
+from knarr.releasing.trials import Trial, Trials
+
+RETRY_SECONDS: Final = 1.0
+_SOURCES: Final = ("Service", "Ingress", "HTTPRoute")
+
+
+@dataclass(slots=True)
+class Verification:
+    """untried: a sentence for each reason why entrances were not tried in full."""
+
+    failures: list[Problem] = field(default_factory=list)
+    warnings: list[Problem] = field(default_factory=list)
+    untried: list[str] = field(default_factory=list)
+
+
+class Probes:
+    """items: the objects of the release, each with its namespace. leaving: those that it removes.
+
+    An entrance that no longer exists is no failure here. The plan judges that."""
+
+    def __init__(self, http: HttpClient, items: Sequence[Object], leaving: Sequence[Object] = ()) -> None:
+        self._http = http
+        self._items = {ref_of(each): each for each in items}
+        self._leaving = set(map(ref_of, leaving))
+        self._namespaces = sorted({ref.namespace for ref in (*self._items, *self._leaving)} - {""})
+        self._trials = Trials(http)
+        self._before: dict[Key, Trial] = {}
+        self._gates = Gates([], [])
+
+    def try_before(self) -> None:
+        survey = Survey(self._http, self._namespaces)
+        self._begin(survey, self._trials.run(survey, self._rows(survey, without=())))
+
+    def save(self) -> list[Any]:
+        """What `try_before` has seen, for `json.dumps`."""
+        return list(self._before.values())
+
+    def restore(self, saved: Sequence[Any]) -> None:
+        """In place of `try_before`. Also raises TypeError and ValueError."""
+        self._begin(Survey(self._http, self._namespaces), [Trial.from_json(each) for each in saved])
+
+    def _begin(self, survey: Survey, trials: Sequence[Trial]) -> None:
+        self._trials.remember(trials)
+        self._before = {each.key: each for each in trials}
+        after = {ref: each for ref, each in survey.items.items() if ref not in self._leaving} | self._items
+        self._gates = Gates(trials, [each for ref, each in after.items() if ref.kind in _SOURCES])
+
+    def gate_for(self, workload: Object) -> list[Check]:
+        """For each entrance that answered before and will lead to this workload, the check at its new pods."""
+        return self._gates.checks_for(workload)
+
+    def verify(self, clock: Clock) -> Verification:
+        """Try all entrances, and those with a fault again until it has gone or counts."""
+        start = clock.now()
+        settled: dict[Key, Trial] = {}
+        while True:
+            survey = Survey(self._http, self._namespaces)
+            rows = self._rows(survey, without=self._leaving)
+            after = {each.key: settled[each.key] for each in rows if each.key in settled}
+            after |= {
+                each.key: each for each in self._trials.run(survey, [row for row in rows if row.key not in after])
+            }
+            complaints = self._complaints(survey, after)
+            due = [each for each in complaints if clock.now() - start >= each.seconds]
+            if len(due) == len(complaints) or any(each.is_failure for each in due):
+                return self._result(survey, due, after)
+            faulty = {each.trial.key for each in complaints}
+            settled = {key: each for key, each in after.items() if key not in faulty and each.is_open}
+            clock.sleep(RETRY_SECONDS)
+
+    def _complaints(self, survey: Survey, after: dict[Key, Trial]) -> list[Complaint]:
+        trials = [each for each in after.values() if not self._is_resting(each)]
+        compared = (judging.regression(self._before[each.key], each) for each in trials if each.key in self._before)
+        complaints = [each for each in compared if each]
+        groups: defaultdict[tuple[ObjectRef, str], list[Trial]] = defaultdict(list)
+        for each in trials:
+            if not each.is_by_name and (each.source in self._items or each.source.kind == "Pod"):
+                groups[each.source, each.key.kind].append(each)
+        for group in groups.values():
+            complaints += judging.of_new(group, self._before)
+        return [*complaints, *self._closed_ports(survey, after)]
+
+    def _closed_ports(self, survey: Survey, after: dict[Key, Trial]) -> Iterator[Complaint]:
+        """A Service without ports has a row only while a pod listens, so a closed port leaves no row."""
+        for key, trial in self._before.items():
+            if key in after or not (trial.check and trial.is_by_name) or trial.source not in survey.items:
+                continue
+            running = (each for each in self._workloads_behind(trial) if not _may_have_no_pod(each))
+            if any(port for each in running for port in self._gates.ports_of(trial, each)):
+                now = trial._replace(end=obstacle("pod", "NotListening", port=trial.check.port), listeners=())
+                yield from filter(None, [judging.regression(trial, now)])
+
+    def _result(self, survey: Survey, complaints: Sequence[Complaint], after: dict[Key, Trial]) -> Verification:
+        """Of several entrances that lead to one port, the most public one is reported."""
+        result = Verification()
+        first: dict[object, Complaint] = {}
+        for each in sorted(complaints, key=lambda each: (not each.is_failure, each.trial.key.kind == "service")):
+            first.setdefault(each.trial.target or each.trial.source, each)
+        for each in first.values():
+            item = self._items.get(each.trial.source) or survey.items[each.trial.source]
+            (result.failures if each.is_failure else result.warnings).append(Problem(item, each.text))
+        untried = defaultdict(list)
+        for key, trial in after.items():
+            if trial.target and trial.is_open and (reason := judging.why_untried(trial)):
+                untried[reason].append(str(key))
+        result.untried = [f"{format_names(names)} could not be tried {reason}" for reason, names in untried.items()]
+        if unread := sorted(survey.unread & {"Pod", "Service", "Ingress"}):
+            result.untried.append(f"entrances were left out, because you may not list {format_names(unread)} objects")
+        if others := sorted({ref.kind for ref in self._items if ref.kind in ROUTE_KINDS} - {*_SOURCES}):
+            result.untried.append(f"routes of the kind {format_names(others)} were tried only at their Services")
+        return result
+
+    def _rows(self, survey: Survey, without: Collection[ObjectRef]) -> list[Entrance]:
+        """The entrances that the release can change."""
+        sources = (each for ref, each in survey.items.items() if ref.kind in _SOURCES and ref not in without)
+        rows = survey.table.rows_among(sources, has_host_ports=True).values()
+        outer = (each for each in rows if not _is_inner_node_port(survey, each))
+        return [each for each in outer if each.key in self._before or self._concerns(survey, each)]
+
+    def _concerns(self, survey: Survey, row: Entrance) -> bool:
+        services = [service for each in row.backends if (service := survey.service(*each[:2]))]
+        if any(ref in self._items or ref in self._leaving for ref in (row.source, *map(ref_of, services))):
+            return True
+        if any(leads_to(service, each) for service in services for each in self._items.values()):
+            return True
+        workloads = {ref[1:] for ref in (*self._items, *self._leaving)}
+        policies = [each for each in self._items.values() if each["kind"] == "NetworkPolicy"]
+        for replicas in (target.replicas for target in row.way.targets):
+            namespace, kind, name = client_of(replicas)
+            selectors = (at(each, "spec", "podSelector") or {} for each in policies if namespace_of(each) == namespace)
+            if (kind, namespace, name) in workloads or any(selects(each, replicas.sample.labels) for each in selectors):
+                return True
+        return False
+
+    def _workloads_behind(self, trial: Trial) -> list[Object]:
+        services = self._gates.services_of(trial)
+        return [each for each in self._items.values() if any(leads_to(service, each) for service in services)]
+
+    def _is_resting(self, trial: Trial) -> bool:
+        """Whether it has no pod on purpose."""
+        if not trial.end or trial.end.code not in ("NoEndpoints", "NoReadyPod", "NoLoadBalancer"):
+            return False
+        workloads = self._workloads_behind(trial)
+        return bool(workloads) and all(map(_may_have_no_pod, workloads))
+
+
+def _may_have_no_pod(workload: Object) -> bool:
+    return workload["kind"] in ("Job", "CronJob") or workload["spec"].get("replicas") == 0
+
+
+def _is_inner_node_port(survey: Survey, row: Entrance) -> bool:
+    """Nobody but a load balancer uses the node ports of its Service."""
+    is_node_port = row.key.kind == "published" and not row.addresses and row.key.name.endswith("of the nodes")
+    return is_node_port and at(survey.items.get(row.source), "spec", "type") == "LoadBalancer"

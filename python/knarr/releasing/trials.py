@@ -1,0 +1,261 @@
+"""Tries entrances once each, in up to three ways.
+
+| way | tells | needs |
+| --- | --- | --- |
+| the table, with the sockets that nodes report | whether it leads to a port that listens | nothing is sent |
+| a request inside one pod | the application's status | HTTP, and the right to use `portforward` |
+| a connection to the public address | all of it, as a user sees it | a way from this machine |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, urlsplit
+
+from knarr.client.containers.forward import check_access
+from knarr.client.errors import ApiError, ConnectionFailed
+from knarr.client.http import HttpClient
+from knarr.client.resources import PODS
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef
+from knarr.conventions.release_gate import Check
+from knarr.diagnosis.entrances.backends import ports_by_key
+from knarr.diagnosis.entrances.rows import Backend, Entrance, Key, Obstacle, Target
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.route_faults import parents_of
+from knarr.kits.objects import Object, at, name_of, namespace_of
+from knarr.releasing import attempts
+from knarr.releasing.attempts import Answer
+from knarr.releasing.protocols import COUNTS_CONNECTIONS, protocol_of
+from knarr.releasing.survey import Survey
+
+_THREADS: Final = 8
+_PORTS: Final = {"http": 80, "https": 443}
+_UNTRIED: Final = Answer("untried")
+#: Policies may be meant to keep a Service's clients out, and the clients may have left with the release.
+_CLIENT_CODES: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed")
+
+
+class Trial(NamedTuple):
+    """What an entrance did. The first three fields are those of its row.
+
+    end: where the table says that its way ends.
+    target: identifies the pods and the port that it leads to; "" if no real container is behind it.
+    check: the request inside the pod; None without a TCP port.
+    is_seen: whether the sockets of that pod are known.
+    listeners: where that pod listens, such as `127.0.0.1:8000`.
+    """
+
+    key: Key
+    source: ObjectRef
+    backends: tuple[Backend, ...]
+    end: Obstacle | None
+    target: str = ""
+    check: Check | None = None
+    inside: Answer = _UNTRIED
+    outside: Answer = _UNTRIED
+    is_seen: bool = False
+    listeners: tuple[str, ...] = ()
+    has_declared_ports: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        """A real status outweighs the table. If some pods have the port and others do not, it is not open."""
+        return self.end is None or (self.end.link != "pod" and 0 < self.outside.status < 400)
+
+    @property
+    def is_by_name(self) -> bool:
+        """Whether its Service has no ports, so that the name leads to any port of the pods."""
+        return any(each.port is None for each in self.backends)
+
+    @classmethod
+    def from_json(cls, value: Sequence[Any]) -> Trial:
+        """Raises TypeError and ValueError."""
+        key, source, backends, end, target, check, inside, outside, is_seen, listeners, has_declared_ports = value
+        return cls(
+            key=Key(*key),
+            source=ObjectRef(*source),
+            backends=tuple(Backend(*each) for each in backends),
+            end=Obstacle(*end) if end else None,
+            target=target,
+            check=Check(*check) if check else None,
+            inside=Answer(*inside),
+            outside=Answer(*outside),
+            is_seen=is_seen,
+            listeners=tuple(listeners),
+            has_declared_ports=has_declared_ports,
+        )
+
+
+class _Attempts(NamedTuple):
+    trial: Trial
+    inside: Future[Answer] | None = None
+    outside: Future[Answer] | None = None
+
+
+class Trials:
+    """Remembers what would be in vain or annoying to repeat."""
+
+    def __init__(self, http: HttpClient) -> None:
+        self._http = http
+        self._refusals: dict[str, str] = {}  # by namespace: why `portforward` cannot be used, or ""
+        self._not_http: set[Key] = set()
+        self._unreachable: set[Key] = set()
+
+    def remember(self, trials: Sequence[Trial]) -> None:
+        """Call it with the trials from before the release."""
+        for each in (each for each in trials if each.is_open):
+            answers = (each.inside, each.outside)
+            if each.key.kind != "route" and not any(answer.status for answer in answers):
+                self._not_http.add(each.key)
+            if each.outside.state == "closed":
+                self._unreachable.add(each.key)
+
+    def run(self, survey: Survey, rows: Sequence[Entrance]) -> list[Trial]:
+        """Raises ApiError."""
+        started: dict[tuple[str, Check], Future[Answer]] = {}
+        with ThreadPoolExecutor(_THREADS) as pool:
+
+            def start(place: str, check: Check, attempt: Callable[[Check], Answer]) -> Future[Answer]:
+                if (place, check) not in started:
+                    started[place, check] = pool.submit(attempt, check)
+                return started[place, check]
+
+            pending = [self._start(survey, row, start) for row in rows]
+        trials = [
+            trial._replace(
+                inside=inside.result() if inside else trial.inside,
+                outside=outside.result() if outside else trial.outside,
+            )
+            for trial, inside, outside in pending
+        ]
+        self._not_http |= {each.key for each in trials if _is_other_protocol(each)}
+        return trials
+
+    def _start(
+        self, survey: Survey, row: Entrance, start: Callable[[str, Check, Callable[[Check], Answer]], Future[Answer]]
+    ) -> _Attempts:
+        trial = Trial(row.key, row.source, row.backends, _end_of(row))
+        if not (found := _first_pod(survey, row)):
+            return _Attempts(trial)
+        target, pod = found
+        sockets = survey.listeners(pod)
+        listeners = tuple(str(each) for each in sockets or () if each.protocol == "TCP")
+        trial = trial._replace(
+            target=f"{pod.owner or pod.uid}:{target.port}",
+            is_seen=sockets is not None,
+            listeners=listeners,
+            has_declared_ports=bool(pod.ports),
+        )
+        if target.protocol != "TCP":
+            return _Attempts(trial)
+        address, port = _public_address(survey, row, survey.whole(pod))
+        check = self._check_for(survey, row, target, pod, _host(address, port) if address else "")
+        trial = trial._replace(check=check)
+        if trial.end and trial.end.link == "pod":
+            return _Attempts(trial)
+        inside = outside = None
+        if check.path and (refusal := self._refusal(pod)):
+            trial = trial._replace(inside=Answer("untried", detail=refusal))
+        elif check.path:
+            inside = start(pod.uid, check, partial(attempts.try_pod, self._http, pod.namespace, pod.name))
+        if row.key in self._unreachable:
+            trial = trial._replace(outside=Answer("untried", detail="this machine cannot reach it"))
+        elif address and check.port not in COUNTS_CONNECTIONS:
+            is_tls = check.is_behind_tls if row.key.kind == "route" else check.is_tls
+            public = check._replace(port=port, is_tls=is_tls, is_behind_tls=False)
+            outside = start(address, public, partial(attempts.try_address, address))
+        return _Attempts(trial, inside, outside)
+
+    def _check_for(self, survey: Survey, row: Entrance, target: Target, pod: Pod, public_host: str) -> Check:
+        protocol = protocol_of(survey.whole(pod), target.port, _service_port(survey, row))
+        if row.key.kind == "route":
+            url = urlsplit(row.key.name)
+            if url.scheme not in _PORTS or row.key.match not in ("", "exact", "default"):
+                return Check(target.port)
+            host = public_host if url.hostname == "*" else url.netloc.replace("*", "any")
+            path = quote(url.path, safe="/%:@!$&'()*+,;=~")
+            check = Check(target.port, path, host, is_tls=protocol == "https", is_behind_tls=url.scheme == "https")
+        elif protocol == "tcp" or row.key in self._not_http:
+            return Check(target.port)
+        else:
+            name, _, port = row.key.name.rpartition(":")
+            host = f"{name.partition('.')[0]}:{port}" if row.key.kind == "service" else public_host or "localhost"
+            check = Check(target.port, "/", host, is_tls=protocol == "https")
+        return check if check.is_valid else Check(target.port)
+
+    def _refusal(self, pod: Pod) -> str:
+        if pod.namespace not in self._refusals:
+            try:
+                finish(check_access(self._http, PODS.path(pod.namespace, pod.name, "portforward")))
+            except ConnectionFailed:
+                raise
+            except ApiError as error:
+                if error.code != 403:
+                    return error.message
+                self._refusals[pod.namespace] = "you may not use pods/portforward"
+        return self._refusals.setdefault(pod.namespace, "")
+
+
+def published_port(key: Key) -> int:
+    """The number of a published TCP port; 0 for another protocol."""
+    text = key.name.split()[1] if key.name.startswith("port ") else key.name.rpartition(":")[2]
+    return int(text) if text.isdecimal() else 0
+
+
+def _is_other_protocol(trial: Trial) -> bool:
+    return trial.key.kind != "route" and attempts.NOT_HTTP in (trial.inside.detail, trial.outside.detail)
+
+
+def _end_of(row: Entrance) -> Obstacle | None:
+    end = row.way.end
+    return None if end and row.key.kind == "service" and end.code in _CLIENT_CODES else end
+
+
+def _first_pod(survey: Survey, row: Entrance) -> tuple[Target, Pod] | None:
+    """The ready pod that started last, so that it is a new one."""
+    pods = [
+        (target, pod)
+        for target in row.way.targets
+        for pod in target.replicas.pods
+        if pod.ready and not pod.deleted and survey.is_reachable(pod)
+    ]
+    return max(pods, key=lambda each: each[1].started, default=None)
+
+
+def _service_port(survey: Survey, row: Entrance) -> Object | None:
+    for namespace, name, port in row.backends[:1]:
+        if port is not None and (service := survey.service(namespace, name)):
+            return ports_by_key(service).get(port)
+    return None
+
+
+def _public_address(survey: Survey, row: Entrance, pod: Object) -> tuple[str, int]:
+    """Where a user connects; "" for an entrance inside the cluster. The pod's own node is known to work."""
+    node = at(pod, "status", "hostIP") or ""
+    if row.key.kind == "route":
+        url = urlsplit(row.key.name)
+        addresses, port = _route_addresses(survey, survey.items[row.source]), url.port or _PORTS.get(url.scheme, 0)
+    elif row.key.kind == "published" and row.key.name.startswith("port "):
+        addresses, port = list(row.addresses) or [node], published_port(row.key)
+    elif row.key.kind == "published":  # A port on a node's loopback address is not on this machine's.
+        addresses, port = list(row.addresses), published_port(row.key)
+    else:
+        return "", 0
+    return (node if node in addresses else next(iter(addresses), "")), port
+
+
+def _route_addresses(survey: Survey, route: Object) -> list[str]:
+    if route["kind"] == "Ingress":
+        entries = at(route, "status", "loadBalancer", "ingress") or ()
+        return [each.get("ip") or each.get("hostname", "") for each in entries]
+    parents = {(parent.namespace, parent.name) for parent, _ in parents_of(route)}
+    gateways = (each for each in survey.of_kind("Gateway") if (namespace_of(each), name_of(each)) in parents)
+    return [entry["value"] for each in gateways for entry in at(each, "status", "addresses") or ()]
+
+
+def _host(address: str, port: int) -> str:
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
