@@ -59,6 +59,14 @@ _SAMPLE: Final = re.compile(
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 
 
+class AgentRefused(OSError):
+    """A node's server has answered with an error."""
+
+    def __init__(self, message: str, code: int) -> None:
+        super().__init__(message)
+        self.code = code
+
+
 class AgentUnreachable(OSError):
     """No TCP connection to a node's server came about. A server that is only slow does not cause this, because its
     kernel accepts connections for it."""
@@ -277,9 +285,16 @@ def _connect(host: str, port: int, timeout_seconds: float) -> socket.socket:
 
 
 def fetch_from_agent(
-    pki_dir: str | None, node: Object, path: str, timeout_seconds: float = _TIMEOUT, *, response_seconds: float = 0
+    pki_dir: str | None,
+    node: Object,
+    path: str,
+    timeout_seconds: float = _TIMEOUT,
+    *,
+    response_seconds: float = 0,
+    body: bytes | None = None,
 ) -> str:
-    """Read a path of a node's HTTPS server. response_seconds: the timeout once it is connected. Raises OSError."""
+    """Read a path of a node's HTTPS server, or post a body to it. response_seconds: the timeout once it is connected.
+    Raises OSError."""
     import http.client  # Imported late, because it takes megabytes with ssl and email.
 
     context, (host, port) = agent_tls(pki_dir), agent_address(node)
@@ -287,10 +302,10 @@ def fetch_from_agent(
     try:
         connection.sock = context.wrap_socket(_connect(host, port, timeout_seconds), server_hostname=host)
         connection.sock.settimeout(response_seconds or timeout_seconds)
-        connection.request("GET", path)
+        connection.request("GET" if body is None else "POST", path, body)
         response = connection.getresponse()
         if response.status != http.client.OK:
-            raise OSError(f"{host}:{port} answered {response.status}")
+            raise AgentRefused(f"{host}:{port} answered {response.status}", response.status)
         return response.read().decode(errors="replace")
     except http.client.HTTPException as error:
         raise OSError(f"{host}:{port}: {error!r}") from None

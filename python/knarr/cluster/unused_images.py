@@ -19,6 +19,7 @@ from knarr.client.workload_resources import workload_resources
 from knarr.cluster.image_users import repository_of
 from knarr.cluster.ingress.settings import IMAGE as INGRESS_IMAGE
 from knarr.containerd import full_name
+from knarr.conventions.loaded_images import pinned_name
 from knarr.kits.text.timestamps import seconds_or_zero
 
 NEW_SECONDS: Final = 900.0
@@ -92,7 +93,9 @@ def classify(image_list: Object, references: Collection[str], now: float) -> Unu
     written = max((seconds_or_zero(each.get("time")) for each in writes), default=0.0)
     superseded, last_builds, new = [], [], []
     for entry in listed:
-        if entry.name in used or entry.digest in digests or _is_sandbox_image(entry):
+        # A Compose file names the tag, and its workloads name the pinned one.
+        is_named = entry.name in used or pinned_name(entry.name, entry.digest) in used
+        if is_named or entry.digest in digests or _is_sandbox_image(entry):
             continue
         latest, loaded = last[repository_of(entry.name)], times.get(entry.key)
         if entry != latest and (loaded is None or loaded < times[latest.key]):

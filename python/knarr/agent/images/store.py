@@ -14,7 +14,7 @@ import tempfile
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from knarr.containerd import ArchiveError, Client, Error, NoSpace, NotFound
 from knarr.containerd.archive import Archive, read
@@ -55,6 +55,12 @@ class ImageStore(Protocol):
 
     async def image_id(self, name: str) -> str:
         """The runtime's id of an image."""
+
+    async def image_config(self, image_id: str) -> Mapping[str, Any]:
+        """The `config` of an image, as in OCI's image specification, with Docker's additions."""
+
+    async def volume_directories(self, container_id: str) -> dict[str, Path]:
+        """The directories that the runtime has made for the VOLUMEs of a container's image, by their paths in it."""
 
     async def tag(self, name: str, new_name: str) -> None:
         """Give an image one more name."""
@@ -109,6 +115,16 @@ class ContainerdStore:
     async def image_id(self, name: str) -> str:
         async with _runtime_call("containerd"):
             return (await self._client.image(name)).id
+
+    async def image_config(self, image_id: str) -> Mapping[str, Any]:
+        async with _runtime_call("containerd"):
+            return json.loads(await read_blob(self._client, image_id)).get("config") or {}
+
+    async def volume_directories(self, container_id: str) -> dict[str, Path]:
+        async with _runtime_call("containerd"):
+            spec = json.loads((await self._client.containers.get(id=container_id)).container.spec.value)
+        sources = {each["destination"]: Path(each.get("source", "")) for each in spec.get("mounts") or ()}
+        return {path: each for path, each in sources.items() if each.match(f"containers/{container_id}/volumes/*")}
 
     async def remove(self, name: str) -> None:
         async with _runtime_call("containerd"):
@@ -199,6 +215,15 @@ class DockerStore:
         with _convert_errors("Docker"), ignore_not_found():
             return str((await self._engine.call("GET", f"/images/{quote_image_name(name)}/json"))["Id"])
         raise ImageMissing(f"Docker has no image {name}", "`docker images` shows them")
+
+    async def image_config(self, image_id: str) -> Mapping[str, Any]:
+        with _convert_errors("Docker"):
+            return (await self._engine.call("GET", f"/images/{image_id}/json")).get("Config") or {}
+
+    async def volume_directories(self, container_id: str) -> dict[str, Path]:
+        with _convert_errors("Docker"):
+            mounts = (await self._engine.call("GET", f"/containers/{container_id}/json")).get("Mounts") or ()
+        return {each["Destination"]: Path(each["Source"]) for each in mounts if each.get("Type") == "volume"}
 
     async def remove(self, name: str) -> None:
         with _convert_errors("Docker"), ignore_not_found():

@@ -28,6 +28,7 @@ from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
 from knarr.containerd.layout import repack
+from knarr.conventions import loaded_images
 from knarr.conventions.node_address import node_address
 from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff, Latch
@@ -41,8 +42,9 @@ from .sync_status import TransferReporter
 
 log = logging.getLogger(__name__)
 
-NAMESPACE, LIST = "kube-system", "knarr-images"
-LOADED_PREFIX = "loaded.knarr.dev/"
+NAMESPACE = loaded_images.NAMESPACE
+LIST = loaded_images.LIST
+LOADED_PREFIX = loaded_images.LOADED_PREFIX
 STATE_FILE = "loaded-images.json"
 EXPORTS_MAX = 4
 """How many nodes are served at the same time; others ask another node, or retry."""

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import cache, partial
+from typing import TYPE_CHECKING
 
 from knarr.client.resources import NODES
 from knarr.conventions.container_troubles import Trouble
@@ -14,6 +15,7 @@ from knarr.kits.prometheus import render_text
 from ..companion import Companion
 from ..config import AgentConfig
 from ..credentials import Credentials
+from ..images.early_pulls import EarlyPulls
 from ..log_store.search import LogSearches
 from ..node.volume_inventory import VolumeInventory
 from ..server import node_metrics
@@ -29,12 +31,21 @@ from .pods import PodParts
 from .runtime import RuntimeParts
 from .volumes import VolumeParts
 
+if TYPE_CHECKING:
+    from ..images.store import ImageStore
+
 
 @dataclass(frozen=True, kw_only=True)
 class ServerParts:
     handlers: Handlers
     api: NodeApi
     companion: Companion
+
+
+def _open_store(config: AgentConfig) -> ImageStore:
+    from ..images.store import store_of  # A node that takes part in no release does without this module.
+
+    return store_of(config)
 
 
 def _removed_images(config: AgentConfig) -> list[str]:
@@ -75,6 +86,8 @@ def build_server(
     stack.callback(searches.close)
     measure = housekeeping.bin_reclaimer.measure
     troubles = _pod_troubles(config, runtime, network)
+    early_pulls = EarlyPulls(config.node_name, pods.shared.images, partial(_open_store, config))
+    stack.callback(early_pulls.close)
     handlers = Handlers(
         runtime.runtime,
         runtime.facts,
@@ -93,6 +106,7 @@ def build_server(
         has_bin=config.volume_bin_seconds > 0,
         list_volumes=VolumeInventory(volumes.local_volumes, volumes.sizes, config.volume_bin_seconds, measure).read,
         volume_jobs=cache(partial(_volume_jobs, base, runtime, volumes, housekeeping)),
+        pull_images=early_pulls.report,
     )
     api = NodeApi(config, handlers, Access(client, config.node_name))
     stack.push_async_callback(api.close)

@@ -13,6 +13,7 @@
 | /volumeJobs/channels/SECRET | Upgrade: a connection for that step's data |
 | /volumes/NAME/remove | Response: puts the folder of a released `local-path` volume into the bin (POST) |
 | /images/DIGEST | a stream: an image that was loaded into the cluster, for other nodes |
+| /imagePulls/NAMESPACE | Response: pulls the images of a release (POST); see early_pulls.py |
 | /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
 
 Source: Kubernetes, pkg/kubelet/server/server.go.
@@ -65,7 +66,7 @@ REUSED_VOLUME = (
     "has since been used by another claim, which a restored snapshot does not know."
     " `knarr status` on a master names that claim"
 )
-_ACCEPT_POST = ("attach", "exec", "portForward", "stats", "volumes", "volumeJobs")
+_ACCEPT_POST = ("attach", "exec", "imagePulls", "portForward", "stats", "volumes", "volumeJobs")
 WAITING_MESSAGES = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 """These texts replace a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
 
@@ -135,6 +136,7 @@ class Handlers:
         has_bin: bool = True,
         list_volumes: Callable[[bool], Awaitable[Mapping[str, Any]]] | None = None,
         volume_jobs: Callable[[], Jobs] | None = None,
+        pull_images: Callable[[str, bytes], Awaitable[object]] | None = None,
     ) -> None:
         self._has_bin = has_bin
         self._list_volumes = list_volumes
@@ -156,6 +158,7 @@ class Handlers:
         self.search_logs = search_logs
         self.export = export_image
         self._pod_facts = pod_facts
+        self._pull_images = pull_images
 
     async def handle(
         self, method: str, path: str, query: Query, *, body: bytes = b""
@@ -233,6 +236,8 @@ class Handlers:
                 return StreamResponse("application/jsonl", self._volume_jobs().start(name, body))
             case ["images", digest] if self.export is not None:
                 return StreamResponse("application/x-tar", await self.export(digest))
+            case ["imagePulls", namespace] if self._pull_images is not None and method == "POST":
+                return _json_response(await self._pull_images(namespace, body))
             case ["exec" | "attach" as verb, namespace, pod, *rest] if 1 <= len(rest) <= 2:
                 view = self._find_pod(namespace, pod, rest[0] if len(rest) == 2 else "")
                 return await self._exec_or_attach(verb, view, rest[-1], query)

@@ -1,0 +1,42 @@
+"""Gives a loaded image a second tag, which names its content.
+
+No registry has such an image, so its digest cannot name it: the nodes drop it when its tag is loaded again. The second
+tag is an entry of the cluster's list like any other, so it stays while a workload or an earlier revision names it.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import NamedTuple
+
+from knarr.apiserver.local import Local
+from knarr.containerd import full_name
+from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE, pinned_name
+from knarr.errors import NotFound
+from knarr.kits.system.paths import short_id
+
+
+class PinnedImage(NamedTuple):
+    name: str
+    source: str
+    nodes: list[str]  # Empty means all nodes.
+
+
+def pin_loaded_image(local: Local, name: str, *, looks_only: bool) -> PinnedImage | None:
+    """None if no image was loaded under this name."""
+    try:
+        listed = local.request("get", "", "v1", "configmaps", NAMESPACE, LIST).get("data") or {}
+        entry = json.loads(listed[short_id(full_name(name))])
+        pinned = pinned_name(entry["name"], entry["digest"])
+    except (NotFound, KeyError, ValueError):
+        return None
+    key = short_id(pinned)
+    text = json.dumps(entry | {"name": pinned})
+    if not looks_only and pinned != entry["name"] and listed.get(key) != text:
+        patch = {"metadata": {"annotations": {LOADED_PREFIX + key: f"{time.time():.3f}"}}, "data": {key: text}}
+        merge = "application/merge-patch+json"
+        local.request("patch", "", "v1", "configmaps", NAMESPACE, LIST, body=patch, content_type=merge)
+    # The name keeps the user's spelling of the repository.
+    repository = name.removesuffix(":" + entry["name"].rpartition(":")[2])
+    return PinnedImage(f"{repository}:{pinned.rpartition(':')[2]}", entry["name"], entry.get("nodes") or [])

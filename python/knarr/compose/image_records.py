@@ -1,0 +1,48 @@
+"""What is known about a service's image, and its record on the workload. Pure.
+
+The record keeps a service on its digest until the user pulls. It also stands in while no node can show the image.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Final, NamedTuple
+
+from knarr.conventions.image_reports import ImageConfig
+from knarr.kits.objects import Object, annotations_of
+
+RECORD: Final = "knarr.dev/image"
+
+
+class KnownImage(NamedTuple):
+    """name: as the file or the build gives it. reference: a name that always means the same image, if there is one.
+
+    config: None if the image could not be read. id: that of a loaded image, which has no digest.
+    """
+
+    name: str
+    reference: str
+    config: ImageConfig | None = None
+    id: str = ""
+
+    def is_run_by(self, pod: Object) -> bool:
+        """Whether the pod has this very image, or none yet."""
+        statuses = (pod.get("status") or {}).get("containerStatuses") or ()
+        running = {each["imageID"].rpartition("@")[2] for each in statuses if each.get("imageID")}
+        return running <= {self.id, self.reference.rpartition("@")[2]}
+
+    def record(self) -> str:
+        fields: Object = {"name": self.name, "reference": self.reference} | ({"id": self.id} if self.id else {})
+        if self.config is not None:
+            kept = {"Volumes": self.config.volumes, "Healthcheck": self.config.health_check}
+            fields["config"] = {key: value for key, value in kept.items() if value}
+        return json.dumps(fields, sort_keys=True)
+
+
+def recorded_image(workload: Object | None) -> KnownImage | None:
+    try:
+        fields = json.loads(annotations_of(workload)[RECORD])
+        config = ImageConfig.parse(fields["config"]) if "config" in fields else None
+        return KnownImage(fields["name"], fields["reference"], config, fields.get("id", ""))
+    except (AttributeError, KeyError, TypeError, ValueError):
+        return None

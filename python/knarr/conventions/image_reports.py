@@ -1,0 +1,59 @@
+"""What a node reports about an image, on its way from the agent through the API server to a release."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Mapping
+from typing import Any, Final, Literal, NamedTuple
+
+PATH: Final = "/knarr/v1/images"
+#: The keys of an image's configuration that are reported. Its variables are not, because they may be secret.
+CONFIG_KEYS: Final = ("Volumes", "Healthcheck", "Shell", "User", "ExposedPorts", "Entrypoint", "Cmd")
+
+State = Literal[
+    "present",
+    "pulling",
+    "absent",  # The node lacks it, and was not to pull it.
+    "failed",
+    "unknown",  # The node was not reached, or runs an earlier release.
+]
+
+
+class ImageReport(NamedTuple):
+    """digest: that in its registry; empty for an image that was loaded or built. config: None if it cannot be read."""
+
+    node: str
+    state: State
+    message: str = ""
+    id: str = ""
+    digest: str = ""
+    config: Mapping[str, Any] | None = None
+
+    @classmethod
+    def parse(cls, sent: Mapping[str, Any]) -> ImageReport:
+        return cls(**{name: sent[name] for name in cls._fields if name in sent})
+
+
+class ImageConfig(NamedTuple):
+    """What the instructions of its Dockerfile say. The health check has Docker's keys and units."""
+
+    volumes: tuple[str, ...] = ()
+    health_check: Mapping[str, Any] | None = None
+    shell: tuple[str, ...] = ()
+    user: str = ""
+    ports: tuple[str, ...] = ()  # such as 80/tcp
+    entrypoint: tuple[str, ...] = ()
+    command: tuple[str, ...] = ()
+
+    @classmethod
+    def parse(cls, config: Mapping[str, Any]) -> ImageConfig:
+        paths = {posixpath.normpath("/" + each.lstrip("/")) for each in config.get("Volumes") or ()}
+        return cls(
+            volumes=tuple(sorted(paths - {"/"})),
+            health_check=config.get("Healthcheck") or None,
+            shell=tuple(config.get("Shell") or ()),
+            user=config.get("User") or "",
+            ports=tuple(sorted(config.get("ExposedPorts") or ())),
+            entrypoint=tuple(config.get("Entrypoint") or ()),
+            command=tuple(config.get("Cmd") or ()),
+        )

@@ -1,0 +1,18 @@
+"""Where the cluster lists the images that were loaded instead of pulled; agent/images/sync.py describes the list."""
+
+from __future__ import annotations
+
+from typing import Final
+
+NAMESPACE: Final = "kube-system"
+LIST: Final = "knarr-images"
+LOADED_PREFIX: Final = "loaded.knarr.dev/"
+_DIGITS: Final = 12
+_TAG_LENGTH_MAX: Final = 128
+
+
+def pinned_name(name: str, digest: str) -> str:
+    """`web:1` becomes `web:1-3f2a91c07e55`. A name that has this form already stays."""
+    suffix = "-" + digest.rpartition(":")[2][:_DIGITS]
+    repository, _, tag = name.rpartition(":")
+    return name if tag.endswith(suffix) else f"{repository}:{tag[: _TAG_LENGTH_MAX - len(suffix)]}{suffix}"

@@ -1,0 +1,241 @@
+"""Gets a release's images onto the nodes that will run them, and learns what they are.
+
+The API server asks the nodes (apiserver/routes/images.py). No object is created, so nothing is left after a kill.
+All functions need a blocking client, and raise ApiError.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
+from threading import Event
+from typing import Final, NamedTuple
+
+from knarr.client import resources
+from knarr.client.errors import ApiError, Forbidden, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.wire import finish
+from knarr.conventions.image_reports import PATH, ImageConfig, ImageReport
+from knarr.conventions.workload_kinds import POD_SPEC_PATHS
+from knarr.kits.objects import Object, at, is_active, name_of, namespace_of
+from knarr.values import selector_text
+
+AT_ONCE: Final = 4
+_POLL_SECONDS: Final = 0.1
+_TAGGING_SECONDS: Final = 20.0  # A node adds a loaded image's tag as soon as it sees the list.
+_PULL_SECRET_KEYS: Final = (".dockerconfigjson", ".dockercfg")
+PULL_HINT: Final = "correct the image's name, or the registry's login (docs/guides/images.md#registries)"
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """on_pull: gets an image's name when a node takes a while for it. Any thread may call it.
+    stop: setting it raises KeyboardInterrupt.
+    """
+
+    deadline: float = float("inf")  # of time.monotonic
+    on_pull: Callable[[str], object] = lambda image: None
+    stop: Event = field(default_factory=Event)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeImage:
+    """One container's image on the nodes that may run it. A node that is down has no report.
+
+    obstacle: why no node could be asked. present: the nodes of the workload's running pods.
+    """
+
+    name: str
+    reports: Sequence[ImageReport] = ()
+    is_loaded: bool = False
+    obstacle: str = ""
+    present: Sequence[str] = ()
+
+    @property
+    def found(self) -> list[ImageReport]:
+        return [each for each in self.reports if each.state == "present"]
+
+    @property
+    def digest(self) -> str:
+        return next((each.digest for each in self.found), "")
+
+    @property
+    def config(self) -> ImageConfig | None:
+        return next((ImageConfig.parse(each.config) for each in self.found if each.config is not None), None)
+
+    @property
+    def failure(self) -> str:
+        """Why the release cannot work: no node gets the image, or one that runs the workload does not."""
+        lacking = self._lacking()
+        decisive = (each for each in lacking if len(lacking) == len(self.reports) or each.node in self.present)
+        return next(map(self._describe, decisive), "")
+
+    @property
+    def doubts(self) -> list[str]:
+        """What could not be checked, and the other nodes that lack the image."""
+        if self.obstacle:
+            return [f"the image {self.name} was not checked: {self.obstacle}"]
+        silent = (each for each in self.reports if each.state == "unknown")
+        return [
+            *(f"the image {self.name} was not checked on node {each.node}: {each.message}" for each in silent),
+            *(f"{self._describe(each)}. A pod there would not start" for each in self._lacking() if not self.failure),
+        ]
+
+    def _lacking(self) -> list[ImageReport]:
+        return [each for each in self.reports if each.state not in ("present", "unknown")]
+
+    def _describe(self, report: ImageReport) -> str:
+        if report.state == "absent":
+            why = "it was loaded, but has not arrived" if self.is_loaded else "its pull policy forbids a pull"
+            return f"node {report.node} does not have the image {self.name}: {why}"
+        if report.state == "pulling":
+            return f"node {report.node} did not pull the image {self.name} in time"
+        return f"node {report.node} cannot pull the image {self.name}: {' '.join(report.message.split())}"
+
+
+class ImageProblem(NamedTuple):
+    item: Object
+    text: str
+    hint: str
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedImages:
+    """images: each workload, with its images by the container's name."""
+
+    images: list[tuple[Object, dict[str, NodeImage]]]
+
+    @property
+    def problems(self) -> list[ImageProblem]:
+        failures = ((item, image.failure) for item, own in self.images for image in own.values())
+        return [ImageProblem(item, text, PULL_HINT) for item, text in failures if text]
+
+    @property
+    def unchecked(self) -> list[str]:
+        return list(dict.fromkeys(text for _, own in self.images for image in own.values() for text in image.doubts))
+
+
+def prepare_images(
+    http: HttpClient, workloads: Sequence[Object], others: Sequence[Object] = (), waiting: Waiting | None = None
+) -> PreparedImages:
+    """Pull as the pods of these workloads would. All objects have a kind and a namespace.
+
+    others: the release's objects, among which may be pull secrets and ServiceAccounts that are not written yet.
+    """
+    wanted = [each for each in workloads if each["kind"] in POD_SPEC_PATHS and at(each, "spec", "replicas") != 0]
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        found = pool.map(lambda each: ImageFinder(http, each, others, waiting).find(), wanted)
+        return PreparedImages(list(zip(wanted, found, strict=True)))
+
+
+class ImageFinder:
+    """Asks for the images of one workload. pods: its present ones, if the caller knows them."""
+
+    def __init__(
+        self,
+        http: HttpClient,
+        workload: Object,
+        others: Sequence[Object] = (),
+        waiting: Waiting | None = None,
+        pods: Sequence[Object] | None = None,
+    ) -> None:
+        self._http = http
+        self._namespace = namespace_of(workload)
+        self._waiting = waiting or Waiting()
+        own = [each for each in others if namespace_of(each) == self._namespace]
+        self._pod = _pod_of(workload, own)
+        self._secrets = list(filter(None, map(_as_pull_secret, own)))
+        pods = _pods_of(http, workload) if pods is None else pods
+        self._nodes = sorted({node for pod in pods if is_active(pod) and (node := at(pod, "spec", "nodeName"))})
+
+    def find(
+        self, first: Object | None = None, *, loaded_name: str = "", looks_only: bool = False
+    ) -> dict[str, NodeImage]:
+        """By the container's name. first: fields that replace those of the first container.
+
+        loaded_name: if an image was loaded under this name, the first container gets it under a tag that never moves.
+        """
+        spec = self._pod["spec"]
+        containers = [spec["containers"][0] | (first or {}), *spec["containers"][1:]]
+        request = {
+            "pod": self._pod | {"spec": spec | {"containers": containers}},
+            "secrets": self._secrets,
+            "nodes": self._nodes,
+            "attempt": os.urandom(8).hex(),
+            "looksOnly": looks_only,
+            "loadedName": loaded_name,
+        }
+        try:
+            return self._poll(request)
+        except ApiError as error:
+            if not 400 <= error.code < 500 or error.code == 401:
+                raise
+            lacks_route = isinstance(error, NotFound) or f'"{PATH}"' in error.message
+            obstacle = "only a newer knarr cluster pulls it beforehand" if lacks_route else error.message
+            everyone = (*containers, *(spec.get("initContainers") or ()))
+            return {each["name"]: NodeImage(each.get("image", ""), obstacle=obstacle) for each in everyone}
+
+    def _poll(self, request: Object) -> dict[str, NodeImage]:
+        waiting = self._waiting
+        tagged_by = 0.0 if request["looksOnly"] else time.monotonic() + _TAGGING_SECONDS
+        announced: set[str] = set()
+        while True:
+            answer = finish(self._http.call("POST", PATH, {"namespace": self._namespace}, request))
+            images = {name: self._parse(each) for name, each in answer.items()}
+            pulling = {each.name for each in images.values() if _has(each, "pulling")}
+            is_tagging = any(each.is_loaded and _has(each, "absent") for each in images.values())
+            if not (pulling or (is_tagging and time.monotonic() < tagged_by)) or time.monotonic() > waiting.deadline:
+                return images
+            if is_tagging:  # A node repeats its answer to the same attempt.
+                request["attempt"] = os.urandom(8).hex()
+            for name in sorted(pulling - announced):
+                waiting.on_pull(name)
+            announced |= pulling
+            if waiting.stop.wait(_POLL_SECONDS):
+                raise KeyboardInterrupt
+
+    def _parse(self, answer: Object) -> NodeImage:
+        reports = list(map(ImageReport.parse, answer["reports"]))
+        return NodeImage(answer["image"], reports, bool(answer.get("isLoaded")), present=self._nodes)
+
+
+def _has(image: NodeImage, state: str) -> bool:
+    return any(each.state == state for each in image.reports)
+
+
+def _pod_of(workload: Object, others: Sequence[Object]) -> Object:
+    """A pod like those of the workload, as far as admission and placement go."""
+    template = at(workload, *POD_SPEC_PATHS[workload["kind"]][:-1])
+    spec = dict(template["spec"])
+    for each in at(workload, "spec", "volumeClaimTemplates") or ():
+        claim = {"claimName": f"{name_of(each)}-{name_of(workload)}-0"}
+        volumes = [volume for volume in spec.get("volumes") or () if volume["name"] != name_of(each)]
+        spec["volumes"] = [*volumes, {"name": name_of(each), "persistentVolumeClaim": claim}]
+    account = spec.get("serviceAccountName") or "default"
+    for each in others:
+        if (each["kind"], name_of(each)) == ("ServiceAccount", account) and not spec.get("imagePullSecrets"):
+            spec["imagePullSecrets"] = each.get("imagePullSecrets") or []
+    metadata = {key: value for key in ("labels", "annotations") if (value := at(template, "metadata", key))}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata | {"generateName": "release-"}, "spec": spec}
+
+
+def _as_pull_secret(item: Object) -> Object | None:
+    if item["kind"] != "Secret":
+        return None
+    written = {key: base64.b64encode(text.encode()).decode() for key, text in (item.get("stringData") or {}).items()}
+    data = {key: value for key, value in ((item.get("data") or {}) | written).items() if key in _PULL_SECRET_KEYS}
+    return {"metadata": {"name": name_of(item)}, "data": data} if data else None
+
+
+def _pods_of(http: HttpClient, workload: Object) -> list[Object]:
+    selector = at(workload, "spec", "selector")
+    if selector and workload["kind"] != "ReplicationController":
+        with suppress(Forbidden, ValueError):
+            found = http.list(resources.PODS, namespace_of(workload), label_selector=selector_text(selector))
+            return list(finish(found)["items"])
+    return []
