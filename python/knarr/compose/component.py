@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from knarr.compose import container, networks, pod, ports, security
-from knarr.compose.builds import Build, image_name, read_build
+from knarr.compose.builds import Build, read_build
 from knarr.compose.keys import Keys
 from knarr.compose.mounts import Mounts
 from knarr.compose.names import without_empty
@@ -91,19 +91,19 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     replicas = _replicas(keys)
     variables = Variables(service)
     mounts = Mounts(service, replicas)
-    health = container.health_check(service, variables)
-    if HEALTHY in awaited and not health:
-        problem = "is missing, and another service waits for service_healthy"
-        keys.refuse("healthcheck", problem, "add one; knarr does not run an image's HEALTHCHECK")
+    health = container.health_check(service, variables, is_awaited=HEALTHY in awaited)
     has_host_network = networks.network_mode(service) == "host"
     published = _published_ports(service, has_host_network)
     declared = [*published, *ports.exposed_ports(keys)]
     site = ports.read_site(service, declared)
     open_ports = [*published, *([site.port] if site else [])]
     names = ports.port_names(published, site)
-    restarts = read_restarts(service, awaited, serves=bool(declared or site or health))
+    restarts = read_restarts(service, awaited, serves=bool(declared or site or (health and health.is_stated)))
+    if health and not health.is_stated and restarts.is_job and not restarts.serves and HEALTHY not in awaited:
+        health = None  # A task may share its image with a server.
     is_exclusive = mounts.has_writable_data or has_host_network or any(port.address for port in published)
     updates = read_updates(service, restarts.is_job, starts_first=bool(open_ports) and not is_exclusive)
+    mounts.warn_of_downtime(stops_first=bool(open_ports) and not updates.starts_first and not restarts.is_job)
     health_seconds = health.seconds_max if health else 0
 
     lifecycle = container.hooks(keys)
@@ -111,9 +111,8 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     if updates.starts_first and "preStop" not in lifecycle:
         lifecycle["preStop"] = {"sleep": {"seconds": DRAIN_SECONDS}}
         grace_seconds += DRAIN_SECONDS
-    main = {"name": service.name, "image": image_name(service), **container.command_fields(service, variables)}
+    main = {"name": service.name, **container.image_fields(service), **container.command_fields(service, variables)}
     main |= variables.container_fields() | without_empty(
-        imagePullPolicy=container.pull_policy(keys),
         ports=ports.container_ports(open_ports if has_host_network else [*declared, *open_ports], names),
         readinessProbe=health and health.probe,
         lifecycle=lifecycle,
@@ -127,6 +126,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
         workload = _job(service, template, replicas, restarts)
     else:
         workload = _deployment(service, template, replicas, updates, health_seconds)
+    container.record_image(service, workload)
     return Component(
         title=service.title,
         workload=workload,

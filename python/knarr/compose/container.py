@@ -9,6 +9,8 @@ from fractions import Fraction
 from typing import Any, Final
 
 from knarr import values
+from knarr.compose.builds import image_name
+from knarr.compose.image_records import RECORD
 from knarr.compose.keys import Keys
 from knarr.compose.names import without_empty
 from knarr.compose.service import Service
@@ -16,7 +18,7 @@ from knarr.compose.variables import Variables, escape
 from knarr.kits.objects import Object
 
 SHELL: Final = ("/bin/sh", "-c")
-_PULL_POLICIES: Final = {
+PULL_POLICIES: Final = {
     "always": "Always",
     "build": "IfNotPresent",
     "if_not_present": "IfNotPresent",
@@ -56,51 +58,84 @@ def command_fields(service: Service, variables: Variables) -> Object:
     )
 
 
-def pull_policy(keys: Keys) -> str:
+def image_fields(service: Service) -> Object:
+    keys = service.keys
+    name = image_name(service)
     policy = keys.get("pull_policy", "missing")
-    if policy not in _PULL_POLICIES:
+    if policy not in PULL_POLICIES:
         keys.refuse("pull_policy", f"{policy} is not supported", "use `always` or `missing`")
-    if keys.values.get("build"):
-        return "IfNotPresent"
-    if policy == "always":
-        keys.warn("pull_policy", "the image is pulled when a container starts; a newer one alone restarts nothing")
-    return _PULL_POLICIES.get(policy, "")
+    if not service.context.target.is_known:
+        text = "no image is read, so the manifests lack its digest, a claim for each VOLUME, and its HEALTHCHECK"
+        service.context.top.warn("services", text)
+        if policy == "always":
+            keys.warn("pull_policy", "the image is pulled when a container starts; a newer one alone restarts nothing")
+    known = service.context.target.images.get(service.title)
+    reference = known.reference if known else name
+    is_built = keys.values.get("build") or (known and known.name != name)
+    if is_built or (policy == "always" and reference != name):  # A restart needs no registry.
+        policy = "missing"
+    return without_empty(image=reference, imagePullPolicy=PULL_POLICIES.get(policy))
+
+
+def record_image(service: Service, workload: Object) -> None:
+    if known := service.context.target.images.get(service.title):
+        workload["metadata"].setdefault("annotations", {})[RECORD] = known.record()
 
 
 @dataclass(frozen=True, slots=True)
 class HealthCheck:
     probe: Object
     seconds_max: int  # from a container's start until Docker would call it unhealthy
+    is_stated: bool  # whether the file has it, rather than only the image
 
 
-def health_check(service: Service, variables: Variables) -> HealthCheck | None:
-    """A readiness probe, because Docker restarts no container for being unhealthy."""
+def health_check(service: Service, variables: Variables, *, is_awaited: bool) -> HealthCheck | None:
+    """A readiness probe, because Docker restarts no container for being unhealthy.
+
+    Each key that is missing or zero comes from the image. is_awaited: whether a service waits for service_healthy.
+    """
     keys = service.keys.section("healthcheck")
-    form, *words = keys.get("test") or [""]
-    if not keys.values or keys.get("disable") or form == "NONE":
+    known = service.context.target.images.get(service.title)
+    inherited = (known and known.config and known.config.health_check) or {}
+    form, *words = keys.get("test") or inherited.get("Test") or [""]
+    if keys.get("disable") or form == "NONE" or not words:
         keys.skip_rest()
+        _report_missing_test(service, is_awaited, is_disabled=bool(keys.get("disable") or keys.get("test")))
         return None
-    if not words:
-        keys.refuse("test", "is missing, and knarr does not run an image's HEALTHCHECK", "copy the test from the image")
-        keys.skip_rest()
-        return None
-    if form == "CMD-SHELL":
+    if form == "CMD-SHELL":  # Docker ignores the image's SHELL here.
         script = words[0]
-        if not variables.is_public("healthcheck", script):
+        if keys.get("test") and not variables.is_public("healthcheck", script):
             script = f'eval "${variables.hide("KNARR_HEALTHCHECK", script)}"'
         words = [*SHELL, script]
-    elif not all(variables.is_public("healthcheck", word) for word in words):
+    elif keys.get("test") and not all(variables.is_public("healthcheck", word) for word in words):
         keys.warn("test", "a variable's value becomes part of the pod; with CMD-SHELL it would stay in a Secret")
-    period = seconds(keys.get("interval", "0s")) or 30
-    timeout = seconds(keys.get("timeout", "0s")) or 30
-    retries = keys.get("retries") or 3
+
+    def duration(key: str, image_key: str) -> int:
+        return seconds(keys.get(key, "0s")) or math.ceil(max(inherited.get(image_key) or 0, 0) / 1e9)
+
+    period = duration("interval", "Interval") or 30
+    timeout = duration("timeout", "Timeout") or 30
+    retries = keys.get("retries") or max(inherited.get("Retries") or 0, 0) or 3
     probe = {
         "exec": {"command": [escape(word) for word in words]},
         "periodSeconds": period,
         "timeoutSeconds": timeout,
         "failureThreshold": retries,
     }
-    return HealthCheck(probe, seconds(keys.get("start_period", "0s")) + (retries + 1) * period + timeout)
+    seconds_max = duration("start_period", "StartPeriod") + (retries + 1) * period + timeout
+    return HealthCheck(probe, seconds_max, is_stated=bool(keys.values))
+
+
+def _report_missing_test(service: Service, is_awaited: bool, is_disabled: bool) -> None:
+    target = service.context.target
+    known = target.images.get(service.title)
+    is_read = known is not None and known.config is not None
+    if is_awaited and (is_disabled or is_read):
+        problem = "is disabled" if is_disabled else "is missing in the file and in the image"
+        service.keys.refuse("healthcheck", f"{problem}, and another service waits for service_healthy", "add a `test`")
+    elif service.keys.values.get("healthcheck") and not is_disabled and (is_read or not target.is_known):
+        where = "the image has no HEALTHCHECK" if is_read else "the image's HEALTHCHECK is not read"
+        service.keys.warn("healthcheck", f"has no effect; it has no `test`, and {where}")
 
 
 def hooks(keys: Keys) -> Object:

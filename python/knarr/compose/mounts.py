@@ -24,6 +24,8 @@ _SYSTEM_PATHS: Final = (
     *("/etc/localtime", "/etc/timezone", "/etc/passwd", "/etc/group", "/etc/machine-id", "/etc/os-release"),
     "/etc/ssl/certs",
 )
+#: An image's VOLUME at these paths holds nothing that a new container needs, so it is left to the runtime.
+_TEMPORARY: Final = re.compile(r"(/var)?/(tmp|run(/.*)?)")
 _PROPAGATIONS: Final = {"rprivate": "", "private": "", "rslave": "HostToContainer", "rshared": "Bidirectional"}
 _SIZE_SHIFTS: Final = {"": 0, "k": 10, "m": 20, "g": 30}
 
@@ -40,10 +42,28 @@ class Mounts:
         self.inodes: list[str] = []  # of the mounted files of this machine
         self.needs_this_machine = False
         self.has_writable_data = False
-        for owner, volume, is_read_only in _volumes_of(service):
-            self._add(owner, volume, is_read_only)
+        self._kept_paths: list[str] = []  # the image's VOLUMEs that have got a claim
+        owners = list(_owners_of(service))
+        for owner, is_read_only in owners:
+            for volume in owner.keys.items("volumes", "target"):
+                self._add(owner, volume, is_read_only)
         self._add_memory()
         self._add_devices()
+        self._has_own_data = self.has_writable_data
+        for owner, is_read_only in owners:
+            self._add_image_volumes(owner, is_read_only)
+
+    def warn_of_downtime(self, *, stops_first: bool) -> None:
+        """stops_first: whether it has ports, and stops before its successor starts. The file may not show why."""
+        keys = self._service.keys
+        is_chosen = (keys.values.get("deploy") or {}).get("update_config", {}).get("order")
+        if stops_first and self._kept_paths and not self._has_own_data and not is_chosen:
+            keys.warn(
+                "",
+                f"its image has the VOLUME {', '.join(self._kept_paths)}, so it stays on one node, and stops before"
+                " its new version starts. List that under `volumes` to confirm it. If two versions can share those"
+                " files, which no database can, set `deploy.update_config.order: start-first`",
+            )
 
     def volumes(self) -> list[Object]:
         return [*({"name": name} | source for name, source in self._volumes.items()), *self.files.volumes()]
@@ -97,6 +117,36 @@ class Mounts:
         name = self._mount(name, source, target, readOnly=is_read_only, subPath=part)
         if not options.get("nocopy") and not part and name not in self.filled:
             self.filled.append(name)
+
+    def _add_image_volumes(self, owner: Service, is_read_only: bool) -> None:
+        """As with Docker, only a mount at the very same path replaces one. A mount above or below it does not."""
+        known = owner.context.target.images.get(owner.title)
+        taken = {each["mountPath"] for each in self.mounts()}
+        if owner.title != self._service.title:  # `volumes_from` does not pass on a tmpfs.
+            taken |= {each.partition(":")[0] for each in owner.keys.get("tmpfs", ())}
+        for path in known.config.volumes if known and known.config else ():
+            if path in taken or _TEMPORARY.fullmatch(path):
+                continue
+            if self._replicas > 1 and owner.title == self._service.title:
+                text = f"each replica has a directory of its own for its image's VOLUME {path}, deleted with its pod"
+                owner.keys.warn("", text)
+                self.filled.append(self._mount(path, {"emptyDir": {}}, path))
+                continue
+            claim = self._claim(self._image_claim_title(owner, path), owner.keys)
+            self.claims.append(claim)
+            self.has_writable_data |= not is_read_only
+            self._kept_paths.append(path)
+            source = {"persistentVolumeClaim": {"claimName": claim}}
+            self.filled.append(self._mount(claim, source, path, readOnly=is_read_only))
+
+    def _image_claim_title(self, owner: Service, path: str) -> str:
+        """That of an anonymous volume at this path, so that listing it changes nothing. A named volume comes first."""
+        context = owner.context
+        declared = context.top.section("volumes").values
+        names = (str((each or {}).get("name", key)) for key, each in declared.items())
+        taken = {object_name(name.removeprefix(f"{context.project.name}_")) for name in names}
+        title = f"{owner.title}{path}"
+        return f"{title}-image" if object_name(title) in taken else title
 
     def _named_claim(self, key: str) -> str:
         context = self._service.context
@@ -208,13 +258,12 @@ class Mounts:
             self._mount(source, {"hostPath": {"path": source}}, target)
 
 
-def _volumes_of(service: Service, is_read_only: bool = False) -> Iterator[tuple[Service, Keys, bool]]:
-    """Each volume with the service that declares it, and whether `volumes_from` makes it read-only."""
+def _owners_of(service: Service, is_read_only: bool = False) -> Iterator[tuple[Service, bool]]:
+    """The services whose volumes it gets, itself last, and whether `volumes_from` makes those read-only."""
     for each in service.keys.get("volumes_from", ()):
         title, _, mode = each.partition(":")
         if title in service.context.top.section("services").values:
-            yield from _volumes_of(Service(service.context, title), is_read_only or mode == "ro")
+            yield from _owners_of(Service(service.context, title), is_read_only or mode == "ro")
         else:
             service.keys.refuse("volumes_from", f"{each} is not a service of this project", "mount a named volume")
-    for volume in service.keys.items("volumes", "target"):
-        yield service, volume, is_read_only
+    yield service, is_read_only

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
+from knarr.compose.image_records import KnownImage
 from knarr.compose.keys import Keys
 from knarr.compose.names import NAME, PART_OF, new_object, object_name
 from knarr.compose.reader import Project
@@ -28,6 +29,7 @@ class Target:
     node: str = ""  # the hostname label of this machine, if it is a node
     ingress: IngressClass | None = UNKNOWN_CLASS  # None if there is no controller
     has_ipv6: bool | None = None  # None if that is unknown
+    images: Mapping[str, KnownImage] = field(default_factory=dict)  # by the service's title, once they are read
 
 
 @dataclass(slots=True)

@@ -14,6 +14,8 @@ from tests.unit.compose.projects import ON_A_NODE, after, application, bind, com
 CHECK = {"test": ["CMD", "true"]}
 COMPLETED = "service_completed_successfully"
 
+UNCHECKED = {"healthcheck": {"disable": True}}
+
 
 def named(objects, reference):
     (match,) = [each for each in objects if reference_to(each) == reference]
@@ -113,7 +115,6 @@ def test_a_key_becomes_a_field_of_the_pod(keys, expected):
         ({"extra_hosts": ["host=host-gateway"]}, "extra_hosts: host-gateway is not an IP address"),
         ({"ports": [port(80, "80", host_ip="::1")]}, "ports[80]: ::1 cannot be forwarded"),
         ({"restart": "sometimes"}, "restart: sometimes is unknown"),
-        ({"healthcheck": {"interval": "1s"}}, "healthcheck.test: is missing"),
         ({"build": {"context": "https://example.com/a.git"}}, "build.context: https://example.com/a.git is not"),
         ({"x-knar": {"host": "a.example"}}, "x-knar: is not supported"),
         ({"x-knarr": "shop.example.com"}, "x-knarr: must be a mapping"),
@@ -135,7 +136,7 @@ def test_a_key_that_cannot_work_is_refused_by_name_with_a_way(keys, message):
         ({"a": {"ports": [port(1, "80")]}, "b": {"ports": [port(2, "80")]}}, ON_A_NODE, "needs the port tcp-80"),
         ({"a_b": {}, "a-b": {}}, ON_A_NODE, "needs the name a-b"),
         ({"a": {"container_name": "b"}, "b": {}}, ON_A_NODE, "needs the name b"),
-        ({"a": after("service_healthy", "b"), "b": {}}, ON_A_NODE, "b.healthcheck: is missing"),
+        ({"a": after("service_healthy", "b"), "b": UNCHECKED}, ON_A_NODE, "b.healthcheck: is disabled"),
         ({"a": {"volumes": [bind("/srv")]}}, Target(is_known=True), "not among the nodes"),
         ({"a": {"x-knarr": {"host": "a.example", "port": 1}}}, Target(True, "", None), "needs an ingress controller"),
         ({}, ON_A_NODE, "no service is active"),

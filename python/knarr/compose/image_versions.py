@@ -1,0 +1,205 @@
+"""Decides which version of its image each service runs, gets that onto its nodes, and reads it.
+
+A service keeps its recorded digest until its `image` changes, the user pulls, or the tag is loaded again. So neither a
+node's older copy nor another project's pull changes what it runs. All functions raise ApiError.
+"""
+
+from __future__ import annotations
+
+import copy
+import time
+from collections.abc import Callable, Collection, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from knarr.client.http import HttpClient
+from knarr.cluster.refusal import Refusal
+from knarr.compose.changed_keys import UNBUILT_TAG
+from knarr.compose.component import Component
+from knarr.compose.container import PULL_POLICIES
+from knarr.compose.image_records import RECORD, KnownImage, recorded_image
+from knarr.compose.stored import WORKLOADS, Stored, service_of
+from knarr.compose.waiting import Show
+from knarr.kits.objects import Object, is_active
+from knarr.releasing.images import AT_ONCE, PULL_HINT, ImageFinder, NodeImage, Waiting
+
+_UNREAD: Final = "its VOLUME is not kept, and its HEALTHCHECK does not run"
+
+
+class _Choice(NamedTuple):
+    component: Component
+    known: KnownImage
+    image: NodeImage
+
+
+class Images:
+    """The images of a project's services. Set the built ones first.
+
+    components: all of the project, because a service may name the image that another one builds.
+    real: reaches the nodes, if `stored` is a plan's copy.
+    """
+
+    def __init__(
+        self,
+        stored: Stored,
+        components: Sequence[Component],
+        show: Show,
+        warn: Callable[[str], None],
+        real: HttpClient | None = None,
+    ) -> None:
+        self._stored = stored
+        self._components = components
+        self._show = show
+        self._warn = warn
+        self._http = real or stored.client
+        self._built = {each.container["image"] for each in components if each.build}
+        self._workloads = {service_of(each): each for each in stored.own(*WORKLOADS)}
+        self._pods = stored.pods()
+
+    def prepare(
+        self, pull: str | None = None, seconds: float = float("inf"), titles: Collection[str] | None = None
+    ) -> dict[str, KnownImage]:
+        """For `Target.images`. Raises Refusal if a service cannot get its image.
+
+        pull: `always`, `missing` or `never` replaces each `pull_policy`. titles: only these services.
+        """
+        choices = self._choose_all(pull, seconds, titles, looks_only=False)
+        self._refuse_failures(choices, "nothing was changed")
+        for choice in choices:
+            for text in choice.image.doubts:
+                self._warn(text)
+            if choice.known.config is None:
+                self._warn(f"{choice.component.title}: no node could read its image, so {_UNREAD}")
+        return {each.component.title: each.known for each in choices}
+
+    def foresee(self, pull: str | None = None) -> dict[str, KnownImage]:
+        """Like `prepare`, but it pulls nothing. An image that no node has counts as like the service's last one."""
+        choices = self._choose_all(pull, float("inf"), None, looks_only=True)
+        self._refuse_failures([each for each in choices if self._policy(each.component, pull) == "Never"], "")
+        for component, known, image in choices:
+            if image.config is None and known.name != self._recorded(component).name:
+                self._warn(f"{component.title}: `up` reads its new image, and may find a VOLUME or HEALTHCHECK there")
+            elif self._policy(component, pull) == "Always" and not image.is_loaded:
+                self._warn(f"{component.title}: `up` pulls {known.name}, and replaces the service if that is newer")
+        return {each.component.title: each.known for each in choices}
+
+    def pull(self, titles: Collection[str] = (), seconds: float = float("inf")) -> None:
+        """Pull the images of these services, or of all, for the next `up`. Raises Refusal after trying all."""
+        wanted = [each for each in self._components if not titles or each.title in titles]
+        pulled = []
+        for component in wanted:
+            if component.container["image"] in self._built or self._policy(component, None) == "Never":
+                self._show(component.title, "skipped")
+            else:
+                pulled.append(component.title)
+        choices = self._choose_all("always", seconds, pulled, looks_only=False)
+        for component, known, image in choices:
+            for text in image.doubts:
+                self._warn(text)
+            if image.found and not image.failure:
+                if workload := self._workloads.get(component.name):
+                    self._stored.patch(workload, {"metadata": {"annotations": {RECORD: known.record()}}})
+                self._show(component.title, "loaded" if image.is_loaded else "pulled")
+        self._refuse_failures(choices, "")
+        if missed := [each.component.title for each in choices if not each.image.found]:
+            raise Refusal(f"no node has pulled the image of {', '.join(missed)}", "see `knarr get nodes`")
+
+    def _refuse_failures(self, choices: Sequence[_Choice], outcome: str) -> None:
+        failed = [each for each in choices if each.image.failure]
+        if not failed:
+            return
+        hint = PULL_HINT
+        if all(report.state != "failed" for each in failed for report in each.image.reports):
+            hint = "load the image with `knarr image load`, or allow the pull and give it time"
+        problems = (f"{each.component.title}: {each.image.failure}" for each in failed)
+        raise Refusal("\n  ".join(problems), "; ".join(filter(None, (outcome, hint))))
+
+    def _choose_all(
+        self, pull: str | None, seconds: float, titles: Collection[str] | None, *, looks_only: bool
+    ) -> list[_Choice]:
+        waiting = Waiting(deadline=time.monotonic() + seconds)
+        components = [each for each in self._components if titles is None or each.title in titles]
+        with ThreadPoolExecutor(AT_ONCE) as pool:
+            try:
+                return list(pool.map(lambda each: self._choose(each, pull, waiting, looks_only), components))
+            finally:  # After Ctrl-C, the pool waits for its threads.
+                waiting.stop.set()
+
+    def _policy(self, component: Component, pull: str | None) -> str:
+        if component.container["image"] in self._built:
+            return "IfNotPresent"
+        return PULL_POLICIES[pull] if pull else str(component.container["imagePullPolicy"])
+
+    def _recorded(self, component: Component) -> KnownImage:
+        return recorded_image(self._workloads.get(component.name)) or KnownImage("", "")
+
+    def _choose(self, component: Component, pull: str | None, waiting: Waiting, looks_only: bool) -> _Choice:
+        name = component.container["image"]
+        recorded = self._recorded(component)
+        if name.endswith(f":{UNBUILT_TAG}"):
+            return _Choice(component, KnownImage(name, name, recorded.config), NodeImage(name))
+        pods = [each for each in self._pods if service_of(each) == component.name]
+        workload = component.workload | {"metadata": {"name": component.name, "namespace": self._stored.namespace}}
+        waiting = replace(waiting, on_pull=lambda _: self._show(component.title, "pulling"))
+        finder = ImageFinder(self._http, workload, waiting=waiting, pods=pods)
+        is_fixed = name in self._built or "@" in name
+
+        def find(reference: str, policy: str) -> NodeImage:
+            fields = {"image": reference, "imagePullPolicy": policy}
+            found = finder.find(fields, loaded_name="" if is_fixed else name, looks_only=looks_only)
+            return found[component.container["name"]]
+
+        policy = self._policy(component, pull)
+        kept = recorded.reference if recorded.name == name else self._running_reference(component, pods)
+        reference = kept if kept and (policy != "Always" or looks_only) else name
+        image = find(reference, policy)
+        if image.is_loaded:
+            reference = image.name
+        elif not is_fixed and reference == name and image.digest:
+            if len({each.digest for each in image.found}) > 1 and not looks_only:
+                image = _agree(image, find, name, policy)
+            reference = f"{name}@{image.digest}" if image.digest else name
+        elif not image.found:
+            reference = kept or name
+        config = image.config if image.found and image.config is not None else recorded.config
+        image_id = next((each.id for each in image.found), recorded.id) if image.is_loaded else ""
+        return _Choice(component, KnownImage(name, reference, config, image_id), image)
+
+    def _running_reference(self, component: Component, pods: Sequence[Object]) -> str:
+        """Release 0.5 recorded nothing, but its pods show their digest."""
+        name = component.container["image"]
+        for pod in pods:
+            if is_active(pod) and pod["spec"]["containers"][0]["image"] == name and "@" not in name:
+                for status in (pod.get("status") or {}).get("containerStatuses") or ():
+                    if digest := (status.get("imageID") or "").partition("@")[2]:
+                        return f"{name}@{digest}"
+        return ""
+
+    def earlier_form(self, component: Component) -> Component | None:
+        """The component with the plain name that its running workload has, if that runs the very same image.
+
+        A service that is otherwise unchanged then needs no restart only to get its digest.
+        """
+        known = recorded_image(component.workload)
+        workload = self._workloads.get(component.name)
+        if known is None or workload is None or known.reference == known.name:
+            return None
+        running = workload["spec"]["template"]["spec"]["containers"][0]
+        pods = (each for each in self._pods if service_of(each) == component.name)
+        if running["image"] != known.name or not all(map(known.is_run_by, pods)):
+            return None
+        earlier = replace(component, workload=copy.deepcopy(component.workload))
+        earlier.container["image"] = known.name
+        if running["imagePullPolicy"] == "Always":
+            earlier.container["imagePullPolicy"] = "Always"
+        return earlier
+
+
+def _agree(image: NodeImage, find: Callable[[str, str], NodeImage], name: str, policy: str) -> NodeImage:
+    """The nodes have different images under one tag. The registry decides if it may, and else the first node."""
+    if policy == "IfNotPresent" and (pulled := find(name, "Always")).digest:
+        image = pulled
+    if not image.digest:
+        return image
+    return find(f"{name}@{image.digest}", "Never" if policy == "Never" else "IfNotPresent")
