@@ -18,6 +18,7 @@ from knarr.compose.placement.decision import place
 from knarr.compose.placement.templates import attract, group_label, pin, pinned_host
 from knarr.compose.service import Target
 from knarr.compose.stored import Stored, service_of
+from knarr.controllers.storage.local_path import CREATED
 from knarr.conventions.volume_backups import host_of
 from knarr.kits.objects import at, is_active, name_of
 
@@ -98,6 +99,12 @@ class Shop:
     def volume(self, claim):
         name = eventually(lambda: self.stored.find("PersistentVolumeClaim", claim)["spec"].get("volumeName"))
         return finish(self.client.get(resources.PERSISTENT_VOLUMES, name))
+
+    def fill(self, *claims):
+        """Hollow nodes create no directories."""
+        for claim in claims:
+            patch = {"metadata": {"annotations": {CREATED: "true"}}}
+            finish(self.client.patch(resources.PERSISTENT_VOLUMES, name_of(self.volume(claim)), patch))
 
     def nodes_of(self, service):
         pods = [each for each in self.stored.pods() if service_of(each) == service and is_active(each)]
@@ -220,6 +227,7 @@ def test_services_follow_a_moved_volume_without_another_up(shop):
 
 def test_a_bind_mount_beside_a_distant_volume_is_refused_until_that_is_moved(shop, tmp_path):
     shop.up({"db": uses("data"), "other": uses("data") | on("node-2")})
+    shop.fill("data")
     services = {"db": uses("data", binds=[tmp_path])}
     with pytest.raises(Refusal, match="data is on the node node-2, but db has a bind mount on this node") as refusal:
         shop.place(services)
@@ -230,6 +238,7 @@ def test_a_bind_mount_beside_a_distant_volume_is_refused_until_that_is_moved(sho
 
 def test_volumes_on_two_nodes_cannot_be_used_together(shop):
     shop.up({"a": uses("x") | on("node-2"), "b": uses("y", "z") | on("node-3")})
+    shop.fill("x", "y", "z")
     with pytest.raises(Refusal, match="the volume x is on the node node-2, and the volume y on node-3") as refusal:
         shop.place({"both": uses("x", "y", "z")})
     assert f"`knarr volume move x -n {shop.namespace} --to node-3`" in refusal.value.hint
@@ -237,11 +246,25 @@ def test_volumes_on_two_nodes_cannot_be_used_together(shop):
 
 def test_a_constraint_does_not_part_a_service_from_its_volume(shop):
     shop.up({"db": uses("data") | on("node-2")})
+    shop.fill("data")
     with pytest.raises(Refusal, match="on the node node-2, which the constraints of db exclude") as refusal:
         shop.place({"db": uses("data") | on("node-3")})
     assert (
         f"`knarr compose stop db`, then `knarr volume move data -n {shop.namespace} --to node-3`" in refusal.value.hint
     )
+
+
+def test_a_volume_without_a_directory_is_deleted_instead_of_moved(shop):
+    shop.up({"db": uses("data") | on("node-2")})
+    with pytest.raises(Refusal) as refusal:
+        shop.place({"db": uses("data") | on("node-3")})
+    assert f"`knarr compose stop db`, then `knarr delete pvc data -n {shop.namespace}` (no" in refusal.value.hint
+
+
+def test_the_volume_of_a_service_without_replicas_gets_no_node_yet(shop):
+    shop.up({"db": uses("data") | on("node-2") | {"scale": 0}})
+    shop.up({"db": uses("data") | on("node-3")})
+    assert host_of(shop.volume("data")) == "node-3"
 
 
 def test_a_bind_mount_does_not_move_to_another_node(shop, tmp_path):

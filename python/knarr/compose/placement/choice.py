@@ -10,8 +10,9 @@ from knarr.compose.component import Component
 from knarr.compose.placement.constraints import HOSTNAME
 from knarr.compose.placement.groups import Group, bound_paths, is_on_localhost, local_ports, replicas_of
 from knarr.compose.placement.survey import Survey, obstacle_on, selects
+from knarr.conventions.pod_claims import claim_names
 from knarr.conventions.volume_backups import PROVISIONED_BY
-from knarr.kits.objects import Object, annotations_of, at, labels_of, namespace_of
+from knarr.kits.objects import Object, annotations_of, at, is_ready, labels_of, namespace_of
 from knarr.kits.text.wording import command, format_names
 
 _VOLUMES_DIRECTORY: Final = "knarr.dev/volumes"  # Only a Node with this annotation can have local volumes.
@@ -128,13 +129,27 @@ class Chooser:
             if other not in survey.nodes:
                 why = command("knarr why pvc/{} -n {}", claim, survey.namespace)
                 return f"The node {other} is gone; `{why}` tells how to get {claim} back"
-        # A move restarts the pods as they are, so it refuses those that an earlier constraint keeps off the node.
-        templates = {each.title: survey.running_template(each) for each in group.members}
-        held = [title for title, each in templates.items() if each and not selects(each["spec"], survey.nodes[host])]
-        stop = command(f"`knarr compose stop{' {}' * len(held)}`, then ", *held) if held else ""
-        unready = [each for each in (*strays.values(), host) if obstacle_on(survey.nodes[each]) == "is not ready"]
-        start = f"Once {format_names(sorted(set(unready)))} is ready, run" if unready else "Run"
-        return f"{start} {stop}`{move_command(survey, sorted(strays), host)}`, and then this command again"
+        unused = [each for each in strays if survey.is_unused(each)]
+        filled = [each for each in strays if each not in unused]
+        steps = []
+        if held := [each.title for each in group.members if self._must_stop(each, unused, host)]:
+            steps.append(command(f"`knarr compose stop{' {}' * len(held)}`", *held))
+        if unused:  # A move needs a directory.
+            delete = command(f"knarr delete pvc{' {}' * len(unused)} -n {{}}", *unused, survey.namespace)
+            steps.append(f"`{delete}` (no container has used {format_names(unused)} yet)")
+        if filled:
+            steps.append(f"`{move_command(survey, filled, host)}`")
+        needed = sorted({host, *strays.values()} & survey.nodes.keys())
+        unready = [each for each in needed if not is_ready(survey.nodes[each])]
+        start = f"Once {format_names(unready)} is ready, run" if unready else "Run"
+        return f"{start} {', then '.join(steps)}, and then this command again"
+
+    def _must_stop(self, member: Component, deleted: Sequence[str], host: str) -> bool:
+        """A pod keeps its claims from being deleted. A move refuses a pod that an earlier constraint keeps away."""
+        running = self._survey.running_template(member)
+        if running is None:
+            return False
+        return bool(set(deleted) & set(claim_names(running))) or not selects(running["spec"], self._survey.nodes[host])
 
     def choose(self, group: Group, whole: Group) -> str:
         """A node for a group that has no data yet. whole: the same with the services of other profiles.

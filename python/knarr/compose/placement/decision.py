@@ -10,7 +10,7 @@ from knarr.compose.convert import Application
 from knarr.compose.placement import templates
 from knarr.compose.placement.choice import Chooser, allowed_hosts, check_bind_mounts, move_command
 from knarr.compose.placement.constraints import add_spellings
-from knarr.compose.placement.groups import Group, find_groups, is_on_localhost, local_ports
+from knarr.compose.placement.groups import Group, find_groups, is_on_localhost, local_ports, replicas_of
 from knarr.compose.placement.survey import SELECTED_NODE, Survey, obstacle_on
 from knarr.compose.stored import Stored
 from knarr.kits.objects import Object, name_of
@@ -98,7 +98,9 @@ class _Decision:
         survey = self._survey
         node = survey.name_of_host(host)
         new = {name_of(each): each for each in self._application.claims}
-        for name in sorted(filter(survey.is_local, group.claims)):
+        # A volume is provisioned as soon as it has a node. One that no pod needs yet should stay free.
+        needed = {claim for each in group.members if replicas_of(each) for claim in each.claims}
+        for name in sorted(filter(survey.is_local, group.claims & needed)):
             if survey.host_of(name) or host not in survey.nodes:
                 continue
             if name in survey.claims:

@@ -19,6 +19,7 @@ from knarr.pods import Placement, host_ports
 
 #: On a claim: the name of the node for which its volume is provisioned. It says nothing once the claim is bound.
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
+_DIRECTORY_CREATED: Final = "knarr.dev/directory-created"
 _DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
 
 
@@ -109,6 +110,10 @@ class Survey:
             return host_of(volume) if keys == {HOSTNAME} else ""
         selected = annotations_of(self.claims.get(claim)).get(SELECTED_NODE)
         return self.host_named(selected) if self.is_local(claim) else ""
+
+    def is_unused(self, claim: str) -> bool:
+        """Whether no container has had its local volume yet, so that no node has a directory for it."""
+        return _DIRECTORY_CREATED not in annotations_of(self._volumes.get(claim))
 
     def reaches(self, claim: str, node: Object) -> bool:
         required = at(self._volumes.get(claim), "spec", "nodeAffinity", "required")
