@@ -24,7 +24,7 @@ from knarr.compose.waiting import Show
 from knarr.kits.objects import Object, is_active
 from knarr.releasing.images import AT_ONCE, PULL_HINT, ImageFinder, NodeImage, Waiting
 
-_UNREAD: Final = "its VOLUME is not kept, and its HEALTHCHECK does not run"
+_UNREAD: Final = "If the image has a VOLUME, only what `volumes` lists is kept. Its HEALTHCHECK does not run"
 
 
 class _Choice(NamedTuple):
@@ -67,10 +67,12 @@ class Images:
         choices = self._choose_all(pull, seconds, titles, looks_only=False)
         self._refuse_failures(choices, "nothing was changed")
         for choice in choices:
-            for text in choice.image.doubts:
-                self._warn(text)
+            doubts = choice.image.doubts
             if choice.known.config is None:
-                self._warn(f"{choice.component.title}: no node could read its image, so {_UNREAD}")
+                why = doubts.pop(0) if doubts else "no node that may run it can read its image"
+                self._warn(f"{choice.component.title}: {why}. {_UNREAD}")
+            for text in doubts:
+                self._warn(text)
         return {each.component.title: each.known for each in choices}
 
     def foresee(self, pull: str | None = None) -> dict[str, KnownImage]:

@@ -17,6 +17,7 @@ State = Literal[
     "unwritable-host-path",  # A writable hostPath is empty, or was closed to the user while it ran.
     "data-beside-claim",  # Its claims are empty, and it has written data elsewhere.
     "files-beside-claim",  # The same with files that may be a cache.
+    "data-in-image-volume",  # It has written a file to its image's VOLUME, which no volume replaces.
     "unkept-data",  # A volume that ends with the pod has data. This and the next two are for plans, and no faults.
     "unkept-files",  # It has only files from the container's first seconds, or too many to examine.
     "unkept-nothing",

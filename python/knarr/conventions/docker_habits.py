@@ -6,3 +6,6 @@ from typing import Final
 FILL_VOLUMES: Final = "knarr.dev/fill-volumes"
 #: A name in the image's /etc/passwd. It replaces the image's USER, so runAsUser and runAsNonRoot still decide.
 USER_NAME: Final = "knarr.dev/user-name"
+#: A JSON object with the uid of a claim for each path. When the pod ends, its node keeps what the first container has
+#: in its image's VOLUME at that path, and fills that claim with it instead of with the image's files.
+HAND_OVER: Final = "knarr.dev/hand-over"

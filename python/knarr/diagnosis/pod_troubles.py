@@ -17,6 +17,7 @@ from knarr.diagnosis.restarts import safe_restart_hint
 from knarr.kits.objects import uid_of
 from knarr.kits.text.wording import command
 
+_IN_IMAGE_VOLUME: Final = "data-in-image-volume"
 _SHARED_MEMORY: Final = "/dev/shm"
 
 
@@ -31,7 +32,9 @@ async def trouble_causes(inquiry: Inquiry, pods: Iterable[Pod]) -> list[Cause]:
 
 async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
     facts = await inquiry.nodes.facts(pod)
-    found = [await _trouble_cause(inquiry, pod, each) for each in facts.troubles[: CAUSES_MAX + 1]]
+    beside_claim = {each.detail for each in facts.troubles if each.state.endswith("-beside-claim")}
+    troubles = [each for each in facts.troubles if each.state != _IN_IMAGE_VOLUME or each.detail not in beside_claim]
+    found = [await _trouble_cause(inquiry, pod, each) for each in troubles[: CAUSES_MAX + 1]]
     if facts.token_accounts:
         found.append(await _token_cause(inquiry, pod, facts.token_accounts))
     causes = [each for each in found if each]
@@ -62,6 +65,8 @@ async def _trouble_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause 
             return inquiry.cause("error", "ProcessLimitReached", text, where, evidence, hint=hint)
         case "data-beside-claim" | "files-beside-claim":
             return await _stray_data_cause(inquiry, pod, trouble, where)
+        case "data-in-image-volume":
+            return _image_volume_cause(inquiry, pod, trouble, where)
         case "killed" | "killed-and-missing" | "killed-often":
             return await _killed_process_cause(inquiry, pod, trouble, where)
         case "no-network":
@@ -143,6 +148,20 @@ async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
         "mount the claim at their directory and copy them back; or mount an emptyDir there if they may be lost"
     )
     return inquiry.cause(severity, "DataBesideClaim", text, where, evidence, hint=hint)
+
+
+def _image_volume_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
+    """A task's files are meant to end with it."""
+    if pod.runs_once or pod.controller[1:2] == ("Job",):
+        return None
+    text = f"container {trouble.container} has data in its image's VOLUME {trouble.path}, which is in no claim"
+    evidence = f"pod {pod.name} has written {trouble.detail}; no backup has it, and any restart loses it"
+    hint = (
+        "for a Compose service, `knarr compose up` moves the files into a claim. Otherwise first copy them out with "
+        f"`knarr cp`. Then mount a claim at exactly {trouble.path} and copy them back; or mount an emptyDir there if "
+        "they may be lost"
+    )
+    return inquiry.cause("warning", "DataInImageVolume", text, where, evidence, hint=hint)
 
 
 async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:

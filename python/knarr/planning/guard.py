@@ -10,6 +10,7 @@ from urllib.parse import unquote
 
 from knarr.client.http import HttpClient
 from knarr.client.wire import Blocking, Wire
+from knarr.conventions.image_reports import PATH as IMAGES_PATH
 from knarr.planning.errors import PlanError
 
 _PATH: Final = re.compile(
@@ -54,6 +55,8 @@ def decoded(body: Any) -> Any:
 
 def as_dry_run(method: str, path: str, body: Any) -> tuple[str, Any]:
     """The path and body of a write that changes nothing. Raises PlanError if it has no such form."""
+    if method == "POST" and path.partition("?")[0] == IMAGES_PATH:
+        return path, decoded(body) | {"looksOnly": True}
     target = parse_path(path)
     if target is None or target.subresource not in _SUBRESOURCES or "#" in path or "dryRun" in path.partition("?")[2]:
         raise PlanError(f"{method} {path} cannot be planned, because it has no dry run")

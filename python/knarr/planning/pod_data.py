@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError
@@ -29,8 +29,13 @@ class EndedPod(NamedTuple):
     is_replaced: bool
 
 
-def judge_ended_pods(real: HttpClient, pods: Iterable[EndedPod], *, is_knarr: bool) -> tuple[list[Harm], list[Unknown]]:
-    """At most one harm or unknown for each workload and path. Only knarr's nodes can be asked."""
+def judge_ended_pods(
+    real: HttpClient, pods: Iterable[EndedPod], *, is_knarr: bool, kept: Container[tuple[str, str]] = ()
+) -> tuple[list[Harm], list[Unknown]]:
+    """At most one harm or unknown for each workload and path. Only knarr's nodes can be asked.
+
+    kept: a pod's uid and a path whose files the command saves.
+    """
     reports: dict[tuple[str, str], dict[str, Facts]] = {}
     failures = 0
     harms: dict[tuple[str, ...], Harm] = {}
@@ -45,6 +50,8 @@ def judge_ended_pods(real: HttpClient, pods: Iterable[EndedPod], *, is_knarr: bo
                 failures += 1
         facts = reports.get(place, {}).get(pod.uid)
         for path, found in judge_pod(pod, facts.troubles if facts else ()).items():
+            if (pod.uid, path) in kept:
+                continue
             if isinstance(found, Harm):
                 harms.setdefault((*pod[:3], path), found)
             else:

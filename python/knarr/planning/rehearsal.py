@@ -40,6 +40,7 @@ class Rehearsal:
         self.real = real  # It can change nothing.
         self.harms: list[Harm] = []  # those that only the command can see
         self.unknowns: list[Unknown] = []  # likewise
+        self.kept_paths: set[tuple[str, str]] = set()  # a pod's uid and a path whose files the command saves
         self._child = child
         self._snapshot = snapshot = Snapshot(real, namespaces)
         self._dry_runs = DryRuns(real)
@@ -90,7 +91,7 @@ class Rehearsal:
             bin_problems={name: str(problem) for name, problem in problems.items()},
         )
         ended = [EndedPod(*each) for each in found["ended_pods"]]
-        lost_data, doubts = judge_ended_pods(self.real, ended, is_knarr=self._snapshot.is_knarr)
+        lost_data, doubts = judge_ended_pods(self.real, ended, is_knarr=self._snapshot.is_knarr, kept=self.kept_paths)
         self.unknowns += doubts
         harms = self.harms + lost_data + [Harm(**each) for each in found["harms"]]
         harms += deadline_harms(self.mirror.writes)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
@@ -16,6 +17,7 @@ from ..errors import AgentError
 from ..runtime import ImagePullError, Runtime, RuntimeCallError, SandboxSpec
 from ..runtime.image_names import repository_of
 from ..runtime.pull_watch import PullStalled
+from . import lazy_store
 from .registries import Registries
 
 if TYPE_CHECKING:
@@ -36,12 +38,7 @@ class RewrittenPulls:
 
     @staticmethod
     def of(config: AgentConfig, runtime: Runtime, registries: Registries) -> RewrittenPulls:
-        def open_store() -> ImageStore:
-            from .store import store_of  # Few nodes need containerd's client for this.
-
-            return store_of(config)
-
-        return RewrittenPulls(runtime, registries, open_store)
+        return RewrittenPulls(runtime, registries, partial(lazy_store.open_store, config))
 
     async def pull(self, reference: str, sandbox: SandboxSpec) -> str | None:
         """Return the image's id, or None if no such mirror has it. Raises RuntimeCallError."""

@@ -1,4 +1,4 @@
-"""Removes what other programs leave behind on the node: stray shims, blocked commands, cgroups and restic's caches."""
+"""Removes what is left behind on the node: stray shims, blocked commands, cgroups, restic's caches and handovers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ..daemons.blocked_commands import end_blocked_commands
 from ..daemons.containerd import Containerd
 from ..daemons.stray_shims import StrayShims
 from ..local_volumes import LocalVolumes
-from ..volumes import in_disk_thread
+from ..volumes import handover, in_disk_thread
 from .orphans import OrphanRemover
 
 SWEEP_SECONDS = 60.0
@@ -27,6 +27,7 @@ class Sweeper:
     orphans: OrphanRemover
     volumes: LocalVolumes
     restic_caches: Path
+    handovers: Path
 
     async def run(self) -> None:
         shims = StrayShims(self.containerd) if self.containerd else None
@@ -38,4 +39,5 @@ class Sweeper:
                 await end_blocked_commands(self.containerd)
             await self.orphans.sweep_cgroups()
             await in_disk_thread(lambda: remove_other_caches(self.restic_caches, self.volumes.names(), time.time()))
+            await in_disk_thread(lambda: handover.remove_expired(self.handovers, time.time()))
             report_healthy()

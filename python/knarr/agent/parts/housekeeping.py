@@ -19,6 +19,7 @@ from ..node.housekeeping import Housekeeper
 from ..node.log_files import LogFiles
 from ..node.machine import eviction_thresholds
 from ..node.sweeper import Sweeper
+from ..volumes.handover import directory_beside
 from .base import BaseParts
 from .network import NetworkParts
 from .pods import PodParts
@@ -116,12 +117,13 @@ def build_housekeeping(
         for path in sorted(each for each in of_pods if each.parent != config.volumes_dir):
             yield Directory(str(path), "volumes", for_pods=True, is_foreign=True)
 
+    handovers = directory_beside(config.pods_dir.resolve())
     return HousekeepingParts(
         directory_watch=DirectoryWatch(directories, base.node.faults.report),
         keeper=keeper,
         disk_monitor=disk_monitor,
         bin_reclaimer=bin_reclaimer,
-        sweeper=Sweeper(runtime.containerd, pods.orphans, volumes.local_volumes, restic_caches(config)),
+        sweeper=Sweeper(runtime.containerd, pods.orphans, volumes.local_volumes, restic_caches(config), handovers),
         log_files=LogFiles(config, runtime.runtime, runtime.logs, runtime.facts, workers),
     )
 

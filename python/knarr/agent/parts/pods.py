@@ -18,6 +18,7 @@ from ..devices.manager import DeviceManager, LazyClaims
 from ..host.cgroups import root_path
 from ..host.freezer import Freezer
 from ..host.pid_shares import PidShares
+from ..images.lazy_store import open_store
 from ..images.pull import ImagePuller
 from ..images.pull_records import PullRecords
 from ..images.rewritten_pulls import RewrittenPulls
@@ -118,6 +119,7 @@ async def build_pods(
         devices=devices if config.real else None,
         claims=claims if config.real else None,
         user_namespaces=user_namespaces if config.real else None,
+        open_store=partial(open_store, config),
         pod_stopped=pod_stopped,
     )
     manager = PodManager(

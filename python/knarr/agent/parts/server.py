@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import TYPE_CHECKING
 
 from knarr.client.resources import NODES
 from knarr.conventions.container_troubles import Trouble
@@ -16,6 +15,7 @@ from ..companion import Companion
 from ..config import AgentConfig
 from ..credentials import Credentials
 from ..images.early_pulls import EarlyPulls
+from ..images.lazy_store import open_store
 from ..log_store.search import LogSearches
 from ..node.volume_inventory import VolumeInventory
 from ..server import node_metrics
@@ -31,21 +31,12 @@ from .pods import PodParts
 from .runtime import RuntimeParts
 from .volumes import VolumeParts
 
-if TYPE_CHECKING:
-    from ..images.store import ImageStore
-
 
 @dataclass(frozen=True, kw_only=True)
 class ServerParts:
     handlers: Handlers
     api: NodeApi
     companion: Companion
-
-
-def _open_store(config: AgentConfig) -> ImageStore:
-    from ..images.store import store_of  # A node that takes part in no release does without this module.
-
-    return store_of(config)
 
 
 def _removed_images(config: AgentConfig) -> list[str]:
@@ -86,7 +77,7 @@ def build_server(
     stack.callback(searches.close)
     measure = housekeeping.bin_reclaimer.measure
     troubles = _pod_troubles(config, runtime, network)
-    early_pulls = EarlyPulls(config.node_name, pods.shared.images, partial(_open_store, config))
+    early_pulls = EarlyPulls(config.node_name, pods.shared.images, partial(open_store, config))
     stack.callback(early_pulls.close)
     handlers = Handlers(
         runtime.runtime,

@@ -31,6 +31,7 @@ from .resize import DeferredResize
 from .status import Host
 
 if TYPE_CHECKING:
+    from ..images.store import ImageStore
     from . import v1
 
 
@@ -62,6 +63,7 @@ class WorkerContext:
     devices: DeviceManager | None = None
     claims: LazyClaims | None = None  # None on a hollow node, whose pods need no driver
     user_namespaces: UserNamespaces | None = None
+    open_store: Callable[[], ImageStore] | None = None
     pod_stopped: Callable[[str], None] = lambda _: None
     """Releases the devices, claims and ids of the pod with this uid, whose containers have stopped for good."""
     clock: Callable[[], float] = time.time

@@ -90,6 +90,8 @@ def find_unkept_data(container: RunningContainer, paths: Sequence[str], prepared
             closing(_walk(directory, ".", PurePosixPath(point), points.__contains__)) as entries,
         ):
             state, file = _judge_files(list(islice(entries, ENTRIES_MAX)), since[path], container.started)
+            if file and path in of_image:
+                yield Trouble("data-in-image-volume", container.name, path, detail=file)
             yield Trouble(state, container.name, path, detail=file)
 
 

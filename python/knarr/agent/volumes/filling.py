@@ -53,13 +53,31 @@ def fill(volume: Path, image: Path, mount_path: str) -> None:
                 _Copier(volume).copy_contents(source, target, [COPYING])
             sync(volume)
             os.rename(COPYING, COPIED, src_dir_fd=root, dst_dir_fd=root)
-        with tree.open_directory(volume, [COPIED]) as copied:
-            for name in set(os.listdir(copied)) - set(os.listdir(root)):
-                os.rename(name, name, src_dir_fd=copied, dst_dir_fd=root)
-        _copy_metadata(source, root)
-        os.fsync(root)
-        tree.remove(volume / COPIED)
-        os.fsync(root)
+        _empty_into_place(volume, root, source)
+
+
+def move_in(volume: Path, directory: Path) -> None:
+    """Give an empty volume the files of a directory, which is gone afterwards if both share a file system. Without
+    the directory, finish an earlier attempt. Raises OSError."""
+    if directory.is_dir() and not os.path.lexists(volume / COPIED):
+        with suppress(OSError):  # It is copied instead.
+            directory.rename(volume / COPIED)
+    if directory.is_dir():
+        fill(volume, directory, "/")
+    elif os.path.lexists(volume / COPIED):
+        with tree.open_directory(volume) as root, tree.open_directory(volume, [COPIED]) as source:
+            _empty_into_place(volume, root, source)
+
+
+def _empty_into_place(volume: Path, root: int, source: int) -> None:
+    """source: the directory whose owner and mode the volume gets."""
+    with tree.open_directory(volume, [COPIED]) as copied:
+        for name in set(os.listdir(copied)) - set(os.listdir(root)):
+            os.rename(name, name, src_dir_fd=copied, dst_dir_fd=root)
+    _copy_metadata(source, root)
+    os.fsync(root)
+    tree.remove(volume / COPIED)
+    os.fsync(root)
 
 
 def resolve(image: Path, path: str) -> list[str] | None:

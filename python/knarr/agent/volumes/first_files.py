@@ -1,4 +1,4 @@
-"""Gives a container's empty volumes their first files from its image, if the pod asks for that."""
+"""Gives a container's empty volumes their first files from its image or its predecessor, if the pod asks for that."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from ..errors import AgentError
 from ..host import mounts
 from ..images.unpacked import DIRECTORY
 from ..pods.env import ConfigError
+from . import handover
 from .base import Context, Volume
 from .claim import Claim
 from .disk_queue import DiskQueue
@@ -57,6 +58,9 @@ async def _fill(
         await disk.run(volume.verify)
     path = await disk.run(volume.path.resolve)
     async with _LOCKS.setdefault(path, asyncio.Lock()):
+        if isinstance(volume, Claim) and (uid := (volume.source.get("claimRef") or {}).get("uid")):
+            entry = handover.directory_beside(context.pod_dir.parent) / context.pod["metadata"]["namespace"] / uid
+            await disk.run(partial(handover.take_over, path, entry))
         if context.images is None or not await disk.run(partial(filling.needs_filling, path)):
             return
         # It is kept like an image volume. No volume's name has a dot.

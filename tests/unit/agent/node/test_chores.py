@@ -62,7 +62,7 @@ async def test_the_sweeper_leaves_another_runtime_alone(tmp_path, monkeypatch, c
     monkeypatch.setattr(sweeper, "end_blocked_commands", steps.awaited("commands"))
     monkeypatch.setattr(sweeper, "remove_other_caches", steps.of("caches"))
     orphans = Fake(sweep_cgroups=steps.awaited("cgroups"))
-    async with running(sweeper.Sweeper(containerd, orphans, Fake(names=list), tmp_path).run()):
+    async with running(sweeper.Sweeper(containerd, orphans, Fake(names=list), tmp_path, tmp_path).run()):
         await asyncio.sleep(130)
     assert steps == expected * 2
 

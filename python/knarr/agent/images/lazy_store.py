@@ -1,0 +1,16 @@
+"""Opens the runtime's image store. Its clients take memory, and many nodes never need them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ..config import AgentConfig
+
+if TYPE_CHECKING:
+    from .store import ImageStore
+
+
+def open_store(config: AgentConfig) -> ImageStore:
+    from .store import store_of
+
+    return store_of(config)

@@ -1,0 +1,195 @@
+"""Moves what a running container has in its image's VOLUME into the claim that the service now gets for it.
+
+Release 0.5 gave such a path no claim. The service restarts once, in its present version and with the claim, and its
+node moves the files meanwhile (agent/volumes/handover.py). That is an entry of the history by itself, so a release
+that is taken back afterwards returns to a version that has the data. Each step can be repeated.
+"""
+
+from __future__ import annotations
+
+import copy
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import PurePosixPath
+from typing import Final, NamedTuple
+
+from knarr.client import resources
+from knarr.client.command_headers import one_command
+from knarr.client.http import HttpClient
+from knarr.client.wire import finish
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import Deadline, wait_until
+from knarr.compose.component import Component
+from knarr.compose.convert import Application
+from knarr.compose.image_records import recorded_image
+from knarr.compose.names import reference_to
+from knarr.compose.placement.survey import SELECTED_NODE
+from knarr.compose.removal import CLAIM
+from knarr.compose.stored import WORKLOADS, Stored, service_of
+from knarr.compose.waiting import Show
+from knarr.conventions.docker_habits import FILL_VOLUMES, HAND_OVER
+from knarr.conventions.rollouts import ROLLBACK_ON_FAILURE
+from knarr.diagnosis.data_table import mounts_of
+from knarr.kits.objects import Object, annotations_of, at, controller_uid, is_active, is_ready, name_of, uid_of
+from knarr.releasing.images import ImageFinder
+
+#: On a claim, until the files are in it.
+AWAITS_FILES: Final = "knarr.dev/awaits-files"
+_READY_SECONDS: Final = 60.0
+
+
+class Move(NamedTuple):
+    """claims: by their paths in the container."""
+
+    component: Component
+    workload: Object
+    pod: Object
+    claims: dict[str, Object]
+
+    def __str__(self) -> str:
+        names = ", ".join(map(name_of, self.claims.values()))
+        paths = ", ".join(self.claims)
+        return f"{self.component.title} restarts once, to move the files of its image's VOLUME {paths} into {names}"
+
+
+def find_moves(stored: Stored, application: Application, real: HttpClient | None = None) -> list[Move]:
+    """It changes nothing. real: reaches the nodes, if `stored` is a plan's copy. Raises Refusal, ApiError."""
+    workloads = {service_of(each): each for each in stored.own(*WORKLOADS)}
+    pods = [each for each in stored.pods() if is_active(each) and _image_id(each)]
+    present = stored.list_of(resources.PERSISTENT_VOLUME_CLAIMS, {})
+    in_use = {name_of(each) for each in present if AWAITS_FILES not in annotations_of(each)}
+    empty = {name_of(each): each for each in application.claims if name_of(each) not in in_use}
+    moves = []
+    for component in application.components:
+        workload = workloads.get(component.name)
+        own = [each for each in pods if service_of(each) == component.name and controller_uid(each)]
+        # Several replicas cannot share one directory, and a task's files end with it. A plan reports their loss.
+        is_task = component.restarts.is_job and not component.restarts.serves
+        if workload is None or not own or at(workload, "spec", "replicas") not in (None, 1) or is_task:
+            continue
+        pod = min(own, key=lambda each: (not is_ready(each), each["metadata"]["creationTimestamp"]))
+        mounted = mounts_of(pod["spec"]["containers"][0])
+        wanted = {path: name for path, name in _claim_paths(component) if name in empty and path not in mounted}
+        paths = _image_volumes(real or stored.client, Move(component, workload, pod, {}), list(wanted))
+        if claims := {path: empty.pop(wanted[path]) for path in paths if wanted[path] in empty}:
+            moves.append(Move(component, workload, pod, claims))
+    return moves
+
+
+def carry_over(stored: Stored, application: Application, show: Show, seconds: float) -> None:
+    """Raises Refusal, ApiError."""
+    for move in find_moves(stored, application):
+        show(move.component.title, f"moving {', '.join(move.claims)} into a volume")
+        with one_command("knarr compose up (keep an image's VOLUME)", is_separate=True):
+            _make(stored, move, seconds)
+
+
+def _image_id(pod: Object) -> str:
+    return next((each.get("imageID") or "" for each in at(pod, "status", "containerStatuses") or ()), "")
+
+
+def _claim_paths(component: Component) -> Iterator[tuple[str, str]]:
+    """The path and the name of each claim that is mounted whole."""
+    volumes = {each["name"]: each for each in component.template["spec"].get("volumes") or ()}
+    for path, mount in mounts_of(component.container).items():
+        if (name := at(volumes[mount["name"]], "persistentVolumeClaim", "claimName")) and not mount.get("subPath"):
+            yield path, name
+
+
+def _image_volumes(http: HttpClient, move: Move, paths: Sequence[str]) -> list[str]:
+    """Those paths that are a VOLUME of the running image. Raises Refusal if the node cannot hand them over."""
+    if not paths:
+        return []
+    pod = move.pod | {"kind": "Pod"}
+    found = ImageFinder(http, pod, pods=[pod]).find({"image": _image_id(pod)}, looks_only=True)
+    image = found[pod["spec"]["containers"][0]["name"]]
+    known = recorded_image(move.workload) or recorded_image(move.component.workload)
+    config = image.config or (known and known.config)
+    declared = [path for path in paths if config and path in config.volumes]
+    if not declared or any(each.state != "unknown" for each in image.reports):
+        return declared
+    why = image.obstacle or next((each.message for each in image.reports), "it is not ready")
+    node = pod["spec"]["nodeName"]
+    reference = f"{reference_to(move.workload)} -n {pod['metadata']['namespace']}"
+    stop = f"delete {reference}" if move.workload["kind"] == "Job" else f"scale {reference} --replicas=0"
+    raise Refusal(
+        f"{move.component.title} may have data in its image's VOLUME {', '.join(declared)}, which is in no volume."
+        f" Node {node} cannot move it into one: {why}",
+        f"nothing was changed. Run the command again once {node} is up and has this release of knarr."
+        f" To delete those files for good instead, first run `knarr {stop}`",
+    )
+
+
+def _make(stored: Stored, move: Move, seconds: float) -> None:
+    annotations = {SELECTED_NODE: move.pod["spec"]["nodeName"], AWAITS_FILES: "true"}
+    claims = {}
+    for path, claim in move.claims.items():
+        wanted = claim | {"metadata": claim["metadata"] | {"annotations": annotations}}
+        claims[path] = stored.find(CLAIM, name_of(claim)) or stored.create(wanted)
+    request = {"metadata": {"annotations": {HAND_OVER: json.dumps({p: uid_of(each) for p, each in claims.items()})}}}
+    finish(stored.client.patch(resources.PODS, name_of(move.pod), request, stored.namespace))
+    _replace(stored, move, seconds)
+
+    def successors() -> list[Object]:
+        own = (each for each in stored.pods() if service_of(each) == move.component.name)
+        return [each for each in own if move.claims.keys() <= mounts_of(each["spec"]["containers"][0]).keys()]
+
+    title = move.component.title
+    hint = f"its files wait on node {move.pod['spec']['nodeName']} for a week. See `knarr why -n {stored.namespace}`"
+    wait_until(
+        f"the restart of {title}", lambda: "" if any(map(_image_id, successors())) else title, Deadline(seconds), hint
+    )
+    for claim in claims.values():
+        stored.patch(claim, {"metadata": {"annotations": {AWAITS_FILES: None}}})
+    if is_ready(move.pod):
+        with suppress(Refusal):  # The release then finds it unready, and may be the cure.
+            deadline = Deadline(min(seconds, _READY_SECONDS))
+            wait_until(title, lambda: "" if any(map(is_ready, successors())) else title, deadline, "")
+
+
+def _replace(stored: Stored, move: Move, seconds: float) -> None:
+    """The old pod must have ended before the new one starts, and nothing may go back to it by itself."""
+    workload = move.workload
+    annotations = {key: text for key, text in annotations_of(workload).items() if key != ROLLBACK_ON_FAILURE}
+    metadata = {"name": name_of(workload), "labels": workload["metadata"]["labels"], "annotations": annotations}
+    spec = workload["spec"] | {"template": _with_claims(_running_template(stored, move), move)}
+    wanted = {"apiVersion": workload["apiVersion"], "kind": workload["kind"], "metadata": metadata, "spec": spec}
+    if workload["kind"] == "Deployment":
+        spec |= {"strategy": {"type": "Recreate"}, "paused": False}
+        stored.write(wanted)
+        return
+    del spec["selector"]
+    spec["template"]["metadata"]["labels"] = move.component.template["metadata"]["labels"]
+    stored.create(wanted | {"metadata": metadata | {"name": f"{name_of(workload)}-next"}}, dry_run=True)
+    stored.delete([workload])
+    hint = f"`knarr why -n {stored.namespace}` says what holds it"
+    wait_until(
+        "the deletion", lambda: reference_to(workload) * len(stored.remaining([workload])), Deadline(seconds), hint
+    )
+    stored.create(wanted)
+
+
+def _running_template(stored: Stored, move: Move) -> Object:
+    """After a failed release, the Deployment has another one than the pod."""
+    owners = (each for each in stored.replica_sets() if uid_of(each) == controller_uid(move.pod))
+    template: Object = copy.deepcopy(next(owners, move.workload)["spec"]["template"])
+    template["metadata"]["labels"].pop("pod-template-hash", None)
+    return template
+
+
+def _with_claims(template: Object, move: Move) -> Object:
+    """In the order of a conversion, so that an unchanged service needs no second restart."""
+    spec = template["spec"]
+    container = spec["containers"][0]
+    taken = {each["name"] for each in spec.get("volumes") or ()}
+    annotations = template["metadata"].setdefault("annotations", {})
+    for path, claim in move.claims.items():
+        name = name_of(claim) if name_of(claim) not in taken else f"kept-{name_of(claim)}"
+        spec.setdefault("volumes", []).append({"name": name, "persistentVolumeClaim": {"claimName": name_of(claim)}})
+        container.setdefault("volumeMounts", []).append({"name": name, "mountPath": path})
+        annotations[FILL_VOLUMES] = ",".join(filter(None, (annotations.get(FILL_VOLUMES), name)))
+    order = [each["name"] for each in move.component.template["spec"]["volumes"]]
+    spec["volumes"].sort(key=lambda each: order.index(each["name"]) if each["name"] in order else len(order))
+    container["volumeMounts"].sort(key=lambda each: PurePosixPath(each["mountPath"]))
+    return template
