@@ -19,7 +19,7 @@ from knarr.client.command_headers import one_command
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.waiting import Deadline, wait_until
+from knarr.cluster.waiting import wait_until
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
 from knarr.compose.image_records import recorded_image
@@ -31,6 +31,7 @@ from knarr.compose.waiting import Show
 from knarr.conventions.docker_habits import FILL_VOLUMES, HAND_OVER
 from knarr.conventions.rollouts import ROLLBACK_ON_FAILURE
 from knarr.diagnosis.data_table import mounts_of
+from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, annotations_of, at, controller_uid, is_active, is_ready, name_of, uid_of
 from knarr.releasing.images import ImageFinder
 
@@ -101,7 +102,7 @@ def _image_volumes(http: HttpClient, move: Move, paths: Sequence[str]) -> list[s
     """Those paths that are a VOLUME of the running image. Raises Refusal if the node cannot hand them over."""
     if not paths:
         return []
-    pod = move.pod | {"kind": "Pod"}
+    pod: Object = move.pod | {"kind": "Pod"}
     found = ImageFinder(http, pod, pods=[pod]).find({"image": _image_id(pod)}, looks_only=True)
     image = found[pod["spec"]["containers"][0]["name"]]
     known = recorded_image(move.workload) or recorded_image(move.component.workload)

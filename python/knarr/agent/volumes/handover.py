@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import json
 import logging
-import os
+import posixpath
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -69,7 +69,7 @@ async def hand_over(
         await store.close()
     parent = directory_beside(pods_dir) / pod["metadata"]["namespace"]
     for path, source in directories.items():
-        if uid := claims.get(os.path.normpath("/" + path.lstrip("/"))):
+        if uid := claims.get(posixpath.normpath("/" + path.lstrip("/"))):
             await in_disk_thread(partial(set_aside, source, parent / uid))
 
 
