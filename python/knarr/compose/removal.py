@@ -2,61 +2,85 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 from knarr.cluster.waiting import wait_until
-from knarr.compose.names import reference_to
-from knarr.compose.stored import DATA, ROUTES, WORKLOADS, Stored
+from knarr.compose.deployed import DEPENDS_ON as DEPENDS_ON
+from knarr.compose.deployed import dependents_first
+from knarr.compose.names import object_name, reference_to
+from knarr.compose.stored import DATA, ONE_OFF, ROUTES, WORKLOADS, Stored, service_of
 from knarr.compose.waiting import Show
 from knarr.kits.deadline import Deadline
-from knarr.kits.objects import Object, name_of
+from knarr.kits.objects import Object, labels_of, name_of
 
-#: On a workload: the names of those that it depends on. So `down` knows the order without the file.
-DEPENDS_ON: Final = "knarr.dev/depends-on"
 CLAIM: Final = "PersistentVolumeClaim"
 
 
 def stop_workloads(stored: Stored, workloads: Sequence[Object], show: Show, seconds: float) -> None:
     """Each stops before those that it depends on. Raises Refusal, ApiError."""
-    left = list(workloads)
-    while left:
-        needed = {
-            name for each in left for name in (each["metadata"].get("annotations") or {}).get(DEPENDS_ON, "").split()
-        }
-        # After a failed `up`, the dependencies of two versions can form a circle.
-        free = [each for each in left if name_of(each) not in needed] or left
-        _delete_and_wait(stored, free, seconds)
-        for each in free:
+    for group in dependents_first(workloads):
+        _delete_and_wait(stored, group, seconds)
+        for each in group:
             show(name_of(each), "removed")
-        left = [each for each in left if each not in free]
+
+
+def _stop_one_offs(stored: Stored, staying: Collection[str], seconds: float) -> None:
+    """Those of `compose run`, which may hold the volumes."""
+
+    def running() -> list[Object]:
+        return [each for each in stored.one_offs() if labels_of(each)[ONE_OFF] not in staying]
+
+    stored.delete(running())
+    wait_until("the deletion", lambda: ", ".join(map(reference_to, running())), Deadline(seconds), _hint(stored))
+
+
+def _hint(stored: Stored) -> str:
+    return f"`knarr why -n {stored.namespace}` says what holds it"
+
+
+def _claims_of(workloads: Sequence[Object]) -> set[str]:
+    volumes = (volume for each in workloads for volume in each["spec"]["template"]["spec"].get("volumes") or ())
+    return {each["persistentVolumeClaim"]["claimName"] for each in volumes if "persistentVolumeClaim" in each}
 
 
 def _delete_and_wait(stored: Stored, items: Sequence[Object], seconds: float) -> None:
     stored.delete(items)
-    hint = f"`knarr why -n {stored.namespace}` says what holds it"
+    hint = _hint(stored)
     wait_until("the deletion", lambda: ", ".join(map(reference_to, stored.remaining(items))), Deadline(seconds), hint)
 
 
 def down(
-    stored: Stored, confirm: Callable[[list[Object]], None] | None, show: Show, seconds: float
+    stored: Stored,
+    confirm: Callable[[list[Object]], None] | None,
+    show: Show,
+    seconds: float,
+    inactive: Collection[str] = (),
 ) -> list[str] | None:
     """Remove a project, and return the claims that stay; None if it has nothing. Raises Refusal, ApiError.
 
     confirm: None keeps the claims. Otherwise it gets them first, and may raise.
+    inactive: the services of other profiles. They stay, and so does each claim that may be theirs.
     """
+    names = set(map(object_name, inactive))
     claims = stored.own(CLAIM)
-    workloads = stored.own(*WORKLOADS)
+    everything = stored.own(*WORKLOADS)
     others = stored.own(*ROUTES, *DATA)
-    if not (claims or workloads or others):
+    if not (claims or everything or others):
         return None
-    if confirm and claims:
-        confirm(claims)
+    staying = [each for each in everything if service_of(each) in names]
+    workloads = [each for each in everything if each not in staying]
+    if staying:  # They need the project's NetworkPolicy too.
+        others = [each for each in others if service_of(each) not in {"", *names}]
+    deleted = claims if confirm else []
+    if names:
+        deleted = [each for each in deleted if name_of(each) in _claims_of(workloads) - _claims_of(staying)]
+    if confirm and deleted:
+        confirm(deleted)
+    _stop_one_offs(stored, names, seconds)
     stop_workloads(stored, workloads, show, seconds)
     _delete_and_wait(stored, others, seconds)
-    if confirm is None:
-        return list(map(name_of, claims))
-    _delete_and_wait(stored, claims, seconds)
-    for each in claims:
+    _delete_and_wait(stored, deleted, seconds)
+    for each in deleted:
         show(name_of(each), "volume deleted")
-    return []
+    return [name_of(each) for each in claims if each not in deleted]

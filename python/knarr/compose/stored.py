@@ -35,9 +35,13 @@ RESOURCES: Final = {
 WORKLOADS: Final = ("Deployment", "Job")
 ROUTES: Final = ("Ingress", "Service", "NetworkPolicy")
 DATA: Final = ("Secret", "ConfigMap")
+#: On a Deployment that `compose stop` has scaled to 0: how many replicas it had.
+STOPPED_REPLICAS: Final = "knarr.dev/stopped-replicas"
+#: A label of the Job and the pod of `compose run`: the name of the service.
+ONE_OFF: Final = "knarr.dev/one-off"
 _WRITE_ATTEMPTS: Final = 10
 #: Annotations that an object loses unless the file asks for them. Each `up` is a new attempt after a rollback.
-_REPLACED: Final = (UNDERSCORE_NAME, ROLLBACK_ON_FAILURE, ROLLED_BACK)
+_REPLACED: Final = (UNDERSCORE_NAME, ROLLBACK_ON_FAILURE, ROLLED_BACK, STOPPED_REPLICAS)
 
 
 def service_of(item: Object) -> str:
@@ -60,6 +64,10 @@ class Stored:
 
     def own(self, *kinds: str) -> list[Object]:
         return [item for kind in kinds for item in self.list_of(RESOURCES[kind], self._labels | MANAGED)]
+
+    def one_offs(self) -> list[Object]:
+        """The Jobs of `compose run`. They are not among `own`, so that `up` leaves them running."""
+        return [each for each in self.list_of(resources.JOBS, self._labels) if ONE_OFF in each["metadata"]["labels"]]
 
     def pods(self) -> list[Object]:
         return self.list_of(resources.PODS, self._labels)

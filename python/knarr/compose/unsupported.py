@@ -29,6 +29,7 @@ DEVICE_WAY: Final = f"install a device plugin (docs/guides/devices.md), and {EDI
 _FIXED_ADDRESS_WAY: Final = "remove it, and reach the service by its name"
 OWN_CLAIM_WAY: Final = "create a PersistentVolumeClaim of this name (docs/guides/csi.md), and set `external: true`"
 _CPU_WAY: Final = "use `cpus`"
+_PLACEMENT_WAY: Final = "remove it; `deploy.placement.constraints` chooses nodes"
 
 #: The nearest way for keys that are refused. Any other gets GENERAL_WAY.
 WAYS: Final = {
@@ -37,7 +38,6 @@ WAYS: Final = {
     "cpu_period": _CPU_WAY,
     "cpu_quota": _CPU_WAY,
     "cpuset": _CPU_WAY,
-    "constraints": f"{EDIT_MANIFESTS}, and add a nodeSelector",
     "devices": DEVICE_WAY,
     "dns": "set `dns-stub-domains` for the domains that need another server (docs/guides/services.md)",
     "driver_opts": f"remove it. For a volume, use a bind mount, or {OWN_CLAIM_WAY}",
@@ -47,9 +47,11 @@ WAYS: Final = {
     "ipv4_address": _FIXED_ADDRESS_WAY,
     "ipv6_address": _FIXED_ADDRESS_WAY,
     "mac_address": _FIXED_ADDRESS_WAY,
+    "max_replicas_per_node": _PLACEMENT_WAY,
     "pids": "remove it: each node limits the processes of its pods",
     "pids_limit": "remove it: each node limits the processes of its pods",
     "pre_start": "make it a service, and depend on it with `condition: service_completed_successfully`",
+    "preferences": _PLACEMENT_WAY,
     "provider": "replace it with a service that has an `image`",
     "ssh": "build the image yourself, run `knarr image load`, and name it in `image`",
     "use_api_socket": "remove the service: containers cannot control Docker here",

@@ -154,6 +154,11 @@ def escape_controls(text: str) -> str:
     return _CONTROL.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
 
 
+def for_terminal(line: bytes) -> bytes:
+    """The line without colors, and with other control characters escaped."""
+    return escape_controls(_COLOR.sub(b"", line).decode(errors="backslashreplace")).encode()
+
+
 class _SearchResultPrinter:
     def __init__(self, session: Session, query: LogQuery, *, terminal: bool) -> None:
         flags = session.flags
@@ -191,8 +196,8 @@ class _SearchResultPrinter:
             )
         head = f"[{self._source(line)}] " if self._prefix else ""
         head += f"{line.timestamp} " if self._timestamps else ""
-        text = head.encode(errors="backslashreplace") + (_COLOR.sub(b"", line.data) if self._terminal else line.data)
-        return escape_controls(text.decode(errors="backslashreplace")).encode() if self._terminal else text
+        text = head.encode(errors="backslashreplace") + line.data
+        return for_terminal(text) if self._terminal else text
 
     def _source(self, line: LogLine) -> str:
         if line.component:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -15,17 +16,88 @@ from knarr.cluster.refusal import Refusal
 from knarr.kits.text.color import Style, paint
 
 if TYPE_CHECKING:
+    from knarr.compose.deployed import Deployed
+    from knarr.compose.reader import Selection
     from knarr.compose.stored import Stored
 
 _STYLES: Final[dict[str, Style]] = {"healthy": "green", "running": "green", "completed": "green", "unchanged": "dim"}
+WAIT_SECONDS: Final = 900
 TIMEOUT: Final = click.option(
-    "--timeout", type=click.IntRange(1), default=900, metavar="SECONDS", show_default=True, help="How long to wait."
+    "--timeout",
+    type=click.IntRange(1),
+    default=WAIT_SECONDS,
+    metavar="SECONDS",
+    show_default=True,
+    help="How long to wait.",
 )
+SERVICES: Final = click.argument("services", metavar="[SERVICE]...", nargs=-1)
+#: Flags after the service's name belong to the command in the container.
+COMMAND_FOLLOWS: Final = {"allow_interspersed_args": False}
 
 
 def always(*flags: str) -> Callable[[Decorated], Decorated]:
     """Flags that users of Docker Compose type by habit."""
     return click.option(*flags, is_flag=True, expose_value=False, help="Accepted, and always the case.")
+
+
+def rejected(*flags: str, way: str, is_flag: bool = False) -> Callable[[Decorated], Decorated]:
+    """A flag of Docker Compose that cannot work. Undeclared, it might be taken for a global flag of the same name."""
+
+    def reject(context: click.Context, _option: click.Parameter, value: object) -> None:
+        if value not in (None, False) and not context.resilient_parsing:
+            raise click.UsageError(f"{flags[-1]} is not supported: {way}", context)
+
+    return click.option(*flags, is_flag=is_flag, hidden=True, expose_value=False, callback=reject)
+
+
+def stream_flags(function: Decorated) -> Decorated:
+    """The flags that `exec` and `run` have in common."""
+    for option in (
+        click.option("-w", "--workdir", metavar="DIR", help="The directory to run the command in."),
+        click.option("-e", "--env", "variables", metavar="NAME[=VALUE]", multiple=True, help="May be repeated."),
+        click.option("-t", "--tty", is_flag=True, expose_value=False, hidden=True),
+        click.option("-i", "--interactive", is_flag=True, expose_value=False, hidden=True),
+        click.option("-T", "--no-tty", "--no-TTY", "no_tty", is_flag=True, help="Use no terminal."),
+    ):
+        function = option(function)
+    return function
+
+
+def wants_terminal(flags: Mapping[str, Any]) -> bool:
+    """A terminal changes line ends, so redirected input or output gets none."""
+    return not flags["no_tty"] and sys.stdin.isatty() and sys.stdout.isatty()
+
+
+def parse_variables(given: Sequence[str]) -> dict[str, str]:
+    """A name without a value takes the one that it has here, if any."""
+    variables = {}
+    for name, equals, value in (each.partition("=") for each in given):
+        if not name or name.startswith("-"):
+            raise click.BadParameter(f"{name}{equals}{value} is not NAME=VALUE", param_hint="--env")
+        if equals or name in os.environ:
+            variables[name] = value if equals else os.environ[name]
+    return variables
+
+
+@contextmanager
+def deployed_project(given: tuple[Selection, str], *, must_exist: bool = False) -> Iterator[Deployed]:
+    """As with Docker Compose, -p without -f reads no file."""
+    from knarr.compose.deployed import Deployed
+    from knarr.compose.identity import check_directory
+    from knarr.compose.reader import read_project
+
+    selection, namespace = given
+    project = None if selection.name and not selection.files else read_project(selection)
+    name = project.name if project else selection.name
+    with project_in_cluster(name, namespace) as stored:
+        check_directory(stored, selection.naming_directory())
+        deployed = Deployed(stored, project)
+        if not deployed.workloads:
+            problem = f"the project {name} has no services in the namespace {stored.namespace}"
+            if must_exist:
+                raise Refusal(problem, "create them with `knarr compose up`")
+            warn(problem)
+        yield deployed
 
 
 @contextmanager

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from knarr.cli.compose.exec import exec_
+from knarr.cli.compose.lifecycle import restart, start, stop
+from knarr.cli.compose.logs import logs
+from knarr.cli.compose.ps import ps
 from knarr.cli.compose.shared import TIMEOUT, always, project_in_cluster, say, show, warn
 from knarr.cli.compose.up import up
 from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cli.global_flags import given_flags, session_flags
+from knarr.cluster.refusal import Refusal
 from knarr.kits.objects import Object, name_of
 
 if TYPE_CHECKING:
@@ -19,15 +25,11 @@ if TYPE_CHECKING:
 _COUNTERPARTS: Final = {
     "build": "compose up",
     "config": "compose convert",
-    "cp": "cp FILE POD:PATH -n PROJECT",
-    "exec": "exec -it deployment/SERVICE -n PROJECT -- COMMAND",
-    "logs": "logs -f deployment/SERVICE -n PROJECT",
-    "ps": "get pods -n PROJECT",
-    "restart": "rollout restart deployment/SERVICE -n PROJECT",
-    "run": "exec -it deployment/SERVICE -n PROJECT -- COMMAND",
-    "start": "compose up",
-    "stats": "top pods -n PROJECT",
-    "stop": "scale deployment --all --replicas=0 -n PROJECT",
+    "cp": "cp FILE POD:PATH -n {namespace}",
+    "events": "events --watch -n {namespace}",
+    "images": "compose ps",
+    "port": "compose ps",
+    "stats": "top pods -n {namespace}",
 }
 
 
@@ -36,8 +38,23 @@ class _Commands(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args[0] in _COUNTERPARTS and not ctx.resilient_parsing:
-            ctx.fail(f"No such command {args[0]!r}. Use `knarr {_COUNTERPARTS[args[0]]}`.")
+            counterpart = _COUNTERPARTS[args[0]]
+            if "{namespace}" in counterpart:
+                counterpart = counterpart.format(namespace=_namespace(ctx.params))
+            ctx.fail(f"No such command {args[0]!r}. Use `knarr {counterpart}`.")
         return super().resolve_command(ctx, args)
+
+
+def _namespace(flags: dict[str, Any]) -> str:
+    """The project's namespace, or a placeholder if there is no project to read."""
+    from knarr.compose.names import object_name
+    from knarr.compose.reader import Selection, read_project_name
+
+    selection = Selection(**{each.name: flags[each.name] for each in fields(Selection)})
+    try:
+        return flags["namespace"] or object_name(read_project_name(selection))
+    except Refusal:
+        return "PROJECT"
 
 
 @click.group(cls=_Commands)
@@ -61,7 +78,8 @@ def command(context: click.Context, /, namespace: str, data_dir: str | None, **f
     context.obj = Selection(**flags), namespace
 
 
-command.add_command(up)
+for _each in (up, ps, logs, exec_, restart, stop, start):
+    command.add_command(_each)
 
 
 @command.command()
@@ -73,12 +91,13 @@ command.add_command(up)
 def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -> None:
     """Stop and remove the project's services. Its volumes stay.
 
-    With -p, it needs no Compose file."""
+    With -p, it needs no Compose file. With --profile, the services of other profiles stay."""
     from knarr.client.bin_forecast import warnings_of_loss
     from knarr.client.wire import finish
     from knarr.compose import removal
     from knarr.compose.identity import check_directory
-    from knarr.compose.reader import read_project_name
+    from knarr.compose.reader import read_project, read_project_name
+    from knarr.compose.stored import WORKLOADS
 
     deleted: list[str] = []
 
@@ -90,14 +109,18 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
             confirm_on_terminal(f"Delete the data of {', '.join(deleted)} in the namespace {stored.namespace}?")
 
     selection, namespace = given
-    name = read_project_name(selection)
+    project = read_project(selection) if set(selection.profiles) - {"*"} else None
+    name = project.name if project else read_project_name(selection)
+    inactive = project.inactive if project else ()
     with project_in_cluster(name, namespace) as stored:
         check_directory(stored, selection.naming_directory())
-        kept = removal.down(stored, confirm if volumes else None, show, timeout)
+        kept = removal.down(stored, confirm if volumes else None, show, timeout, inactive)
+        staying = sorted(map(name_of, stored.own(*WORKLOADS)))
     if kept is None:
         warn(f"the project {name} has nothing in the namespace {stored.namespace}")
     else:
-        click.echo(f"{name} is down" + (f"; its volumes stay: {', '.join(kept)}" if kept else ""))
+        state = f"is down, except for {', '.join(staying)}" if staying else "is down"
+        click.echo(f"{name} {state}" + (f"; its volumes stay: {', '.join(kept)}" if kept else ""))
     if deleted:
         restore = f"knarr volume restore {deleted[0]} -n {stored.namespace} --from bin"
         say(f"While it is in the bin, a local volume comes back with: {restore}")

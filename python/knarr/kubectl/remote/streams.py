@@ -151,13 +151,23 @@ def _run_session(
 ) -> None:
     detach = DetachFilter(session.flags.value_of(DETACH_KEYS)) if tty and command is None else None
     remote = connect_to_container(session, place, container, command, stdin=stdin, tty=tty)
+    _copy_streams(remote, detach, stdin=stdin, tty=tty, redraw=command is None)
+    check_exit_code(session, remote)
+
+
+def relay(remote: Remote, *, tty: bool) -> int:
+    """Connect the user's streams to a command until it ends. Returns its exit code. Raises CommandError, ApiError."""
+    _copy_streams(remote, None, stdin=True, tty=tty, redraw=False)
+    return remote.exit_code or 0
+
+
+def _copy_streams(remote: Remote, detach: DetachFilter | None, *, stdin: bool, tty: bool, redraw: bool) -> None:
     with ExitStack() as stack:
         if tty:
             stack.enter_context(_raw_mode())
         if stdin:
-            stack.enter_context(_StdinForwarder(remote, detach, tty=tty, redraw=command is None))
+            stack.enter_context(_StdinForwarder(remote, detach, tty=tty, redraw=redraw))
         _print_remote_output(remote)
-    check_exit_code(session, remote)
 
 
 def _has_terminal(session: Session) -> bool:

@@ -1,0 +1,56 @@
+"""knarr compose exec"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from knarr.cli.compose.shared import (
+    COMMAND_FOLLOWS,
+    deployed_project,
+    parse_variables,
+    rejected,
+    stream_flags,
+    wants_terminal,
+)
+from knarr.cli.global_flags import open_session
+from knarr.cluster.refusal import Refusal
+
+if TYPE_CHECKING:
+    from knarr.compose.reader import Selection
+
+
+@click.command("exec", context_settings=COMMAND_FOLLOWS)
+@click.argument("service")
+@click.argument("words", metavar="COMMAND...", nargs=-1, required=True)
+@stream_flags
+@click.option("--index", type=click.IntRange(1), default=1, metavar="N", help="Which container; 1 is the oldest.")
+@rejected("-u", "--user", way="a command runs as its container's user. `knarr compose run` takes this flag")
+@rejected("-d", "--detach", way="use `knarr compose run -d`", is_flag=True)
+@click.pass_obj
+def exec_(given: tuple[Selection, str], service: str, words: tuple[str, ...], index: int, **flags: Any) -> None:
+    """Run a command in a service's container. Its exit code becomes that of this command.
+
+    -e needs the program `env` in the image, and -w needs `sh`."""
+    from knarr.compose.deployed import is_running
+    from knarr.kits.objects import is_terminating, name_of
+    from knarr.kubectl.remote.streams import connect_to_container, relay
+    from knarr.kubectl.session import Place
+
+    command = list(words[1:] if words[0] == "--" and words[1:] else words)
+    if variables := parse_variables(flags["variables"]):
+        command = ["env", *(f"{name}={value}" for name, value in variables.items()), *command]
+    if flags["workdir"]:
+        command = ["sh", "-c", 'cd -- "$0" && exec "$@"', flags["workdir"], *command]
+    with deployed_project(given, must_exist=True) as deployed:
+        name = name_of(deployed.select([service])[0])
+        pods = [each for each in deployed.pods([name]) if is_running(each) and not is_terminating(each)]
+        if len(pods) < index:
+            problem = f"{service} has no running container number {index}" if pods else f"{service} is not running"
+            raise Refusal(problem, "`knarr compose ps -a` shows its state")
+        session = open_session()
+        place = Place(session.kind("pods"), deployed.stored.namespace, name_of(pods[index - 1]))
+        tty = wants_terminal(flags)
+        code = relay(connect_to_container(session, place, name, command, stdin=True, tty=tty), tty=tty)
+    raise click.exceptions.Exit(code)

@@ -1,0 +1,220 @@
+"""Stops, starts and restarts services as they are in the cluster. No change of the Compose file is applied."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final
+
+from knarr.client import resources
+from knarr.client.errors import NotFound
+from knarr.client.wire import finish
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import Say, wait_until
+from knarr.compose.deployed import Deployed, container_status, dependencies_of, dependents_first, is_running
+from knarr.compose.names import reference_to
+from knarr.compose.progress import RESTARTS_MAX, current_replica_set, owned_by
+from knarr.compose.restarts import COMPLETED, HEALTHY
+from knarr.compose.stored import STOPPED_REPLICAS
+from knarr.compose.waiting import Show
+from knarr.kits.deadline import Deadline
+from knarr.kits.objects import (
+    Object,
+    annotations_of,
+    at,
+    has_ended,
+    is_active,
+    is_condition_true,
+    is_ready,
+    is_terminating,
+    name_of,
+)
+
+_RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
+#: The server adds these to a Job's template. They name that one Job.
+_JOB_LABELS: Final = (
+    "controller-uid",
+    "job-name",
+    "batch.kubernetes.io/controller-uid",
+    "batch.kubernetes.io/job-name",
+)
+_IMAGE_FAULTS: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+
+
+def _has_finished(job: Object) -> bool:
+    return is_condition_true(job, "Complete") or is_condition_true(job, "Failed")
+
+
+def is_stopped(workload: Object) -> bool:
+    if workload["kind"] == "Job":
+        return bool(workload["spec"].get("suspend")) or _has_finished(workload)
+    return bool(workload["spec"]["replicas"] == 0)
+
+
+def _has_no_replicas(workload: Object) -> bool:
+    """Whether something other than `stop` has scaled it to 0, so that there is nothing to start."""
+    return workload["kind"] != "Job" and is_stopped(workload) and STOPPED_REPLICAS not in annotations_of(workload)
+
+
+class Lifecycle:
+    """All methods raise Refusal and ApiError."""
+
+    def __init__(self, deployed: Deployed, show: Show, say: Say, seconds: float, grace_seconds: int | None = None):
+        """seconds: how long to wait. grace_seconds: a shorter time for stopping than `stop_grace_period`."""
+        self._deployed = deployed
+        self._stored = deployed.stored
+        self._show = show
+        self._say = say
+        self._deadline = Deadline(seconds)
+        self._grace_seconds = grace_seconds
+
+    def stop(self, workloads: Sequence[Object]) -> None:
+        """Each stops before those that it depends on."""
+        self._check_grace(workloads)
+        for group in dependents_first(workloads):
+            for each in group:
+                self._ask_to_stop(each)
+            for each in group:
+                self._await_stop(each)
+                self._show(self._title(each), "stopped")
+
+    def start(self, workloads: Sequence[Object], *, until_healthy: bool = False) -> None:
+        """Start those that are stopped. As with Docker Compose, a task that has ended runs again."""
+        self._bring_up(workloads, replaces=False, until_healthy=until_healthy)
+
+    def restart(self, workloads: Sequence[Object]) -> None:
+        self._check_grace(workloads)
+        self._bring_up(workloads, replaces=True, until_healthy=False)
+
+    def require_replicas(self, workloads: Sequence[Object]) -> None:
+        for each in filter(_has_no_replicas, workloads):
+            problem = f"{self._title(each)} has no replicas, and `compose stop` has not stopped it"
+            raise Refusal(problem, "`knarr compose up` gives it the number that the file names")
+
+    def _title(self, workload: Object) -> str:
+        return self._deployed.title(name_of(workload))
+
+    def _check_grace(self, workloads: Sequence[Object]) -> None:
+        for each in workloads:
+            allowed = each["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
+            if (self._grace_seconds or 0) > allowed:
+                problem = f"--timeout can only shorten the {allowed} seconds that {self._title(each)} has to stop"
+                raise Refusal(problem, "set `stop_grace_period` in the file, and run `knarr compose up`")
+
+    def _ask_to_stop(self, workload: Object) -> None:
+        if is_stopped(workload):
+            return
+        if workload["kind"] == "Job":
+            self._stored.patch(workload, {"spec": {"suspend": True}})
+        else:
+            metadata = {"annotations": {STOPPED_REPLICAS: str(workload["spec"]["replicas"])}}
+            self._stored.patch(workload, {"metadata": metadata, "spec": {"replicas": 0}})
+
+    def _await_stop(self, workload: Object) -> None:
+        def pending() -> str:
+            return ", ".join(reference_to(each) for each in self._pods(workload) if not has_ended(each))
+
+        wait_until(f"{self._title(workload)} to stop", pending, self._deadline, self._why(workload), self._say)
+
+    def _pods(self, workload: Object) -> list[Object]:
+        """Also shortens the grace period of those that are stopping."""
+        pods = self._deployed.pods([name_of(workload)])
+        if self._grace_seconds is not None:
+            seconds = max(self._grace_seconds, 1)  # With 0, the pod would vanish while its container still runs.
+            for each in pods:
+                if is_terminating(each) and each["metadata"].get("deletionGracePeriodSeconds", 0) > seconds:
+                    client, namespace = self._stored.client, self._stored.namespace
+                    with suppress(NotFound):
+                        finish(client.delete(resources.PODS, name_of(each), namespace, grace_period=seconds))
+        return pods
+
+    def _bring_up(self, workloads: Sequence[Object], *, replaces: bool, until_healthy: bool) -> None:
+        startable = [each for each in workloads if not _has_no_replicas(each)]
+        for group in reversed(list(dependents_first(startable))):
+            for each in group:
+                if replaces or is_stopped(each):
+                    self._start_anew(each)
+            for each in group:
+                conditions = self._awaited_conditions(each, startable) | ({HEALTHY} if until_healthy else set())
+                self._await_start(each, conditions)
+                self._show(self._title(each), "restarted" if replaces else "started" if is_stopped(each) else "running")
+
+    def _awaited_conditions(self, workload: Object, starting: Sequence[Object]) -> set[str]:
+        """Without the file, the most that a dependent can have asked for."""
+        terms = self._deployed.terms_of_dependents(name_of(workload))
+        strictest = COMPLETED if is_condition_true(workload, "Complete") else HEALTHY
+        dependents = [name_of(each) for each in starting if name_of(workload) in dependencies_of(each)]
+        return {terms.get(each, {}).get("condition", strictest) for each in dependents}
+
+    def _start_anew(self, workload: Object) -> None:
+        if workload["kind"] == "Job":
+            self._run_again(workload)
+        elif is_stopped(workload):
+            self._await_stop(workload)  # Two containers must not write to one volume.
+            replicas = int(annotations_of(workload)[STOPPED_REPLICAS])
+            metadata = {"annotations": {STOPPED_REPLICAS: None}}
+            self._stored.patch(workload, {"metadata": metadata, "spec": {"replicas": replicas}})
+        else:
+            metadata = {"annotations": {_RESTARTED_AT: datetime.now(UTC).isoformat()}}
+            self._stored.patch(workload, {"spec": {"template": {"metadata": metadata}}})
+
+    def _run_again(self, job: Object) -> None:
+        self._stored.delete([job])
+
+        def pending() -> str:
+            self._pods(job)
+            return ", ".join(map(reference_to, self._stored.remaining([job])))
+
+        wait_until(f"{self._title(job)} to stop", pending, self._deadline, self._why(job), self._say)
+        self._stored.create(_copy_of(job))
+
+    def _await_start(self, workload: Object, conditions: set[str]) -> None:
+        restarts = {name_of(each): container_status(each).get("restartCount", 0) for each in self._pods(workload)}
+
+        def pending() -> str:
+            present = self._stored.find(workload["kind"], name_of(workload))
+            if present is None:
+                raise Refusal(f"{self._title(workload)} was removed", "create it with `knarr compose up`")
+            pods = self._pods(workload)
+            if workload["kind"] == "Job":
+                owner: Object | None = present
+                if is_condition_true(present, "Failed"):
+                    raise Refusal(f"{self._title(workload)} failed", self._why(workload))
+                if is_condition_true(present, "Complete") or COMPLETED in conditions:
+                    self._check_pods(workload, pods, restarts)
+                    return "" if _has_finished(present) else "it has not completed"
+            else:
+                owner = current_replica_set(present, self._stored.replica_sets())
+            new = [each for each in owned_by(owner, pods) if is_active(each)] if owner else []
+            self._check_pods(workload, new, restarts)
+            if sum(map(is_running, new)) < present["spec"].get("replicas", 1):
+                return "its containers have not started"
+            if any(each not in new and is_running(each) for each in pods):
+                return "its old containers still run"
+            return "it is not healthy" if HEALTHY in conditions and not all(map(is_ready, new)) else ""
+
+        wait_until(f"{self._title(workload)} to start", pending, self._deadline, self._why(workload), self._say)
+
+    def _check_pods(self, workload: Object, pods: Sequence[Object], earlier_restarts: dict[str, int]) -> None:
+        for pod in pods:
+            status = container_status(pod)
+            reason = at(status, "state", "waiting", "reason")
+            if reason in _IMAGE_FAULTS:
+                raise Refusal(f"{self._title(workload)} cannot get its image", self._why(workload))
+            restarts = status.get("restartCount", 0)
+            if restarts >= RESTARTS_MAX and (reason or restarts > earlier_restarts.get(name_of(pod), 0)):
+                raise Refusal(f"{self._title(workload)} keeps exiting", self._why(workload))
+
+    def _why(self, workload: Object) -> str:
+        return f"`knarr why {reference_to(workload)} -n {self._stored.namespace}` says why"
+
+
+def _copy_of(job: Object) -> Object:
+    """A new Job that does the same."""
+    spec = {key: value for key, value in job["spec"].items() if key not in ("selector", "suspend")}
+    metadata = spec["template"]["metadata"]
+    labels = {key: value for key, value in metadata["labels"].items() if key not in _JOB_LABELS}
+    spec["template"] = spec["template"] | {"metadata": metadata | {"labels": labels}}
+    own = {"name": name_of(job), "labels": job["metadata"]["labels"], "annotations": annotations_of(job)}
+    return {"apiVersion": job["apiVersion"], "kind": job["kind"], "metadata": own, "spec": spec}
