@@ -42,6 +42,18 @@ pub enum QueryAction {
 /// Answers one query. `zone` is the cluster domain in lower case, without the final dot. `rotation` should differ
 /// between queries: it rotates the addresses, to spread the clients that use only the first.
 pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rotation: u32) -> QueryAction {
+    answer_client(index, zone, query, transport, rotation, None)
+}
+
+/// Like [`answer()`], for a query from the address `client`.
+pub fn answer_client(
+    index: &Index,
+    zone: &str,
+    query: &[u8],
+    transport: Transport,
+    rotation: u32,
+    client: Option<std::net::IpAddr>,
+) -> QueryAction {
     let Ok(request) = Message::from_vec(query) else { return reject_malformed_query(query) };
     if request.metadata.message_type != MessageType::Query {
         return QueryAction::Drop;
@@ -55,7 +67,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rot
     };
     let (name, kind) = (question.name(), question.query_type());
     let records_max = usize::from(response_bytes_max(&request, transport)) / RECORD_BYTES_MIN + 1;
-    let zone = Zone { index, domain: zone, rotation, records_max };
+    let zone = Zone { index, domain: zone, rotation, records_max, client };
     let found = if zone.contains(name) {
         let is_transfer = matches!(kind, RecordType::AXFR | RecordType::IXFR);
         if is_transfer || !matches!(question.query_class(), DNSClass::IN | DNSClass::ANY) {

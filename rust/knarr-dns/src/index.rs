@@ -40,9 +40,23 @@ impl Endpoint {
 /// The records of a Service's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Service {
-    Cluster { addresses: Vec<IpAddr>, ports: Vec<Port>, endpoints: Vec<Endpoint> },
-    Headless { endpoints: Vec<Endpoint> },
-    External { name: String },
+    Cluster {
+        addresses: Vec<IpAddr>,
+        ports: Vec<Port>,
+        endpoints: Vec<Endpoint>,
+    },
+    Headless {
+        endpoints: Vec<Endpoint>,
+    },
+    /// A headless Service whose name leads only to its first `healthy_count` endpoints. The others get all of them,
+    /// so that a container that is starting finds itself and its peers.
+    HealthyFirst {
+        endpoints: Vec<Endpoint>,
+        healthy_count: usize,
+    },
+    External {
+        name: String,
+    },
 }
 
 impl Service {
@@ -53,8 +67,16 @@ impl Service {
     pub(crate) fn endpoints(&self) -> &[Endpoint] {
         match self {
             Service::Cluster { endpoints, .. } | Service::Headless { endpoints } => endpoints,
+            Service::HealthyFirst { endpoints, .. } => endpoints,
             Service::External { .. } => &[],
         }
+    }
+
+    /// The endpoints in an answer to `client`.
+    pub(crate) fn endpoints_for(&self, client: Option<IpAddr>) -> &[Endpoint] {
+        let Service::HealthyFirst { endpoints, healthy_count } = self else { return self.endpoints() };
+        let (healthy, others) = endpoints.split_at(endpoints.len().min(*healthy_count));
+        if others.iter().any(|each| Some(each.address) == client) { endpoints } else { healthy }
     }
 
     fn all_addresses(&self) -> impl Iterator<Item = IpAddr> {

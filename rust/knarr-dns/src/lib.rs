@@ -20,7 +20,8 @@ mod upstreams;
 mod zone;
 
 pub use answer::{
-    QueryAction, Transport, answer, append_upstream_answers, build_servfail_response, fit_upstream_response,
+    QueryAction, Transport, answer, answer_client, append_upstream_answers, build_servfail_response,
+    fit_upstream_response,
 };
 pub use index::{Endpoint, Index, Port, Service};
 pub use upstreams::{Outcomes, Upstreams};

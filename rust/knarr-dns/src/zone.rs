@@ -53,6 +53,8 @@ pub(crate) struct Zone<'a> {
     pub rotation: u32,
     /// Caps the records built for a large Service, at slightly more than fit into a response.
     pub records_max: usize,
+    /// The address that the query came from.
+    pub client: Option<IpAddr>,
 }
 
 impl Zone<'_> {
@@ -192,12 +194,8 @@ impl Zone<'_> {
                         each.hostname == label || (dashed == Some(each.address) && each.label() == label)
                     })
                 };
-                service
-                    .endpoints()
-                    .iter()
-                    .filter(is_named)
-                    .map(|each| (Some(each), each.address, &*each.ports))
-                    .collect()
+                let endpoints = if label.is_some() { service.endpoints() } else { service.endpoints_for(self.client) };
+                endpoints.iter().filter(is_named).map(|each| (Some(each), each.address, &*each.ports)).collect()
             }
         };
         let is_asked = move |each: &&Port| {
@@ -299,7 +297,7 @@ mod tests {
         };
         let mut index = Index::default();
         index.put("a", "db", Service::Headless { endpoints: (0..2000).map(endpoint).collect() });
-        let zone = Zone { index: &index, domain: "local", rotation: 7, records_max: 10 };
+        let zone = Zone { index: &index, domain: "local", rotation: 7, records_max: 10, client: None };
         let name = |text| Name::from_ascii(text).unwrap();
         let found = [
             zone.resolve(&name("db.a.svc.local."), RecordType::A),

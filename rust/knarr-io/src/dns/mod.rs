@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use knarr_base::{BorrowedFuture, BoxFuture};
 use knarr_dns::{
-    Index, Outcomes, QueryAction, Transport, Upstreams, answer, append_upstream_answers, build_servfail_response,
-    fit_upstream_response,
+    Index, Outcomes, QueryAction, Transport, Upstreams, answer_client, append_upstream_answers,
+    build_servfail_response, fit_upstream_response,
 };
 use parking_lot::{Mutex, RwLock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
@@ -182,7 +182,7 @@ impl Shared {
         let _turn = client.tenant.turn.lock().await;
         let (rotation, began) = (self.rotation.fetch_add(1, Ordering::Relaxed), Instant::now());
         self.answered.fetch_add(1, Ordering::Relaxed);
-        let answer = answer(&self.index.read(), &self.zone, query, transport, rotation);
+        let answer = answer_client(&self.index.read(), &self.zone, query, transport, rotation, Some(client.address));
         if began.elapsed() > SLOW_ANSWER_THRESHOLD {
             tokio::task::yield_now().await;
         }

@@ -14,7 +14,7 @@ pub(super) struct Tenant {
 }
 
 pub(super) struct Client {
-    address: IpAddr,
+    pub address: IpAddr,
     pub tenant: Arc<Tenant>,
 }
 

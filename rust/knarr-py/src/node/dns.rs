@@ -77,6 +77,15 @@ impl Dns {
         Ok(())
     }
 
+    /// Add or replace a headless Service whose name leads to `healthy`. Only queries from `others` get those too.
+    fn put_healthy_first(&self, namespace: &str, name: &str, healthy: Endpoints, others: Endpoints) -> PyResult<()> {
+        let mut endpoints = parse_endpoints(healthy)?;
+        let healthy_count = endpoints.len();
+        endpoints.extend(parse_endpoints(others)?);
+        self.0.update(|index| index.put(namespace, name, Service::HealthyFirst { endpoints, healthy_count }));
+        Ok(())
+    }
+
     /// Add or replace an ExternalName Service.
     fn put_external(&self, namespace: &str, name: &str, target: String) {
         self.0.update(|index| index.put(namespace, name, Service::External { name: target }));
