@@ -3,12 +3,13 @@ that node. Method: a server with its scheduler, and Node objects as old agents a
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 from knarr import Cluster
-from knarr.errors import Conflict, Forbidden
+from knarr.errors import Conflict, Forbidden, Invalid, StatusError
 from knarr.kits.api_level import KUBERNETES
 from knarr.sdk.sync import SyncClient
 
@@ -91,6 +92,44 @@ def test_a_pod_gets_the_zone_and_region_of_its_node(api: SyncClient) -> None:
         assert pod["metadata"]["labels"] == labels
         assert api.http.call("PUT", f"{PODS}/{name}", body=pod) == pod
     assert "labels" not in api.get("pod", add_pod(api, nodeName="unknown"))["metadata"]
+
+
+@pytest.mark.parametrize(
+    ("metadata", "message"),
+    [
+        ({"labels": {"bad key!": "a"}}, r'^metadata.labels: Invalid value: "bad key!"'),
+        ({"labels": {"a": "bad value!"}}, r'^metadata.labels: Invalid value: "bad value!"'),
+        ({"annotations": {"bad key!": "a"}}, r'^metadata.annotations: Invalid value: "bad key!"'),
+        ({"labels": {"a": "!"}, "annotations": {"!": ""}}, r"^\[metadata.annotations: .*, metadata.labels: .*\]$"),
+    ],
+)
+def test_a_binding_with_invalid_metadata_is_rejected(api: SyncClient, metadata: Object, message: str) -> None:
+    pod = add_pod(api)
+    with pytest.raises(StatusError) as rejected:
+        bind(api, pod, "b", **metadata)
+    assert rejected.value.code == 500 and re.search(message, rejected.value.message)
+    assert "nodeName" not in api.get("pod", pod)["spec"]
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "message"),
+    [
+        ("kubernetes.io/config.mirror", "m", "may not add mirror pod annotation"),
+        ("container.apparmor.security.beta.kubernetes.io/c", "unconfined", "may not add AppArmor annotations"),
+        ("controller.kubernetes.io/pod-deletion-cost", "high", "must be a 32bit integer"),
+        ("more", 150_000, "Too long"),
+    ],
+)
+def test_a_binding_changes_annotations_only_as_an_update_could(
+    api: SyncClient, key: str, value: str | int, message: str
+) -> None:
+    """value: the annotation's text, or its length."""
+    pod, own = add_pod(api), {"own": "x" * 150_000}
+    patch(api, f"{PODS}/{pod}", metadata={"annotations": own})
+    with pytest.raises(Invalid, match=f'Binding "" is invalid: metadata.annotations.*{message}'):
+        bind(api, pod, "b", annotations={key: "x" * value if isinstance(value, int) else value})
+    bind(api, pod, "b", annotations={"Valid/key": "v"})
+    assert api.get("pod", pod)["metadata"]["annotations"] == own | {"Valid/key": "v"}
 
 
 def test_a_binding_clears_the_nominated_node(api: SyncClient) -> None:

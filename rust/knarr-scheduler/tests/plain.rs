@@ -354,6 +354,37 @@ fn a_failed_binding_gives_the_room_back() {
     assert!(matches!(scheduler.schedule(Instant(2_000_000_000), 1).pop(), Some(Outcome::Assigned(_))));
 }
 
+/// After a broken watch, the deletion and the new pod arrive as one change.
+#[test]
+fn a_pod_that_was_recreated_under_its_name_is_a_new_pod() {
+    let pod = |uid: &str, node: &str| {
+        value(&format!(
+            r#"{{"metadata":{{"namespace":"d","name":"p","uid":"{uid}"}},
+                "spec":{{"schedulerName":"default-scheduler","nodeName":"{node}","containers":[{{"name":"c"}}]}}}}"#
+        ))
+    };
+    // The old pod is bound, is being bound, or waits. The new one waits, or is bound.
+    for (old_node, is_assumed) in [("n", false), ("", true), ("", false)] {
+        for new_node in ["", "n"] {
+            let mut scheduler = Scheduler::new(Options::default(), Box::new(Counter(1)));
+            scheduler.put_node(&value(
+                r#"{"metadata":{"name":"n"},"status":{"allocatable":{"cpu":"1","memory":"1Gi","pods":"1"}}}"#,
+            ));
+            scheduler.put_pod(&pod("old", old_node));
+            let assumed = if is_assumed { scheduler.schedule(Instant(0), 1).pop() } else { None };
+            scheduler.put_pod(&pod("new", new_node));
+            match &scheduler.schedule(Instant(0), 2)[..] {
+                [Outcome::Assigned(assignment)] => assert!(new_node.is_empty() && assignment.uid.as_str() == "new"),
+                outcomes => assert!(outcomes.is_empty() && !new_node.is_empty()),
+            }
+            if let Some(Outcome::Assigned(stale)) = assumed {
+                scheduler.forget(&stale, Instant(0));
+            }
+            assert_eq!(scheduler.nodes().pods[0], 1);
+        }
+    }
+}
+
 #[test]
 fn reasons_are_counted_in_kube_schedulers_words() {
     let mut scheduler = Scheduler::new(Options::default(), Box::new(Counter(1)));

@@ -57,6 +57,15 @@ async def test_ranges_overlap_nothing_and_are_reused_after_their_release(manager
     assert await block_of(manager, "d") == 5
 
 
+@pytest.mark.parametrize("blocks", [2, 5], ids=["ends at 2^32", "goes beyond it"])
+async def test_no_range_has_the_invalid_last_id(manager: UserNamespaces, blocks: int) -> None:
+    for path in id_ranges.SUBORDINATE_FILES:
+        path.write_text(f"kubelet:{2**32 - 2 * IDS_PER_POD}:{blocks * IDS_PER_POD}\n")
+    assert await block_of(manager, "a") == 2**32 / IDS_PER_POD - 2
+    with pytest.raises(RuntimeCallError, match="no 65536 ids are free"):
+        await block_of(manager, "b")
+
+
 async def test_ranges_are_restored_from_sandboxes(manager: UserNamespaces, tmp_path: Path) -> None:
     (tmp_path / "agent/pods/rebooted").mkdir(parents=True)
     invalid = sandbox("twin", 4), sandbox("root", 0)

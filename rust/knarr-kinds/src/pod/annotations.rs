@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use knarr_pod::MIRROR;
 use knarr_schema::error::quote;
 use knarr_schema::path::Path;
-use knarr_schema::rules::Scope;
+use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
@@ -24,11 +24,13 @@ fn annotations(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
 
 /// Validates a Pod's annotations. Mirror pod and AppArmor annotations are immutable.
 pub fn validate_pod_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let metadata = scope.path.field("metadata");
-    let path = metadata.field("annotations");
-    if let Some(old) = scope.old {
-        let changed = annotations(old).filter(|(key, value)| annotation(scope.value, key) != Some(value));
-        let added = annotations(scope.value).filter(|(key, _)| annotation(old, key).is_none());
+    validate_annotations_at(scope.value, scope.old, &scope.path.field("metadata").field("annotations"), errors);
+}
+
+pub fn validate_annotations_at(pod: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    if let Some(old) = old {
+        let changed = annotations(old).filter(|(key, value)| annotation(pod, key) != Some(value));
+        let added = annotations(pod).filter(|(key, _)| annotation(old, key).is_none());
         for (key, verb) in changed.map(|(key, _)| (key, "remove or update")).chain(added.map(|(key, _)| (key, "add"))) {
             let what = match key {
                 MIRROR => "mirror pod annotation",
@@ -38,19 +40,19 @@ pub fn validate_pod_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>)
             errors.push(FieldError::forbidden(path.key(key).text(), format!("may not {verb} {what}")));
         }
     }
-    validate_annotation_values(scope, &path, errors);
+    validate_annotation_values(pod, old, path, errors);
 }
 
 /// Validates a pod template's annotations. As in Kubernetes, error paths omit `metadata`.
 pub fn validate_template_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    validate_annotation_values(scope, &scope.path.field("annotations"), errors);
+    validate_annotation_values(scope.value, scope.old, &scope.path.field("annotations"), errors);
 }
 
-fn validate_annotation_values(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let spec = scope.get("spec");
+fn validate_annotation_values(pod: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let spec = pod.get("spec").unwrap_or(&NULL);
     let mut containers: Option<BTreeSet<&str>> = None;
-    for (key, value) in annotations(scope.value) {
-        if scope.old.and_then(|old| annotation(old, key)) == Some(value) {
+    for (key, value) in annotations(pod) {
+        if old.and_then(|old| annotation(old, key)) == Some(value) {
             continue;
         }
         let invalid = |shown: &str, detail: &str| FieldError::invalid(path.key(key).text(), shown, detail);

@@ -4,9 +4,14 @@ use knarr_base::WallTime;
 use knarr_pod::NodeFeatures;
 use knarr_schema::behavior::{Behavior, Cluster, Refusal};
 use knarr_schema::error::quote;
-use knarr_schema::metadata;
+use knarr_schema::path::Path;
+use knarr_schema::rules::NULL;
+use knarr_schema::rules::meta::{validate_annotations, validate_annotations_size};
+use knarr_schema::rules::selector::validate_labels;
+use knarr_schema::{FieldError, metadata};
 use knarr_value::{Map, Str, TypeTable, Value, value};
 
+use super::annotations::validate_annotations_at;
 use crate::node_features::old_agent_objection;
 
 /// The labels that a pod gets from its node.
@@ -65,16 +70,8 @@ impl Behavior for PodBehavior {
         if subresource != "binding" {
             return Err(Refusal::Failed(format!("a pod has no {subresource} to create")));
         }
-        let kind = binding.str_at(&["target", "kind"]);
-        if !matches!(kind, "" | "Node") {
-            let kind = quote(kind);
-            let supported = "supported values: \"Node\", \"<empty>\"";
-            return Err(Refusal::Internal(format!("target.kind: Unsupported value: {kind}: {supported}")));
-        }
+        validate_binding(binding)?;
         let node = binding.str_at(&["target", "name"]);
-        if node.is_empty() {
-            return Err(Refusal::Internal("target.name: Required value".to_owned()));
-        }
         let name = metadata::name(pod);
         for (field, called) in [("uid", "UID"), ("resourceVersion", "ResourceVersion")] {
             let (given, stored) = (metadata::text(binding, field), metadata::text(pod, field));
@@ -100,6 +97,8 @@ impl Behavior for PodBehavior {
             return Err(Refusal::Conflict(why));
         }
         metadata::insert_in_order(types, SPEC, pod.make_map().entry("spec").make_map(), "nodeName", node);
+        let is_annotated = !metadata_field(binding, "annotations").is_empty();
+        let before = is_annotated.then(|| pod.clone());
         for field in ["labels", "annotations"] {
             let entries = binding.path(&["metadata", field]).and_then(Value::as_map);
             let entries = entries.into_iter().flat_map(Map::iter);
@@ -107,8 +106,43 @@ impl Behavior for PodBehavior {
         }
         pod.remove_path(&["status", "nominatedNodeName"]);
         mark_scheduled(types, pod.make_map().entry("status").make_map(), now);
-        Ok(())
+        before.map_or(Ok(()), |before| validate_merged_annotations(pod, &before))
     }
+}
+
+fn metadata_field<'v>(object: &'v Value, field: &str) -> &'v Value {
+    object.path(&["metadata", field]).unwrap_or(&NULL)
+}
+
+/// Validates a Binding's target, annotations and labels. Kubernetes reports their errors as an internal one.
+fn validate_binding(binding: &Value) -> Result<(), Refusal> {
+    let mut errors = Vec::new();
+    let kind = binding.str_at(&["target", "kind"]);
+    if !matches!(kind, "" | "Node") {
+        errors.push(FieldError::not_supported("target.kind", kind, &["Node", "<empty>"]));
+    }
+    if binding.str_at(&["target", "name"]).is_empty() {
+        errors.push(FieldError::required("target.name", ""));
+    }
+    let path = Path::ROOT.field("metadata");
+    validate_annotations(metadata_field(binding, "annotations"), &path.field("annotations"), &mut errors);
+    validate_labels(metadata_field(binding, "labels"), &path.field("labels"), &mut errors);
+    let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    match &messages[..] {
+        [] => Ok(()),
+        [only] => Err(Refusal::Internal(only.clone())),
+        all => Err(Refusal::Internal(format!("[{}]", all.join(", ")))),
+    }
+}
+
+/// Checks that a Binding's annotations change the pod only as an update could.
+fn validate_merged_annotations(pod: &Value, before: &Value) -> Result<(), Refusal> {
+    let parent = Path::ROOT.field("metadata");
+    let path = parent.field("annotations");
+    let mut errors = Vec::new();
+    validate_annotations_at(pod, Some(before), &path, &mut errors);
+    validate_annotations_size(metadata_field(pod, "annotations"), &path, &mut errors);
+    if errors.is_empty() { Ok(()) } else { Err(Refusal::Invalid(errors)) }
 }
 
 /// Sets labels or annotations. They stay sorted, so that an update without a change is recognized as such.

@@ -234,7 +234,13 @@ pub(crate) fn invalid_object_status(entry: &KindEntry, name: &str, errors: &[Fie
 /// Converts a refusal by a kind's behavior to a Status.
 pub(crate) fn refusal_status(entry: &KindEntry, subresource: &str, name: &str, refusal: Refusal) -> Status {
     match refusal {
-        Refusal::Invalid(errors) => invalid_object_status(entry, name, &errors),
+        Refusal::Invalid(errors) => match entry.compiled.subresource(subresource) {
+            // As in Kubernetes, the error is about the posted object, and has no name.
+            Some(posted) if subresource == "binding" => {
+                Status::invalid(&posted.group, &posted.kind, "", body::to_causes(&errors))
+            }
+            _ => invalid_object_status(entry, name, &errors),
+        },
         Refusal::BadRequest(why) => Status::bad_request(why),
         Refusal::Conflict(why) if !subresource.is_empty() => {
             let plural = format!("{}/{subresource}", entry.compiled.plural);

@@ -129,11 +129,17 @@ fn validate_common_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Validates the lowercased keys and the total size of annotations.
 pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let mut size = 0;
-    for (key, value) in value.entries() {
+    for (key, _) in value.entries() {
         for message in formats::validate_qualified_name(&key.to_lowercase()) {
             errors.push(FieldError::invalid(path.text(), &key[..], message));
         }
+    }
+    validate_annotations_size(value, path, errors);
+}
+
+pub fn validate_annotations_size(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let mut size = 0;
+    for (key, value) in value.entries() {
         size += key.len() + value.as_str().map_or(0, str::len);
     }
     if size > ANNOTATIONS_MAX {

@@ -1,4 +1,4 @@
-"""Goal: the CSINode follows a driver's volume limit. Method: the node and driver of test_csi.py."""
+"""Goal: the CSINode follows a driver's volume limit, and its Node. Method: the node and driver of test_csi.py."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.volumes.csi import manager, registry
+from knarr.agent.volumes.csi.node_info import announce
 from knarr.agent.volumes.empty_dir import EmptyDir
 from knarr.agent.volumes.errors import AttachLimitExceeded
-from knarr.client.resources import CSI_DRIVERS, CSI_NODES, VOLUME_ATTACHMENTS
+from knarr.client.resources import CSI_DRIVERS, CSI_NODES, NODES, VOLUME_ATTACHMENTS
 from knarr.conventions.csi_names import attachment_name
 from knarr.kits.tasks import Latch
 
@@ -38,6 +39,19 @@ async def test_a_volume_limit_is_refreshed_periodically(node: Node, monkeypatch:
     await node.client.patch(CSI_DRIVERS, node.name, {"spec": {"nodeAllocatableUpdatePeriodSeconds": 10}})
     await until(lambda: len(node.requests("NodeGetInfo")) > 2)
     assert await volume_limit(node) == 8
+
+
+@pytest.mark.parametrize("is_collected", [False, True])
+async def test_the_csi_node_belongs_to_a_recreated_node(node: Node, is_collected: bool) -> None:
+    await announce(node.client, node.name, {})
+    await node.client.delete(NODES, node.name)
+    if is_collected:
+        await node.client.delete(CSI_NODES, node.name)
+    await node.create(NODES)
+    await node.start_driver()
+    await test_csi.until_drivers(node, (node.name, "id"))
+    [owner] = (await node.client.get(CSI_NODES, node.name))["metadata"]["ownerReferences"]
+    assert owner["uid"] == (await node.client.get(NODES, node.name))["metadata"]["uid"]
 
 
 @pytest.mark.parametrize(("period", "code", "is_rejected"), [(3600, 8, True), (3600, 13, False), (None, 8, False)])
