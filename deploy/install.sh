@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs or upgrades knarr from a built package, with the system packages that a node needs. Starts no cluster.
 # usage: sh install.sh PACKAGE       the path or URL of a .deb (Debian, Ubuntu) or of a wheel (also Fedora, RHEL)
+#            --no-snapshot           on a master, do not save a snapshot first
 #        sh install.sh --uninstall   stops the cluster and removes knarr; keeps the data and the configuration
 set -eu
 caller=$PWD
@@ -10,6 +11,7 @@ cd "$(dirname "$script")/.."
 . deploy/lib/system.sh
 . deploy/lib/python.sh
 . deploy/lib/service.sh
+. deploy/lib/snapshot.sh
 cd "$caller"
 
 # Where a wheel goes. deploy/packaging/deb.py has the layout of the .deb.
@@ -19,10 +21,23 @@ COMMAND=/usr/local/bin/knarr
 # On RHEL and its rebuilds, sudo does not search /usr/local/bin.
 SUDO_COMMAND=/usr/bin/knarr
 UNIT=/usr/local/lib/systemd/system/knarr.service
+DEB_VENV=/usr/lib/knarr
+DATA_DIR=/var/lib/knarr
 
-deb_is_installed() { [ -e /usr/lib/knarr/pyvenv.cfg ]; }
+deb_is_installed() { [ -e $DEB_VENV/pyvenv.cfg ]; }
 wheel_is_installed() { [ "$(readlink $COMMAND)" = $VENV/bin/knarr ]; }
 reject_switch() { fail "knarr is already installed from a $1" "first run sh $0 --uninstall, which keeps the data"; }
+
+# prepare_upgrade PREFIX: call it once the package is known to fit this host
+prepare_upgrade() {
+    [ -n "$(masters_of "$1" $DATA_DIR)" ] || return 0
+    if [ ! -e "$1/bin/knarr" ]; then
+        say "warning: no snapshot of the existing cluster is saved, because no knarr is installed that could do it"
+        return
+    fi
+    is_master=1
+    [ -n "$no_snapshot" ] || save_snapshots "$1" $DATA_DIR
+}
 
 install_deb() {
     [ "$(package_manager)" = apt-get ] || fail "a .deb needs Debian or Ubuntu" "install the wheel instead"
@@ -31,6 +46,7 @@ install_deb() {
     architecture=$(dpkg --print-architecture)
     [ "$(dpkg-deb --field "$1" Architecture)" = "$architecture" ] ||
         fail "$package is for another architecture" "use the package for $architecture"
+    prepare_upgrade $DEB_VENV
     # The network is used only if a dependency is missing.
     if ! plan=$(apt_install --simulate "$1" 2>&1) || echo "$plan" | grep '^Inst ' | grep -qv '^Inst knarr '; then
         apt_update
@@ -46,6 +62,7 @@ install_wheel() {
     knarr-*_"$(uname -m)".whl) ;;
     *) fail "$package is not a knarr wheel for $(uname -m)" "pip needs the wheel's original file name" ;;
     esac
+    prepare_upgrade $VENV
     # shellcheck disable=SC2119
     runtime_packages
     # An upgrade of the distribution may have removed the environment's Python.
@@ -86,7 +103,13 @@ uninstall() {
     say "knarr is removed; its data, its configuration and the system packages are kept"
 }
 
+is_master='' no_snapshot='' snapshots=''
+for argument do
+    shift
+    if [ "$argument" = --no-snapshot ]; then no_snapshot=1; else set -- "$@" "$argument"; fi
+done
 [ $# = 1 ] || usage_error "$0" "expected one package, or --uninstall"
+[ "$no_snapshot:$1" != 1:--uninstall ] || usage_error "$0" "--no-snapshot needs a package"
 package=$1
 name=$(basename -- "${package%%\?*}")
 case $name in
@@ -118,4 +141,9 @@ case $name in
 *) install_wheel "$file" ;;
 esac
 recommended_packages
-say "knarr is installed. Start a cluster with \`knarr init\`, or add this host to one with \`knarr join\`."
+if [ -n "$is_master" ]; then
+    say "knarr is installed."
+    say_way_back "$0"
+else
+    say "knarr is installed. Start a cluster with \`knarr init\`, or add this host to one with \`knarr join\`."
+fi

@@ -18,7 +18,7 @@ not() { ! "$@"; }
 start() { offline knarr up --detach --runtime hollow --node-ip 127.0.0.1; }
 has_data() { [ "$(offline knarr get configmap kept -o 'jsonpath={.data.key}')" = value ]; }
 rejected() {
-    not sh install.sh "$1" 2>/tmp/error
+    not offline sh install.sh "$1" 2>/tmp/error
     grep "^error: .*$2" /tmp/error
 }
 is_removed() {
@@ -48,6 +48,7 @@ rejected /tmp/damaged.deb 'could not install'
 rejected "$wheel" 'already installed from a .deb'
 offline sh install.sh "$deb"
 has_data
+knarr snapshot verify /var/lib/knarr/before-upgrade/*.snapshot
 dpkg --remove knarr
 is_removed
 offline dpkg --install "$deb"
@@ -66,7 +67,8 @@ head -c 1000000 "$wheel" >"/tmp/$wheel"
 rejected "/tmp/$wheel" 'could not install'
 has_data
 rm /opt/knarr/venv/lib/python*/site-packages/knarr/_core*.so # the same version must be installed again
-offline sh install.sh "$wheel"
+rejected "$wheel" 'no snapshot could be saved'
+offline sh install.sh --no-snapshot "$wheel"
 has_data
 sh install.sh --uninstall
 is_removed
