@@ -84,7 +84,10 @@ class Store:
         for an embedded store."""
 
     def raise_level(self) -> None:
-        """Make a single embedded member raise its feature level now, not after its next write. Raises OSError."""
+        """Give a new embedded store its feature level now, not after its first write. Raises OSError."""
+    def finish_upgrade(self) -> None:
+        """Raise the feature level to the highest that all masters support, unless one is missing. `standing` shows the
+        result. Raises OSError."""
     def step_down(self) -> None:
         """Ask another master to lead, because this one is about to stop. `standing` shows the result."""
     def expect_masters(self, names: list[str]) -> None:
@@ -97,7 +100,7 @@ class Store:
     def members(self) -> tuple[str, list[dict[str, Any]]]:
         """The cluster's id and its members: id, name, address, voter, leads, heard (whether it responded lately;
         followers know this only of the leader), lag (how many entries it is behind; None if this member does not
-        lead)."""
+        lead), level (the highest feature level that it supports; None while it is not connected)."""
 
     def add_member(self, name: str, address: str) -> bytes:
         """Add a member and return its invitation. The member does not vote until it has caught up. Repeating the call
@@ -752,6 +755,15 @@ class Dns:
         self, namespace: str, name: str, endpoints: Sequence[tuple[str, str, Sequence[tuple[str, str, int]]]]
     ) -> None:
         """A headless Service, whose name resolves to its endpoints: (address, hostname, ports)."""
+
+    def put_healthy_first(
+        self,
+        namespace: str,
+        name: str,
+        healthy: Sequence[tuple[str, str, Sequence[tuple[str, str, int]]]],
+        others: Sequence[tuple[str, str, Sequence[tuple[str, str, int]]]],
+    ) -> None:
+        """A headless Service whose name leads to `healthy`. Only queries from `others` get those too."""
 
     def put_external(self, namespace: str, name: str, target: str) -> None:
         """A Service that is an alias of another name."""

@@ -23,7 +23,7 @@ GROUPS: Final = {
     "Start and stop": "up status down check notify",
     "Run applications": "compose image plan apply get logs exec why history undo ingress tenant dashboard",
     "Add and remove hosts": "init join token leave host member ranges",
-    "Protect and repair": "volume snapshot certs keys secrets store recover reset",
+    "Protect and repair": "volume snapshot upgrade certs keys secrets store recover reset",
     "Advanced": "unit loglevel envtest load server controllers scheduler agent",
 }
 #: These work on any system, as kubectl's commands do. All others manage or measure a Linux host.

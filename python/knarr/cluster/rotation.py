@@ -192,7 +192,8 @@ class RotationDriver:
         identity.save_id(self.config)
         if state is None or state.stage == RETIRED:
             if not self.config.store and get_members(self.config)["standing"]["level"] < ROTATION_LEVEL:
-                raise Refusal("a master runs an older version of knarr", "upgrade all masters first")
+                hint = "upgrade all masters, and run `knarr upgrade finish`"
+                raise Refusal("the rotation of keys is held back while masters can run an older version", hint)
             with lock_directory(self.config.paths.data_dir):
                 first = keyring.first_stage(self.config.paths.pki, keys or KEYS, state)
             state = self._publish(state, first)

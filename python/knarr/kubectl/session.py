@@ -25,6 +25,7 @@ from knarr.kits.objects import Object as Object
 from knarr.kubectl import kuberc
 from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Flags
+from knarr.kubectl.held_kinds import why_held_back
 from knarr.values import duration_seconds
 
 T = TypeVar("T")
@@ -305,7 +306,8 @@ class Session:
         if found is None:
             name, _, group = word.partition(".")
             where = f' in group "{group}"' if group else ""
-            raise CommandError(f'the server doesn\'t have a resource type "{name}"{where}')
+            message = f'the server doesn\'t have a resource type "{name}"{where}'
+            raise CommandError("\n".join(filter(None, (message, why_held_back(word, self.get)))))
         return found
 
     def kind_of(self, item: Object, source: str = "") -> ServedResource:
@@ -315,7 +317,7 @@ class Session:
         if found is None:
             where = f'resource mapping not found for name: "{(item.get("metadata") or {}).get("name") or ""}" '
             where += f'namespace: "{(item.get("metadata") or {}).get("namespace") or ""}" from "{source}": '
-            hint = "ensure CRDs are installed first"
+            hint = why_held_back(kind, self.get) or "ensure CRDs are installed first"
             raise CommandError(f'{where}no matches for kind "{kind}" in version "{version}"\n{hint}')
         return found
 

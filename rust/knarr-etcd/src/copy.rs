@@ -81,7 +81,9 @@ pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError
     }
     // Merge the spaces by revision. Records of both may have the same revision.
     records.sort_by_key(|(_, record)| record.mod_revision);
-    EtcdThread::start()?.handle.block_on(write_records(records, newest, options))
+    // The copy must not finish an upgrade. Only a new store has no feature level yet.
+    let level = Some(from.standing().level).filter(|level| *level > 0).unwrap_or(options.level);
+    EtcdThread::start()?.handle.block_on(write_records(records, newest, &Options { level, ..options.clone() }))
 }
 
 fn put(key: &Bytes, value: &Bytes) -> RequestOp {

@@ -13,6 +13,8 @@ pub struct Master {
     pub name: String,
     pub address: String,
     pub leads: bool,
+    /// The highest feature level that it supports.
+    pub level: u32,
 }
 
 /// This master's view of the running masters and of its own state.
@@ -64,11 +66,12 @@ fn member_id_of(name: &str) -> MemberId {
 impl Group {
     pub fn list_masters(&self) -> Vec<Master> {
         let leads = |name: &String| self.leader.as_ref().is_some_and(|(leader, _)| leader == name);
-        let master = |(name, (address, _)): (&String, &(String, u32))| Master {
+        let master = |(name, (address, level)): (&String, &(String, u32))| Master {
             id: member_id_of(name),
             name: name.clone(),
             address: address.clone(),
             leads: leads(name),
+            level: *level,
         };
         self.masters.iter().map(master).collect()
     }

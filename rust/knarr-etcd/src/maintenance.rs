@@ -10,7 +10,7 @@ use knarr_store::{KeySpace, StoreError};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::api::{RequestOp, TxnRequest};
+use crate::api::{Compare, CompareResult, CompareTarget, RequestOp, TargetUnion, TxnRequest};
 use crate::client::CallError;
 use crate::preflight::encode_marker;
 use crate::shared::Shared;
@@ -53,7 +53,6 @@ impl Shared {
             if !self.standing.borrow().leads {
                 continue;
             }
-            self.raise_feature_level().await;
             // Compact etcd from the leader, as kube-apiserver does. This also affects etcd's other users.
             if let Some(revision) = due.filter(|_| compacted.elapsed() >= self.options.history) {
                 // If etcd does not respond, the next compaction makes up for this one.
@@ -118,17 +117,21 @@ impl Shared {
         self.client.compact(COMPACT_TIMEOUT, revision).await.map_err(StoreError::from)
     }
 
-    /// Raises the feature level once every master runs and supports a higher one.
-    async fn raise_feature_level(&self) {
-        let (level, supported, term) = {
+    /// Raises the feature level if every master runs and supports a higher one.
+    pub async fn finish_upgrade(self: &Arc<Self>) -> Result<(), StoreError> {
+        self.barrier().await?;
+        let (level, supported) = {
             let group = self.group.lock();
-            let supported = group.supported_level().unwrap_or(0);
-            (group.level, supported, group.leader.as_ref().map_or(0, |(_, term)| term.0))
+            (group.level, group.supported_level().unwrap_or(0))
         };
         if supported <= level {
-            return;
+            return Ok(());
         }
-        let put = RequestOp::put(self.layout.cluster_key(), encode_marker(&self.options.cluster, supported), 0);
-        let _ = self.client.txn(TxnRequest::if_created_at(self.layout.leader_key(), term, put)).await;
+        // The comparison keeps this write from lowering a level that another master has just raised.
+        let (key, marker) = (self.layout.cluster_key(), |level| encode_marker(&self.options.cluster, level));
+        let present = TargetUnion::Value(marker(level));
+        let compare = vec![Compare::new(key.clone(), CompareResult::Equal, CompareTarget::Value, present)];
+        self.client.txn(TxnRequest { compare, success: vec![RequestOp::put(key, marker(supported), 0)] }).await?;
+        self.barrier().await.map(|_| ())
     }
 }

@@ -170,6 +170,12 @@ impl EtcdStore {
         self.shared.group.lock().expected = Some(names);
     }
 
+    /// Raises the feature level to the highest that all masters support. Does nothing while one is not running.
+    pub fn finish_upgrade(&self) -> BoxFuture<Result<(), StoreError>> {
+        let shared = self.shared.clone();
+        self.run_on_worker(async move { shared.finish_upgrade().await })
+    }
+
     /// The members of etcd, with their health.
     pub fn members(&self) -> BoxFuture<Vec<Member>> {
         let shared = self.shared.clone();

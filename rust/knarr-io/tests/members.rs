@@ -283,7 +283,7 @@ async fn a_saved_snapshot_and_a_lone_survivor_begin_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_upgraded_one_by_one_and_go_back_until_all_know_more() {
+async fn members_are_upgraded_one_by_one_and_go_back_until_the_upgrade_is_finished() {
     let mut group = Group::of(3, "level").await;
     let level = knarr_replica::LEVEL;
     let open = |group: &mut Group, at: usize, level: u32| {
@@ -301,10 +301,24 @@ async fn members_are_upgraded_one_by_one_and_go_back_until_all_know_more() {
     group.any().unwrap().txn(put(SPACE, "a", "1")).await.unwrap();
     open(&mut group, 1, level).unwrap();
     group.settled().await;
-    // All members are newer: the level rises, and a downgrade is no longer possible.
+    // All members are newer, and can still go back. One that is down may be doing so.
     open(&mut group, 1, level + 1).unwrap();
     open(&mut group, 2, level + 1).unwrap();
+    let supported = |store: &LocalStore| knarr_replica::supported_level(&store.members().1);
+    until("all are known to be newer", || group.up().iter().all(|store| supported(store) == Some(level + 1))).await;
     group.settled().await;
+    group.any().unwrap().txn(put(SPACE, "b", "1")).await.unwrap();
+    group.stores[2].take().unwrap().close();
+    until("one is known to be down", || group.up().iter().all(|store| supported(store).is_none())).await;
+    group.any().unwrap().finish_upgrade().await.unwrap();
+    open(&mut group, 2, level).unwrap();
+    group.settled().await;
+    assert!(group.up().iter().all(|store| store.level() == level));
+    // Any member can finish the upgrade. Then a downgrade is no longer possible.
+    open(&mut group, 2, level + 1).unwrap();
+    until("all are known to be newer", || group.up().iter().all(|store| supported(store) == Some(level + 1))).await;
+    group.settled().await;
+    group.up().iter().find(|store| !store.standing().leads).unwrap().finish_upgrade().await.unwrap();
     until("the level has risen", || group.up().iter().all(|store| store.level() == level + 1)).await;
     let refused = open(&mut group, 2, level).err().map(|error| error.to_string()).unwrap_or_default();
     assert!(refused.contains("start the newer version again"), "{refused}");

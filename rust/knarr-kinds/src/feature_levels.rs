@@ -1,5 +1,5 @@
-//! The fields and values that masters of an earlier release drop, reject or do not know. They are held back until all
-//! masters have been upgraded. What a user wrote is rejected; what a component reports, or a default sets, is dropped.
+//! The fields and values that masters of an earlier release drop, reject or do not know. They are held back until the
+//! upgrade is finished. What a user wrote is rejected; what a component reports, or a default sets, is dropped.
 
 use knarr_schema::Natives;
 use knarr_schema::gates::Action::{self, Drop, Reject, RejectValue};

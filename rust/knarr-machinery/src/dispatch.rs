@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use knarr_base::{BorrowedFuture, BoxFuture};
+use knarr_schema::gates::NEEDS_UPGRADE;
 
 use crate::counters;
 use crate::encode::answer;
@@ -63,7 +64,8 @@ impl Machinery {
             // Catch up first: a member that lags behind must not report existing objects as missing.
             self.barrier().await?;
             if self.store.standing().level.max(self.store.machine().level()) < compiled.feature_level {
-                return Err(Status::no_such_path());
+                let missing = Status::no_such_path();
+                return Err(Status { message: format!("{missing}: {} {NEEDS_UPGRADE}", compiled.plural), ..missing });
             }
         }
         if let (Some(creates), Verb::Create) = (&compiled.creates, request.verb) {

@@ -11,10 +11,12 @@ mod recovery;
 mod replica;
 
 pub use recovery::{create_from_snapshot, recover};
-pub use replica::{FatalError, MemberStatus, OpenError, Options, Replica, ReplicaOutput, write_snapshot};
+pub use replica::{
+    FatalError, MemberStatus, OpenError, Options, Replica, ReplicaOutput, supported_level, write_snapshot,
+};
 
 /// The highest feature level that this build understands. A new format is not written to the log or to a snapshot until
-/// all members report the level that introduced it.
+/// the members have agreed on the level that introduced it.
 ///
 /// | level | brought                                                                                          |
 /// | ---   | ---                                                                                              |

@@ -103,6 +103,15 @@ pub struct MemberStatus {
     pub is_active: bool,
     /// The number of entries by which it lags behind; None if this member does not lead.
     pub lag: Option<u64>,
+    /// The highest feature level that it supports; None while it is not connected.
+    pub level: Option<u32>,
+}
+
+/// The highest feature level that all of these members support. None while one is not connected, because it may return
+/// with an older release.
+#[must_use]
+pub fn supported_level(members: &[MemberStatus]) -> Option<u32> {
+    members.iter().map(|member| member.level).min().flatten()
 }
 
 /// The progress of catching up after a start or a long time without a leader. A member does not serve until it has
@@ -128,7 +137,7 @@ pub struct Replica<R> {
     ticks: u64,
     /// When this member starts an election, after the leader has closed its connection.
     campaign_at: Option<u64>,
-    /// The feature levels that the members have reported.
+    /// The feature levels that the connected members have reported.
     levels: BTreeMap<MemberId, u32>,
     /// Whether a snapshot is being written.
     writing: bool,
@@ -270,6 +279,7 @@ impl<R> Replica<R> {
     /// Handles a closed connection. If it was the leader's, it schedules an early election, staggered between the
     /// voters to avoid split votes.
     pub fn report_disconnect(&mut self, member: MemberId) {
+        self.levels.remove(&member);
         if self.group.leader() != Some(member) || self.group.is_leader() {
             return;
         }
@@ -345,14 +355,13 @@ impl<R> Replica<R> {
         }
     }
 
-    /// The command that raises the feature level, if all members support a higher one.
-    fn level_upgrade_command(&self) -> Option<Command> {
-        let me = self.group.identity().id;
-        let known = |member: &Member| {
-            if member.id == me { Some(self.options.level) } else { self.levels.get(&member.id).copied() }
-        };
-        let lowest = self.membership().members.iter().map(|member| known(member).unwrap_or(0)).min()?;
-        (lowest > self.machine.level()).then_some(Command::Level { level: lowest })
+    /// The command that gives a new store its first feature level. Only the store's owner raises it further, because
+    /// older releases cannot open the data afterwards.
+    fn first_level_command(&self) -> Option<Command> {
+        if self.machine.level() > 0 {
+            return None;
+        }
+        supported_level(&self.members()).filter(|level| *level > 0).map(|level| Command::Level { level })
     }
 
     /// Does all pending work: sends, writes, syncs, applies.
@@ -360,10 +369,10 @@ impl<R> Replica<R> {
     /// Errors: [`FatalError`]: this member must not be used any more.
     pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<ReplicaOutput<R>, FatalError> {
         let mut output = self.run_round(net)?;
-        // Raise the feature level here and not in `tick`, because an idle single member gets no ticks.
+        // Set the feature level here and not in `tick`, because an idle single member gets no ticks.
         if self.group.is_established_leader()
             && self.proposals.is_empty()
-            && let Some(raise) = self.level_upgrade_command()
+            && let Some(raise) = self.first_level_command()
             && let Ok(command) = encode_command(&raise)
         {
             self.proposals.submit_internal(&mut self.group, self.ticks, command);
@@ -483,7 +492,8 @@ impl<R> Replica<R> {
             let is_active = member.id == me || silent.is_some_and(|ticks| ticks <= SILENT_TICKS_MAX);
             let lag =
                 progress.filter(|_| self.group.is_leader()).map(|progress| last.0 - progress.matched.0.min(last.0));
-            MemberStatus { member: member.clone(), leads: leader == Some(member.id), is_active, lag }
+            let level = if member.id == me { Some(self.options.level) } else { self.levels.get(&member.id).copied() };
+            MemberStatus { member: member.clone(), leads: leader == Some(member.id), is_active, lag, level }
         };
         self.membership().members.iter().map(status).collect()
     }

@@ -12,7 +12,8 @@ use crate::error::FieldError;
 use crate::path::Path;
 
 /// The end of an error message about something that needs a higher feature level.
-pub const NEEDS_UPGRADE: &str = "cannot be used until all masters have been upgraded";
+pub const NEEDS_UPGRADE: &str =
+    "cannot be used until all masters have been upgraded and `knarr upgrade finish` has been run";
 
 /// The level of a field whose feature gate is off. No cluster reaches it.
 const NEVER: u32 = u32::MAX;

@@ -12,6 +12,6 @@ mod model;
 mod world;
 
 pub use disk::SimDisk;
-pub use group::{GroupBug, GroupReport, run_fail_over, run_group, run_group_verbose};
+pub use group::{GroupBug, GroupReport, run_fail_over, run_group, run_group_verbose, run_upgrade};
 pub use model::Model;
 pub use world::{Bug, Report, run, run_losing_power_at, run_with_bug};

@@ -42,6 +42,15 @@ fn seeds_of_found_bugs_hold() {
 }
 
 #[test]
+fn members_can_go_back_until_the_upgrade_is_finished() {
+    let mut sum = GroupReport::default();
+    for seed in 0..40 {
+        sum += knarr_sim::run_upgrade(seed, [1, 3, 3, 5][seed as usize % 4]).unwrap_or_else(|why| panic!("{why}"));
+    }
+    assert!(sum.downgrades > 20, "{sum:?}");
+}
+
+#[test]
 fn a_seed_gives_the_same_life_twice() {
     for seed in 0..8 {
         assert_eq!(run_group(seed, 3, GroupBug::None), run_group(seed, 3, GroupBug::None));

@@ -6,13 +6,14 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import tarfile
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr._core import LogExport
+from knarr._core import FEATURE_LEVEL, LogExport
 from knarr.agent.local_volumes import LocalVolumes, VolumeUnavailable
 from knarr.cluster.config import load
 from knarr.cluster.identity import cluster_id
@@ -26,6 +27,8 @@ from tests.support.clusters import KNARR, ROOT, Cluster, eventually, free_port, 
 from tests.support.etcds import Etcd, etcd
 
 RELEASES = sorted(each.stem for each in ROOT.glob("tests/compatibility/interface/[0-9]*.txt"))
+TABLE = (ROOT / "docs/reference/compatibility.md").read_text()
+LEVELS = {release: int(level) for release, level in re.findall(r"^\| ([\d.]+) \| `\w+` \| (\d+)", TABLE, re.MULTILINE)}
 PUTS_MAX = 128  # in one transaction of etcd
 KINDS_MIN = 17  # of 0.1; shows that the comparison is not empty
 
@@ -91,6 +94,21 @@ def check_encryption(master: Cluster, release: str) -> None:
     assert {form for form, count in counts.items() if count} == {"plain" if release in RELEASES[:2] else "currentKey"}
 
 
+def check_upgrade(master: Cluster, release: str) -> None:
+    """The release's feature level stays, which is no fault, until the upgrade is finished."""
+    level = LEVELS[release]
+    assert get(master, "/knarr/v1/members")["standing"]["level"] == level
+    if level == FEATURE_LEVEL:
+        return
+    status = run(KNARR, "status", "--data-dir", master.data_dir)
+    assert f"level {FEATURE_LEVEL} follows in 3d, or on `knarr upgrade finish`" in status.out, status
+    assert ("held back   the encryption of Secrets" in status.out) == (level < 5)
+    assert "upgrade" not in status.err
+    done = run(KNARR, "upgrade", "finish", "--data-dir", master.data_dir)
+    assert (done.code, done.out) == (0, f"the feature level has risen from {level} to {FEATURE_LEVEL}\n"), done
+    assert "upgrade" not in master.status()["cluster"]
+
+
 def check_raft_ca(master: Cluster, directory: Path) -> None:
     config, address = load(str(master.data_dir)), f"{ADDRESS}:{master.port + 1}"
     host_certificates.ensure_certificate(
@@ -110,6 +128,7 @@ def test_a_data_directory_opens_whole(release: str, tmp_path: Path) -> None:
         check_objects(master, tmp_path / "embedded.json")
         check_rules(master)
         check_encryption(master, release)
+        check_upgrade(master, release)
         check_raft_ca(master, tmp_path)
 
 
@@ -126,6 +145,7 @@ def test_a_snapshot_file_is_restored_whole(release: str, tmp_path: Path) -> None
         check_objects(master, tmp_path / "snapshot.json")
         check_rules(master)
         check_encryption(master, release)
+        check_upgrade(master, release)
         check_raft_ca(master, tmp_path)
 
 
@@ -150,6 +170,7 @@ def test_an_etcd_prefix_opens_whole(release: str, tmp_path: Path) -> None:
             check_objects(master, tmp_path / "etcd.json", loaded)
             check_rules(master)
             check_encryption(master, release)
+            check_upgrade(master, release)
 
 
 @pytest.mark.parametrize("release", RELEASES[2:])

@@ -81,11 +81,12 @@ def group(tmp_path: Path) -> Iterator[list[Member]]:
 def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
     first, second, third = group
     fill(first)
-    with pytest.raises(Conflict, match="older version"):
+    with pytest.raises(Conflict, match="`knarr upgrade finish`"):
         second.manager.enable()
     first.stop()
     first.start()
-    eventually(lambda: second.store.standing()["level"] >= manager.ENCRYPTION_FEATURE_LEVEL)
+    eventually(lambda: second.store.standing()["serves"] and all(each["level"] for each in second.store.members()[1]))
+    second.store.finish_upgrade()
     assert second.manager.enable()
     old = second.finished()["key"]
     assert [holders(each.directory, PLAIN) for each in group] == [[], [], []]

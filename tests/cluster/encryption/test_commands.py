@@ -44,6 +44,9 @@ def test_an_old_cluster_is_encrypted_as_documented(tmp_path: Path) -> None:
         assert holders(master.data_dir, STORED)
         done = run(KNARR, "secrets", "rotate", *here)
         assert done.code == 1 and "knarr secrets enable" in done.err
+        done = run(KNARR, "secrets", "enable", *here)
+        assert done.code == 1 and "`knarr upgrade finish`" in done.err
+        assert run(KNARR, "upgrade", "finish", *here).code == 0
         enabled, rotated, status = documented(master, 0, keys)
         assert enabled.out != rotated.out == status.out
         assert "0 with older ones, 0 plain" in status.out and "node-1: up to date" in status.out

@@ -17,10 +17,13 @@ from typing import Any
 
 import pytest
 from knarr import _core
+from knarr.apiserver import upgrade
+from knarr.apiserver.local import CONTROL_PLANE
 
 from tests.support.clusters import KNARR, Cluster, Done, cluster, eventually, free_port, run
 from tests.support.etcds import Etcd, certificates, etcd
 from tests.support.polling import DEADLINE_SECONDS
+from tests.unit.cluster.test_upgrade_countdown import DAY, api_on, days_left, let_pass
 
 
 @pytest.fixture(scope="module")
@@ -56,26 +59,60 @@ def test_a_cluster_works_on_an_external_etcd(server: Etcd, tmp_path: Path) -> No
         made.ok("rollout", "status", "deployment/web", "--timeout=120s")
 
 
-def test_the_feature_level_rises_when_the_last_old_master_is_removed(server: Etcd, tmp_path: Path) -> None:
-    def connect(name: str, level: int) -> _core.Store:
+def test_the_feature_level_rises_when_the_upgrade_is_finished(server: Etcd, tmp_path: Path) -> None:
+    def settings(name: str, level: int, prefix: str) -> dict:
         tls = server.folder / "ca.crt", (server.folder / "etcd.crt", server.folder / "etcd.key")
-        where = {"members": server.members, "prefix": "/levels", "tls": tls}
-        return _core.Store.connect(
-            where | {"cluster": "c", "known": False, "name": name, "address": "127.0.0.1:1", "level": level}
-        )
+        where = {"members": server.members, "prefix": prefix, "tls": tls}
+        return where | {"cluster": "c", "known": False, "name": name, "address": "127.0.0.1:1", "level": level}
+
+    def connect(name: str, level: int) -> _core.Store:
+        return _core.Store.connect(settings(name, level, "/levels"))
 
     before = _core.FEATURE_LEVEL - 1
     with contextlib.closing(connect("old", before)) as old, contextlib.closing(connect("new", before + 1)) as new:
         assert new.standing()["level"] == before
+        new.expect_masters(["old", "new"])
+        new.finish_upgrade()
         old.close()
+        eventually(lambda: [each["level"] for each in new.members()[1]] == [before + 1])
+        new.finish_upgrade()
+        assert new.standing()["level"] == before
+        new.save(tmp_path / "held")
         new.expect_masters(["new"])
-        eventually(lambda: new.standing()["level"] == before + 1)
+        new.finish_upgrade()
+        assert new.standing()["level"] == before + 1
         new.save(tmp_path / "saved")
     with pytest.raises(OSError, match="needs a newer version"):
         connect("old", before)
     _core.Store.restore(tmp_path / "store", tmp_path / "saved", "m", "127.0.0.1:1")
     with pytest.raises(OSError, match="start the newer version again"):
         _core.Store.open(tmp_path / "store", level=before)
+
+    # Neither a snapshot nor a copy finishes an upgrade.
+    _core.Store.restore(tmp_path / "held-store", tmp_path / "held", "m", "127.0.0.1:1")
+    with contextlib.closing(_core.Store.open(tmp_path / "held-store")) as held:
+        held.raise_level()
+        held.copy(settings("copy", before + 1, "/copy"))
+    _core.Store.connect(settings("copy", before, "/copy")).close()
+
+
+def test_an_upgrade_on_etcd_is_finished_after_three_days_of_all_masters(server: Etcd) -> None:
+    tls = server.folder / "ca.crt", (server.folder / "etcd.crt", server.folder / "etcd.key")
+    where = {"members": server.members, "prefix": "/countdown", "tls": tls, "cluster": "c", "known": False}
+    where |= {"name": "a", "address": "127.0.0.1:1"}
+    _core.Store.connect(where | {"level": _core.FEATURE_LEVEL - 1}).close()
+    store = _core.Store.connect(where)
+    with api_on(store) as local:
+        node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "down", "labels": {CONTROL_PLANE: ""}}}
+        local.create(node)
+        let_pass(DAY, store, local)
+        assert (upgrade.describe(store, local)["absentMasters"], days_left(store, local)) == (["down"], 3)
+        local.request("delete", "", "v1", "nodes", name="down")
+        let_pass(2 * DAY, store, local)
+        assert (store.standing()["level"], days_left(store, local)) == (_core.FEATURE_LEVEL - 1, 1)
+        store.expect_masters([])  # The server does this too, within a second.
+        let_pass(DAY, store, local)
+        assert store.standing()["level"] == _core.FEATURE_LEVEL
 
 
 def create_and_await_pods(made: Cluster, name: str) -> None:

@@ -15,7 +15,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from knarr import _core
 
 from tests.cluster.backup.test_old_stores import load_keys, master_in, unpack
 from tests.cluster.encryption.files import holders
@@ -135,7 +134,7 @@ def test_an_old_cluster_on_etcd_is_encrypted_and_moves(server: Etcd, group: Grou
     load_keys(server, tmp_path / "etcd-keys.json")
     master = master_in(tmp_path / "etcd")
     knarr(master, "up", "--detach", "--port", str(master.port), *server.flags)
-    eventually(lambda: master.status()["cluster"]["standing"]["level"] == _core.FEATURE_LEVEL)
+    knarr(master, "upgrade", "finish")
     knarr(master, "keys", "rotate", "--pause")
     assert "finish `knarr keys rotate` first" in knarr(master, "secrets", "enable", code=1).err
     knarr(master, "keys", "rotate")

@@ -1,5 +1,5 @@
-"""Goal: nothing is stored that an older master would drop or reject, until the last one is gone. Method: a real server
-whose store is kept at feature level 5 by a member that never reports."""
+"""Goal: nothing is stored that an older master would drop or reject, until the upgrade is finished. Method: a real
+server whose store is kept at feature level 5 by a member that never reports."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from knarr.api import all_kinds
 from knarr.apiserver import ApiServer
 from knarr.errors import Invalid, NotFound
 
-from tests.support.clusters import eventually, free_port
+from tests.support.clusters import KNARR, eventually, free_port, run
 
 NEW_KINDS = [kind for kind in all_kinds() if kind.feature_level == 6 and not kind.virtual]
 CONTAINER = {"name": "c", "image": "i"}
@@ -93,13 +93,21 @@ def test_python_keeps_no_copy_of_the_compiled_rules(mixed: Cluster) -> None:
 def test_new_kinds_are_not_served(mixed: Cluster) -> None:
     assert (len(NEW_KINDS), discovered(server_of(mixed))) == (6, [])
     for kind in NEW_KINDS:
-        with pytest.raises(NotFound):
+        with pytest.raises(NotFound, match="`knarr upgrade finish`"):
             server_of(mixed).local.request("list", kind.group, kind.version, kind.plural)
+
+
+def test_kubectl_says_why_a_new_kind_is_missing(mixed: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "bundle.yaml"
+    file.write_text("{apiVersion: certificates.k8s.io/v1, kind: ClusterTrustBundle, metadata: {name: b}}")
+    for arguments in (("get", "clustertrustbundles"), ("apply", "-f", file), ("get", "mutatingadmissionpolicy")):
+        done = run(KNARR, *arguments, "--kubeconfig", mixed.kubeconfig)
+        assert done.code == 1 and "`knarr upgrade finish`" in done.err, done
 
 
 @pytest.mark.parametrize("field", HELD)
 def test_new_fields_and_values_are_rejected(mixed: Cluster, field: str) -> None:
-    with pytest.raises(Invalid, match="until all masters have been upgraded") as rejected:
+    with pytest.raises(Invalid, match="until all masters have been upgraded and `knarr upgrade finish`") as rejected:
         mixed.client.create(HELD[field])
     assert f"{field}: Forbidden" in str(rejected.value)
 
@@ -121,10 +129,14 @@ def test_controllers_work_without_the_new_kinds(mixed: Cluster) -> None:
         mixed.client.patch(created, {"spec": {"template": {"spec": {"hostnameOverride": "h"}}}})
 
 
-def test_everything_is_served_once_the_old_master_is_gone(tmp_path: Path) -> None:
+def test_everything_is_served_once_the_upgrade_is_finished(tmp_path: Path) -> None:
     with mixed_cluster(tmp_path, ()) as cluster:
         server = server_of(cluster)
         server.store.remove_member(next(each["id"] for each in server.store.members()[1] if each["name"] == "old"))
+        http = cluster.client.http
+        assert http.call("GET", "/knarr/v1/members")["upgrade"]["level"] == 5
+        assert http.call("POST", "/knarr/v1/upgrade/finish", body={}) == {"previousLevel": 5, "level": 6}
+        assert "upgrade" not in http.call("GET", "/knarr/v1/members")
         eventually(lambda: len(discovered(server)) == len(NEW_KINDS))
         for each in HELD.values():
             cluster.client.create(each)

@@ -187,7 +187,7 @@ def test_a_master_calls_a_peer_of_the_cluster_ca_only_until_the_migration_ends(f
         assert not greeted(listener, peer / "member.crt")
 
 
-def test_the_level_rises_when_the_last_member_has_the_raft_ca(founder: Config, tmp_path: Path, open_store) -> None:
+def test_the_level_can_rise_when_the_last_member_has_the_raft_ca(founder: Config, tmp_path: Path, open_store) -> None:
     """The older member's current certificate is of another cluster, so only its legacy certificate can work."""
     first, second, stranger = upgraded(founder, "first"), upgraded(founder, "second"), new_master(tmp_path / "stranger")
     prepare(stranger)
@@ -200,6 +200,8 @@ def test_the_level_rises_when_the_last_member_has_the_raft_ca(founder: Config, t
 
     older.close()
     again = open_store(first)
+    eventually(lambda: again.standing()["serves"] and all(each["level"] for each in again.members()[1]))
+    again.finish_upgrade()
     eventually(lambda: again.standing()["level"] >= RAFT_CA_LEVEL and newer.standing()["level"] >= RAFT_CA_LEVEL)
     for config in (first, second):
         raft_ca.require_raft_ca(config)

@@ -141,7 +141,7 @@ class EncryptionManager:
             self._core.write({"change": encode(state.change)}, state.unchanged())  # Make all masters report again.
             return False
         if self._store.standing()["level"] < ENCRYPTION_FEATURE_LEVEL:
-            raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
+            raise Conflict("encryption is held back until all masters are upgraded and `knarr upgrade finish` has run")
         # During a rotation, a lagging master could neither unwrap the first key nor read the rotation's Secret.
         if self._is_rotating_keys():
             raise Conflict("the cluster's keys are being replaced; finish `knarr keys rotate` first")

@@ -8,9 +8,10 @@ from __future__ import annotations
 import threading
 import time
 import uuid
+from contextlib import suppress
 from pathlib import Path
 
-from knarr.apiserver import hosts, membership
+from knarr.apiserver import hosts, membership, upgrade
 from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, answer
 from knarr.apiserver.routes.join import is_this_member
@@ -30,7 +31,15 @@ def list_members(context: RouteContext, request: Request) -> Response:
     figures = {"log_bytes": stats.get("log_bytes", 0), "live_bytes": live_bytes}
     if seconds := SYNC_WATCH.slow_seconds(time.monotonic()):
         figures["slow_sync_seconds"] = seconds
-    found = {"cluster": cluster, "members": members, "standing": context.store.standing(), "etcd": context.store.etcd()}
+    found: Object = {
+        "cluster": cluster,
+        "members": members,
+        "standing": context.store.standing(),
+        "etcd": context.store.etcd(),
+    }
+    if upgrade.is_held(context.store):
+        with suppress(StatusError):  # The list of members is needed most when the API fails.
+            found["upgrade"] = upgrade.describe(context.store, context.local)
     return answer(request, found | figures | {"group": context.group, "quota": context.quota.describe()})
 
 

@@ -35,6 +35,7 @@ from knarr.cluster.status import (
     master_status,
     parts_status,
     security_status,
+    upgrade_status,
     volume_status,
 )
 from knarr.cluster.status.findings import CLUSTER
@@ -115,6 +116,7 @@ def format_status(report: Status, verdict: Diagnosis) -> str:
         *expiry_status.lines(report["expiring"]),
         *rotation_lines(report.get("keyRotation") or RETIRED),
         *version_lines(report),
+        *upgrade_status.lines(report["cluster"].get("upgrade")),
         f"data        {report['dataDir']}",
         *(f"not checked {each}" for each in verdict.unchecked),
     ]

@@ -2,6 +2,8 @@
 
 from typing import Any, NotRequired, TypedDict
 
+from knarr.apiserver.upgrade import Upgrade
+
 class Member(TypedDict):
     id: int
     name: str
@@ -10,6 +12,7 @@ class Member(TypedDict):
     leads: bool
     heard: bool
     lag: int | None  # Only the leader knows it.
+    level: NotRequired[int | None]  # the highest feature level that it supports; None while it is not connected
 
 class Standing(TypedDict):
     """The state of the master that responds."""
@@ -53,6 +56,7 @@ class Members(TypedDict, total=False):
     slow_sync_seconds: float  # only while the disk of this master is slow
     group: dict[str, Any] | None
     quota: Quota
+    upgrade: Upgrade  # only while one is not finished
 
 class MasterAddress(TypedDict):
     """An item of GET /knarr/v1/masters."""

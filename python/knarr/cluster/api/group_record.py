@@ -72,6 +72,8 @@ class GroupRecord:
     former: tuple[str, ...] = ()  # The masters of earlier groups, which must stop if they return.
     removed: bool = False  # If set, this master must not serve again.
     superseded_by: Group | None = None  # The group that replaced this one, which also stops the master.
+    # LEVEL/ID. The id is new whenever a release with another feature level has run. Earlier releases drop the field.
+    installation: str = field(default="", compare=False)
 
     @property
     def latest(self) -> Group:
@@ -163,5 +165,6 @@ def _parse_record(value: Any) -> GroupRecord | None:
                 former=tuple(former),
                 removed=removed,
                 superseded_by=parse_group(later),
+                installation=str(value.get("installation", "")),
             )
     return None

@@ -2,6 +2,11 @@
 
 from typing import Any, TypedDict
 
+class Outdated(TypedDict):
+    message: str
+    hint: str
+    isPinned: bool  # by --image
+
 class IngressStatus(TypedDict, total=False):
     """Empty if ingress is off. If its settings are gone, it has only `problem` and `hint`."""
 
@@ -13,6 +18,7 @@ class IngressStatus(TypedDict, total=False):
     problem: str
     hint: str
     waitsForPods: bool  # whether the problem is only that Traefik's pods are not ready
+    outdated: Outdated  # only if Traefik is older than this release's
 
 class Order(TypedDict):
     """The input of acme_client.py."""

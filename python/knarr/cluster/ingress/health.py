@@ -17,6 +17,7 @@ from knarr.cluster.ingress.settings import (
     COPIES_NAMESPACE,
     FAILURES,
     GATEWAY_CLASSES,
+    IMAGE,
     MANAGER,
     NAME,
     NAMESPACE,
@@ -25,12 +26,13 @@ from knarr.cluster.ingress.settings import (
     is_own,
     own_object,
     parse_copies,
+    version_of,
 )
 from knarr.kits.objects import is_ready
 from knarr.network.family import IPV6
 
 if TYPE_CHECKING:
-    from knarr.cluster.ingress.documents import IngressStatus
+    from knarr.cluster.ingress.documents import IngressStatus, Outdated
 
 DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
 FAILED_SECRET: Final = re.compile(r"([-a-z0-9]+/[a-z0-9][-.a-z0-9]*): ")  # how a line of the failures begins
@@ -124,7 +126,7 @@ async def inspect(client: Client, settings: IngressSettings) -> IngressStatus:
     if daemon_set and service and IPV6.name in service["spec"].get("ipFamilies", ()):
         warnings += await _ipv6_warnings(client, daemon_set)
     ready = await _count_ready_pods(client, daemon_set) if daemon_set else 0
-    return {
+    status: IngressStatus = {
         "addresses": addresses,
         "readyNodes": ready,
         "warnings": warnings,
@@ -134,6 +136,22 @@ async def inspect(client: Client, settings: IngressSettings) -> IngressStatus:
         "hint": hint,
         "waitsForPods": waits_for_pods,
     }
+    if daemon_set and (outdated := _outdated(daemon_set, settings)):
+        status["outdated"] = outdated
+    return status
+
+
+def _outdated(daemon_set: Object, settings: IngressSettings) -> Outdated | None:
+    installed = version_of(daemon_set["spec"]["template"]["spec"]["containers"][0]["image"])
+    if not installed or installed >= version_of(IMAGE):
+        return None
+    old, new = (".".join(map(str, each)) for each in (installed, version_of(IMAGE)))
+    message = f"Traefik {old} is older than {new}, which comes with this release of knarr"
+    if settings.image:
+        hint = "pass a newer image to `knarr ingress enable --image`, or `none` for the one that knarr names"
+    else:
+        hint = "once all masters are upgraded, run `knarr upgrade finish`; `knarr ingress enable` updates only Traefik"
+    return {"message": message, "hint": hint, "isPinned": bool(settings.image)}
 
 
 def nodes_without_ipv6(pods: Iterable[Object]) -> list[str]:

@@ -78,6 +78,12 @@ def minor_of(image: str) -> int | None:
     return int(found[1]) if found else None
 
 
+def version_of(image: str) -> tuple[int, ...]:
+    """The three numbers in the image's tag; none if it does not have them all."""
+    found = re.search(r":v?(\d+)\.(\d+)\.(\d+)[^/]*$", image)
+    return tuple(map(int, found.groups())) if found else ()
+
+
 def own_object(kind: str, name: str, namespace: str = NAMESPACE, **content: object) -> Object:
     """An object of the core group, with the label that marks it as knarr's."""
     metadata = {"name": name, "namespace": namespace, "labels": {MANAGED_BY: MANAGER}}

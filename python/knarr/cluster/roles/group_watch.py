@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
+import secrets
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -45,6 +46,9 @@ class GroupWatch:
         if record.group.recoveries and record.member and not record.address:
             log.info("first start after a restore or recovery", extra={"group": cluster})
         member = store.standing()["member"]
+        if not record.installation.startswith(f"{_core.FEATURE_LEVEL}/"):
+            record = dataclasses.replace(record, installation=f"{_core.FEATURE_LEVEL}/{secrets.token_hex(8)}")
+        self.installation = record.installation
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: GroupRecord | None = None  # None makes the next update write and sync the whole record.
         self._standing: dict[str, Any] = {}

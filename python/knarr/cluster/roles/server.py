@@ -30,6 +30,7 @@ from knarr.cluster.roles.group_watch import GroupWatch
 from knarr.cluster.roles.ipv6_listener import Ipv6Listener
 from knarr.cluster.roles.metrics import master_metrics
 from knarr.cluster.roles.server_handover import ServerHandover
+from knarr.cluster.roles.upgrade_countdown import UpgradeCountdown
 from knarr.cluster.roles.verdict_runner import VerdictRunner
 from knarr.cluster.settings import (
     admission,
@@ -101,6 +102,7 @@ def run(config: Config) -> None:
     settings = settings_followers.ServerSettingsFollower(config, server.local, server.apply_settings)
     backups = BackupTimer(config, lambda text: server.gateway.set_metrics("backups", text))
     watch: GroupWatch = GroupWatch(config, server.store, server.gateway, stop)
+    countdown = UpgradeCountdown(server.store, server.local, config.node_name, watch.installation)
     api_address = ApiAddress(config, server)
     ipv6_listener = Ipv6Listener(config, server)
     try:
@@ -113,6 +115,7 @@ def run(config: Config) -> None:
         api_address.start()
         ipv6_listener.follow()
         settings.start(stop, lambda: state_if_alone(server.store))
+        countdown.advance(time.monotonic())
         is_migrated = finish_raft_ca_migration(server, config)
         supervised = notify.is_supervised()
         if supervised:
@@ -129,6 +132,7 @@ def run(config: Config) -> None:
             )  # A repeat could recreate deleted files.
             is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
+            countdown.advance(time.monotonic())
             api_address.follow()
             ipv6_listener.follow()
             SYNC_WATCH.sample(time.monotonic())

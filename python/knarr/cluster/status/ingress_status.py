@@ -26,6 +26,7 @@ ADDRESSES_SHOWN_MAX: Final = 4  # of each family
 INGRESS_DOWN: Final = FaultType("IngressDown")
 # `why` tells whether Traefik's pods and their nodes are failing, or only starting.
 INGRESS_NOT_READY: Final = FaultType("IngressNotReady", "progressing")
+INGRESS_OUTDATED: Final = FaultType("IngressOutdated")
 INGRESS_WARNING: Final = FaultType("IngressWarning", "warning")
 
 
@@ -80,7 +81,10 @@ def lines(ingress: IngressStatus) -> list[str]:
     first = [each for family in FAMILIES for each in family.select(addresses)[:ADDRESSES_SHOWN_MAX]]
     shown = ", ".join(first) + ", ..." * (len(addresses) > len(first))
     where = f"ports 80 and 443 at {shown}" if shown else "no address"
-    warnings = (f"warning     {escape_unprintable(each)}" for each in (*ingress["warnings"], *ingress["routeFaults"]))
+    texts = [*ingress["warnings"], *ingress["routeFaults"]]
+    if outdated := ingress.get("outdated"):
+        texts.append(f"{outdated['message']}; {outdated['hint']}")
+    warnings = (f"warning     {escape_unprintable(each)}" for each in texts)
     return [f"ingress     {where} (Traefik is ready on {ready} node{'s' * (ready != 1)})", *warnings]
 
 
@@ -94,3 +98,10 @@ def faults(ingress: IngressStatus) -> Iterator[Finding]:
     yield from from_refusal(fault, CLUSTER, problem(ingress))
     for text in ingress.get("warnings", ()):
         yield INGRESS_WARNING.finding(CLUSTER, text)
+
+
+def outdated_faults(ingress: IngressStatus, is_upgrade_held: bool) -> Iterator[Finding]:
+    """An old Traefik is only a warning if its image was chosen, or while the cluster keeps its way back."""
+    if outdated := ingress.get("outdated"):
+        fault = INGRESS_WARNING if outdated["isPinned"] or is_upgrade_held else INGRESS_OUTDATED
+        yield fault.finding(CLUSTER, outdated["message"], outdated["hint"])

@@ -164,6 +164,9 @@ SOURCES: Final = (
     Source("the pod ranges", _CLUSTER, lambda survey: shortage_findings(survey.pod_range_shortage, CLUSTER)),
     Source("the manifests directory", _HOST, lambda survey: manifest_status.faults(survey.manifests, survey.host)),
     Source("ingress", _CLUSTER, lambda survey: ingress_status.faults(survey.ingress)),
+    Source(
+        "ingress", _CLUSTER, lambda survey: ingress_status.outdated_faults(survey.ingress, "upgrade" in survey.group)
+    ),
     Source(VOLUMES, _CLUSTER, _stopped_backups),
     Source("the history", _HOST, _history),
     Source("the notifications", _HOST, lambda survey: delivery_status.delivery_findings(survey.config)),

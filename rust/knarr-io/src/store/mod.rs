@@ -245,6 +245,16 @@ impl LocalStore {
         self.shared.machine.level()
     }
 
+    /// Raises the feature level to the highest that all members support. Does nothing while one is not connected.
+    pub async fn finish_upgrade(&self) -> Result<(), StoreError> {
+        self.barrier().await?; // The membership may be stale.
+        let supported = knarr_replica::supported_level(&self.members().1);
+        if let Some(level) = supported.filter(|level| *level > self.level()) {
+            self.submit(&Command::Level { level }, false).await?;
+        }
+        Ok(())
+    }
+
     /// The digest of the state, which each change updates.
     #[must_use]
     pub fn digest(&self) -> u64 {

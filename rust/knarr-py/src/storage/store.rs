@@ -84,6 +84,8 @@ struct MemberFields {
     heard: bool,
     /// How many log entries the member is behind; None unless this store leads.
     lag: Option<u64>,
+    /// The highest feature level that the member supports; None while it is not connected.
+    level: Option<u32>,
 }
 
 fn parse_etcd_options(etcd: &Bound<'_, PyDict>) -> PyResult<knarr_etcd::Options> {
@@ -226,19 +228,33 @@ impl Store {
         });
     }
 
-    /// Makes a single embedded member raise its feature level now, instead of after its next write. Raises OSError.
+    /// Gives a new embedded store its feature level now, instead of after its first write. Raises OSError.
     fn raise_level(&self, py: Python<'_>) -> PyResult<()> {
         let Backend::Embedded(store) = &self.inner else { return Ok(()) };
         // The level rises with the first write, and is published before the second is answered.
         for _ in 0..2 {
             let standing = py.detach(|| store.standing());
-            if standing.alone && standing.level < knarr_store::LEVEL_LATEST {
-                let (compare, then, otherwise) = Default::default();
-                let empty = knarr_store::Txn { space: KeySpace::Cluster, compare, then, otherwise };
-                block_on(py, async { store.txn(empty).await })?.map_err(os_error)?;
+            if standing.alone && standing.level == 0 {
+                block_on(py, async { store.txn(empty_txn()).await })?.map_err(os_error)?;
             }
         }
         Ok(())
+    }
+
+    /// Raises the feature level to the highest that all masters support, unless one is missing. `standing` shows the
+    /// result. Raises OSError.
+    fn finish_upgrade(&self, py: Python<'_>) -> PyResult<()> {
+        let finished = block_on(py, async {
+            match &self.inner {
+                Backend::Embedded(store) => {
+                    store.finish_upgrade().await?;
+                    // The new level is published before a further write is answered.
+                    store.txn(empty_txn()).await.map(|_| ())
+                }
+                Backend::Etcd(store) => store.finish_upgrade().await,
+            }
+        });
+        finished?.map_err(os_error)
     }
 
     /// Asks another master to lead, because this one is about to stop. `standing` shows the result.
@@ -286,8 +302,17 @@ impl Store {
             Backend::Embedded(store) => store,
             Backend::Etcd(store) => {
                 let masters =
-                    store.masters().into_iter().map(|knarr_etcd::Master { id, name, address, leads, .. }| {
-                        MemberFields { id: id.0, name, address, voter: true, leads, heard: true, lag: None }
+                    store.masters().into_iter().map(|knarr_etcd::Master { id, name, address, leads, level }| {
+                        MemberFields {
+                            id: id.0,
+                            name,
+                            address,
+                            voter: true,
+                            leads,
+                            heard: true,
+                            lag: None,
+                            level: Some(level),
+                        }
                     });
                 return (store.cluster().to_owned(), masters.collect());
             }
@@ -301,6 +326,7 @@ impl Store {
             leads: status.leads,
             heard: status.is_active,
             lag: status.lag,
+            level: status.level,
         });
         (format_cluster_id(membership.cluster), members.collect())
     }
@@ -330,11 +356,8 @@ impl Store {
                 if store.get(KeySpace::Cluster, KEYRING, None).is_ok_and(|keyring| keyring.is_some()) {
                     store.machine().require_level(knarr_store::LEVEL_ENCRYPTION);
                 }
-                // The objects of later levels have fields that an earlier release would drop.
-                let level = store.standing().level;
-                if level > knarr_store::LEVEL_ENCRYPTION {
-                    store.machine().require_level(level);
-                }
+                // An earlier release must reject the file, and a later one must not take it for a new store.
+                store.machine().require_level(store.standing().level);
                 knarr_io::save_state(store.machine(), &to)
             }
         })?)
@@ -407,6 +430,11 @@ impl Store {
         }
         Ok(dict)
     }
+}
+
+fn empty_txn() -> knarr_store::Txn {
+    let (compare, then, otherwise) = Default::default();
+    knarr_store::Txn { space: KeySpace::Cluster, compare, then, otherwise }
 }
 
 fn format_cluster_id(cluster: u64) -> String {

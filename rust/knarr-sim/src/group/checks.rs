@@ -16,6 +16,7 @@ impl GroupSimulation {
         process.checked_revisions += reported.len();
         let (group, machine) = (process.replica.group(), process.replica.machine());
         let (applied, digest) = (group.applied(), machine.digest());
+        let level = machine.level();
         let (leads, term) = (group.is_leader(), group.term());
         if machine.applied() != applied {
             return Err(format!("member {id} has applied {}, its group says {applied}", machine.applied()));
@@ -41,6 +42,7 @@ impl GroupSimulation {
             self.leaders.check(term, id)?;
         }
         self.agreement.check(id, applied, digest)?;
+        self.check_level(level)?;
         self.add_to_trace(digest ^ term.0);
         self.sync_hosts_with_membership();
         Ok(())

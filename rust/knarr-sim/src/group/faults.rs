@@ -14,6 +14,7 @@ impl GroupSimulation {
         self.healed_at = Some(self.now);
         self.pause_ms = 100;
         self.network.heal();
+        self.upgrade_remaining_hosts();
         let down: Vec<MemberId> =
             self.hosts.iter().filter(|(_, host)| host.process.is_none()).map(|(id, _)| *id).collect();
         for host in self.hosts.values() {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use knarr_base::{Disk, DiskErrorKind, File, MemberId, Net, Revision, SeededRng};
 use knarr_raft::{Change as MemberChange, Identity, ReceivedSnapshot, Snapshot, snapshot};
-use knarr_replica::{FatalError, LEVEL, OpenError, Options, Replica};
-use knarr_store::{Change, CommandOutcome, KeySpace, Sink, SnapshotPin, StoreError};
+use knarr_replica::{FatalError, OpenError, Options, Replica, supported_level};
+use knarr_store::{Change, Command, CommandOutcome, KeySpace, Sink, SnapshotPin, StoreError, encode_command};
 use parking_lot::Mutex;
 
 use crate::disk::SimDisk;
@@ -19,7 +19,9 @@ pub(super) enum ProcessInput {
     Message(Bytes),
     /// A snapshot with the message that offers it, and the transfer that delivered it.
     Snapshot(Bytes, ReceivedSnapshot, u64),
-    Level(MemberId),
+    /// A member has connected, and supports this feature level.
+    Level(MemberId, u32),
+    FinishUpgrade,
     Disconnected(MemberId),
     Unreachable(MemberId),
     Sent(MemberId, bool),
@@ -198,7 +200,12 @@ impl Host {
                     taken.map_err(|error| ProcessExit::Broken(format!("a snapshot's message came as {error}")))?;
                     step_output.processed_transfers.push(transfer);
                 }
-                ProcessInput::Level(member) => process.replica.record_level(member, LEVEL),
+                ProcessInput::Level(member, level) => process.replica.record_level(member, level),
+                ProcessInput::FinishUpgrade => {
+                    let raise = supported_level(&process.replica.members()).map(|level| Command::Level { level });
+                    // Nobody waits for the result of call 0.
+                    commands.extend(raise.and_then(|raise| encode_command(&raise).ok()).map(|raise| (0, raise)));
+                }
                 ProcessInput::Disconnected(member) => process.replica.report_disconnect(member),
                 ProcessInput::Unreachable(member) => process.replica.report_unreachable(member),
                 ProcessInput::Sent(member, whole) => process.replica.report_snapshot(member, whole),

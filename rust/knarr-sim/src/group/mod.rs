@@ -10,6 +10,7 @@ mod clients;
 mod faults;
 mod host;
 mod network;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,8 @@ use crate::model::Model;
 use clients::{Call, Client, Watcher};
 use host::{Host, ProcessExit, ProcessInput, StepOutput};
 use network::{Network, SnapshotTransfer};
+use upgrade::Upgrade;
+pub use upgrade::run_upgrade;
 
 /// The time after the last fault until all members must serve again.
 const HEALING_MS: u64 = 8_000;
@@ -70,6 +73,8 @@ pub struct GroupReport {
     pub writes: u64,
     pub reads: u64,
     pub watched_revisions: u64,
+    /// How often a host went back to the previous release.
+    pub downgrades: u64,
 }
 
 impl std::ops::AddAssign for GroupReport {
@@ -83,6 +88,7 @@ impl std::ops::AddAssign for GroupReport {
         self.writes += other.writes;
         self.reads += other.reads;
         self.watched_revisions += other.watched_revisions;
+        self.downgrades += other.downgrades;
     }
 }
 
@@ -108,6 +114,7 @@ enum Event {
     /// A disk has space and is fast again.
     RepairDisk(MemberId),
     Heal,
+    FinishUpgrade,
     StopClients,
 }
 
@@ -119,6 +126,7 @@ struct GroupSimulation {
     root: SeededRng,
     rng: SeededRng,
     bug: GroupBug,
+    upgrade: Option<Upgrade>,
     hosts: BTreeMap<MemberId, Host>,
     options: Options,
     founders: Membership,
@@ -356,9 +364,11 @@ impl GroupSimulation {
                 }
             }
             Event::Heal => self.heal(),
+            Event::FinishUpgrade => self.finish_upgrade(),
             Event::StopClients if self.clients_stopped => self.over = true,
             Event::StopClients => {
                 self.clients_stopped = true;
+                self.repeat_handshakes();
                 self.schedule_at(self.now + SETTLING_MS, Event::StopClients);
             }
         }
@@ -395,6 +405,7 @@ impl GroupSimulation {
 
     /// Starts a new process on a host that is down.
     fn start_process(&mut self, id: MemberId) -> Verdict {
+        self.install_release(id);
         let Some(host) = self.hosts.get_mut(&id).filter(|host| host.process.is_none() && !host.gone) else {
             return Ok(());
         };
@@ -422,8 +433,8 @@ impl GroupSimulation {
         // Simulate the handshakes, in which both sides report their feature level.
         let others: Vec<MemberId> = self.hosts.keys().copied().filter(|other| *other != id).collect();
         for other in others {
-            self.schedule_within(100, Event::Arrive(other, ProcessInput::Level(id)));
-            self.schedule_within(100, Event::ArriveAtIncarnation(id, incarnation, ProcessInput::Level(other)));
+            self.schedule_within(100, Event::Arrive(other, self.handshake_of(id)));
+            self.schedule_within(100, Event::ArriveAtIncarnation(id, incarnation, self.handshake_of(other)));
         }
         self.check_member(id)
     }

@@ -133,7 +133,7 @@ def test_a_node_can_be_skipped_but_a_master_cannot(world, tmp_path, said, settin
 
 def test_older_masters_and_nodes_cannot_begin_a_rotation(cluster, tmp_path):
     cluster.routes["GET /knarr/v1/members"] = members("a", level=rotation.ROTATION_LEVEL - 1)
-    with refused("runs an older version"):
+    with refused("can run an older version"):
         cluster.driver().rotate([], pause=False)
     with refused("not a master"):
         rotation.status(new_node(tmp_path / "node"))

@@ -60,7 +60,7 @@ def parts(world, monkeypatch):
     made.server.store.standing = lambda: {"level": made.level}
     patch = monkeypatch.setattr
     classes = {"GroupWatch": "watch", "ApiAddress": "address", "BackupTimer": "backups", "ServerHandover": "handover"}
-    classes |= {"Ipv6Listener": "ipv6"}
+    classes |= {"Ipv6Listener": "ipv6", "UpgradeCountdown": "countdown"}
     classes |= {"key_followers.ServerKeyFollower": "keys", "settings_followers.ServerSettingsFollower": "settings"}
     for name, part in classes.items():
         patch(f"knarr.cluster.roles.server.{name}", lambda *_, part=part: getattr(made, part))
@@ -94,8 +94,8 @@ def test_a_server_starts_and_stops_in_order(parts, tmp_path, supervised, setting
     parts.supervised = supervised
     parts.objects.stored["nodes", "a"] = {"metadata": {"name": "a"}}
     calls = parts.serve(config, idle, lambda: parts.handlers[signal.SIGTERM](0, None), pytest.fail)
-    serving = [*["handover.listen"] * supervised, "ready", "backups.start", "address.follow", "ipv6.follow"]
-    serving.append("release_memory")
+    serving = ["countdown.advance", *["handover.listen"] * supervised, "ready", "backups.start"]
+    serving += ["countdown.advance", "address.follow", "ipv6.follow", "release_memory"]
     assert calls == [*CHECKS, *START, *serving, "watch.raise_if_refused", "keys.raise_if_missed", *END]
     assert config.paths.log_level.exists() == config.paths.external.exists() == supervised
     node = parts.objects.stored["nodes", "a"]["metadata"]

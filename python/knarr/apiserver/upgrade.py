@@ -1,0 +1,110 @@
+"""An upgrade that is not finished: this build supports a higher feature level than the cluster uses.
+
+Until `finish` raises the level, nothing is stored that the previous release cannot read. The countdown after which the
+leader finishes by itself (cluster/roles/upgrade_countdown.py) is kept in a ConfigMap, which every release can read.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import Final, TypedDict
+
+from knarr import _core
+from knarr.apiserver.local import ANY_REVISION, Local, list_master_nodes
+from knarr.errors import Conflict, NotFound, StatusError
+from knarr.kits.text.wording import format_names
+
+HOLD_SECONDS: Final = 3 * 24 * 3600
+_NAMESPACE, _NAME, _KEY = "kube-system", "knarr-upgrade", "countdown"
+_ADDRESS: Final = ("", "v1", "configmaps", _NAMESPACE, _NAME)
+#: What users lack below each level. The other levels have changed only the store's formats.
+_FEATURES: Final = {
+    5: ("the encryption of Secrets", "the rotation of keys", "the masters' own CA", "pods with hostUsers: false"),
+    6: ("the kinds and fields that Kubernetes 1.35 to 1.37 have added",),
+}
+
+
+class Upgrade(TypedDict):
+    level: int  # that the cluster uses
+    nextLevel: int
+    heldBack: list[str]
+    olderMasters: list[str]
+    absentMasters: list[str]
+    secondsLeft: int  # They pass only while both lists of masters are empty.
+
+
+@dataclass(slots=True)
+class Countdown:
+    level: int  # that it leads to
+    seconds: int = 0  # for which all masters have run with that level
+    term: int = 0  # of the last leader that had that level
+    installations: dict[str, str] = field(default_factory=dict)  # by master; see GroupRecord
+
+
+def is_held(store: _core.Store) -> bool:
+    """Level 0 is that of a new store, which gets its level without delay."""
+    return bool(0 < store.standing()["level"] < _core.FEATURE_LEVEL)
+
+
+def describe(store: _core.Store, local: Local) -> Upgrade:
+    """The state of an upgrade that is held. Raises StatusError."""
+    standing = store.standing()
+    levels = {each["name"]: each["level"] for each in store.members()[1]}
+    if "applied" not in standing:  # etcd lists only the masters that run.
+        levels = {node["metadata"]["name"]: None for node in list_master_nodes(local, ANY_REVISION)} | levels
+    return {
+        "level": standing["level"],
+        "nextLevel": _core.FEATURE_LEVEL,
+        "heldBack": [each for level, features in _FEATURES.items() if level > standing["level"] for each in features],
+        "olderMasters": sorted(name for name, level in levels.items() if level and level < _core.FEATURE_LEVEL),
+        "absentMasters": sorted(name for name, level in levels.items() if not level),
+        "secondsLeft": max(HOLD_SECONDS - read_countdown(local)[0].seconds, 0),
+    }
+
+
+def finish(store: _core.Store, local: Local) -> None:
+    """Raise the feature level to that of this build. Raises StatusError."""
+    upgrade = describe(store, local)
+    if upgrade["olderMasters"]:
+        raise Conflict(f"an older release still runs on {format_names(upgrade['olderMasters'])}")
+    if upgrade["absentMasters"]:
+        raise Conflict(f"not all masters are running: missing {format_names(upgrade['absentMasters'])}")
+    try:
+        store.finish_upgrade()
+    except OSError as error:
+        raise StatusError.unavailable(f"the feature level may or may not have risen: {error}") from None
+    if is_held(store):
+        raise Conflict("the masters have just changed")
+    with suppress(StatusError):  # A later upgrade ignores the countdown of this level.
+        delete_countdown(local)
+
+
+def read_countdown(local: Local) -> tuple[Countdown, str]:
+    """The countdown to this build's level, and its ConfigMap's resourceVersion, which is empty if there is none. It
+    begins anew if it is missing, damaged, or leads to another level. Raises StatusError."""
+    try:
+        stored = local.request("get", *_ADDRESS, query=ANY_REVISION)
+    except NotFound:
+        return Countdown(_core.FEATURE_LEVEL), ""
+    version = stored["metadata"]["resourceVersion"]
+    with suppress(KeyError, ValueError):
+        match json.loads(stored["data"][_KEY]):
+            case {"level": _core.FEATURE_LEVEL, "seconds": int(seconds), "term": int(term), "installations": dict(ids)}:
+                return Countdown(_core.FEATURE_LEVEL, seconds, term, ids), version
+    return Countdown(_core.FEATURE_LEVEL), version
+
+
+def write_countdown(local: Local, countdown: Countdown, version: str) -> None:
+    """Raises StatusError, also if the ConfigMap no longer has this resourceVersion."""
+    metadata = {"namespace": _NAMESPACE, "name": _NAME, "resourceVersion": version}
+    data = {_KEY: json.dumps(asdict(countdown))}
+    write = local.update if version else local.create
+    write({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})
+
+
+def delete_countdown(local: Local) -> None:
+    """Raises StatusError."""
+    with suppress(NotFound):
+        local.request("delete", *_ADDRESS)

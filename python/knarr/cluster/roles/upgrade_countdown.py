@@ -1,0 +1,80 @@
+"""Finishes an upgrade once all masters have run the new release for three days.
+
+The leader adds up the time by its monotonic clock, so no wrong date can shorten it, and a cluster that was switched off
+has not used it up. It saves the sum in steps. A restart or a change of leader loses only the step that has begun.
+
+The time begins anew after a master went back. Other masters see that happen. If none of them did, the master notices it
+when it returns: the older release has dropped the installation's id from its group record. Release 0.3 and earlier ones
+have no such record, but each start of a single master uses up a term.
+"""
+
+from __future__ import annotations
+
+import logging
+from copy import deepcopy
+from typing import Final
+
+from knarr import _core
+from knarr.apiserver import upgrade
+from knarr.apiserver.local import Local
+from knarr.errors import StatusError
+
+STEP_SECONDS: Final = 600
+log = logging.getLogger(__name__)
+
+
+class UpgradeCountdown:
+    """One master's part in the countdown. `installation` is that of its group record."""
+
+    def __init__(self, store: _core.Store, local: Local, name: str, installation: str) -> None:
+        self._store = store
+        self._local = local
+        self._name = name
+        self._installation = installation
+        self._step_began: float | None = None
+
+    def advance(self, now: float) -> None:
+        """Call this every few seconds, with the monotonic time."""
+        if not upgrade.is_held(self._store):
+            return
+        try:
+            self._advance(now)
+        except StatusError as error:
+            self._step_began = None
+            if error.code not in (409, 503):  # Another master has written, or there is no leader.
+                log.warning("the upgrade's countdown cannot advance", extra={"error": str(error)})
+
+    def _advance(self, now: float) -> None:
+        standing, state = self._store.standing(), upgrade.describe(self._store, self._local)
+        if not standing["leads"] or state["olderMasters"] or state["absentMasters"]:
+            self._step_began = None
+        if not standing["serves"]:
+            return
+        stored, version = upgrade.read_countdown(self._local)
+        if state["olderMasters"]:
+            if version:
+                upgrade.delete_countdown(self._local)
+            return
+        countdown = deepcopy(stored)
+        has_missed_a_term = standing["alone"] and standing["term"] > stored.term + 1
+        if has_missed_a_term or stored.installations.get(self._name, self._installation) != self._installation:
+            countdown.seconds = 0
+        countdown.installations[self._name] = self._installation
+        if standing["leads"]:
+            countdown.term = standing["term"]
+        is_step_over = standing["leads"] and not state["absentMasters"] and self._end_step(now)
+        countdown.seconds += STEP_SECONDS if is_step_over else 0
+        if countdown != stored:
+            upgrade.write_countdown(self._local, countdown, version)
+        if is_step_over and countdown.seconds >= upgrade.HOLD_SECONDS:
+            upgrade.finish(self._store, self._local)
+            log.info("three days have passed: the upgrade is finished", extra={"featureLevel": countdown.level})
+
+    def _end_step(self, now: float) -> bool:
+        """Whether a whole step has passed. A clock that leaps still ends only one."""
+        if self._step_began is None:
+            self._step_began = now
+        if now - self._step_began < STEP_SECONDS:
+            return False
+        self._step_began = now - (now - self._step_began) % STEP_SECONDS
+        return True
