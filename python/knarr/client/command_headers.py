@@ -16,10 +16,11 @@ _HEADERS: Final[ContextVar[tuple[tuple[str, str], ...]]] = ContextVar("command_h
 
 
 @contextmanager
-def one_command(name: str, *, is_separate: bool = False) -> Iterator[None]:
+def one_command(name: str, *, is_separate: bool = False, session: str = "") -> Iterator[None]:
     """The writes of the block belong to a command such as `knarr apply`, unless it is part of another command.
-    With `is_separate`, they belong to this one even then."""
-    headers = (("Kubectl-Command", ascii(name)[1:-1]), ("Kubectl-Session", _random_uuid()))
+    With `is_separate`, they belong to this one even then. With the `session` of an earlier block, they continue its
+    entry."""
+    headers = (("Kubectl-Command", ascii(name)[1:-1]), ("Kubectl-Session", session or new_session()))
     token = _HEADERS.set(headers if is_separate else _HEADERS.get() or headers)
     try:
         yield
@@ -34,7 +35,16 @@ def command_options(method: str) -> dict[str, Any]:
     return {"headers": headers} if headers and method != "GET" else {}
 
 
-def _random_uuid() -> str:
-    """Importing the module uuid would slow every command."""
+def entry_of(user: str, session: str) -> str:
+    """The id of a session's entry in the history. rust/knarr-machinery/src/entries.rs computes the same."""
+    import hashlib
+
+    name = user.encode()
+    digest = hashlib.sha256(len(name).to_bytes(8, "little") + name + session.encode()).digest()
+    return f"{int.from_bytes(digest[:8], 'little') >> 24:010x}"
+
+
+def new_session() -> str:
+    """A random UUID. Importing the module uuid would slow every command."""
     digits = os.urandom(16).hex()
     return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-8{digits[17:20]}-{digits[20:]}"

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
+from knarr.conventions.release_gate import GATE
 from knarr.kits.objects import Object
 
 _NOISY_METADATA: Final = frozenset({"managedFields", "resourceVersion", "generation", "uid", "creationTimestamp"})
@@ -41,6 +42,7 @@ def without_noise(item: Object, *, status: bool = False) -> Object:
     metadata = {name: value for name, value in item.get("metadata", {}).items() if name not in _NOISY_METADATA}
     annotations = dict(metadata.pop("annotations", None) or {})
     annotations.pop(_LAST_APPLIED, None)
+    annotations.pop(GATE, None)
     if annotations:
         metadata["annotations"] = annotations
     kept["metadata"] = metadata

@@ -33,6 +33,7 @@ class Flag:
     required: bool = False
     unsupported: str = ""  # if set, the reason for rejecting any value but the default
     days: bool = False  # whether a duration may have the unit `d`
+    has_plain_seconds: bool = False  # whether a duration may be a number of seconds without a unit
 
     @property
     def value_is_optional(self) -> bool:
@@ -49,6 +50,8 @@ class Flag:
                 if not re.fullmatch(r"[+-]?\d+", text):
                     raise ValueError(f'strconv.ParseInt: parsing "{text}": invalid syntax')
                 return int(text)
+            case float() if self.has_plain_seconds and text.isdecimal():
+                return float(text)
             case float():
                 return duration_seconds(days_as_hours(text) if self.days else text)
             case tuple():

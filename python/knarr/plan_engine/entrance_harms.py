@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
 from typing import Final
 
 from knarr.client import resources
@@ -25,7 +26,7 @@ from knarr.planning.harm_types import Impact
 from knarr.planning.kinds import COPIED, Coverage
 from knarr.planning.report import Harm, Unknown
 
-_OF_ADDRESSES: Final = ("Removed", "MissingService", "ControllerDown")
+_OF_MISSING_SERVICES: Final = ("MissingService", "ControllerDown")
 _OF_ENDPOINTS: Final = ("NoEndpoints", "NoReadyPod", "PortMismatch", "ControllerDown")
 _ORDER: Final = ("route", "published", "service")
 
@@ -128,8 +129,10 @@ class _Replay:
         for ref, old in self._before.routing.items():
             new = self._after.routing.get(ref)
             if ref.kind == "Service" and (new is not old or lost) and (loss := lost_address(old, new, lost)):
-                keys = explained(ref, _OF_ADDRESSES if new is None else ("Removed",), is_lasting=True)
-                yield _harm("address-lost", ref, loss + _consequence(keys), "lasting")
+                removed = explained(ref, ("Removed",), is_lasting=True)
+                orphaned = explained(ref, _OF_MISSING_SERVICES, is_lasting=True) if new is None else []
+                harm = _harm("address-lost", ref, loss + _consequence(removed + orphaned), "lasting")
+                yield replace(harm, is_removal=not orphaned and not lost)
         for ref, is_lasting in self._emptied.items():
             if ref in self._after.routing:
                 keys = explained(ref, _OF_ENDPOINTS, is_lasting=is_lasting)
@@ -189,4 +192,5 @@ def _line(failure: Failure, keys: list[Key], impact: Impact, *, is_lasting: bool
     origin = f" from {format_names(sorted(map(str, failure.clients)))}" if failure.clients else ""
     cause = failure.cause.replace(f"the {subject.kind} {subject.name} ", "it ")
     requests = f"{'some ' * failure.is_partial}requests{origin} to {_names(keys)}"
-    return _harm(CLOSED, subject, f"{requests} fail{when}: {cause}", impact)
+    harm = _harm(CLOSED, subject, f"{requests} fail{when}: {cause}", impact)
+    return replace(harm, is_removal=failure.code == "Removed")

@@ -47,11 +47,15 @@ class WorkloadChange(_Named):
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
 class Harm(_Named):
-    """A bad consequence for one object. `type` is a code for programs; docs/reference/plan.md lists them."""
+    """A bad consequence for one object. `type` is a code for programs; docs/reference/plan.md lists them.
+
+    `is_removal`: the change itself removes all addresses that this harm is about.
+    """
 
     type: str
     message: str
     impact: Impact = "lasting"
+    is_removal: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)

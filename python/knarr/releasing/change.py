@@ -39,6 +39,11 @@ class Options:
     warn: Callable[[str], object] = lambda text: None
     stop: Event = field(default_factory=Event)
 
+    @property
+    def accepts_other_answers(self) -> bool:
+        """Whether an entrance may answer worse than before, as when a page is removed on purpose."""
+        return not {"entrance", "entrance-closed", "no-endpoints", "lasting"}.isdisjoint(self.accept)
+
 
 class Switch(Protocol):
     """What the steps of a change can use. Each method raises Fault and ApiError."""
@@ -55,6 +60,9 @@ class Switch(Protocol):
     def wait(self, workloads: Sequence[Object], meanwhile: Callable[[], object] = ...) -> None:
         """Wait until these workloads have rolled out, and these Jobs are complete."""
 
+    def has_ready_pod(self, workload: Object) -> bool:
+        """Whether one of its new pods was ready when `check` or `wait` last looked."""
+
     def sleep(self, seconds: float) -> None: ...
 
 
@@ -70,6 +78,8 @@ class Change(ABC):
     namespace: str
     #: Whether a failed release that has only created objects stays, so that its user can examine it.
     keeps_first_release: bool = False
+    #: Whether the caller has brought the images to their nodes already.
+    has_images: bool = False
 
     @abstractmethod
     def scope(self) -> Collection[ObjectRef]:

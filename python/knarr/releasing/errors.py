@@ -22,6 +22,10 @@ class Fault(Exception):
         self.hint = hint
 
 
+class Superseded(Exception):
+    """Another command has taken over the objects, so this one must write nothing more."""
+
+
 class ReleaseFailed(Exception):
     """A release was refused, or did not work. `str()` gives the whole report.
 

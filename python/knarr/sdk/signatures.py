@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
 
 from knarr.client.moments import Moment
@@ -62,6 +62,11 @@ class CreateOptions(_InNamespace, total=False):
 
 class ApplyOptions(CreateOptions, total=False):
     force: bool
+    atomic: bool
+    timeout: float | None
+    watch: float | None
+    accept: Iterable[str] | None
+    rollback: Literal["safe", "always", "never"] | None
 
 
 class UpdateOptions(TypedDict, total=False):

@@ -277,8 +277,31 @@ class SyncClient:
     def apply(self, what: builtins.list[K], **options: Unpack[ApplyOptions]) -> builtins.list[K]: ...
     @overload
     def apply(self, what: Manifest, **options: Unpack[ApplyOptions]) -> Any: ...
-    def apply(self, what: Manifest, *, namespace: str | None = None, force: bool = True, dry_run: bool = False) -> Any:
-        return finish(self._client.apply(what, namespace=namespace, force=force, dry_run=dry_run))
+    def apply(
+        self,
+        what: Manifest,
+        *,
+        namespace: str | None = None,
+        force: bool = True,
+        dry_run: bool = False,
+        atomic: bool = False,
+        timeout: float | None = None,
+        watch: float | None = None,
+        accept: Iterable[str] | None = None,
+        rollback: Literal["safe", "always", "never"] | None = None,
+    ) -> Any:
+        work = self._client.apply(
+            what,
+            namespace=namespace,
+            force=force,
+            dry_run=dry_run,
+            atomic=atomic,
+            timeout=timeout,
+            watch=watch,
+            accept=accept,
+            rollback=rollback,
+        )
+        return finish(work)
 
     @overload
     def update(self, item: K, **options: Unpack[UpdateOptions]) -> K: ...

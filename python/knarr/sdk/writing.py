@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import copy
 import logging
 import re
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Unpack, overload
+from typing import Any, Final, Literal, Unpack, overload
 
 from knarr._core import check
 from knarr.client import drain
@@ -18,6 +19,7 @@ from knarr.client.protocol import PatchBody, PatchType, Preconditions
 from knarr.client.resources import NODES, PODS
 from knarr.client.taints import parse_taint, taint_matches
 from knarr.files.documents import SUFFIXES
+from knarr.sdk import releases
 from knarr.sdk.arguments import ONE_NAMESPACE, checked, collection, manifest
 from knarr.sdk.history import one_entry
 from knarr.sdk.kinds import Kinds, Target
@@ -75,23 +77,59 @@ class Writing:
     @overload
     async def apply(self, what: Manifest, **options: Unpack[ApplyOptions]) -> Any: ...
     @one_entry
-    @checked()
+    @checked(**releases.CHECKS)
     async def apply(
-        self, what: Manifest, *, namespace: str | None = None, force: bool = True, dry_run: bool = False
+        self,
+        what: Manifest,
+        *,
+        namespace: str | None = None,
+        force: bool = True,
+        dry_run: bool = False,
+        atomic: bool = False,
+        timeout: float | None = None,  # noqa: ASYNC109 - SyncClient cannot use asyncio.timeout
+        watch: float | None = None,
+        accept: Iterable[str] | None = None,
+        rollback: Literal["safe", "always", "never"] | None = None,
     ) -> Any:
         """Create or update objects with server-side apply; returns one object, or a list for several. Fields that only
         others set are not changed. By default it takes over the fields that others set too, such as an autoscaler's
-        `replicas`; force=False raises Conflict instead."""
+        `replicas`; force=False raises Conflict instead.
 
-        async def apply_object(item: Object, target: Target) -> Any:
-            if not target.name:
-                raise InputError(f"this {item.kind} has no metadata.name; generateName works only with create")
-            params = self._write_params(dry_run) | {"force": "true" if force else "false"}
-            path = target.resource.path(target.namespace, target.name)
-            meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
-            return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
+        atomic: check first, wait until it works, and take it all back if it does not, as `knarr apply --atomic` does.
+        It raises knarr.releasing.ReleaseFailed. The other arguments are those of that command, with times in seconds.
+        """
+        wishes = releases.Wishes(timeout, watch, accept, rollback)
+        wishes.check(is_atomic=atomic, is_dry_run=bool(dry_run))
+        if not atomic:
+            return await self._write_all(what, namespace, dry_run, partial(self._apply, force=force, dry_run=dry_run))
+        items = [self._validate(item) for item in _read_manifest(what, namespace)]
 
-        return await self._write_all(what, namespace, dry_run, apply_object)
+        def writer(http: HttpClient) -> releases.Write:
+            other = copy.copy(self)
+            other._http = http
+            other._kinds = Kinds(http, self._kinds.default_namespace)
+            return partial(other._apply_in_release, prerequisites=list(filter(_is_prerequisite, items)), force=force)
+
+        command = f"{self._manager} apply"
+        done = await releases.apply_atomically(self._http, self._kinds, command, items, namespace, writer, wishes)
+        return done if len(done) != 1 or isinstance(what, list) else done[0]
+
+    async def _apply(self, item: Object, target: Target, *, force: bool, dry_run: bool) -> Any:
+        if not target.name:
+            raise InputError(f"this {item.kind} has no metadata.name; generateName works only with create")
+        params = self._write_params(dry_run) | {"force": "true" if force else "false"}
+        path = target.resource.path(target.namespace, target.name)
+        meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
+        return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
+
+    async def _apply_in_release(
+        self, item: Object, target: Target, dry_run: bool, *, prerequisites: Items, force: bool
+    ) -> Any:
+        write = partial(self._apply, item, target, force=force, dry_run=dry_run)
+        if dry_run:
+            return await write()
+        await self._wait_for_kind(item, prerequisites)
+        return await self._retry_in_new_namespace(write)
 
     @overload
     async def update(self, item: K, **options: Unpack[UpdateOptions]) -> K: ...

@@ -15,7 +15,8 @@ from typing import Any, Final, NamedTuple
 
 from knarr.client.built_in_groups import BUILT_IN_GROUPS
 from knarr.client.protocol import Object
-from knarr.kits.objects import annotations_of
+from knarr.conventions.release_gate import GATE, current_gate
+from knarr.kits.objects import annotations_of, at
 
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 #: The server or a controller counts these up.
@@ -62,6 +63,8 @@ def reverse(before: Object, after: Object, live: Object) -> Reversal:
     applied = _reverse_last_applied(*(annotations_of(each).get(LAST_APPLIED) for each in (before, after, live)))
     if applied is not None:
         annotations[LAST_APPLIED] = applied
+    if gate := _gate_for(at(merged, "spec", "template"), before, live):
+        annotations[GATE] = gate
     if annotations:
         metadata["annotations"] = (metadata.get("annotations") or {}) | annotations
     fixed = {name: live[name] for name in ("apiVersion", "kind", "status") if name in live}
@@ -75,7 +78,7 @@ def reverse(before: Object, after: Object, live: Object) -> Reversal:
 def editable(item: Object) -> Object:
     """The part of an object that is merged field by field."""
     metadata = {name: item["metadata"].get(name) for name in _EDITABLE_METADATA}
-    left_out = (LAST_APPLIED, *COUNTERS)
+    left_out = (LAST_APPLIED, GATE, *COUNTERS)
     metadata["annotations"] = {name: text for name, text in annotations_of(item).items() if name not in left_out}
     content = {name: value for name, value in item.items() if name not in ("apiVersion", "kind", "status")}
     return content | {"metadata": {name: value for name, value in metadata.items() if value}}
@@ -112,6 +115,13 @@ def path_text(path: Path) -> str:
         else:
             parts.append(f".{step}" if step.replace("-", "_").isidentifier() else f"[{json.dumps(step)}]")
     return "".join(parts).removeprefix(".")
+
+
+def _gate_for(template: Object | None, before: Object, live: Object) -> str | None:
+    """A gate belongs to one template, and its controller removes it. So it is no edit, and never a conflict."""
+    if template == at(live, "spec", "template"):
+        return annotations_of(live).get(GATE)
+    return current_gate(annotations_of(before), template)
 
 
 def _reverse_last_applied(before: str | None, after: str | None, live: str | None) -> str | None:

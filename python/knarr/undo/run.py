@@ -26,6 +26,7 @@ from knarr.undo.outcome import check_outcome
 from knarr.undo.plan import UndoFailed, UndoPlan, Wait
 from knarr.undo.planner import make_plan, without_refused
 from knarr.undo.reading import Reader
+from knarr.undo.stuck_pods import free_stateful_sets
 from knarr.undo.surroundings import read_surroundings
 from knarr.undo.volumes import volumes_at_stake
 
@@ -43,6 +44,7 @@ class Request:
     confirm: Callable[[UndoPlan], object] | None = None  # is called before writes, and raises to prevent them
     is_confirmed: bool = False  # `confirm` asks nobody, so the plan is still fresh afterwards.
     say: Callable[[str], object] = lambda text: None  # gets what the undo is waiting for
+    amend: Callable[[Entry], Entry] = lambda entry: entry  # may leave out changes, or alter what they go back to
 
 
 class _Checked(NamedTuple):
@@ -61,7 +63,7 @@ async def undo(client: HttpClient, request: Request) -> UndoPlan:
     entry_id, author, only, earlier_undo = await choose(
         client, request.entry, request.only, request.namespace, request.say
     )
-    history = await _read_entry(client, entry_id, author, only)
+    history = await _read_entry(client, entry_id, author, only, request)
     command = command_of(history.entries[0].id, only)
     with one_command(command, is_separate=True):  # A later run knows these writes by the command.
         plan = await _plan_and_write(client, history, only, request)
@@ -69,9 +71,9 @@ async def undo(client: HttpClient, request: Request) -> UndoPlan:
     return plan
 
 
-async def _read_entry(client: HttpClient, entry_id: str, author: str, only: Key | None) -> History:
+async def _read_entry(client: HttpClient, entry_id: str, author: str, only: Key | None, request: Request) -> History:
     history = await read_entry(client, entry_id)
-    return replace(history, entries=(single_entry(history.entries, author, only),))
+    return replace(history, entries=(request.amend(single_entry(history.entries, author, only)),))
 
 
 async def _plan_and_write(client: HttpClient, history: History, only: Key | None, request: Request) -> UndoPlan:
@@ -87,6 +89,7 @@ async def _plan_and_write(client: HttpClient, history: History, only: Key | None
             continue
         if not plan.waits:
             plan.missing += await check_outcome(client, facts, plan, needs)
+            plan.missing += await free_stateful_sets(client, plan)
             return plan
         awaited = plan.waits[0]
         if awaited.key not in announced:
@@ -114,7 +117,8 @@ async def _confirmed_plan(client: HttpClient, history: History, only: Key | None
             break
         shown = _promises(checked.plan)
         entry = checked.plan.entry
-        checked = await _checked_plan(client, await _read_entry(client, entry.id, entry.user, only), only, request)
+        history = await _read_entry(client, entry.id, entry.user, only, request)
+        checked = await _checked_plan(client, history, only, request)
         if _promises(checked.plan) == shown:
             break
         request.say("the cluster has changed meanwhile, so that plan is not carried out")

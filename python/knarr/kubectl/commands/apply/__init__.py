@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from knarr.client.errors import ApiError, Conflict, Invalid, NotFound
+from knarr.conventions.release_gate import GATE
+from knarr.kits.objects import annotations_of
 from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, RETRY_NOTE, field_manager_name, migrate_to_server_side
 from knarr.kubectl.apply.patcher import Patcher
 from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
@@ -45,6 +47,12 @@ from knarr.kubectl.resource.mutation import (
 from knarr.kubectl.session import Object, Place, Session
 
 _DELETE_TIMEOUT_SECONDS: Final = 300.0  # how long --force waits for a deletion, in seconds
+_ATOMIC: Final = Flag("atomic", "Check first, wait until it works, and take it all back if it does not.", default=False)
+_OF_ATOMIC: Final = (
+    Flag("watch", "With --atomic: how long to watch for crashes at the end.", 10.0, has_plain_seconds=True),
+    Flag("accept", "With --atomic: harms that do not stop it, as for `knarr plan`.", (), commas=True),
+    Flag("rollback", "With --atomic: safe (not after data may have changed), always or never.", "safe"),
+)
 _CONFLICT_ADVICE: Final = """
 Please review the fields above--they currently have other managers. Here
 are the ways you can resolve this warning:
@@ -70,6 +78,9 @@ def _run(session: Session, line: Line) -> None:
     if not items and not errors:
         raise CommandError("no objects passed to apply")
     params = mutation_params(flags) | {"fieldManager": field_manager_name(flags)}
+    if flags.atomic:
+        _run_atomically(session, items, errors, params, kinds)
+        return
     results: list[Object] = []
     for item in items:
         with collect_errors(errors), hinting(session, item.source, item.object):
@@ -82,11 +93,35 @@ def _run(session: Session, line: Line) -> None:
             if flags.output in ("", "name"):
                 result_printer(session, operation)(result)
     raise_all(errors)
-    if flags.output not in ("", "name"):
-        whole = {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": results}
-        result_printer(session, "")(results[0] if len(results) == 1 else whole)
+    _print_whole(session, results)
     if flags.prune:
         _prune(session, items, results, kinds)
+
+
+def _print_whole(session: Session, results: list[Object]) -> None:
+    if session.flags.output not in ("", "name"):
+        whole = {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": results}
+        result_printer(session, "")(results[0] if len(results) == 1 else whole)
+
+
+def _run_atomically(
+    session: Session, items: list[Item], errors: list[Exception], params: Mapping[str, str], kinds: list[Any]
+) -> None:
+    from knarr.kubectl.apply.atomic import apply_atomically
+
+    raise_all(errors)
+    if session.is_rehearsal:
+        raise CommandError("--atomic makes its own plan; leave it out to see what the change would do")
+    places = set()
+    for item in items:
+        if not item.place.name:
+            raise CommandError(f"with --atomic, each object needs a name, and one in {item.source} has none")
+        if item.place in places:
+            raise CommandError(f"with --atomic, each object may be given only once, and {item.place} is repeated")
+        places.add(item.place)
+    apply = _apply_server_side if session.flags.server_side else _apply_client_side
+    results = apply_atomically(session, items, apply, params, lambda uids: _stale(session, items, uids, kinds))
+    _print_whole(session, results)
 
 
 def _validate_flags(flags: Flags) -> None:
@@ -112,6 +147,27 @@ def _validate_flags(flags: Flags) -> None:
         raise CommandError("--prune is in alpha and doesn't currently work on objects created by server-side apply")
     if flags.subresource and not flags.server_side:
         raise CommandError("--subresource can only be specified for --server-side")
+    _validate_atomic_flags(flags)
+
+
+def _validate_atomic_flags(flags: Flags) -> None:
+    if not flags.atomic:
+        if given := [each.name for each in _OF_ATOMIC if flags.is_given(each.name)]:
+            raise CommandError(f"--{given[0]} only works with --atomic")
+        return
+    conflicts = {
+        "--dry-run": (dry_run_mode(flags) != "none", "`knarr plan apply` shows what it would do"),
+        "--force": (flags.force, "it deletes an object before its successor has worked"),
+        "--subresource": (flags.subresource, "that cannot be taken back"),
+        "--cascade=orphan": (flags.cascade in ("orphan", "false"), "the orphans would stay if it went back"),
+    }
+    for name, (is_given, reason) in conflicts.items():
+        if is_given:
+            raise CommandError(f"{name} cannot be used with --atomic: {reason}")
+    if flags.rollback not in ("safe", "always", "never"):
+        raise CommandError(f'--rollback must be safe, always or never, not "{flags.rollback}"')
+    if flags.watch < 0 or flags.timeout < 0:
+        raise CommandError("--watch and --timeout cannot be negative")
 
 
 # ---- server-side ----
@@ -146,7 +202,7 @@ def _apply_server_side(session: Session, item: Item, params: Mapping[str, str]) 
 
 def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Object, str]:
     place, dry = item.place, dry_run_mode(session.flags)
-    wanted = with_last_applied(item.object)
+    wanted = _with_configuration(item.object)
     try:
         require_name(place)
         live = session.get(place.path())
@@ -173,6 +229,16 @@ def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) 
         raise with_source(with_source(error, "patching", item.source), verb, item.source) from None
     warn_if_deleting(session, result)
     return result, "configured" if update.patch else "unchanged"
+
+
+def _with_configuration(item: Object) -> Object:
+    """The gate of a release is no part of what the user has applied."""
+    annotations = dict(annotations_of(item))
+    if (gate := annotations.pop(GATE, None)) is None:
+        return with_last_applied(item)
+    wanted = with_last_applied(item | {"metadata": item["metadata"] | {"annotations": annotations}})
+    wanted["metadata"]["annotations"][GATE] = gate
+    return wanted
 
 
 def _create(session: Session, item: Item, wanted: Object, params: Mapping[str, str]) -> Object:
@@ -208,15 +274,19 @@ def _without_nulls(value: Any) -> Any:
 # ---- pruning ----
 
 
+def _stale(session: Session, items: list[Item], uids: set[str], kinds: list[Any]) -> list[Item]:
+    namespaces = {item.place.namespace for item in items if item.place.namespace}
+    namespaces |= {session.flags.namespace} if session.flags.namespace else set()
+    return list(find_stale(session, kinds, sorted(namespaces), uids))
+
+
 def _prune(session: Session, items: list[Item], results: list[Object], kinds: list[Any]) -> None:
     flags = session.flags
     how = DeleteOptions.of(session, flags)
-    namespaces = {item.place.namespace for item in items if item.place.namespace}
-    namespaces |= {flags.namespace} if flags.namespace else set()
     uids = {result["metadata"].get("uid", "") for result in results}
     show = result_printer(session, "pruned")
     pruned = []
-    stale = list(find_stale(session, kinds, sorted(namespaces), uids))
+    stale = _stale(session, items, uids, kinds)
     confirm_deletion(session, [item.place for item in stale], how)
     for item in stale:
         if how.dry != "client":
@@ -248,5 +318,7 @@ COMMAND = Command(
         Flag("overwrite", "false: fail instead of changing fields that others have changed.", default=True),
         Flag("openapi-patch", "Has no effect: patches follow the built-in types of Kubernetes.", default=True),
         RECORD,
+        _ATOMIC,
+        *_OF_ATOMIC,
     ),
 )

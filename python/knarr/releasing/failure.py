@@ -1,0 +1,209 @@
+"""What happens when a release has failed: whether it goes back, whether that has worked, and what its user is told."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from knarr.client.errors import ApiError, ConnectionFailed, NotFound
+from knarr.client.history import Change as Edit
+from knarr.client.http import HttpClient
+from knarr.client.resources import SECRETS
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.diagnosis import diagnose
+from knarr.kits.objects import Object, at, uid_of
+from knarr.kits.text.wording import format_names
+from knarr.planning.writes import Write
+from knarr.releasing import going_back
+from knarr.releasing.change import Change, Options
+from knarr.releasing.data_at_stake import runs_same_program, started_containers, writable_volumes
+from knarr.releasing.errors import Fault, ReleaseFailed, State
+from knarr.releasing.preparing import located
+from knarr.releasing.probes import Probes
+from knarr.releasing.problems import Clock
+from knarr.releasing.records import Turn
+from knarr.releasing.rollouts import read_rollout
+from knarr.releasing.switching import Switching
+from knarr.releasing.writes import has_new_template, is_changed, is_new, ref_of_write, runs_now
+from knarr.undo.objects import Key
+from knarr.undo.plan import undo_command
+
+_CORRECT: Final = "correct the cause, and run the command again"
+
+
+def again_hint(entry: str) -> str:
+    return f"run the command again to complete it, or take it back with `{undo_command(entry)}`"
+
+
+class Failure:
+    def __init__(
+        self,
+        http: HttpClient,
+        change: Change,
+        options: Options,
+        turn: Turn,
+        writes: Sequence[Write],
+        guard: Callable[[], object],
+    ) -> None:
+        self._http = http
+        self._change = change
+        self._options = options
+        self._turn = turn
+        self._writes = writes
+        self._guard = guard
+
+    def handle(self, error: Exception, entry: str) -> ReleaseFailed:
+        """Go back if that is wanted and safe. Returns the report."""
+        ref = ref_of(error.item) if isinstance(error, Fault) and error.item else None
+        ref = next((each for each in map(ref_of_write, self._writes) if ref and _is_same(each, ref)), ref)
+        message = located(self._change, ref, error.message if isinstance(error, ApiError) else str(error))
+        if isinstance(error, ConnectionFailed):
+            return ReleaseFailed(f"the connection was lost: {error.message}", again_hint(entry), "left", entry)
+        details = self._diagnosis(ref)
+        try:
+            state, sequel, hint = self._decide(ref, entry)
+        except ApiError as second:
+            state, sequel = "left", f"It could not be taken back: {second.message}"
+            hint = f"take it back with `{undo_command(entry)}`"
+        hints = filter(None, (getattr(error, "hint", ""), hint))
+        return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, details)
+
+    def _diagnosis(self, ref: ObjectRef | None) -> list[str]:
+        """Without the ways back that `why` offers, which take back only one object or step."""
+        write = next((each for each in self._writes if ref_of_write(each) == ref), None)
+        if write is None:
+            return []
+        try:
+            found = finish(diagnose(self._http, write.resource, write.name, write.namespace))
+        except ApiError:
+            return []
+        findings = [
+            replace(each, last_edit=each.last_edit and replace(each.last_edit, undo="", undo_effects=()))
+            for each in found.findings
+            if each.reason != "RolloutStuck"
+        ]
+        return [str(replace(found, findings=tuple(findings)))] if findings else []
+
+    def _decide(self, failed: ObjectRef | None, entry: str) -> tuple[State, str, str]:
+        record = self._turn.record
+        changes = going_back.entry_changes(self._http, entry)
+        if changes == [] or (changes is None and record.stage == "preparing"):
+            record.stage = "preparing"
+            return "unchanged", "Nothing was changed.", _CORRECT
+        record.stage = "failed"
+        undo = f"`{undo_command(entry)}`" if changes else "a release of the earlier files"
+        is_first = self._is_first(changes)
+        if is_first and self._change.keeps_first_release:
+            return "left", "It has no earlier version to go back to, so its objects and volumes stay.", _CORRECT
+        if self._options.rollback == "never":
+            return "left", "The release stays as it is.", f"{_CORRECT}, or go back with {undo}"
+        record.hold = "" if is_first else record.hold or next(self._holds(self._new_versions(), failed), "")
+        if record.hold and self._options.rollback != "always":
+            sequel = f"It was not taken back, because {record.hold}, and the earlier version may not suit that data."
+            return "left", sequel, f"{_CORRECT}. To go back, which undoes no change to data, use {undo}"
+        record.stage = "going-back"
+        self._turn.save()
+        self._guard()
+        self._options.say("taking the release back")
+        missing = self._go_back(entry, changes)
+        record.stage = "preparing"
+        missing += self._faults_after_going_back()
+        kept = [key for each in self._writes if is_new(each) and going_back.is_kept(key := going_back.key_of(each))]
+        stays = f" What may hold data stays: {format_names(map(str, kept))}." if kept else ""
+        if missing:
+            sequel = "\n  ".join([f"It was taken back only in part:{stays}", *missing])
+            return "left", sequel, f"`knarr why -n {self._change.namespace}` shows what does not work"
+        done = (
+            "Its objects were removed again." if is_first else "It was taken back, and what worked before works again."
+        )
+        return "taken-back", done + stays, _CORRECT
+
+    def _is_first(self, changes: Sequence[Edit] | None) -> bool:
+        """Whether it has only created objects, also in its earlier runs."""
+        if changes is None:
+            return (
+                all(each.before is None for each in self._writes if is_changed(each)) and not self._turn.record.working
+            )
+        first = {Key.of_change(each): each.operation for each in changes}
+        return all(each == "create" for each in first.values()) and not self._turn.record.working
+
+    def earlier_hold(self, entry: str) -> str:
+        """Why going back is not safe after the earlier runs, whose pods this one may replace. Raises ApiError."""
+        changes = going_back.entry_changes(self._http, entry)
+        edited = {Key.of_change(each) for each in changes or ()}
+        writes = [each for each in self._writes if changes is None or going_back.key_of(each) in edited]
+        return next(self._holds(writes, None), "")
+
+    def _new_versions(self) -> Iterator[Write]:
+        """Without those that the release has not come to, or that run the same program as before."""
+        for write in self._writes:
+            if write.before and (is_new(write) or has_new_template(write)):
+                rollout = read_rollout(self._http, ref_of_write(write)) if runs_now(write.before) else None
+                if rollout is None or _is_unchanged(write.before, rollout.workload):
+                    continue
+            if not runs_same_program(write, self._writes):
+                yield write
+
+    def _holds(self, writes: Iterable[Write], failed: ObjectRef | None) -> Iterator[str]:
+        record = self._turn.record
+        for write in writes:
+            ref = ref_of_write(write)
+            if str(ref) not in record.started or write.after is None or self._change.may_go_back(write.after):
+                continue
+            rollout = read_rollout(self._http, ref)
+            is_migration = ref.kind == "Job" and self._change.is_migration(write.after)
+            if rollout and is_migration and at(rollout.workload, "status", "succeeded"):
+                yield f"{self._change.title(ref)} has run"
+            for pod in rollout.new_pods if rollout else ():
+                containers = started_containers(pod, with_starting=ref != failed)
+                if containers and is_migration:
+                    yield f"{self._change.title(ref)} has run"
+                for volume in writable_volumes(pod, containers, record.claims):
+                    yield f"the new version of {self._change.title(ref)} has run on {volume}"
+
+    def _go_back(self, entry: str, changes: Sequence[Edit] | None) -> list[str]:
+        probes = self._probes([each.before for each in self._writes if each.before])
+        checks = probes.gate_for if probes else lambda _: []
+        if changes is None:
+            return going_back.restore(self._http, entry, self._writes, checks)
+        # The history has the values only of encrypted Secrets.
+        lost = {Key.of_change(each) for each in changes if each.values_lost}
+        secrets = [each for each in self._writes if each.resource == SECRETS and going_back.key_of(each) in lost]
+        missing = going_back.restore(self._http, entry, secrets, checks)
+        restored = set(map(going_back.key_of, secrets))
+        return missing + going_back.undo_entry(self._http, entry, self._options.timeout_seconds, checks, restored)
+
+    def _probes(self, items: Sequence[Object]) -> Probes | None:
+        probes = Probes(self._http, items)
+        try:
+            probes.restore(self._turn.record.answers)
+        except (TypeError, ValueError):
+            return None
+        return probes
+
+    def _faults_after_going_back(self) -> list[str]:
+        items = []
+        for write in self._writes:
+            with suppress(NotFound):
+                items.append(finish(self._http.get(write.resource, write.name, write.namespace)))
+        switching = Switching(self._http, replace(self._options, say=lambda _: None), self._change.title, self._guard)
+        lasting = (ref_of(each) for each in items if runs_now(each) and each["kind"] not in ("Job", "Pod"))
+        try:
+            switching.wait_for([each for each in lasting if str(each) in self._turn.record.working])
+        except Fault as fault:
+            return [str(fault)]
+        probes = self._probes(items)
+        return [each.text for each in probes.verify(Clock(time.monotonic, switching.sleep)).failures] if probes else []
+
+
+def _is_same(known: ObjectRef, given: ObjectRef) -> bool:
+    """A caller's object may lack its namespace."""
+    return (known.kind, known.name) == (given.kind, given.name) and given.namespace in ("", known.namespace)
+
+
+def _is_unchanged(before: Object, live: Object) -> bool:
+    return uid_of(live) == uid_of(before) and at(live, "spec", "template") == at(before, "spec", "template")

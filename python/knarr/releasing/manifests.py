@@ -1,0 +1,180 @@
+"""The steps of a release of plain manifests. The caller says only how one object is written.
+
+1. Whatever is no workload and no route; new workloads; Services and policies that only let more through.
+2. Workloads that stop first, such as databases, because the others may need their new version.
+3. Jobs, such as migrations.
+4. The other workloads. A Service that would miss the new pods follows as soon as one of them is ready.
+5. The other Services, routes and policies.
+6. Removals.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from knarr.client import resources
+from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Resource
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef
+from knarr.kits.objects import Object, name_of, namespace_of
+from knarr.planning.writes import Write
+from knarr.releasing.change import Change, Switch
+from knarr.releasing.errors import Fault
+from knarr.releasing.writes import (
+    has_new_template,
+    is_changed,
+    is_routing,
+    only_opens,
+    runs_now,
+    selects,
+    stops_first,
+)
+
+if TYPE_CHECKING:
+    from knarr.planning.rehearsal import Rehearsal
+
+#: The server may refuse an object only because one of these has not been written yet.
+_PREREQUISITES: Final = (
+    "Namespace",
+    "CustomResourceDefinition",
+    "PriorityClass",
+    "RuntimeClass",
+    "ResourceQuota",
+    "LimitRange",
+    "ServiceAccount",
+    "ClusterRole",
+    "Role",
+)
+
+
+class Manifest(NamedTuple):
+    """item: with its name and, if its kind has one, its namespace."""
+
+    resource: Resource
+    item: Object
+
+    @property
+    def ref(self) -> ObjectRef:
+        return ObjectRef(self.resource.api_version, self.resource.kind, namespace_of(self.item), name_of(self.item))
+
+
+class ManifestChange(Change):
+    def __init__(self, http: HttpClient, manifests: Sequence[Manifest]) -> None:
+        self._http = http
+        self._manifests = sorted(manifests, key=_rank)
+        self._writes: dict[ObjectRef, Write] = {}
+        self._removals: list[Manifest] = []
+        self._unwritten: list[Manifest] = []
+        self.results: dict[ObjectRef, Object] = {}
+
+    @abstractmethod
+    def write(self, http: HttpClient, manifest: Manifest, *, is_trial: bool, is_dry_run: bool = False) -> Object:
+        """Create or update one object. is_trial: it is a dry run or on a plan's copy, so nothing is printed."""
+
+    def stale(self, live: Sequence[Object]) -> Sequence[Manifest]:
+        """The objects to remove. live: those of the manifests that exist."""
+        return ()
+
+    def delete(self, http: HttpClient, manifests: Sequence[Manifest], *, is_trial: bool) -> None:
+        """Delete what `stale` has returned."""
+
+    def scope(self) -> list[ObjectRef]:
+        return [each.ref for each in self._manifests]
+
+    def writes(self) -> list[Write]:
+        for manifest in self._manifests:
+            ref = manifest.ref
+            try:
+                before = finish(self._http.get(manifest.resource, ref.name, ref.namespace))
+            except NotFound:
+                before = None
+            self._writes[ref] = Write(manifest.resource, ref.namespace, ref.name, before, self._tried(manifest, before))
+        self._removals = list(self.stale([each.before for each in self._writes.values() if each.before]))
+        removals = [Write(each.resource, *each.ref[2:], each.item, None) for each in self._removals]
+        return [*self._writes.values(), *removals]
+
+    def _tried(self, manifest: Manifest, before: Object | None) -> Object:
+        try:
+            return self.write(self._http, manifest, is_trial=True, is_dry_run=True)
+        except (Forbidden, NotFound):
+            earlier = (each for each in self._writes.values() if each.resource.kind in _PREREQUISITES)
+            if before or not any(map(is_changed, earlier)):
+                raise
+            return manifest.item
+
+    def rehearse(self, rehearsal: Rehearsal) -> None:
+        """The order matters only to real containers. Objects of a kind that is not served yet are left out."""
+        definitions = (each for each in self._writes.values() if each.resource == resources.CUSTOM_RESOURCE_DEFINITIONS)
+        unserved = {each.name for each in definitions if is_changed(each)}
+        for namespace in {each.ref.namespace for each in self._manifests if each.resource == resources.JOBS}:
+            jobs = (each.ref for each in self._manifests if each.resource == resources.JOBS)
+            rehearsal.complete_jobs(namespace, [each.name for each in jobs if each.namespace == namespace])
+        for manifest in self._manifests:
+            if manifest.resource.group_resource not in unserved:
+                self.write(rehearsal.client, manifest, is_trial=True)
+        self.delete(rehearsal.client, self._removals, is_trial=True)
+
+    def start(self, switch: Switch) -> None:
+        self._unwritten = list(self._manifests)
+        self._write_where(switch, _goes_first)
+        switch.wait(self._write_where(switch, _is_stopping_first), lambda: self._follow_new_pods(switch))
+        self._write_where(switch, lambda write: write.resource == resources.JOBS)
+        switch.wait([each.item for each in self._manifests if each.resource == resources.JOBS])
+        self._write_where(switch, lambda write: not is_routing(write.after or {}))
+        switch.wait([each.item for each in self._manifests], lambda: self._follow_new_pods(switch))
+
+    def route(self, switch: Switch) -> None:
+        self._write_where(switch, lambda write: True)
+
+    def remove(self, switch: Switch) -> None:
+        self.delete(self._http, self._removals, is_trial=False)
+
+    def _follow_new_pods(self, switch: Switch) -> None:
+        """The old pods go as the new ones come, so their Service cannot wait for the end."""
+        serving = [
+            each
+            for each in self._writes.values()
+            if each.after and has_new_template(each) and switch.has_ready_pod(each.after)
+        ]
+
+        def must_follow(service: Write) -> bool:
+            is_own = (selects(service.before, each.before) and selects(service.after, each.after) for each in serving)
+            return service.resource == resources.SERVICES and any(is_own)
+
+        self._write_where(switch, must_follow)
+
+    def _write_where(self, switch: Switch, is_due: Callable[[Write], bool]) -> list[Object]:
+        due = [each for each in self._unwritten if is_due(self._writes[each.ref])]
+        self._unwritten = [each for each in self._unwritten if not is_due(self._writes[each.ref])]
+        for manifest in due:
+            gated = manifest._replace(item=switch.gated(manifest.item))
+            try:
+                self.results[manifest.ref] = self.write(self._http, gated, is_trial=False)
+            except ConnectionFailed:
+                raise
+            except ApiError as error:
+                raise Fault(
+                    f"the cluster rejects {self.title(manifest.ref)}: {error.message}", manifest.item
+                ) from error
+        return [each.item for each in due]
+
+
+def _rank(manifest: Manifest) -> int:
+    """Pods find what they need when they start."""
+    kind = manifest.resource.kind
+    return _PREREQUISITES.index(kind) if kind in _PREREQUISITES else len(_PREREQUISITES) + runs_now(manifest.item)
+
+
+def _goes_first(write: Write) -> bool:
+    assert write.after is not None
+    if is_routing(write.after):
+        return only_opens(write)
+    return not runs_now(write.after) or (write.before is None and write.resource != resources.JOBS)
+
+
+def _is_stopping_first(write: Write) -> bool:
+    return write.after is not None and has_new_template(write) and stops_first(write.after)

@@ -1,0 +1,70 @@
+"""Which findings of the plan stop a release, and which are only worth a warning. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from knarr.kits.objects import Object, at
+from knarr.planning.report import Harm, PlanReport, Unknown
+from knarr.planning.writes import Write
+from knarr.releasing.writes import is_routing
+
+_UNFINISHED: Final = (
+    "admission",
+    "cannot-start",
+    "degraded",
+    "downtime",
+    "pending",
+    "port-taken",
+    "probe",
+    "quota",
+    "rollback",
+    "stuck",
+)
+_DEAD_ENTRANCES: Final = ("address-lost", "entrance-closed", "no-endpoints")
+#: The user has asked for these in so many words.
+_INTENDED: Final = ("pod-lost", "stopped", *_DEAD_ENTRANCES)
+#: The release itself finds out about the other types of unknown.
+_LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")
+
+
+def obstacles(report: PlanReport, writes: Sequence[Write], idle_services: set[tuple[str, str]]) -> list[Harm]:
+    """idle_services: the namespace and name of each Service whose workload the release scales to zero."""
+    mistyped = _routes_with_replaced_address(writes)
+
+    def is_obstacle(harm: Harm) -> bool:
+        if harm.impact != "lasting":
+            return harm.impact == "data"
+        if harm.type not in _DEAD_ENTRANCES:
+            return harm.type in _UNFINISHED
+        if harm.kind == "Service" and (harm.namespace, harm.name) in idle_services:
+            return False
+        return not harm.is_removal or (harm.kind, harm.namespace, harm.name) in mistyped
+
+    return [each for each in report.harms if is_obstacle(each) and not report.accepts(each)]
+
+
+def cautions(report: PlanReport) -> list[Harm | Unknown]:
+    """What the user should know of a release that goes ahead."""
+    harms = [each for each in report.harms if each.impact != "brief" and each.type not in _INTENDED]
+    doubts = [each for each in report.unknowns if each.type in _LASTING_DOUBTS and not report.accepts(each)]
+    return [*harms, *doubts]
+
+
+def _routes_with_replaced_address(writes: Sequence[Write]) -> set[tuple[str, str, str]]:
+    """A host or path that goes while another one comes may be a typo, and only its user can tell."""
+    routes = [each for each in writes if is_routing(each.after or each.before or {"kind": ""})]
+    earlier = {address for each in routes for address in _addresses(each.before)}
+    later = {address for each in routes for address in _addresses(each.after)}
+    if later <= earlier:
+        return set()
+    return {(each.resource.kind, each.namespace, each.name) for each in routes if {*_addresses(each.before)} - later}
+
+
+def _addresses(route: Object | None) -> Iterator[tuple[str, str]]:
+    for rule in at(route, "spec", "rules") or ():
+        for path in at(rule, "http", "paths") or ():
+            yield rule.get("host") or "", path.get("path") or "/"
+        for host in at(route, "spec", "hostnames") or ():
+            yield from ((host, at(match, "path", "value") or "/") for match in at(rule, "matches") or [{}])

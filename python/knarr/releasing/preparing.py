@@ -1,0 +1,159 @@
+"""What a release finds out before its first write. The checks run side by side, and change none of its objects."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from typing import Final, NamedTuple
+
+from knarr.client.errors import ApiError, ConnectionFailed, Forbidden
+from knarr.client.http import HttpClient
+from knarr.client.resources import SERVICES
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.kits.objects import Object, at, name_of, namespace_of
+from knarr.kits.text.wording import format_names
+from knarr.planning.child import Child
+from knarr.planning.errors import PlanError
+from knarr.planning.rehearsal import rehearse
+from knarr.planning.report import Harm, Unknown
+from knarr.planning.writes import Write
+from knarr.releasing.change import Change, Options
+from knarr.releasing.errors import ReleaseFailed
+from knarr.releasing.free_ports import taken_ports
+from knarr.releasing.images import Waiting, prepare_images
+from knarr.releasing.obstacles import cautions, obstacles
+from knarr.releasing.switching import Switching
+from knarr.releasing.trial_pods import try_commands
+from knarr.releasing.writes import has_new_template, is_new, ref_of_write, selects, stops_first
+
+_POLL_SECONDS: Final = 0.1
+
+
+class _Result(NamedTuple):
+    """stops: why the release must not begin."""
+
+    stops: Sequence[str] = ()
+    hint: str = ""
+    warnings: Sequence[str] = ()
+    unchecked: Sequence[str] = ()
+
+
+def located(change: Change, ref: ObjectRef | None, text: str) -> str:
+    """A message with the file and line of its object."""
+    position = change.position(ref) if ref else ""
+    return f"{position}: {text}" if position else text
+
+
+class Preparation:
+    def __init__(
+        self, http: HttpClient, change: Change, writes: Sequence[Write], options: Options, switching: Switching
+    ) -> None:
+        self._http = http
+        self._change = change
+        self._writes = writes
+        self._options = options
+        self._switching = switching
+        self._items = [each.after for each in writes if each.after]
+        self._children: list[Child] = []
+        self._ended = threading.Event()
+
+    def run(self, *others: Callable[[], object]) -> list[str]:
+        """Returns what could not be checked. others: more work to do meanwhile. Raises ReleaseFailed, ApiError."""
+        checks = [self._plan, self._images, self._ports, *others]
+        results: SimpleQueue[object] = SimpleQueue()
+
+        def work(check: Callable[[], object]) -> None:
+            try:
+                results.put(check())
+            except BaseException as error:  # noqa: BLE001 - the waiting thread raises it
+                results.put(error)
+
+        for check in checks:
+            threading.Thread(target=work, args=(check,), name="release-check", daemon=True).start()
+        unchecked: list[str] = []
+        try:
+            for _ in checks:
+                result = self._next(results)
+                if isinstance(result, BaseException):
+                    raise result
+                if isinstance(result, _Result):
+                    unchecked += self._judge(result)
+        finally:
+            self._ended.set()
+            for child in self._children:
+                child.interrupt()
+        return unchecked
+
+    def _next(self, results: SimpleQueue[object]) -> object:
+        while True:
+            with suppress(Empty):
+                return results.get(timeout=_POLL_SECONDS)
+            self._switching.sleep(0)
+
+    def _judge(self, result: _Result) -> Sequence[str]:
+        if result.stops:
+            raise ReleaseFailed(
+                "\n  ".join(result.stops), "; ".join(filter(None, ("nothing was changed", result.hint)))
+            )
+        for text in result.warnings:
+            self._options.warn(text)
+        return result.unchecked
+
+    def _plan(self) -> _Result:
+        change = self._change
+        try:
+            report = rehearse(
+                self._http, change.namespace, change.command, change.rehearse, on_child=self._children.append
+            )
+        except ConnectionFailed:
+            raise
+        except (PlanError, ApiError) as error:  # The writes themselves have passed their dry runs.
+            return _Result(unchecked=[f"no plan could be made: {getattr(error, 'message', error)}"])
+        report = change.review(report).accepting(*self._options.accept)
+        found = obstacles(report, self._writes, set(self._idle_services()))
+        types = ",".join(sorted({each.type for each in found}))
+        hint = f"if you mean this, accept it with --accept {types}"
+        return _Result(list(map(self._describe, found)), hint, list(map(self._describe, cautions(report))))
+
+    def _describe(self, finding: Harm | Unknown) -> str:
+        if not finding.kind:
+            return finding.message
+        subject = finding.kind, finding.namespace, finding.name
+        ref = next((each for each in map(ref_of_write, self._writes) if each[1:] == subject), ObjectRef("", *subject))
+        return located(self._change, ref, f"{self._change.title(ref)}: {finding.message}")
+
+    def _idle_services(self) -> Iterator[tuple[str, str]]:
+        idle = [each for each in self._items if at(each, "spec", "replicas") == 0]
+        for namespace in set(map(namespace_of, idle)):
+            with suppress(Forbidden):
+                for service in finish(self._http.list(SERVICES, namespace))["items"]:
+                    if any(selects(service, each) for each in idle):
+                        yield namespace, name_of(service)
+
+    def _images(self) -> _Result:
+        unchecked: list[str] = []
+        if not self._change.has_images:
+            workloads = [each.after for each in self._writes if each.after and (is_new(each) or has_new_template(each))]
+            waiting = Waiting(self._switching.deadline, lambda name: self._options.say(f"pulling {name}"), self._ended)
+            images = prepare_images(self._http, workloads, self._items, waiting)
+            if images.problems:
+                return self._stopped_by(images.problems)
+            unchecked += images.unchecked
+        fragile = [each for each in self._writes if has_new_template(each) and each.after and stops_first(each.after)]
+        problems, untried = try_commands(self._http, fragile, self._ended)
+        if untried:
+            names = format_names(map(self._change.title, untried))
+            unchecked.append(f"whether the image of {names} has its command, before the old pods stopped")
+        return self._stopped_by(problems) if problems else _Result(unchecked=unchecked)
+
+    def _ports(self) -> _Result:
+        leaving = [each.before for each in self._writes if each.before and each.after is None]
+        is_accepted = {"port-taken", "lasting"} & set(self._options.accept)
+        return _Result() if is_accepted else self._stopped_by(taken_ports(self._http, self._items, leaving))
+
+    def _stopped_by(self, problems: Sequence[tuple[Object, str, str]]) -> _Result:
+        lines = [located(self._change, ref_of(item), text) for item, text, _ in problems]
+        return _Result(list(dict.fromkeys(lines)), "; ".join(dict.fromkeys(hint for _, _, hint in problems if hint)))

@@ -1,0 +1,212 @@
+"""The record of a release that has not ended well yet: a Lease in each of its namespaces.
+
+Its command renews it, so releases with a common object take turns. If the command is killed or leaves a failed release
+in place, the Lease stays, and the next release of those objects learns from it what worked before. The history does not
+record Leases, and `admin` in a namespace may write them.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import threading
+import time
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final, Literal, get_args
+
+from knarr.client.errors import AlreadyExists, ApiError, Conflict, Forbidden, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.origin import own_origin
+from knarr.client.protocol import Preconditions
+from knarr.client.resources import LEASES
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef
+from knarr.kits.objects import Object, annotations_of, at, name_of, namespace_of, uid_of
+from knarr.kits.text.timestamps import format_micro_time, seconds_or_zero
+
+RELEASE: Final = "knarr.dev/release"  # the label of such a Lease, and the annotation with its record
+_OBJECTS: Final = "knarr.dev/release-objects"
+LEASE_SECONDS: Final = 10
+_RENEW_SECONDS: Final = 2.0
+_POLL_SECONDS: Final = 0.3
+
+Stage = Literal["preparing", "switching", "watching", "failed", "going-back"]
+
+
+@dataclass(slots=True, kw_only=True)
+class Record:
+    """session: it and the user give the id of the entry in the history.
+    answers: how the entrances answered before the release; only probes.py reads it.
+    working, started: the workloads that worked before it, and those to which it has given new pods.
+    claims: those that existed before it, as NAMESPACE/NAME; None if they could not be listed.
+    hold: why going back is not safe; "" if it is.
+    """
+
+    user: str
+    session: str
+    stage: Stage = "preparing"
+    answers: Any = None
+    working: list[str] = field(default_factory=list)
+    started: list[str] = field(default_factory=list)
+    claims: list[str] | None = None
+    hold: str = ""
+    renewed: float = 0.0
+
+
+class Turn:
+    """One command's turn with the objects of a release. Its methods raise ApiError."""
+
+    def __init__(self, http: HttpClient, scope: Collection[ObjectRef], record: Record) -> None:
+        self.record = record
+        self.forbidden: set[str] = set()  # the namespaces in which the user may not keep a Lease
+        self.is_lost = False  # Another command has taken over, while this one was suspended or cut off.
+        self._http = http
+        self._name = f"knarr-release-{record.session[:8]}"
+        self._objects = set(map(str, scope))
+        self._namespaces = sorted({each.namespace for each in scope} - {""})
+        self._own: dict[str, Object] = {}
+        self._lock = threading.Lock()
+        self._ended = threading.Event()
+        self._seen: dict[tuple[str, str], float] = {}  # when each version of another Lease was first seen
+
+    def take(self, wait: Callable[[str, float], object]) -> Record | None:
+        """Returns the record that an earlier command has left, and carries it on until `record` is replaced.
+
+        wait: gets the user of a running release and the seconds to sleep. It raises to give up.
+        """
+        fresh = self.record
+        while True:
+            rivals = self._rivals()
+            if running := [each for each in rivals if self._is_held(each)]:
+                wait(_record_in(running[0]).user, _POLL_SECONDS)
+                continue
+            left = max(map(_record_in, rivals), key=lambda each: each.renewed, default=None)
+            left = left if left and left.stage != "preparing" else None
+            self.record = left or fresh
+            self.save()
+            if set(map(_version, self._rivals())) <= set(map(_version, rivals)):
+                break
+            self._delete_own()  # Two have come at once, and each may have seen the other.
+            wait("", random.uniform(0, _POLL_SECONDS))
+        for each in rivals:
+            self._delete(each)
+        threading.Thread(target=self._renew, name="release-lease", daemon=True).start()
+        return left
+
+    def save(self, *, is_held: bool = True) -> None:
+        with self._lock:
+            for namespace in self._namespaces:
+                if not (self.is_lost or self._ended.is_set() or namespace in self.forbidden):
+                    self._write(namespace, is_held)
+            if not is_held:
+                self._ended.set()
+
+    def leave(self) -> None:
+        """Keep the record for the next command, which need not wait. If this fails, the Lease expires."""
+        with suppress(ApiError):
+            self.save(is_held=False)
+        self._ended.set()
+
+    def drop(self) -> None:
+        """Nothing is left to continue."""
+        with self._lock, suppress(ApiError):
+            self._ended.set()
+            self._delete_own()
+
+    def _renew(self) -> None:
+        while not self._ended.wait(_RENEW_SECONDS):
+            with suppress(ApiError):  # The command's own requests notice a lost connection.
+                self.save()
+
+    def _write(self, namespace: str, is_held: bool) -> None:
+        annotations = {RELEASE: json.dumps(asdict(self.record)), _OBJECTS: json.dumps(sorted(self._objects))}
+        lease = {
+            "metadata": {"name": self._name, "labels": {RELEASE: ""}, "annotations": annotations},
+            "spec": {
+                "holderIdentity": own_origin().login if is_held else "",
+                "leaseDurationSeconds": LEASE_SECONDS,
+                "renewTime": format_micro_time(time.time()),
+            },
+        }
+        if namespace in self._own:
+            try:
+                finish(self._http.patch(LEASES, self._name, lease, namespace))
+            except NotFound:
+                self.is_lost = True
+            return
+        try:
+            self._own[namespace] = finish(self._http.create(LEASES, lease, namespace))
+        except AlreadyExists:  # The response to an earlier attempt was lost.
+            self._own[namespace] = finish(self._http.get(LEASES, self._name, namespace))
+        except NotFound:  # The release itself may create the namespace.
+            pass
+        except Forbidden:
+            self.forbidden.add(namespace)
+
+    def _rivals(self) -> list[Object]:
+        found = []
+        for namespace in self._namespaces:
+            with suppress(Forbidden):
+                found += finish(self._http.list(LEASES, namespace, label_selector=RELEASE))["items"]
+        return [each for each in found if name_of(each) != self._name and self._objects & _objects_in(each)]
+
+    def _is_held(self, lease: Object) -> bool:
+        """Only a holder on this host has the same clock. Any other must be seen not to renew."""
+        holder = at(lease, "spec", "holderIdentity")
+        age = time.time() - seconds_or_zero(at(lease, "spec", "renewTime"))
+        unchanged = time.monotonic() - self._seen.setdefault(_version(lease), time.monotonic())
+        return bool(holder) and max(unchanged, age if holder == own_origin().login else 0) < LEASE_SECONDS
+
+    def _delete_own(self) -> None:
+        while self._own:
+            self._delete(self._own.popitem()[1])
+
+    def _delete(self, lease: Object) -> None:
+        only_this = Preconditions(uid_of(lease))
+        with suppress(NotFound, Conflict, Forbidden):
+            finish(self._http.delete(LEASES, name_of(lease), namespace_of(lease), preconditions=only_this))
+
+
+def _version(lease: Object) -> tuple[str, str]:
+    return uid_of(lease), lease["metadata"]["resourceVersion"]
+
+
+def _json_in(lease: Object, annotation: str) -> Any:
+    try:
+        return json.loads(annotations_of(lease).get(annotation, ""))
+    except (ValueError, RecursionError):
+        return None
+
+
+def _objects_in(lease: Object) -> set[str]:
+    found = _json_in(lease, _OBJECTS)
+    return set(map(str, found)) if isinstance(found, list) else set()
+
+
+def _record_in(lease: Object) -> Record:
+    """Others may write Leases too. A record that cannot be read has nothing to continue."""
+    match _json_in(lease, RELEASE):
+        case {
+            "user": str(user),
+            "session": str(session),
+            "stage": stage,
+            "answers": answers,
+            "working": list(working),
+            "started": list(started),
+            "hold": str(hold),
+            "claims": list() | None as claims,
+        } if stage in get_args(Stage) and session.isascii() and session.replace("-", "").isalnum():
+            return Record(
+                user=user,
+                session=session,
+                stage=stage,
+                answers=answers,
+                working=list(map(str, working)),
+                started=list(map(str, started)),
+                hold=hold,
+                claims=claims and list(map(str, claims)),
+                renewed=seconds_or_zero(at(lease, "spec", "renewTime")),
+            )
+    return Record(user="", session="")

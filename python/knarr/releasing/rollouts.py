@@ -1,0 +1,139 @@
+"""Reads a workload with its pods, and says how far it is."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from knarr.client import resources
+from knarr.client.errors import InputError, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Resource
+from knarr.client.rollouts import REVISION, RolloutFailed, rollout_status
+from knarr.client.wire import finish
+from knarr.client.workload_resources import workload_resources
+from knarr.conventions.faults import ObjectRef
+from knarr.kits.objects import (
+    Object,
+    annotations_of,
+    at,
+    condition,
+    controller_uid,
+    has_ended,
+    is_active,
+    is_outdated,
+    is_ready,
+    labels_of,
+    namespace_of,
+    uid_of,
+)
+from knarr.kits.text.timestamps import seconds_or_zero
+from knarr.releasing.writes import has_rollouts
+from knarr.undo.stuck_pods import REVISION_HASH
+from knarr.values import selector_text
+
+_TEMPLATE_HASH: Final = "pod-template-hash"
+_STEADY_SECONDS: Final = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Rollout:
+    """new_pods: those of the present template. Until the controller has seen that, all pods count as old."""
+
+    workload: Object
+    new_pods: list[Object]
+    old_pods: list[Object]
+
+    @property
+    def waits_for_user(self) -> bool:
+        """Whether its pods get a new template only after a further command."""
+        spec = self.workload["spec"]
+        return bool(spec.get("paused") or spec.get("suspend") or at(spec, "updateStrategy", "type") == "OnDelete")
+
+    @property
+    def is_done(self) -> bool:
+        workload = self.workload
+        if workload["kind"] == "Pod":
+            return is_ready(workload) or at(workload, "status", "phase") == "Succeeded"
+        if self.waits_for_user:
+            return True
+        if workload["kind"] == "Job":
+            return bool(condition(workload, "Complete", "True"))
+        if not _is_observed(workload):
+            return False
+        if not has_rollouts(workload):
+            return bool((at(workload, "status", "availableReplicas") or 0) >= workload["spec"]["replicas"])
+        with suppress(RolloutFailed, InputError):
+            return rollout_status(workload)[1]
+        return False
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether it works, and has not crashed lately. Otherwise its next crash would prove nothing."""
+        ends = (at(each, "lastState", "terminated") for pod in self.new_pods for each in container_statuses(pod))
+        latest = max((seconds_or_zero(each.get("finishedAt")) for each in ends if each), default=0.0)
+        return self.is_done and time.time() - latest > _STEADY_SECONDS
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether pods of an earlier template are still to be replaced."""
+        return not self.is_done and (not _is_observed(self.workload) or any(map(is_active, self.old_pods)))
+
+    @property
+    def is_served_by_old_pods(self) -> bool:
+        return any(is_ready(each) and is_active(each) for each in self.old_pods)
+
+    @property
+    def has_stopping_pods(self) -> bool:
+        return any(not is_active(each) and not has_ended(each) for each in (*self.old_pods, *self.new_pods))
+
+
+def resource_of(ref: ObjectRef) -> Resource:
+    return resources.PODS if ref.kind == "Pod" else workload_resources([ref.kind])[0]
+
+
+def read_rollout(http: HttpClient, ref: ObjectRef) -> Rollout | None:
+    """None if the workload does not exist. Raises ApiError."""
+    try:
+        workload = finish(http.get(resource_of(ref), ref.name, ref.namespace))
+    except NotFound:
+        return None
+    if ref.kind == "Pod":
+        return Rollout(workload, [workload], [])
+    owners = {uid_of(workload)}
+    version = ("", "")  # the label of the new pods, and its value
+    if ref.kind == "Deployment":
+        sets = _dependents(http, resources.REPLICA_SETS, workload, owners)
+        owners = set(map(uid_of, sets))
+        revision = annotations_of(workload).get(REVISION)
+        current = next((each for each in sets if annotations_of(each).get(REVISION) == revision), None)
+        version = _TEMPLATE_HASH, labels_of(current).get(_TEMPLATE_HASH, "")
+    elif ref.kind == "StatefulSet":
+        version = REVISION_HASH, at(workload, "status", "updateRevision") or ""
+    elif ref.kind == "DaemonSet":
+        revisions = _dependents(http, resources.CONTROLLER_REVISIONS, workload, owners)
+        current = max(revisions, key=lambda each: each["revision"], default=None)
+        version = REVISION_HASH, labels_of(current).get(REVISION_HASH, "")
+    pods = _dependents(http, resources.PODS, workload, owners)
+    if not has_rollouts(workload):
+        return Rollout(workload, pods, [])
+    new = {uid_of(each) for each in pods if _is_observed(workload) and labels_of(each).get(version[0]) == version[1]}
+    return Rollout(workload, [each for each in pods if uid_of(each) in new], [x for x in pods if uid_of(x) not in new])
+
+
+def _is_observed(workload: Object) -> bool:
+    return bool(at(workload, "status", "observedGeneration")) and not is_outdated(workload)
+
+
+def _dependents(http: HttpClient, resource: Resource, workload: Object, owners: set[str]) -> list[Object]:
+    selector = workload["spec"]["selector"]
+    text = selector_text({"matchLabels": selector} if workload["kind"] == "ReplicationController" else selector)
+    items = finish(http.list(resource, namespace_of(workload), label_selector=text))["items"]
+    return [each for each in items if controller_uid(each) in owners]
+
+
+def container_statuses(pod: Object) -> list[Object]:
+    status = pod.get("status") or {}
+    return [*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())]

@@ -1,0 +1,177 @@
+"""`Switching`: what the steps of a change use to write behind gates, and to wait for their workloads."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from typing import Final
+
+from knarr.client.errors import ApiError, ConnectionFailed, Forbidden
+from knarr.client.http import HttpClient
+from knarr.client.resources import PODS
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.conventions.release_gate import Check, HoldReason, gate_annotation, has_answered, hold_of
+from knarr.diagnosis import diagnose
+from knarr.diagnosis.pod_facts import fetch_facts
+from knarr.kits.objects import Object, annotations_of, at, is_active, is_ready, name_of, namespace_of, uid_of
+from knarr.releasing.change import Options
+from knarr.releasing.errors import Fault
+from knarr.releasing.rollouts import Rollout, container_statuses, read_rollout
+from knarr.releasing.symptoms import RESTARTS_MAX, symptoms
+from knarr.releasing.writes import runs_now
+from knarr.undo.stuck_pods import delete_stuck_pods
+
+POLL_SECONDS: Final = 0.2
+OTHER_ANSWER: Final = "if it is meant to answer differently now, use --accept entrance"
+#: How long the server may be away, as when its master restarts.
+_OUTAGE_SECONDS: Final = 30.0
+#: If no container of a new pod has started for this long, `why` decides whether that is a fault or only slow.
+_STALL_SECONDS: Final = 15.0
+
+
+class Switching:
+    """Implements `Switch`. Only the workloads in `followed` can fail or be waited for."""
+
+    def __init__(
+        self, http: HttpClient, options: Options, title: Callable[[ObjectRef], str], guard: Callable[[], object]
+    ) -> None:
+        """guard: raises if this command must not go on."""
+        self.followed: set[ObjectRef] = set()
+        self.gates: dict[ObjectRef, tuple[Object, list[Check]]] = {}  # each with its template, as the server stores it
+        self.rollouts: dict[ObjectRef, Rollout] = {}  # as last seen
+        self.is_patient = True  # Whether a new pod may exit a few times, because it may wait for another one.
+        self._http = http
+        self._options = options
+        self._title = title
+        self._guard = guard
+        self.deadline = time.monotonic() + options.timeout_seconds
+        self._done: set[ObjectRef] = set()
+        self._since: dict[tuple[ObjectRef, str], float] = {}  # when each present symptom was first seen
+        self._asked_at: dict[str, float] = {}  # by the uid of a pod that has not started
+        self._old_ports: dict[ObjectRef, set[int]] = {}
+        self._outage_since: float | None = None
+
+    @property
+    def seconds_left(self) -> float:
+        return self.deadline - time.monotonic()
+
+    def sleep(self, seconds: float) -> None:
+        if self._options.stop.wait(seconds):
+            raise KeyboardInterrupt
+        self._guard()
+
+    def gated(self, item: Object) -> Object:
+        self.sleep(0)
+        for ref, (template, checks) in self.gates.items():
+            if (ref.kind, ref.name) == (item["kind"], name_of(item)) and namespace_of(item) in ("", ref.namespace):
+                annotations = annotations_of(item) | gate_annotation(template, checks)
+                return item | {"metadata": item["metadata"] | {"annotations": annotations}}
+        return item
+
+    def note_old_ports(self, rollout: Rollout) -> None:
+        """Call it before the first write. Only knarr's nodes tell."""
+        pod = next((each for each in (*rollout.new_pods, *rollout.old_pods) if is_ready(each)), None)
+        if pod is not None:
+            with suppress(ApiError, ValueError, TypeError, KeyError, AttributeError):
+                facts = finish(fetch_facts(self._http, pod["spec"]["nodeName"], namespace_of(pod)))
+                self._old_ports[ref_of(rollout.workload)] = {each.port for each in facts[uid_of(pod)].listeners or ()}
+
+    def check(self, workloads: Sequence[Object]) -> None:
+        self._look(self._refs(workloads))
+
+    def wait(self, workloads: Sequence[Object], meanwhile: Callable[[], object] = lambda: None) -> None:
+        self.wait_for(self._refs(workloads), meanwhile)
+
+    def wait_for(self, refs: Collection[ObjectRef], meanwhile: Callable[[], object] = lambda: None) -> None:
+        while refs:
+            if self._look(refs):
+                meanwhile()
+                unfinished = [each for each in sorted(refs) if not self.rollouts[each].is_done]
+                if not unfinished:
+                    return
+                if self.seconds_left <= 0:
+                    raise self._timeout(unfinished[0])
+            self.sleep(POLL_SECONDS)
+
+    def has_ready_pod(self, workload: Object) -> bool:
+        rollout = self.rollouts.get(ref_of(workload))
+        return rollout is not None and any(map(is_ready, rollout.new_pods))
+
+    def ungated(self) -> list[ObjectRef]:
+        """The workloads whose new pods became ready without the checks of their gates."""
+        gated = (ref for ref, (_, checks) in self.gates.items() if checks and ref in self.rollouts)
+        return [ref for ref in gated if any(is_ready(x) and not has_answered(x) for x in self.rollouts[ref].new_pods)]
+
+    def _refs(self, workloads: Sequence[Object]) -> list[ObjectRef]:
+        """A caller's objects may lack their namespace."""
+        names = {(each["kind"], namespace_of(each), name_of(each)) for each in workloads if runs_now(each)}
+        return [ref for ref in self.followed if ref[1:] in names or (ref.kind, "", ref.name) in names]
+
+    def _look(self, refs: Collection[ObjectRef]) -> bool:
+        """Returns False if the server is away."""
+        self._guard()
+        try:
+            for ref in sorted(refs):
+                self._judge(ref)
+        except ApiError as error:
+            self._outage_since = self._outage_since or time.monotonic()
+            is_outage = isinstance(error, ConnectionFailed) or error.code >= 500 or error.code == 429
+            if not is_outage or time.monotonic() - self._outage_since >= _OUTAGE_SECONDS:
+                raise
+            return False
+        self._outage_since = None
+        return True
+
+    def _judge(self, ref: ObjectRef) -> None:
+        rollout = read_rollout(self._http, ref)
+        if rollout is None:
+            raise Fault(f"{self._title(ref)} was deleted meanwhile")
+        self.rollouts[ref] = rollout
+        if rollout.waits_for_user:
+            return
+        if rollout.is_done:
+            if ref not in self._done:
+                self._options.say(f"{self._title(ref)} {'is complete' if ref.kind == 'Job' else 'is ready'}")
+            self._done.add(ref)
+            return
+        restarts_max = 0 if ref in self._done else RESTARTS_MAX if self.is_patient else 1
+        now = time.monotonic()
+        found = list(symptoms(rollout, restarts_max, self._old_ports.get(ref, ())))
+        present = {(ref, each.key) for each in found}
+        self._since = {key: since for key, since in self._since.items() if key[0] != ref or key in present}
+        for each in found:
+            if now - self._since.setdefault((ref, each.key), now) >= each.seconds:
+                raise Fault(f"{self._title(ref)} {each.text}", rollout.workload, OTHER_ANSWER * each.is_answer)
+        self._ask_about_stalled_pod(ref, rollout)
+        if ref.kind == "StatefulSet" and not all(map(is_ready, rollout.old_pods)):
+            with suppress(Forbidden):
+                finish(delete_stuck_pods(self._http, rollout.workload))
+
+    def _ask_about_stalled_pod(self, ref: ObjectRef, rollout: Rollout) -> None:
+        """A volume that cannot be mounted shows only in Events."""
+        pod = next((each for each in rollout.new_pods if _is_being_created(each)), None)
+        if pod is None or rollout.has_stopping_pods:
+            return
+        now = time.monotonic()
+        if now - self._asked_at.setdefault(uid_of(pod), now) >= _STALL_SECONDS:
+            self._asked_at[uid_of(pod)] = now
+            with suppress(ApiError):  # The pod may be gone by now.
+                diagnosis = finish(diagnose(self._http, PODS, name_of(pod), ref.namespace))
+                if diagnosis.status == "unhealthy" and diagnosis.findings:
+                    raise Fault(f"{self._title(ref)} cannot start: {diagnosis.findings[0].message}", rollout.workload)
+
+    def _timeout(self, ref: ObjectRef) -> Fault:
+        rollout = self.rollouts[ref]
+        state = "complete" if ref.kind == "Job" else "ready"
+        message = f"{self._title(ref)} is not {state} after {self._options.timeout_seconds:g} s"
+        holds = (hold for pod in rollout.new_pods if (hold := hold_of(pod)) and hold.reason != HoldReason.NOT_TRIED)
+        if hold := next(holds, None):
+            message += f": {hold}"
+        return Fault(message, rollout.workload, "if it is only slow, give it a longer timeout")
+
+
+def _is_being_created(pod: Object) -> bool:
+    is_placed = is_active(pod) and at(pod, "spec", "nodeName")
+    return bool(is_placed) and all(at(each, "state", "waiting") for each in container_statuses(pod))

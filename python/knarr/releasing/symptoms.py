@@ -1,0 +1,98 @@
+"""The signs that the new pods of a rollout will not work, however long one waits. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import Final, NamedTuple
+
+from knarr.client.rollouts import RolloutFailed, rollout_status
+from knarr.conventions.release_gate import Hold, HoldReason, hold_of
+from knarr.kits.objects import Object, at, condition, is_outdated, is_terminating, reason_and_message, uid_of
+from knarr.releasing.rollouts import Rollout, container_statuses
+
+#: An application may end a few times while its database starts. With the back-off, this allows it about 30 seconds.
+RESTARTS_MAX: Final = 3
+_NO_IMAGE: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+_NO_START: Final = ("CreateContainerConfigError", "CreateContainerError", "RunContainerError")
+_BRIEF_SECONDS: Final = 5.0
+#: How long a pod may give a wrong answer. It is longer while old pods serve, because waiting then costs nothing.
+_PATIENCE_SECONDS: Final = 20.0
+_WARMING_UP: Final = (502, 503, 504)
+
+
+class Symptom(NamedTuple):
+    """key: the same for as long as it lasts. seconds: how long it must last."""
+
+    key: str
+    text: str
+    seconds: float = 0.0
+    is_answer: bool = False  # It is the gate that holds the pod.
+
+
+def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) -> Iterator[Symptom]:
+    """restarts_max: after this many restarts, the next exit counts. old_ports: those on which old pods listened."""
+    workload = rollout.workload
+    yield from _of_workload(workload)
+    for pod in rollout.new_pods:
+        if is_terminating(pod):
+            continue
+        if workload["kind"] == "Pod" and at(pod, "status", "phase") == "Failed":
+            yield Symptom("failed", "has failed")
+        for status in container_statuses(pod):
+            yield from _of_container(pod, status, RESTARTS_MAX if workload["kind"] == "Job" else restarts_max)
+        scheduled = condition(pod, "PodScheduled", "False")
+        may_get_room = rollout.has_stopping_pods or at(pod, "status", "nominatedNodeName")
+        if scheduled.get("reason") == "Unschedulable" and not may_get_room:
+            yield Symptom(f"{uid_of(pod)} node", f"fits on no node: {scheduled.get('message')}", _PATIENCE_SECONDS)
+        if (hold := hold_of(pod)) and _is_wrong_answer(hold, old_ports):
+            seconds = _PATIENCE_SECONDS if rollout.is_served_by_old_pods else _BRIEF_SECONDS
+            yield Symptom(f"{uid_of(pod)} {hold.reason}", f"does not answer: {hold}", seconds, is_answer=True)
+
+
+def _of_workload(workload: Object) -> Iterator[Symptom]:
+    status = workload.get("status") or {}
+    if workload["kind"] == "Job":
+        has_ended = condition(workload, "Failed", "True") or condition(workload, "FailureTarget", "True")
+        if has_ended or (status.get("failed", 0) > RESTARTS_MAX and not status.get("succeeded")):
+            yield Symptom("failed", "has failed")
+    elif workload["kind"] == "Deployment":
+        try:
+            rollout_status(workload)
+        except RolloutFailed:
+            yield Symptom("deadline", "has exceeded its progress deadline", _BRIEF_SECONDS)
+    if (refusal := condition(workload, "ReplicaFailure", "True")) and not is_outdated(workload):
+        yield Symptom("refused", f"cannot create its pods: {refusal.get('message')}", _PATIENCE_SECONDS)
+
+
+def _of_container(pod: Object, status: Object, restarts_max: int) -> Iterator[Symptom]:
+    key = f"{uid_of(pod)} {status['name']}"
+    state = status.get("state") or {}
+    waiting = state.get("waiting") or {}
+    if waiting.get("reason") in _NO_IMAGE:
+        yield Symptom(key, f"cannot get its image: {reason_and_message(waiting)}")
+    elif waiting.get("reason") in _NO_START:
+        yield Symptom(key, f"cannot start: {reason_and_message(waiting)}", _BRIEF_SECONDS)
+    ended = None if "running" in state else state.get("terminated") or at(status, "lastState", "terminated")
+    if ended is None or at(pod, "status", "phase") in ("Succeeded", "Failed"):
+        return
+    if ended.get("reason") == "OOMKilled":
+        yield Symptom(key, "runs out of memory")
+    elif ended.get("reason") == "StartError":
+        yield Symptom(key, f"cannot start: {ended.get('message')}")
+    elif status.get("restartCount", 0) >= restarts_max and (ended["exitCode"] or _must_keep_running(pod, status)):
+        yield Symptom(key, f"{'keeps exiting,' if restarts_max else 'has exited'} with code {ended['exitCode']}")
+
+
+def _must_keep_running(pod: Object, status: Object) -> bool:
+    is_main = any(each["name"] == status["name"] for each in pod["spec"]["containers"])
+    return is_main and pod["spec"].get("restartPolicy") == "Always"
+
+
+def _is_wrong_answer(hold: Hold, old_ports: Collection[int]) -> bool:
+    """A slow starter may open another port first, such as one for metrics. Its predecessor then had both."""
+    if hold.reason is HoldReason.NOT_LISTENING:
+        open_ports = {int(port) for each in hold.detail.split(", ") if (port := each.rpartition(":")[2]).isdecimal()}
+        return bool(open_ports) and not {hold.port, *open_ports} <= set(old_ports)
+    return hold.reason is HoldReason.LOOPBACK_ONLY or (
+        hold.reason is HoldReason.BAD_STATUS and hold.status not in _WARMING_UP
+    )

@@ -1,0 +1,310 @@
+"""One release from beginning to end. records.py explains how a later command continues it.
+
+preparing --> switching --> watching --> done
+    |             '--------------'--> going-back --> taken back
+    '--> refused                 '--> failed: it stays until the next release, or an undo
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from knarr.client import resources
+from knarr.client.command_headers import entry_of, new_session, one_command
+from knarr.client.errors import Forbidden, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.conventions.rollouts import RESTART_ON_CHANGE, is_on
+from knarr.kits.objects import Object, annotations_of, at, namespaced_name
+from knarr.kits.text.wording import format_names
+from knarr.planning.writes import Write
+from knarr.releasing import going_back
+from knarr.releasing.change import Change, Options
+from knarr.releasing.crashes import CrashWatch
+from knarr.releasing.errors import Fault, ReleaseFailed, Superseded
+from knarr.releasing.failure import Failure, again_hint
+from knarr.releasing.preparing import Preparation, located
+from knarr.releasing.probes import Probes
+from knarr.releasing.problems import Clock
+from knarr.releasing.records import Record, Turn
+from knarr.releasing.rollouts import Rollout, read_rollout
+from knarr.releasing.switching import OTHER_ANSWER, Switching
+from knarr.releasing.writes import (
+    has_new_template,
+    has_rollouts,
+    is_changed,
+    is_for_operator,
+    is_new,
+    ref_of_write,
+    runs_now,
+)
+
+#: A release that was cut off while it only watched has proved itself after this time.
+_PROVEN_SECONDS: Final = 3600.0
+_WATCH_POLL_SECONDS: Final = 0.5
+_RETRY_ENTRANCES_SECONDS: Final = 3.0
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """entry: the id in the history. unchecked: sentences, which `Options.warn` has got too."""
+
+    entry: str
+    is_changed: bool
+    unchecked: tuple[str, ...]
+
+
+def release(http: HttpClient, change: Change, options: Options) -> Outcome:
+    """Raises ReleaseFailed. Before the first write, it also raises ApiError and the errors of `change`."""
+    return _Transaction(http, change, options).run()
+
+
+class _Transaction:
+    def __init__(self, http: HttpClient, change: Change, options: Options) -> None:
+        self._http = http
+        self._change = change
+        self._options = options
+        self._user = _user_name(http)
+        self._turn = Turn(http, change.scope(), Record(user=self._user, session=new_session()))
+        self._switching = Switching(http, options, change.title, self._guard)
+        self._clock = Clock(sleep=self._switching.sleep)
+        self._writes: Sequence[Write] = ()
+        self._unchecked: list[str] = []
+        self._awaited = ""
+
+    @property
+    def _entry(self) -> str:
+        return entry_of(self._user, self._turn.record.session)
+
+    def _guard(self) -> None:
+        if self._turn.is_lost:
+            raise Superseded
+
+    def run(self) -> Outcome:
+        turn = self._turn
+        try:
+            self._take_turn()
+            self._writes = self._change.writes()
+            return self._release(self._read_workloads())
+        except Superseded:
+            message = "another release of these objects has taken over, because this one was silent for too long"
+            raise ReleaseFailed(message, "that one continues it", "left", self._entry) from None
+        except KeyboardInterrupt:
+            if turn.record.stage != "preparing":
+                self._options.warn(f"the release was interrupted; {again_hint(self._entry)}")
+            raise
+        finally:
+            if turn.record.stage == "preparing":
+                turn.drop()
+            else:
+                turn.leave()
+
+    def _take_turn(self) -> None:
+        turn = self._turn
+        fresh = turn.record
+        left = turn.take(self._wait_for_turn)
+        if turn.forbidden:
+            where = format_names(sorted(turn.forbidden))
+            self._unchecked.append(f"whether another release is running: you may not write Leases in {where}")
+        if left is None:
+            return
+        entry = entry_of(left.user, left.session)
+        changes = going_back.entry_changes(self._http, entry)
+        is_going_back = left.stage == "going-back"
+        is_proven = left.stage == "watching" and time.time() - left.renewed > _PROVEN_SECONDS
+        is_outdated = changes and not going_back.is_last_edit(self._http, entry, changes, despite_undo=is_going_back)
+        if changes == [] or is_proven or is_outdated:
+            turn.record = fresh
+        elif is_going_back:
+            if changes and left.user == self._user:
+                self._options.say(f"taking back the rest of the release {entry}")
+                for text in going_back.undo_entry(self._http, entry, self._options.timeout_seconds, lambda _: []):
+                    self._options.warn(text)
+            turn.record = fresh
+        elif left.user == self._user:
+            self._options.say(f"continuing the release {entry}, which did not end well")
+        else:
+            self._options.warn(
+                f"the release {entry} of {left.user} did not end well, and is not taken back with this one"
+            )
+            turn.record = replace(left, user=self._user, session=fresh.session)
+
+    def _wait_for_turn(self, user: str, seconds: float) -> None:
+        if user and user != self._awaited:
+            self._awaited = user
+            self._options.say(f"waiting for a release of the same objects by {user}")
+        if self._switching.seconds_left <= 0:
+            message = f"a release of the same objects by {self._awaited} is still running"
+            raise ReleaseFailed(message, "nothing was changed; run this one again when that has ended")
+        self._switching.sleep(seconds)
+
+    def _read_workloads(self) -> dict[ObjectRef, Rollout]:
+        """Those that exist before the release."""
+        refs = [ref_of_write(each) for each in self._writes if each.before and runs_now(each.before)]
+        return {ref: rollout for ref in refs if (rollout := read_rollout(self._http, ref))}
+
+    def _release(self, present: dict[ObjectRef, Rollout]) -> Outcome:
+        record, switching = self._turn.record, self._switching
+        items = [each.after for each in self._writes if each.after]
+        leaving = [each.before for each in self._writes if each.before and not each.after]
+        probes = Probes(self._http, items, leaving)
+        failure = Failure(self._http, self._change, self._options, self._turn, self._writes, self._guard)
+        starting = [each for each in self._writes if self._gets_new_pods(each, present.get(ref_of_write(each)))]
+        is_needed = record.stage != "preparing" or bool(starting) or any(map(is_changed, self._writes))
+        if is_needed:
+            if record.started and not record.hold:
+                record.hold = failure.earlier_hold(self._entry)
+            self._prepare(probes, present, starting)
+            record.stage = "switching"
+            self._turn.save()
+        try:
+            with one_command(self._change.command, is_separate=True, session=record.session):
+                self._change.start(switching)
+                self._change.route(switching)
+                if is_needed:
+                    self._verify_remove_and_watch(probes, present)
+                else:
+                    self._change.remove(switching)
+        except Superseded:
+            raise
+        except Exception as error:
+            raise failure.handle(error, self._entry) from error
+        record.stage = "preparing"
+        self._report(present)
+        return Outcome(self._entry, is_needed, tuple(self._unchecked))
+
+    def _gets_new_pods(self, write: Write, rollout: Rollout | None) -> bool:
+        if write.after is None or not runs_now(write.after):
+            return False
+        if is_new(write) or has_new_template(write) or str(ref_of_write(write)) in self._turn.record.started:
+            return True
+        return rollout is not None and has_rollouts(write.after) and rollout.is_under_way
+
+    def _prepare(self, probes: Probes, present: dict[ObjectRef, Rollout], starting: Sequence[Write]) -> None:
+        record, switching = self._turn.record, self._switching
+        is_first_run = record.stage == "preparing"
+
+        def try_entrances() -> None:
+            if not is_first_run:
+                with suppress(TypeError, ValueError):
+                    return probes.restore(record.answers)
+            return probes.try_before()
+
+        def note_old_ports() -> None:
+            for rollout in filter(None, (present.get(ref_of_write(each)) for each in starting)):
+                switching.note_old_ports(rollout)
+
+        preparation = Preparation(self._http, self._change, self._writes, self._options, switching)
+        self._unchecked += preparation.run(try_entrances, note_old_ports)
+        if is_first_run:
+            record.answers = probes.save()
+            record.working = [str(ref) for ref, each in present.items() if each.is_done or each.is_served_by_old_pods]
+            record.claims = self._list_claims()
+        refs = list(map(ref_of_write, starting))
+        record.started = sorted({*record.started, *map(str, refs)})
+        # Any other workload counts only if it worked, so that a fault that was there before stops nothing.
+        others = (
+            ref_of_write(each) for each in self._writes if each.after and runs_now(each.after) and is_changed(each)
+        )
+        switching.followed = {*refs, *(each for each in others if str(each) in record.working)}
+        switching.is_patient = len(refs) != 1 or str(refs[0]) not in record.working
+        for write in starting:
+            if write.before and write.after and has_rollouts(write.after):
+                checks = [] if self._options.accepts_other_answers else probes.gate_for(write.after)
+                switching.gates[ref_of_write(write)] = write.after["spec"]["template"], checks
+
+    def _list_claims(self) -> list[str] | None:
+        try:
+            lists = (
+                finish(self._http.list(resources.PERSISTENT_VOLUME_CLAIMS, namespace))["items"]
+                for namespace in {each.namespace for each in self._writes} - {""}
+            )
+            return [namespaced_name(claim) for each in lists for claim in each]
+        except Forbidden:
+            return None
+
+    def _verify_remove_and_watch(self, probes: Probes, present: dict[ObjectRef, Rollout]) -> None:
+        switching = self._switching
+        switching.wait_for(switching.followed)
+        crashes = CrashWatch(self._http, self._watched(present))
+        crashes.begin(self._clock)
+        end = time.monotonic() + self._options.watch_seconds
+        self._verify(probes, is_last=False)
+        switching.sleep(0)
+        self._change.remove(switching)
+        self._turn.record.stage = "watching"
+        self._turn.save()
+        if self._options.watch_seconds:
+            self._options.say(f"watching for {self._options.watch_seconds:g} s")
+        while True:
+            switching.wait_for(self._restarted(present))
+            verify_at = min(end, time.monotonic() + _RETRY_ENTRANCES_SECONDS)
+            while True:
+                if problem := crashes.look():
+                    raise Fault(problem.text, problem.item, problem.hint)
+                if (left := verify_at - time.monotonic()) <= 0:
+                    break
+                switching.sleep(min(left, _WATCH_POLL_SECONDS))
+            is_last = time.monotonic() >= end
+            self._verify(probes, is_last=is_last)
+            if is_last:
+                return switching.wait_for(self._restarted(present))
+
+    def _watched(self, present: dict[ObjectRef, Rollout]) -> list[Object]:
+        """Another workload's change or a new ConfigMap can also break one that keeps its pods."""
+        steady = {ref for ref, rollout in present.items() if rollout.is_steady}
+        watched = self._switching.followed | steady
+        return [each.after for each in self._writes if each.after and ref_of_write(each) in watched]
+
+    def _restarted(self, present: dict[ObjectRef, Rollout]) -> list[ObjectRef]:
+        """The workloads that a controller restarts, because the release has changed their configuration."""
+        found = []
+        for write in self._writes:
+            ref = ref_of_write(write)
+            if write.after and is_on(annotations_of(write.after), RESTART_ON_CHANGE) and ref in present:
+                rollout = read_rollout(self._http, ref)
+                if rollout and rollout.is_under_way and str(ref) in self._turn.record.working:
+                    found.append(ref)
+        return found
+
+    def _verify(self, probes: Probes, *, is_last: bool) -> None:
+        result = probes.verify(self._clock)
+        if result.failures and not self._options.accepts_other_answers:
+            first = result.failures[0]
+            raise Fault("\n  ".join(each.text for each in result.failures), first.item, first.hint or OTHER_ANSWER)
+        if is_last:
+            for each in (*result.failures, *result.warnings):
+                self._options.warn(located(self._change, ref_of(each.item), each.text))
+            self._unchecked += result.untried
+
+    def _report(self, present: dict[ObjectRef, Rollout]) -> None:
+        switching, title = self._switching, self._change.title
+        kept = {ref_of_write(each) for each in self._writes if each.after}
+        for ref, rollout in present.items():
+            if ref in kept - switching.followed and not rollout.is_done and ref.kind != "Job":
+                self._options.warn(f"{title(ref)} was not ready before this release, which gives it no new pods")
+        if names := [title(ref) for ref, each in switching.rollouts.items() if each.waits_for_user]:
+            self._unchecked.append(f"{format_names(names)}: the new version starts only after a further command")
+        if names := list(map(title, switching.ungated())):
+            self._unchecked.append(f"the new pods of {format_names(names)} got requests before they were tried")
+        changed = [each for each in self._writes if each.after and is_changed(each)]
+        if names := [title(ref_of_write(each)) for each in changed if is_for_operator(each)]:
+            self._unchecked.append(f"what an operator does with {format_names(names)}")
+        if names := [title(ref_of_write(each)) for each in changed if each.resource == resources.CRON_JOBS]:
+            self._unchecked.append(f"the next run of {format_names(names)}")
+        for text in self._unchecked:
+            self._options.warn(f"not checked: {text}")
+
+
+def _user_name(http: HttpClient) -> str:
+    reviews = resources.SELF_SUBJECT_REVIEWS
+    try:
+        review = finish(http.create(reviews, {"apiVersion": reviews.api_version, "kind": reviews.kind}))
+    except (Forbidden, NotFound):
+        return "an unknown user"
+    return str(at(review, "status", "userInfo", "username"))

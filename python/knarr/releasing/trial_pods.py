@@ -1,0 +1,153 @@
+"""Finds out whether an image has a workload's new command, before the workload's only pod stops for it.
+
+A short-lived pod looks the command up with the image's shell. It runs nothing of the user's, and gets no volume,
+label, Secret or token.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from threading import Event
+from typing import Final
+
+from knarr.client.errors import ApiError, ConnectionFailed
+from knarr.client.http import HttpClient
+from knarr.client.resources import PODS
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.kits.objects import Object, at, is_ready, name_of, namespace_of, uid_of
+from knarr.planning.writes import Write
+from knarr.releasing.images import AT_ONCE, ImageFinder
+from knarr.releasing.problems import Problem
+from knarr.releasing.rollouts import container_statuses, read_rollout
+from knarr.releasing.writes import pod_spec_of
+
+_NOT_FOUND: Final = 42
+_SCRIPT: Final = f'command -v "$0" >/dev/null || {{ echo "$PWD:$PATH" >/dev/termination-log; exit {_NOT_FOUND}; }}'
+_TRIAL_SECONDS: Final = 30
+_POLL_SECONDS: Final = 0.1
+_POD_FIELDS: Final = ("imagePullSecrets", "runtimeClassName", "securityContext", "serviceAccountName", "tolerations")
+_CONTAINER_FIELDS: Final = ("name", "image", "imagePullPolicy", "securityContext", "workingDir")
+
+
+def try_commands(http: HttpClient, writes: Sequence[Write], stop: Event) -> tuple[list[Problem], list[ObjectRef]]:
+    """The workloads that lack their command, and those for which that stays open. Raises ConnectionFailed."""
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        results = list(pool.map(lambda each: _try(http, each, stop), writes))
+    untried = [
+        ref_of(write.after) for write, found in zip(writes, results, strict=True) if write.after and found is None
+    ]
+    return [problem for found in results for problem in found or ()], untried
+
+
+def _try(http: HttpClient, write: Write, stop: Event) -> list[Problem] | None:
+    assert write.before is not None
+    assert write.after is not None
+    workload = write.after
+    try:
+        programs = _new_programs(http, write.before, workload)
+        rollout = read_rollout(http, ref_of(workload)) if programs else None
+        running = next(filter(is_ready, (*rollout.new_pods, *rollout.old_pods)), None) if rollout else None
+        if running is None or any(
+            each.get("containerID", "").startswith("hollow") for each in container_statuses(running)
+        ):
+            return []  # Nothing that works would be stopped.
+        ends = _run(http, _trial_pod(workload, programs, running["spec"]["nodeName"]), stop)
+    except ConnectionFailed:
+        raise
+    except ApiError:
+        return None
+    problems = []
+    for container in _containers(workload):
+        program, ended = programs.get(container["name"], ""), ends.get(container["name"], {})
+        if ended.get("exitCode") == _NOT_FOUND and not _may_be_mounted(container, program, ended.get("message", "")):
+            text = f"the image {container['image']} of {name_of(workload)} has no command {program}"
+            problems.append(Problem(workload, text, "correct the command"))
+    is_answered = all(ends.get(name, {}).get("exitCode") in (0, _NOT_FOUND) for name in programs)
+    return problems if problems or is_answered else None
+
+
+def _containers(workload: Object) -> list[Object]:
+    spec = pod_spec_of(workload)
+    return [*(spec.get("initContainers") or ()), *spec["containers"]]
+
+
+def _new_programs(http: HttpClient, before: Object, after: Object) -> dict[str, str]:
+    """By container: what the user has told it to run, unless the same image runs that already."""
+
+    def start_of(container: Object) -> tuple[str, list[str]]:
+        return container.get("image", ""), (container.get("command") or container.get("args") or [])[:1]
+
+    proven = list(map(start_of, _containers(before)))
+    changed = [each for each in _containers(after) if start_of(each)[1] and start_of(each) not in proven]
+    needs_entrypoints = any(not each.get("command") for each in changed)
+    images = ImageFinder(http, after).find(looks_only=True) if needs_entrypoints else {}
+    programs = {}
+    for each in changed:
+        config = images[each["name"]].config if each["name"] in images else None
+        if each.get("command") or (config and not config.entrypoint):
+            programs[each["name"]] = start_of(each)[1][0]
+    return {name: program for name, program in programs.items() if "$(" not in program}
+
+
+def _trial_pod(workload: Object, programs: dict[str, str], node: str) -> Object:
+    spec = pod_spec_of(workload)
+    containers = [
+        {key: each[key] for key in _CONTAINER_FIELDS if key in each}
+        | {
+            "command": ["/bin/sh", "-c", _SCRIPT, programs[each["name"]]],
+            "env": [variable for variable in each.get("env") or () if variable["name"] == "PATH"],
+        }
+        for each in _containers(workload)
+        if each["name"] in programs
+    ]
+    owner = {key: workload[key] for key in ("apiVersion", "kind")} | {
+        "name": name_of(workload),
+        "uid": uid_of(workload),
+    }
+    return {
+        "metadata": {"generateName": "knarr-trial-", "namespace": namespace_of(workload), "ownerReferences": [owner]},
+        "spec": {key: spec[key] for key in _POD_FIELDS if key in spec}
+        | {
+            "containers": containers,
+            "nodeName": node,
+            "restartPolicy": "Never",
+            "activeDeadlineSeconds": _TRIAL_SECONDS,
+            "terminationGracePeriodSeconds": 1,
+            "automountServiceAccountToken": False,
+            "enableServiceLinks": False,
+        },
+    }
+
+
+def _run(http: HttpClient, wanted: Object, stop: Event) -> dict[str, Object]:
+    """How each container has ended, as far as it has."""
+    namespace = namespace_of(wanted)
+    name = name_of(finish(http.create(PODS, wanted, namespace)))
+    end = time.monotonic() + _TRIAL_SECONDS
+    try:
+        while True:
+            pod = finish(http.get(PODS, name, namespace))
+            statuses = container_statuses(pod)
+            ends = {each["name"]: ended for each in statuses if (ended := at(each, "state", "terminated"))}
+            is_stuck = any(at(each, "state", "waiting", "message") for each in statuses)
+            is_over = len(ends) == len(wanted["spec"]["containers"]) or at(pod, "status", "phase") == "Failed"
+            if is_over or is_stuck or time.monotonic() > end or stop.wait(_POLL_SECONDS):
+                return ends
+    finally:
+        with suppress(ApiError):
+            finish(http.delete(PODS, name, namespace))
+
+
+def _may_be_mounted(container: Object, program: str, report: str) -> bool:
+    """Whether a volume or a variable that the trial lacked may supply the program. report: `PWD:PATH`."""
+    directory, *search_path = report.strip().split(":")
+    if "/" not in program and (container.get("envFrom") or not search_path):
+        return True
+    places = [posixpath.join(directory, each, program) for each in ([""] if "/" in program else search_path)]
+    mounts = [each["mountPath"].rstrip("/") + "/" for each in container.get("volumeMounts") or ()]
+    return any((posixpath.normpath(place) + "/").startswith(mount) for place in places for mount in mounts)

@@ -1,0 +1,105 @@
+"""What the writes of a release mean. Pure."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from knarr.client.built_in_groups import BUILT_IN_GROUPS
+from knarr.client.field_diff import field_changes
+from knarr.conventions.faults import ObjectRef
+from knarr.conventions.workload_kinds import POD_SPEC_PATHS, ROLLOUT_KINDS, workload_kind
+from knarr.diagnosis.entrances.objects import GROUPS, ROUTE_KINDS
+from knarr.kits.objects import Object, at, uid_of
+from knarr.planning.writes import Write
+
+_ROUTING_KINDS: Final = ("Service", "Ingress", "NetworkPolicy", "Gateway", "ListenerSet", *ROUTE_KINDS)
+#: In these lists, another item lets less through.
+_NARROWING_LISTS: Final = ("except", "matchExpressions", "policyTypes")
+
+
+def ref_of_write(write: Write) -> ObjectRef:
+    return ObjectRef(write.resource.api_version, write.resource.kind, write.namespace, write.name)
+
+
+def is_changed(write: Write) -> bool:
+    if write.before is None or write.after is None:
+        return write.before is not write.after
+    return is_new(write) or bool(field_changes(write.before, write.after))
+
+
+def is_new(write: Write) -> bool:
+    """Whether it creates an object, which may replace one of the same name."""
+    return write.after is not None and (write.before is None or uid_of(write.before) != uid_of(write.after))
+
+
+def runs_now(item: Object) -> bool:
+    """Whether it is a pod, or a workload that starts its pods at once."""
+    is_pod = (item["apiVersion"], item["kind"]) == ("v1", "Pod")
+    return is_pod or (workload_kind(item["apiVersion"], item["kind"]) is not None and item["kind"] != "CronJob")
+
+
+def has_rollouts(item: Object) -> bool:
+    return runs_now(item) and item["kind"] in ROLLOUT_KINDS
+
+
+def is_routing(item: Object) -> bool:
+    return item["kind"] in _ROUTING_KINDS and GROUPS[item["kind"]] == item["apiVersion"].rpartition("/")[0]
+
+
+def is_for_operator(write: Write) -> bool:
+    """Whether it is of a custom kind whose effect a release cannot see."""
+    return write.resource.group not in BUILT_IN_GROUPS and not is_routing(write.after or write.before or {"kind": ""})
+
+
+def pod_spec_of(workload: Object) -> Object:
+    return at(workload, *POD_SPEC_PATHS[workload["kind"]]) or {}
+
+
+def has_new_template(write: Write) -> bool:
+    """Whether it replaces the pods of a workload that exists."""
+    if write.before is None or write.after is None or is_new(write) or not has_rollouts(write.after):
+        return False
+    return bool(write.before["spec"]["template"] != write.after["spec"]["template"])
+
+
+def stops_first(workload: Object) -> bool:
+    """Whether it has a moment without any pod in a rollout, or keeps data in each of them."""
+    spec = workload["spec"]
+    if workload["kind"] == "Deployment":
+        return at(spec, "strategy", "type") == "Recreate" or at(spec, "strategy", "rollingUpdate", "maxSurge") in (
+            0,
+            "0%",
+        )
+    if workload["kind"] == "DaemonSet":
+        return at(spec, "updateStrategy", "rollingUpdate", "maxSurge") in (None, 0, "0%")
+    return bool(workload["kind"] == "StatefulSet")
+
+
+def only_opens(write: Write) -> bool:
+    """Whether a Service or a policy lets through all that it did before. New pods may need what it adds."""
+    assert write.after is not None
+    if write.resource.kind == "Service":
+        return write.before is None or _includes(write.after["spec"], write.before["spec"])
+    if write.resource.kind != "NetworkPolicy":
+        return False
+    spec = write.after.get("spec") or {}
+    if write.before is None:
+        return bool(spec.get("ingress") or spec.get("egress"))
+    no_rules: Object = {"ingress": [], "egress": []}
+    return _includes(no_rules | spec, no_rules | write.before["spec"])
+
+
+def _includes(new: Any, old: Any, field: str = "") -> bool:
+    if isinstance(new, dict) and isinstance(old, dict):
+        return new.keys() == old.keys() and all(_includes(new[name], old[name], name) for name in old)
+    if isinstance(new, list) and isinstance(old, list) and field not in _NARROWING_LISTS:
+        return all(any(_includes(one, each) for one in new) for each in old)
+    return bool(new == old)
+
+
+def selects(service: Object | None, workload: Object | None) -> bool:
+    """Whether a Service selects the pods of a workload's template."""
+    selector = at(service, "spec", "selector")
+    labels = at(workload, "spec", "template", "metadata", "labels") or {}
+    is_neighbor = at(service, "metadata", "namespace") == at(workload, "metadata", "namespace")
+    return bool(selector) and is_neighbor and selector.items() <= labels.items()

@@ -1,0 +1,144 @@
+"""`Client.apply(atomic=True)`: gives the objects to a release. docs/guides/releases.md is the manual."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import suppress
+from numbers import Real
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Resource
+from knarr.client.wire import Blocking, finish
+from knarr.sdk.arguments import must_be
+from knarr.sdk.kinds import Kinds, Target
+from knarr.sdk.objects import InputError, Object, wrap_dicts
+
+if TYPE_CHECKING:
+    from knarr.releasing.change import Options
+    from knarr.releasing.manifests import Manifest, ManifestChange
+
+log = logging.getLogger(__name__)
+
+Write = Callable[[Object, Target, bool], Coroutine[Any, Any, Any]]
+"""Applies one object with a blocking client. The flag says whether that is a dry run."""
+
+
+def _is_seconds(value: Any) -> bool:
+    return isinstance(value, Real) and not isinstance(value, bool) and 0 <= float(value) < math.inf
+
+
+CHECKS: Final = {
+    "atomic": must_be("True or False", lambda value: isinstance(value, bool), optional=False),
+    "timeout": must_be("a number of seconds above 0", lambda value: _is_seconds(value) and value),
+    "watch": must_be("a number of seconds", _is_seconds),
+    "accept": must_be("a list such as ['data-hidden']", lambda value: isinstance(value, list | tuple | set)),
+    "rollback": must_be("'safe', 'always' or 'never'", lambda value: value in ("safe", "always", "never")),
+}
+
+
+class Wishes(NamedTuple):
+    """The arguments that only an atomic apply has. None stands for the default."""
+
+    timeout: float | None
+    watch: float | None
+    accept: Iterable[str] | None
+    rollback: Any
+
+    def check(self, *, is_atomic: bool, is_dry_run: bool) -> None:
+        given = [name for name, value in self._asdict().items() if value is not None]
+        if given and not is_atomic:
+            raise InputError(f"{given[0]} only works with atomic=True")
+        if is_atomic and is_dry_run:
+            raise InputError("dry_run cannot be used with atomic=True: plan_apply shows what it would do")
+
+    def options(self) -> Options:
+        from knarr.planning.harm_types import check_acceptable
+        from knarr.releasing.change import TIMEOUT_SECONDS, WATCH_SECONDS, Options
+
+        try:
+            check_acceptable(self.accept or ())
+        except ValueError as error:
+            raise InputError(str(error)) from None
+        return Options(
+            timeout_seconds=self.timeout or TIMEOUT_SECONDS,
+            watch_seconds=WATCH_SECONDS if self.watch is None else self.watch,
+            accept=tuple(self.accept or ()),
+            rollback=self.rollback or "safe",
+            say=lambda text: log.info("%s", text),
+            warn=lambda text: log.warning("%s", text),
+        )
+
+
+async def apply_atomically(
+    http: HttpClient,
+    kinds: Kinds,
+    command: str,
+    items: Sequence[Object],
+    namespace: str | None,
+    writer: Callable[[HttpClient], Write],
+    wishes: Wishes,
+) -> list[Any]:
+    """Returns the objects as they were written. If it is cancelled, the release stops as at Ctrl-C."""
+    from knarr.releasing.transaction import release
+
+    options = wishes.options()
+    manifests = [await _manifest_of(kinds, each, items, namespace) for each in items]
+    refs = [each.ref for each in manifests]
+    if repeated := [ref for index, ref in enumerate(refs) if ref in refs[:index]]:
+        raise InputError(f"with atomic=True, each object may be given only once, and {repeated[0]} is repeated")
+    is_blocking = isinstance(http.wire, Blocking)
+    client = http if is_blocking else http.blocking()
+    change = _change_of(client, manifests, writer)
+    change.command = command
+    change.namespace = next((each.namespace for each in refs if each.namespace), kinds.default_namespace)
+    if is_blocking:
+        release(client, change, options)
+    else:
+        import asyncio
+
+        def run() -> None:
+            with suppress(KeyboardInterrupt):  # It would end the event loop.
+                release(client, change, options)
+
+        try:
+            await asyncio.to_thread(run)
+        finally:
+            options.stop.set()
+    return [change.results[each] for each in refs]
+
+
+async def _manifest_of(kinds: Kinds, item: Object, items: Sequence[Object], namespace: str | None) -> Manifest:
+    from knarr.releasing.manifests import Manifest
+
+    metadata = {name: value for name, value in (item.get("metadata") or {}).items() if name != "namespace"}
+    if not metadata.get("name"):
+        raise InputError(f"this {item.kind} has no metadata.name; generateName works only with create")
+    resource = _defined_resource(item, items) or (await kinds.find(item)).resource
+    if scope := kinds.namespace(resource, namespace or item.metadata.get("namespace")):
+        metadata["namespace"] = scope
+    return Manifest(resource, item | {"metadata": metadata})
+
+
+def _defined_resource(item: Object, items: Sequence[Object]) -> Resource | None:
+    """The server may not know it yet."""
+    group, _, version = item.apiVersion.rpartition("/")
+    for spec in (each.spec for each in items if each.kind == "CustomResourceDefinition"):
+        if (spec.group, spec.names.kind) == (group, item.kind):
+            return Resource(group, version, spec.names.plural, item.kind, spec.scope == "Namespaced")
+    return None
+
+
+def _change_of(
+    client: HttpClient, manifests: Sequence[Manifest], writer: Callable[[HttpClient], Write]
+) -> ManifestChange:
+    from knarr.releasing.manifests import ManifestChange
+
+    class Applied(ManifestChange):
+        def write(self, http: HttpClient, manifest: Manifest, *, is_trial: bool, is_dry_run: bool = False) -> Any:
+            target = Target(manifest.resource, manifest.ref.namespace, manifest.ref.name)
+            return finish(writer(http)(wrap_dicts(dict(manifest.item)), target, is_dry_run))
+
+    return Applied(client, manifests)
