@@ -125,6 +125,14 @@ class Change(ABC):
         """Whether going back is unsafe after this Job has run."""
         return True
 
+    def must_complete(self, job: Object) -> bool:
+        """Whether the release works only when this Job is complete."""
+        return True
+
+    def must_stay(self, workload: Object) -> bool:
+        """Whether the user has asked to leave a failed release of this workload in place."""
+        return False
+
     def may_go_back(self, workload: Object) -> bool:
         """Whether the user has asked to take this workload back even after it has written data."""
         return False

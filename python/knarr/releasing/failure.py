@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -28,7 +28,7 @@ from knarr.releasing.problems import Clock
 from knarr.releasing.records import Turn
 from knarr.releasing.rollouts import read_rollout
 from knarr.releasing.switching import Switching
-from knarr.releasing.writes import has_new_template, is_changed, is_new, ref_of_write, runs_now
+from knarr.releasing.writes import has_new_template, is_changed, is_new, is_routing, ref_of_write, runs_now, selects
 from knarr.undo.objects import Key
 from knarr.undo.plan import undo_command
 
@@ -99,11 +99,15 @@ class Failure:
         is_first = self._is_first(changes)
         if is_first and self._change.keeps_first_release:
             return "left", "It has no earlier version to go back to, so its objects and volumes stay.", _CORRECT
-        if self._options.rollback == "never":
+        replaced = [each.after for each in self._writes if each.after and has_new_template(each)]
+        is_safe_only = self._options.rollback == "safe"
+        if self._options.rollback == "never" or (is_safe_only and any(map(self._change.must_stay, replaced))):
             return "left", "The release stays as it is.", f"{_CORRECT}, or go back with {undo}"
         record.hold = "" if is_first else record.hold or next(self._holds(self._new_versions(), failed), "")
-        if record.hold and self._options.rollback != "always":
+        if record.hold and is_safe_only:
             sequel = f"It was not taken back, because {record.hold}, and the earlier version may not suit that data."
+            if changes and (wished := list(filter(self._change.may_go_back, replaced))):
+                sequel = "\n".join([sequel, *self._go_back_in_part(entry, changes, wished)])
             return "left", sequel, f"{_CORRECT}. To go back, which undoes no change to data, use {undo}"
         record.stage = "going-back"
         self._turn.save()
@@ -166,8 +170,7 @@ class Failure:
                     yield f"the new version of {self._change.title(ref)} has run on {volume}"
 
     def _go_back(self, entry: str, changes: Sequence[Edit] | None) -> list[str]:
-        probes = self._probes([each.before for each in self._writes if each.before])
-        checks = probes.gate_for if probes else lambda _: []
+        checks = self._checks()
         if changes is None:
             return going_back.restore(self._http, entry, self._writes, checks)
         # The history has the values only of encrypted Secrets.
@@ -177,6 +180,25 @@ class Failure:
         restored = set(map(going_back.key_of, secrets))
         return missing + going_back.undo_entry(self._http, entry, self._options.timeout_seconds, checks, restored)
 
+    def _go_back_in_part(self, entry: str, changes: Sequence[Edit], workloads: Sequence[Object]) -> list[str]:
+        """Only these workloads go back, with the routes that lead to no other new version."""
+        self._guard()
+        refs = set(map(ref_of, workloads))
+        started = (each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started)
+        staying = [each.after for each in started if ref_of_write(each) not in refs]
+        routes = [each for each in self._writes if is_routing(each.after or each.before or {"kind": ""})]
+        leaving = [each for each in routes if not any(selects(each.after, workload) for workload in staying)]
+        leaving += [each for each in self._writes if ref_of_write(each) in refs]
+        left_out = set(map(Key.of_change, changes)) - set(map(going_back.key_of, leaving))
+        missing = going_back.undo_entry(self._http, entry, self._options.timeout_seconds, self._checks(), left_out)
+        missing += self._faults_after_going_back(refs)
+        names = format_names(sorted(map(self._change.title, refs)))
+        return [f"Only {names} went back, as you have asked.", *(f"  {each}" for each in missing)]
+
+    def _checks(self) -> going_back.Checks:
+        probes = self._probes([each.before for each in self._writes if each.before])
+        return probes.gate_for if probes else lambda _: []
+
     def _probes(self, items: Sequence[Object]) -> Probes | None:
         probes = Probes(self._http, items)
         try:
@@ -185,7 +207,7 @@ class Failure:
             return None
         return probes
 
-    def _faults_after_going_back(self) -> list[str]:
+    def _faults_after_going_back(self, only: Collection[ObjectRef] = ()) -> list[str]:
         items = []
         for write in self._writes:
             with suppress(NotFound):
@@ -193,7 +215,7 @@ class Failure:
         switching = Switching(self._http, replace(self._options, say=lambda _: None), self._change.title, self._guard)
         lasting = (ref_of(each) for each in items if runs_now(each) and each["kind"] not in ("Job", "Pod"))
         try:
-            switching.wait_for([each for each in lasting if str(each) in self._turn.record.working])
+            switching.wait_for(only or [each for each in lasting if str(each) in self._turn.record.working])
         except Fault as fault:
             return [str(fault)]
         probes = self._probes(items)

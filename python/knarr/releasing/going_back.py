@@ -69,7 +69,7 @@ def is_last_edit(http: HttpClient, entry: str, changes: Sequence[Change], *, des
 def undo_entry(http: HttpClient, entry: str, seconds: float, checks: Checks, done: Collection[Key] = ()) -> list[str]:
     """Returns what was not taken back. Raises ApiError.
 
-    checks: those of the gate for a workload's earlier template. done: the objects that are back already.
+    checks: those of the gate for a workload's earlier template. done: the objects to leave as they are.
     """
 
     def to_undo(changes: Sequence[Change]) -> list[Change]:

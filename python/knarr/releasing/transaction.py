@@ -169,6 +169,8 @@ class _Transaction:
                 if is_needed:
                     self._verify_remove_and_watch(probes, present)
                 else:
+                    probes.try_before()
+                    self._verify(probes, is_last=True)
                     self._change.remove(switching)
         except Superseded:
             raise
@@ -230,7 +232,9 @@ class _Transaction:
 
     def _verify_remove_and_watch(self, probes: Probes, present: dict[ObjectRef, Rollout]) -> None:
         switching = self._switching
-        switching.wait_for(switching.followed)
+        jobs = (each for each in self._writes if each.after and each.resource == resources.JOBS)
+        unawaited = {ref_of_write(each) for each in jobs if each.after and not self._change.must_complete(each.after)}
+        switching.wait_for(switching.followed - unawaited)
         crashes = CrashWatch(self._http, self._watched(present))
         crashes.begin(self._clock)
         end = time.monotonic() + self._options.watch_seconds
