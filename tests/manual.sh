@@ -82,7 +82,8 @@ test_addons() {
 test_backups() {
     use_containers
     use_etcd
-    install_packages age=age
+    install_packages age=age curl=curl restic=restic
+    get_programs weed
     offline $PYTEST "$@"
 }
 

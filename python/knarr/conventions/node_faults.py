@@ -17,6 +17,7 @@ from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.conventions.image_space import PRUNE_HINT
 from knarr.conventions.node_readiness import PODS_CANNOT_START
 from knarr.conventions.node_reports import KEY, Fields, Report, reports_of
+from knarr.conventions.volume_reports import listed_volumes
 from knarr.kits.objects import Object, annotations_of, condition, name_of, reason_and_message
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
@@ -126,6 +127,8 @@ def not_ready_findings(node: Object, now: float) -> list[Finding]:
         if annotations_of(node).get(_AGENT_ANNOTATION):  # Deleting the Node would not revoke its credentials.
             hint += "; `knarr status` on it names the cure if the master's address changed or certificates expired"
             hint += "; if it is gone for good, run on a master: " + command("knarr host remove {}", name)
+            if listed_volumes(annotations_of(node)):
+                hint += " --restore"
         else:
             hint += "; if it is gone for good: " + command("knarr delete node {}", name)
     age = duration(max(now - (seconds_or_zero(ready.get("lastTransitionTime")) or now), 0))

@@ -128,6 +128,10 @@ def _restore_command(claim: ObjectRef, flags: str, *names: str) -> str:
     return "`" + command(f"{_RESTORE} {flags}", claim.name, claim.namespace, *names) + "`"
 
 
+def _removal_command(host: str) -> str:
+    return "`" + command("knarr host remove {} --restore", host) + "`"
+
+
 def _volume_ref(volume: Object) -> ObjectRef:
     return ObjectRef("v1", "PersistentVolume", "", name_of(volume))
 
@@ -146,7 +150,7 @@ def _node_missing(claim: ObjectRef, volume: Object, facts: VolumeFacts) -> Findi
     text = f"the data of PersistentVolume {name_of(volume)} is on node {nodes}, which is not in the cluster"
     hint = "join that host again under the same name"
     if is_local_path(volume):
-        hint += f", or restore a backup: {_restore_command(claim, '--node NODE --stop-pods')}"
+        hint += f", or restore its volumes from their backups: run {_removal_command(host_of(volume))} on a master"
     hint += ". Only if the data is lost for good, create the claim again, which is then empty"
     evidence = [f"no pod that uses the claim {_full_name(claim)} can be scheduled"]
     fields = {"claim": _full_name(claim), "node": nodes}
@@ -160,8 +164,8 @@ def _node_not_ready(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: f
     since = seconds_or_zero(ready.get("lastTransitionTime") or node["metadata"].get("creationTimestamp"))
     text = f"the data of claim {_full_name(claim)} is on node {name_of(node)}, which is not ready"
     hint = (
-        "start that host, or repair its network. Only if it is off and lost for good, restore a backup, which lacks"
-        f" the later writes: {_restore_command(claim, '--node NODE --stop-pods')}"
+        "start that host, or repair its network. Only if it is lost for good, restore its volumes from their backups,"
+        f" which lack the later writes: run {_removal_command(name_of(node))} on a master"
     )
     fields = {"claim": _full_name(claim), "node": name_of(node)}
     return NODE_NOT_READY.finding(_volume_ref(volume), text, hint, age_seconds=now - since, fields=fields)

@@ -7,17 +7,27 @@ import re
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from knarr.client.drain import DrainOptions, cordon, drain_verdict, evict
 from knarr.client.errors import ApiError, NotFound
+from knarr.client.http import HttpClient
 from knarr.cluster import address, lifecycle, startup, store_guard
 from knarr.cluster.api import group_record
-from knarr.cluster.api.admin_client import MEMBERS, call, get_members, send_to_master, translate_api_errors
+from knarr.cluster.api.admin_client import (
+    MEMBERS,
+    call,
+    get_members,
+    require_master,
+    send_to_master,
+    translate_api_errors,
+)
 from knarr.cluster.api.masters import api_address, known_addresses, save_addresses
 from knarr.cluster.config import Config, bracket_ipv6
 from knarr.cluster.hosts import deletion
+from knarr.cluster.hosts.lost_host import LostHost
 from knarr.cluster.pki.rotation_state import secret_value
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
@@ -26,12 +36,13 @@ from knarr.cluster.waiting import Say, wait_until
 from knarr.conventions.volume_backup_states import state_of
 from knarr.kits.deadline import Deadline
 from knarr.kits.log_format import escape_unprintable
-from knarr.kits.objects import has_ended
+from knarr.kits.objects import Object, has_ended, labels_of, name_of
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import Member, Standing
 
 LEAVE = "/knarr/v1/leave"
+VOLUMES = "/api/v1/persistentvolumes"
 NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
 NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
@@ -55,33 +66,76 @@ def remove_member(config: Config, name: str) -> None:
 
 def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
     """Remove another host, and revoke its credentials. `force` allows an unknown host. Raises Refusal."""
-    member_names = [each["name"] for each in get_members(config)["members"]]
-    is_member = name in member_names
+    require_master(config)
+    require_other_host(config, name)
+    _require_known(config, name, force)
+    report_stranded_volumes(config, name, expel(config, name, say), say)
+
+
+def require_other_host(config: Config, name: str) -> None:
     if name == config.node_name:
         raise Refusal(f"{name} is this host", "check the name, or run this command on another master")
     if not NAME.fullmatch(name):
         raise Refusal(f"{name!r} is not the name of a host", "see `knarr get nodes`")
+
+
+def require_removable(config: Config, name: str, force: bool) -> None:
+    """Raises Refusal if `expel` would, or if the host is unknown and `force` is not set."""
+    if _require_known(config, name, force) and not config.store:
+        with translate_api_errors(f"{name} cannot be removed"):
+            call(config, "GET", f"{MEMBERS}/{name}/removal")
+
+
+def _require_known(config: Config, name: str, force: bool) -> bool:
+    """Returns whether the host is a member."""
+    is_member = any(each["name"] == name for each in get_members(config)["members"])
+    with translate_api_errors(f"{name} cannot be removed"):
+        if not (is_member or force or any(get_object(config, path + name) for path in (NODES, HOST_RECORDS))):
+            raise Refusal(f"there is no host {name}", "see `knarr get nodes`; if its Node is deleted, add --force")
+    return is_member
+
+
+def expel(config: Config, name: str, say: Say) -> str:
+    """The removal itself, which can be repeated. Returns the host name by which volumes name it. Raises Refusal."""
+    member_names = [each["name"] for each in get_members(config)["members"]]
+    is_member = name in member_names
     with translate_api_errors(f"{name} cannot be removed"):
         node, record = (get_object(config, path + name) for path in (NODES, HOST_RECORDS))
-        if not (is_member or node or record or force):
-            raise Refusal(f"there is no host {name}", "see `knarr get nodes`; if its Node is deleted, add --force")
         if is_member and not config.store:
             remove_member(config, name)
+        if node:
+            _note_on_volumes(config, name, node)
         call(config, "POST", LEAVE, {"name": name})
         with suppress(NotFound):  # its agent may have registered again before it lost its access
             call(config, "DELETE", NODES + name)
-    labels = node.get("metadata", {}).get("labels", {})
+    labels = labels_of(node or None)
     if is_member or CONTROL_PLANE in labels or secret_value(record, "role") == "master":
         say(key_rotation_advice(config, name))
     if is_member and not config.store and len(member_names) == 3:
         say("Two masters remain, so the API stops while either is down. Join a third (docs/operating/cluster.md).")
-    report_stranded_volumes(config, labels.get(objects.HOSTNAME, name), say)
+    return labels.get(objects.HOSTNAME, name)
 
 
-def report_stranded_volumes(config: Config, host: str, say: Say) -> None:
+def _note_on_volumes(config: Config, name: str, node: Object) -> None:
+    """Keep what a later restore needs of the Node. Without it, that only says less, so the removal goes on."""
+    label = labels_of(node).get(objects.HOSTNAME, name)
+    with suppress(ApiError):
+        own = [each for each in call(config, "GET", VOLUMES)["items"] if objects.host_of(each) == label]
+        for volume in filter(objects.claim_of, own):
+            host = LostHost.of(node, get_object(config, LEASES + name))
+            path = f"{VOLUMES}/{name_of(volume)}"
+            patch = {"metadata": {"annotations": {objects.LOST_HOST: host.text()}}}
+            send_to_master(config, partial(_merge_patch, path, patch))
+
+
+async def _merge_patch(path: str, patch: Object, http: HttpClient) -> None:
+    await http.call("PATCH", path, None, patch, "application/merge-patch+json")
+
+
+def report_stranded_volumes(config: Config, name: str, host: str, say: Say) -> None:
     """Name the claims whose data is on a removed host. The removal has succeeded, so a failure is only a warning."""
     try:
-        volumes = call(config, "GET", "/api/v1/persistentvolumes")["items"]
+        volumes = call(config, "GET", VOLUMES)["items"]
     except (ApiError, Refusal) as error:
         say(f"warning: cannot list the volumes on {host}: {error.message}; see `knarr volume list`")
         return
@@ -93,8 +147,8 @@ def report_stranded_volumes(config: Config, host: str, say: Say) -> None:
     ]
     if lines:
         say("\n".join([f"The data of these claims is on {host}, so their pods cannot run:", *sorted(lines)]))
-        say("Let that host join again under its name, or restore each claim's backup on another node:")
-        say("  knarr volume restore NAMESPACE/CLAIM --node NODE --stop-pods")
+        say("Let that host join again under its name, or restore their backups on other nodes:")
+        say(f"  knarr host remove {name} --restore")
 
 
 def get_object(config: Config, path: str, others: bool = False) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -56,13 +56,14 @@ def probe(config: Config, master: MasterAddress | Master) -> Master:
     return {"name": master["name"], "address": master["address"], "problem": why}
 
 
-def faults(probed: Sequence[Master]) -> Iterator[Finding]:
+def faults(probed: Sequence[Master], has_volumes: Callable[[str], bool] = lambda _name: False) -> Iterator[Finding]:
     for each in probed:
         name = each["name"]
         if each["problem"] == admin_client.STOPPING:
             yield stopping_finding(name)
         elif each["problem"]:
-            removal = f"Only if it is lost for good: `knarr host remove {name}` on another master"
+            flag = " --restore" if has_volumes(name) else ""
+            removal = f"Only if it is lost for good: `knarr host remove {name}{flag}` on another master"
             hint = f"run `knarr status` on {name}. {removal}"
             yield MASTER_DOWN.finding(host_ref(name), f"master {name} is down: {each['problem']}", hint)
 

@@ -22,6 +22,7 @@ from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.conventions.volume_backup_states import WORST_FIRST, VolumeBackupState, state_of
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.human_time import duration
+from knarr.kits.text.wording import command
 
 if TYPE_CHECKING:
     from knarr.cluster.status.document import Master, VolumeBackup, VolumeBackups
@@ -90,7 +91,11 @@ def _expects_backups(config: Config, states: Sequence[VolumeBackupState]) -> boo
 
 def _stopped_error(owners: Sequence[str]) -> Refusal:
     message = f"no backups of volumes are made, because {owners[0]} has left the cluster"
-    return Refusal(message, f"{_TURN_ON}. To keep the earlier backups, use their disk or bucket")
+    return Refusal(message, f"{_takeover(owners[0])}. To keep the earlier backups, PLACE is their disk or bucket")
+
+
+def _takeover(lost: str) -> str:
+    return command("run `knarr host remove {} --restore --volume-backup-dir PLACE` on a master", lost)
 
 
 def _masters_that_back_up(config: Config) -> list[str]:
@@ -110,7 +115,7 @@ def _why_nobody_works(owners: Sequence[str], masters: Sequence[Master]) -> str:
     if not owners:
         return f"backups of volumes are off; to turn them on, {_TURN_ON}"
     if _have_left(owners, masters):
-        return f"no backups are made, because {owners[0]} has left the cluster; {_TURN_ON}"
+        return f"no backups are made, because {owners[0]} has left the cluster; {_takeover(owners[0])}"
     return f"no master that backs up volumes works; start {' or '.join(owners)}, or {_TURN_ON}"
 
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from functools import cached_property
 from typing import Final
 
+from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.pages import list_items
 from knarr.client.protocol import Resource
@@ -13,10 +15,11 @@ from knarr.client.resources import CONFIG_MAPS, NODES, PERSISTENT_VOLUME_CLAIMS,
 from knarr.cluster.api.admin_client import SECONDS_MAX, send_to_master
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.volumes import objects
 from knarr.conventions import volume_tasks
 from knarr.conventions.faults import Finding
 from knarr.conventions.volume_reports import unconfirmed_volumes
-from knarr.kits.objects import Object, annotations_of
+from knarr.kits.objects import Object, annotations_of, name_of
 
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
 
@@ -55,6 +58,13 @@ class VolumeSurvey:
         if found.unchecked:
             raise Refusal("; ".join(found.unchecked), "try again")
         return found.findings
+
+    def has_volumes(self, node: str) -> bool:
+        """Whether a claim has its data on this node. False if that cannot be read."""
+        with suppress(ApiError, Refusal):
+            hosts = {objects.host_of(each) for each in self.volumes if objects.claim_of(each)}
+            return any(name_of(each) == node and objects.host_name(each) in hosts for each in self.nodes)
+        return False
 
     def _list(self, path: str, labels: str = "", accept: str = "application/json") -> list[Object]:
         async def read(http: HttpClient) -> list[Object]:

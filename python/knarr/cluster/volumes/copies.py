@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects
-from knarr.cluster.volumes.agents import Agent, Channel, NodeUnreachable, join_channels
+from knarr.cluster.volumes.agents import Agent, Channel, NodeUnreachable, UnknownJob, join_channels
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.repository import Repository
 from knarr.cluster.volumes.results import RepositoryDamaged, record_result
@@ -39,6 +39,12 @@ async def measure(context: Context, source: Source, node: str) -> Amount:
             if not (await (await context.agent(node)).sparse())["keeps_holes"]:
                 return Amount(source.length, source.files)
     return Amount(source.used, source.files)
+
+
+async def require_restic(context: Context, node: str) -> None:
+    """Raises Refusal if a node cannot fetch backups, and NodeUnreachable."""
+    with suppress(UnknownJob):  # On release 0.5, only the fetch itself finds out.
+        await (await context.agent(node)).sparse()
 
 
 async def fetch_backup(context: Context, receiver: Agent, source: Source, claim: str, entry: str) -> str:

@@ -45,9 +45,10 @@ async def read_node(client: Client, node: str, with_sizes: bool) -> Disks:
     return disks
 
 
-async def read_inventory(client: Client, with_sizes: bool = True) -> Inventory:
-    """Raises ApiError."""
-    nodes = {name_of(node): node for node in (await client.list(NODES))["items"]}
+async def read_inventory(client: Client, with_sizes: bool = True, without_host: str = "") -> Inventory:
+    """without_host: a lost one, which may still count as ready. Raises ApiError."""
+    listed = (await client.list(NODES))["items"]
+    nodes = {name_of(node): node for node in listed if objects.host_name(node) != without_host}
     volumes = (await client.list(PERSISTENT_VOLUMES))["items"]
     inventory = Inventory(nodes, list(filter(is_local_path, volumes)))
     by_directory: dict[str, list[Object]] = {}

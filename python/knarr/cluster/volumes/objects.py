@@ -14,10 +14,12 @@ from knarr.conventions.pod_claims import claim_names
 from knarr.conventions.volume_backups import host_of as host_of
 from knarr.conventions.volume_backups import is_local_path
 from knarr.kits.objects import annotations_of, has_ended, is_ready, name_of
+from knarr.kits.text.wording import command
 
 HOSTNAME: Final = "kubernetes.io/hostname"
 CREATED: Final = "knarr.dev/directory-created"
 BACKUP: Final = "knarr.dev/backup"
+LOST_HOST: Final = "knarr.dev/lost-host"  # on a volume whose host was removed; see hosts/lost_host.py
 
 
 def split_claim(claim: str) -> tuple[str, str]:
@@ -45,10 +47,13 @@ def host_name(node: Object) -> str:
 
 def is_excluded(claim: Object) -> bool:
     """Whether the schedule skips a claim: by its annotation, or because it is the ephemeral volume of a pod."""
+    return annotations_of(claim).get(BACKUP, "false" if is_ephemeral(claim) else "true").lower() == "false"
+
+
+def is_ephemeral(claim: Object) -> bool:
     owners = claim["metadata"].get("ownerReferences") or ()
     # A StatefulSet also gives a claim to its pod, when it is about to be deleted by a scale-down.
-    is_ephemeral = any(each["kind"] == "Pod" and name_of(claim).startswith(f"{each['name']}-") for each in owners)
-    return annotations_of(claim).get(BACKUP, "false" if is_ephemeral else "true").lower() == "false"
+    return any(each["kind"] == "Pod" and name_of(claim).startswith(f"{each['name']}-") for each in owners)
 
 
 async def find(client: Client, resource: Resource, name: str, namespace: str = "") -> Object | None:
@@ -100,7 +105,9 @@ async def node_with_host_name(client: Client, host: str) -> Object | None:
 def lost_node_error(volume: Object, node: Object | None, claim: str) -> Refusal:
     """The error for a volume whose node is not ready, or is None because it has left."""
     state, cure = ("is not ready", "start it") if node else ("has left the cluster", "let it join again under its name")
-    hint = f"{cure}. If it is lost for good, run `knarr volume restore {claim} --node NAME --stop-pods`"
+    remove = command("knarr host remove {} --restore", name_of(node) if node else host_of(volume))
+    alone = f"knarr volume restore {claim} --node NAME --stop-pods"
+    hint = f"{cure}. If it is lost for good, run `{remove}` on a master, or for this claim alone `{alone}`"
     return Refusal(f"node {host_of(volume)}, which has the volume of {claim}, {state}", hint)
 
 
@@ -131,9 +138,14 @@ async def pods_of(client: Client, claims: Iterable[str]) -> list[Object]:
 
 def group_by_pods(claims: Iterable[str], candidates: set[str], pods: Iterable[Object]) -> list[list[str]]:
     """Put each claim together with the candidates that share a pod with it, directly or through others."""
+    return join_groups(claims, candidates, map(claims_of, pods))
+
+
+def join_groups(claims: Iterable[str], candidates: set[str], sets: Iterable[set[str]]) -> list[list[str]]:
+    """Put each claim together with the candidates that share one of the sets with it, directly or through others."""
     groups = {claim: {claim} for claim in (*claims, *candidates)}
-    for pod in pods:
-        joined = set[str]().union(*(groups[claim] for claim in claims_of(pod) if claim in groups))
+    for each in sets:
+        joined = set[str]().union(*(groups[claim] for claim in each if claim in groups))
         groups |= dict.fromkeys(joined, joined)
     return [list(group) for group in dict.fromkeys(tuple(sorted(groups[claim])) for claim in claims)]
 

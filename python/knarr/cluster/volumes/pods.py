@@ -79,7 +79,7 @@ async def stop_users(context: Context, agent: Agent, claims: Mapping[str, str], 
         pods = await find_users(context, next(iter(claims.values())), users)
         await require_replaceable(context.client, pods)
         for pod in pods:
-            await _delete(context, pod)
+            await delete(context.client, pod)
         await asyncio.sleep(POLL_SECONDS)
 
 
@@ -89,14 +89,12 @@ async def replace_stranded(context: Context, claims: Iterable[str], node: str) -
         if (bound_to := pod["spec"].get("nodeName")) and bound_to != node:
             # A lost node never confirms that its pod has stopped, and a StatefulSet would wait for that.
             is_lost = not is_ready(await objects.find(context.client, NODES, bound_to))
-            await _delete(context, pod, force=is_lost)
+            await delete(context.client, pod, force=is_lost)
 
 
-async def _delete(context: Context, pod: Object, force: bool = False) -> None:
+async def delete(client: Client, pod: Object, force: bool = False) -> None:
     metadata = pod["metadata"]
     if force or "deletionTimestamp" not in metadata:
         with suppress(NotFound, Conflict):
             same, grace = Preconditions(metadata["uid"]), 0 if force else None
-            await context.client.delete(
-                PODS, metadata["name"], metadata["namespace"], grace_period=grace, preconditions=same
-            )
+            await client.delete(PODS, metadata["name"], metadata["namespace"], grace_period=grace, preconditions=same)

@@ -6,7 +6,8 @@
 Nothing that a pod sees changes before all copies are whole. Several claims lose all their old directories before the
 first gets its new one. So even if their hold lapses, a pod waits, and never starts with data of two moments.
 
-Options: `of` (the claim whose data it is), `from`, `node`, `stop_pods`, `only`, `again`, `accept`.
+Options: `of` (the claim whose data it is), `from`, `node`, `stop_pods`, `only`, `again`, `accept`,
+`lost_host`.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from knarr.client.errors import ApiError
@@ -206,10 +208,17 @@ class Restore:
         lookup = None
         if (source.kind, source.claim) == ("backup", part.claim):
             result = BackupResult(format_time(source.time), source.short_id, source.note, part.plan.target)
+            if (earlier := BackupResult.of(part.volume)).id == result.id:
+                result = replace(result, as_of=earlier.as_of)
         elif source.claim == part.claim:
             lookup = await backup_lookup.request_for(self._context, source)
         last = LastRestore(time.time(), source.id, self._context.options["from"])
-        return {RESULT_ANNOTATION: result.text(), LOOKUP_ANNOTATION: lookup, LAST_RESTORE: last.text()}
+        return {
+            RESULT_ANNOTATION: result.text(),
+            LOOKUP_ANNOTATION: lookup,
+            LAST_RESTORE: last.text(),
+            objects.LOST_HOST: None,
+        }
 
     async def _tidy_up(self, part: Part) -> None:
         source = part.source

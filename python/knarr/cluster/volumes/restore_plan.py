@@ -66,6 +66,8 @@ async def make_plan(context: Context) -> None:
     claims = context.task.request.claims
     volumes = [await _find_restorable_volume(context, claim) for claim in claims]
     await _require_namespace(context, claims[0])
+    if (lost := context.options.get("lost_host")) and (volumes[0] is None or objects.host_of(volumes[0]) != lost):
+        raise Refusal(f"{claims[0]} is no longer on {lost}, so it keeps its present data", "see `knarr volume list`")
     is_copy = claims[0] != context.options["of"]
     if is_copy and volumes[0] is not None:
         raise Refusal(f"claim {claims[0]} exists", "give --as a new name")

@@ -124,6 +124,18 @@ async def secure(context: Context, need: Need) -> set[str]:
     return set(found.later)
 
 
+async def require_free(context: Context, need: Need) -> None:
+    """Raises Refusal unless the node has room without any loss to its bin. It changes nothing. Raises ApiError."""
+    report = await read_node(context.client, need.node, with_sizes=True)
+    if "disks" not in report:
+        await _estimate_disk(context, need.node, report)
+    in_use = await _subtract_other_tasks(context, need.node, report)
+    if losses := forecast(report, need, in_use).losses:
+        message = f"node {need.node} is short of disk space, so its bin would lose {'; '.join(losses.values())}"
+        purge = f"knarr volume purge {' '.join(losses)}"
+        raise Refusal(message, f"free some space there, or choose another node. Only if that is not needed: `{purge}`")
+
+
 def _require_fit(disk: Disk, amount: Amount, need: Need) -> None:
     """amount: what is needed once the bin is empty."""
     space = disk["space"]

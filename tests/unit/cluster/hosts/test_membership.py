@@ -9,6 +9,7 @@ import pytest
 from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cluster.api import group_record, masters
 from knarr.cluster.hosts import membership, tokens
+from knarr.cluster.hosts.lost_host import LostHost
 from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.conventions.volume_backups import PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
 from knarr.kits.crypto.certificates import key_hash
@@ -164,6 +165,7 @@ def local_volume(claim, host, backup_time="", phase="Bound"):
 def test_the_volumes_of_a_removed_host_are_named_with_their_backups(routes, tmp_path, said, host):
     if host != "b":
         routes["GET /api/v1/nodes/b"] = {"metadata": {"name": "b", "labels": {"kubernetes.io/hostname": host}}}
+    routes |= {f"PATCH /api/v1/persistentvolumes/{name}": {} for name in ("db", "new")}
     routes[VOLUMES] = page(
         local_volume("db", host, "2020-01-01T00:00:00Z"),
         local_volume("new", host),
@@ -172,7 +174,19 @@ def test_the_volumes_of_a_removed_host_are_named_with_their_backups(routes, tmp_
     )
     membership.remove_host(new_master(tmp_path), "b", False, said)
     assert "ns/db: backed up" in said.text and "ns/new: no backup" in said.text and said.text.count("ns/") == 2
-    assert "knarr volume restore NAMESPACE/CLAIM --node NODE --stop-pods" in said.text
+    assert "knarr host remove b --restore" in said.text
+
+
+def test_the_volumes_of_a_removed_host_keep_its_address_and_last_heartbeat(routes, world, tmp_path, said):
+    status = {"addresses": [{"type": "InternalIP", "address": "192.0.2.7"}]}
+    routes["GET /api/v1/nodes/b"] = {"metadata": {"name": "b"}, "status": status}
+    routes[f"GET {membership.LEASES}b"] = {"spec": {"renewTime": "1970-01-01T00:01:00Z"}}
+    routes[VOLUMES] = page(local_volume("db", "b"), local_volume("elsewhere", "a"))
+    routes[patch := "PATCH /api/v1/persistentvolumes/db"] = {}
+    membership.remove_host(new_master(tmp_path), "b", False, said)
+    assert world.steps[:3] == [f"DELETE {MEMBERS}/b", patch, LEAVE]
+    (noted,) = world.api.bodies(patch)
+    assert LostHost.recorded("b", [local_volume("db", "b") | noted]) == LostHost("b", "b", "192.0.2.7", 10250, 60)
 
 
 def test_a_host_is_removed_although_its_volumes_cannot_be_listed(routes, world, tmp_path, said):

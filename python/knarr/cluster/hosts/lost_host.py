@@ -1,0 +1,155 @@
+"""What the cluster knows of a host that may be lost: when it was last alive, and whether it still answers.
+
+A removal deletes the Node and its Lease. So it first copies the `LostHost` into an annotation of the host's volumes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Final, Literal, NamedTuple
+
+from knarr.agent.node.lease import LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, RETRY_SECONDS
+from knarr.apiserver.usage import agent_address
+from knarr.client.protocol import Client, Object
+from knarr.client.resources import LEASES, NODES, PODS
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.volumes import objects
+from knarr.cluster.waiting import Say
+from knarr.conventions.node_address import node_addresses
+from knarr.conventions.node_faults import is_reporting
+from knarr.kits.objects import annotations_of, at, has_ended, name_of, namespaced_name
+from knarr.kits.text.timestamps import seconds_or_zero
+
+HEARTBEAT_SECONDS_MAX: Final = LEASE_PERIOD_SECONDS + RETRY_SECONDS  # The period leaves out the request itself.
+CONNECT_SECONDS_MAX: Final = 2.5  # Linux repeats a lost SYN after one second.
+PROBED_PODS_MAX: Final = 32
+POLL_SECONDS: Final = 0.5
+_SWITCH_OFF: Final = (
+    "if it can be repaired, `knarr volume move CLAIM --to NODE` then keeps every write. Otherwise switch it off first"
+)
+
+Answer = Literal["accepted", "refused", "none"]
+
+
+class LostHost(NamedTuple):
+    name: str
+    label: str  # its host name, by which volumes name it
+    address: str = ""
+    port: int = 0  # of its agent
+    heartbeat: float = 0.0  # the Unix time of its last one, by its own clock; 0 if that is unknown
+
+    @classmethod
+    def of(cls, node: Object, lease: Object | None) -> LostHost:
+        address, port = agent_address({"status": {}} | node)
+        heartbeat = seconds_or_zero(at(lease, "spec", "renewTime"))
+        return cls(name_of(node), objects.host_name(node), address, port, heartbeat)
+
+    @classmethod
+    def recorded(cls, name: str, volumes: Iterable[Object]) -> LostHost:
+        """The host with this name or host name, whose Node is gone."""
+        for volume in volumes:
+            with suppress(KeyError, ValueError, TypeError):
+                host = cls(**json.loads(annotations_of(volume)[objects.LOST_HOST]))
+                if name in (host.name, host.label) and host.label == objects.host_of(volume):
+                    return host
+        return cls(name, name)
+
+    def text(self) -> str:
+        return json.dumps(self._asdict())
+
+    @property
+    def dead_by(self) -> float:
+        """When its next heartbeat would have come at the latest; 0 if that is unknown."""
+        return self.heartbeat and self.heartbeat + HEARTBEAT_SECONDS_MAX
+
+
+async def find(client: Client, name: str, volumes: Iterable[Object]) -> LostHost:
+    """Raises Refusal, ApiError."""
+    if (node := await objects.find(client, NODES, name)) is not None:
+        host = LostHost.of(node, await objects.find(client, LEASES, name, LEASE_NAMESPACE))
+    else:
+        host = LostHost.recorded(name, volumes)
+    for other in (await client.list(NODES, label_selector=f"{objects.HOSTNAME}={host.label}"))["items"]:
+        if name_of(other) != name:
+            message = f"the volumes of the host name {host.label} belong to node {name_of(other)}"
+            raise Refusal(message, "check the name with `knarr get nodes`")
+    return host
+
+
+class SilenceCheck:
+    """Looks for signs of life. A host that is cut off from the cluster shows none, although its pods may run.
+    force: accept that a machine at its address refuses connections. The methods raise Refusal and ApiError."""
+
+    def __init__(self, client: Client, host: LostHost, force: bool) -> None:
+        self._client = client
+        self._host = host
+        self._force = force
+        self._began = time.monotonic()
+
+    async def require_no_answer(self) -> None:
+        """A refused connection is an answer too: the kernel runs, and so may containers whose agent is dead."""
+        host = self._host
+        nodes = (await self._client.list(NODES))["items"]
+        is_reused = any(name_of(each) != host.name and host.address in node_addresses(each) for each in nodes)
+        places = await self._pod_ports() if host.name in map(name_of, nodes) else {}
+        if host.address and not is_reused:
+            places = {"its agent": (host.address, host.port)} | places
+        answers = dict(zip(places, await asyncio.gather(*(connect(*each) for each in places.values())), strict=True))
+        await self._require_no_heartbeat()
+        for who, (address, port) in places.items():
+            if answers[who] == "accepted":
+                raise Refusal(f"{host.name} is not lost: {who} answers at {address}, port {port}", _SWITCH_OFF)
+        for who, (address, _) in places.items():
+            if answers[who] == "refused" and not self._force:
+                message = f"{host.name} is not lost: {address} ({who}) refuses a connection, so its pods may still run"
+                hint = f"run `knarr status` on it; {_SWITCH_OFF}. Only if another machine answers there, add --force"
+                raise Refusal(message, hint)
+
+    async def await_missed_heartbeat(self, say: Say) -> None:
+        """A host behind a firewall answers nobody, but still reaches the API. This trusts no other host's clock."""
+        node = await objects.find(self._client, NODES, self._host.name)
+        end = self._began + HEARTBEAT_SECONDS_MAX
+        if node is not None and is_reporting(node) and time.monotonic() < end:
+            say(f"waiting {end - time.monotonic():.0f} s for a heartbeat of {self._host.name}")
+            while time.monotonic() < end:
+                await asyncio.sleep(POLL_SECONDS)
+                await self._require_no_heartbeat()
+
+    async def _require_no_heartbeat(self) -> None:
+        lease = await objects.find(self._client, LEASES, self._host.name, LEASE_NAMESPACE)
+        if lease is not None and seconds_or_zero(at(lease, "spec", "renewTime")) != self._host.heartbeat:
+            raise Refusal(f"{self._host.name} is not lost: it has just sent a heartbeat", _SWITCH_OFF)
+
+    async def _pod_ports(self) -> dict[str, tuple[str, int]]:
+        """A port of each pod with a claim. It need not be open."""
+        pods = [pod for pod in await pods_on(self._client, self._host.name) if objects.claims_of(pod)]
+        running = [pod for pod in pods if at(pod, "status", "podIP") and not has_ended(pod)]
+        return {
+            f"its pod {namespaced_name(pod)}": (pod["status"]["podIP"], _tcp_port(pod) or self._host.port)
+            for pod in running[:PROBED_PODS_MAX]
+        }
+
+
+async def pods_on(client: Client, node: str) -> Sequence[Object]:
+    return list((await client.list(PODS, field_selector=f"spec.nodeName={node}"))["items"])
+
+
+async def connect(address: str, port: int) -> Answer:
+    try:
+        async with asyncio.timeout(CONNECT_SECONDS_MAX):
+            _, writer = await asyncio.open_connection(address, port)
+    except ConnectionRefusedError:
+        return "refused"
+    except OSError:  # This includes the timeout.
+        return "none"
+    writer.close()
+    return "accepted"
+
+
+def _tcp_port(pod: Object) -> int:
+    ports = (port for container in pod["spec"]["containers"] for port in container.get("ports") or ())
+    return next((int(each["containerPort"]) for each in ports if each.get("protocol", "TCP") == "TCP"), 0)
