@@ -26,6 +26,7 @@ DRAIN: Final = "knarr.dev/drain"
 ANSWERING: Final = "knarr.dev/Answering"
 CHECKS_MAX: Final = 16
 LISTENERS_MAX: Final = 5
+DRAIN_SECONDS_MAX: Final = 30  # The pod's grace period begins afterwards.
 _TEXT_MAX: Final = 16 << 10  # characters
 _HOST: Final = re.compile(r"[\w.:\[\]-]{0,260}", re.ASCII)
 _PATH: Final = re.compile(r"(/[!-~]{0,255})?")
@@ -35,7 +36,7 @@ class Check(NamedTuple):
     """A TCP port of the pod that must accept a connection. With a path, it must also answer a GET over HTTP/1.
 
     host: the header Host; "" for the pod's address.
-    status_max: the highest good status. A proxy may change a request, so by default only a server's error is bad.
+    status_max: see `is_bad_status`. A proxy may change a request, so by default only a server's error is bad.
     is_tls: whether the pod itself speaks TLS.
     is_behind_tls: whether to send `X-Forwarded-Proto: https`, without which many applications only redirect.
     """
@@ -69,7 +70,7 @@ class Hold(NamedTuple):
     """The first check that a pod fails.
 
     status: of the HTTP response, or 0.
-    detail: where the pod listens instead, such as `127.0.0.1:8000, *:8001`; for NO_RESPONSE, the error.
+    detail: where the pod listens instead, such as `127.0.0.1:8000, 0.0.0.0:8001`; for NO_RESPONSE, the error.
     """
 
     reason: HoldReason
@@ -100,6 +101,11 @@ class Hold(NamedTuple):
 
 
 _Record = TypeVar("_Record", Check, Hold)
+
+
+def is_bad_status(status: int, status_max: int) -> bool:
+    """A login or a rate limit may be just what a release adds. 400 is Django's answer to an unknown host."""
+    return status > status_max and (status >= 500 or status in (400, 404, 410, 421))
 
 
 def template_digest(template: Mapping[str, Any] | None) -> str:

@@ -10,10 +10,12 @@ from knarr.client.resources import NODES
 from knarr.conventions.faults import Severity, ref_of
 from knarr.conventions.node_faults import DISK_SHARE_HINT
 from knarr.conventions.pod_causes import PodCause, cause_in, volume_report_in
+from knarr.conventions.release_gate import DRAIN, DRAIN_SECONDS_MAX, hold_of
 from knarr.diagnosis import deleted_claims, mounts, references
 from knarr.diagnosis.containers import Container, check_container
 from knarr.diagnosis.deletion import finalizer_causes
 from knarr.diagnosis.devices import unhealthy_device_causes, unknown_request_causes
+from knarr.diagnosis.held_pods import held_pod_cause
 from knarr.diagnosis.inquiry import CAUSES_MAX, REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
 from knarr.diagnosis.mount_causes import relative_path_cause, unmounted_claim_causes
 from knarr.diagnosis.nodes import not_ready_causes
@@ -185,6 +187,8 @@ async def _readiness_causes(inquiry: Inquiry, pod: Object, containers: list[Cont
         if causes := await _setup_causes(inquiry, pod, events):
             return causes
     elif condition(pod, "ContainersReady", "True"):
+        if hold := hold_of(pod):
+            return [await held_pod_cause(inquiry, pod, hold)]
         gates = [each["conditionType"] for each in pod["spec"].get("readinessGates") or ()]
         passed = {each["type"] for each in conditions_of(pod) if each["status"] == "True"}
         if closed := [gate for gate in gates if gate not in passed]:
@@ -300,7 +304,8 @@ async def _terminating_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     if pod["spec"].get("nodeName") and (causes := await _node_causes(inquiry, pod)):
         causes[0].evidence.append("a deleted pod stays until its node confirms that it has stopped")
         return causes
-    if inquiry.severity(metadata["deletionTimestamp"], REACTION_SECONDS) == "progressing":
+    drain_seconds = DRAIN_SECONDS_MAX if DRAIN in (metadata.get("annotations") or {}) else 0
+    if inquiry.severity(metadata["deletionTimestamp"], REACTION_SECONDS + drain_seconds) == "progressing":
         evidence = f"pod {name} has a grace period of {metadata.get('deletionGracePeriodSeconds', 0)}s"
         return [inquiry.cause("progressing", "Terminating", "the pod is being stopped", where, evidence)]
     overdue = f"the grace period of pod {name} ended {inquiry.age(metadata['deletionTimestamp'])} ago"

@@ -76,6 +76,20 @@ def stalled_ports(seconds: float = STALLED_SECONDS) -> list[tuple[int, int, int]
     return found
 
 
+def is_serving(seconds: float) -> bool:
+    """Whether a server in this thread's network namespace owes a client a response, or has sent data in the last
+    `seconds`. An idle connection does not count. Blocks. Raises OSError."""
+    sockets = _all_sockets(1 << ESTABLISHED | 1 << LISTEN)
+    served_ports = {each.port for each in sockets if each.state == LISTEN}
+    return any(
+        each.received_seconds_ago < each.sent_seconds_ago
+        or (each.received_bytes > 0 and each.sent_bytes <= 1)
+        or each.sent_seconds_ago < seconds
+        for each in sockets
+        if each.state != LISTEN and each.port in served_ports
+    )
+
+
 def _all_sockets(states: int) -> list[_Socket]:
     sockets = list(_sockets(socket.AF_INET, states))
     with suppress(OSError):  # a kernel without IPv6

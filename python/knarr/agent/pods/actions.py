@@ -35,6 +35,10 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
+def _post_start_hook(spec: v1.Container) -> v1.LifecycleHandler:
+    return (spec.get("lifecycle") or {}).get("postStart") or {}
+
+
 class PodActions(PodState):
     """All operations on a pod. `begin` starts an action; the latch is set when it ends."""
 
@@ -226,6 +230,11 @@ class PodActions(PodState):
         history = self._histories[name]
         target_name = target_of(pod, name)
         targets = [c for c in self.containers.values() if c.name == target_name and c.state is ContainerState.RUNNING]
+        hook = _post_start_hook(spec)
+        if hook and shared.mounts:
+            await in_disk_thread(
+                partial(interrupted.write, interrupted.hook_file(self._directory, name), [str(attempt)])
+            )
         try:
             if shared.secure_pod is not None:
                 await shared.secure_pod(self.uid)
@@ -255,7 +264,6 @@ class PodActions(PodState):
             return
         self._resizer.started(container.id, pod, spec)
         self._histories[name] = ContainerHistory(backoff=backoff or history.backoff)
-        hook = ((spec.get("lifecycle") or {}).get("postStart")) or {}
         if hook:
             self._runs[container.id].post_start = True
         self._store_container(replace(container, sandbox_id=sandbox.id))
@@ -309,6 +317,21 @@ class PodActions(PodState):
         else:
             # Clear the flag only on success: after a failed or cancelled hook, the container must not count as running.
             self._runs[container.id].post_start = False
+            if self._shared.mounts:
+                with suppress(OSError):  # At worst, the next agent runs the hook again.
+                    await in_disk_thread(interrupted.hook_file(self._directory, spec["name"]).unlink)
+
+    def _resume_post_start_hooks(self) -> None:
+        """Run the hooks again that the end of an earlier agent has cut off."""
+        if not self._cut_hooks or self._gone or is_terminating(self.pod):
+            return
+        specs = {each["name"]: each for each in every_container(self.pod)}
+        for container in self.containers.values():
+            if container.id in self._cut_hooks and container.state is ContainerState.RUNNING:
+                self._cut_hooks.remove(container.id)
+                spec = specs[container.name]
+                run = partial(self._run_post_start_hook, spec, container, _post_start_hook(spec))
+                self._spawn_once("start", container.name, run)
 
     def _restart(self, container: Container, message: str) -> None:
         self._histories[container.name].restarting = True

@@ -1,6 +1,7 @@
-"""Remembers across a reboot which containers the host's shutdown stopped, or a restart of their pod superseded.
+"""Remembers across a reboot which containers the host's shutdown stopped, or a restart of their pod superseded, and
+across the agent's restart whose postStart hooks have not finished.
 
-Many programs exit with 0 on SIGTERM. Without this record, a Job that was interrupted would count as complete.
+Many programs exit with 0 on SIGTERM. Without the first record, a Job that was interrupted would count as complete.
 """
 
 from __future__ import annotations
@@ -35,6 +36,18 @@ def write(file: Path, container_ids: Iterable[str]) -> None:
         write_atomic(file, "\n".join(container_ids).encode())
     except OSError as error:
         log.warning("could not record the interrupted containers", extra={"path": file, "error": error})
+
+
+def hook_file(directory: Path, name: str) -> Path:
+    """Holds the attempt of a container from before its start until its hook has succeeded. Release 0.5 wrote no such
+    file, so its containers' hooks count as finished."""
+    return directory / f"post-start-{name}"
+
+
+def with_unfinished_hooks(directory: Path, containers: Iterable[Container]) -> set[str]:
+    """The ids of the containers that may run, and whose hooks an earlier agent has not seen succeed."""
+    alive = (each for each in containers if each.state is not ContainerState.EXITED)
+    return {each.id for each in alive if str(each.attempt) in read(hook_file(directory, each.name))}
 
 
 def as_failed(container: Container) -> Container:

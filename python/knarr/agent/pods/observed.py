@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, cast
 
+from knarr.conventions.release_gate import Hold
 from knarr.kits.text.timestamps import format_time
 
 from ..config import CRASH_BACKOFF_MAX
@@ -78,6 +79,9 @@ class ObservedState:
     superseded: frozenset[str] = frozenset()  # ids of the containers from before a restart of the whole pod
     totals: v1.PodStatus = field(default_factory=_no_totals)  # the status fields with the pod's resources
     backoff_max: float = CRASH_BACKOFF_MAX  # seconds
+    hold: Hold | None = None  # why the gate of a release keeps the pod unready
+    has_answered: bool = False  # It has passed that gate.
+    is_draining: bool = False  # A release has deleted it, and requests may still arrive.
 
     def newest(self, name: str) -> Container | None:
         found = self.containers.get(name)

@@ -79,6 +79,9 @@ class PodState:
         self._directory = pod_dir(shared.facts(), pod)
         self._interrupted = interrupted.read(self._directory / interrupted.SHUTDOWN_FILE) if containers else set()
         self._superseded = frozenset(interrupted.read(self._directory / interrupted.RESTART_FILE) if containers else ())
+        self._cut_hooks = interrupted.with_unfinished_hooks(self._directory, containers)
+        for container_id in self._cut_hooks:
+            self._runs[container_id].post_start = True
         self._action_error: BaseException | None = None
         self._cleaned = False
         self._gone = False

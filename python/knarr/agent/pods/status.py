@@ -11,9 +11,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
+from knarr.conventions.release_gate import ANSWERING
 from knarr.kits.objects import is_condition_true, is_terminating
 
 from ..runtime import Container, ContainerState
+from .gate_conditions import with_gate_conditions
 from .isolation import RECURSIVE_MOUNTS
 from .observed import ObservedState, reported_statuses, timestamp
 from .podspec import RESTART_COUNT, every_container
@@ -386,6 +388,7 @@ OWNED_CONDITIONS = (
     "ContainersReady",
     "PodScheduled",
     RESTARTING_CONDITION,
+    ANSWERING,
     *RESIZE_CONDITIONS,
 )
 
@@ -412,7 +415,7 @@ def merge_conditions(
         if generation is not None and condition["type"] != RESTARTING_CONDITION:
             entry["observedGeneration"] = condition.get("observedGeneration", generation)
         merged.append(entry)
-    ours = {*RESIZE_CONDITIONS, *(c["type"] for c in new)}
+    ours = {ANSWERING, *RESIZE_CONDITIONS, *(c["type"] for c in new)}
     return merged + [c.copy() for c in old if c["type"] not in ours]
 
 
@@ -518,6 +521,7 @@ def pod_status(pod: v1.Pod, observed: ObservedState, host: Host, now: float) -> 
     if generation is not None:
         status["observedGeneration"] = generation
     fresh = conditions(pod, pod_phase, init, main, _sandbox_problem(pod, pod_phase, observed))
+    fresh = with_gate_conditions(fresh, observed)
     if can_restart_all(pod):
         fresh.append(_restarting_condition(pod, pod_phase, observed))
     if pod_phase not in FINAL_PHASES:

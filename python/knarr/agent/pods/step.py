@@ -153,6 +153,8 @@ def grace_seconds(pod: v1.Pod) -> int:
 
 def step(pod: v1.Pod, observed: ObservedState, now: float) -> Decision:
     """Decide the pod's next actions. `now` is the Unix time."""
+    if observed.is_draining:
+        return Decision()
     if is_terminating(pod) or observed.gone or observed.rejection is not None:
         return _plan_termination(pod, observed)
     status = pod.get("status") or {}

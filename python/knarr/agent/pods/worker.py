@@ -27,11 +27,11 @@ from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
 from ..volumes.source import VolumeSource
 from . import interrupted, limits
 from . import step as steps
-from .actions import PodActions
 from .admission import demands
 from .observed import ObservedState, ProbeState, Rejection, log_name, reported_statuses
 from .podspec import every_container
-from .probing.probes import PROBE_FIELDS, ContainerProbes, ProbePause, Target
+from .probing.probes import PROBE_FIELDS, ContainerProbes, Target
+from .release_gate import ReleaseActions
 from .resize import DeferredResize, conditions
 from .restarts import restart_policy
 from .shared import WorkerContext
@@ -69,7 +69,7 @@ def _count_terminations(old: v1.PodStatus, new: v1.PodStatus) -> None:
                 metrics.TERMINATIONS.increment(kind, str(ended[key]["exitCode"]), ended[key].get("reason", ""))
 
 
-class PodWorker(PodActions):
+class PodWorker(ReleaseActions):
     """`update` and the `on_*` methods pass in changes. `run` works until the pod is gone."""
 
     def __init__(
@@ -88,7 +88,6 @@ class PodWorker(PodActions):
         self._beyond_limit = self._size.excess if self.ended or is_terminating(pod) else ""
         self.demands = demands(self.pod)  # without a pending resize
         self.probe_counts: Counter[tuple[str, str, str]] = Counter()
-        self.probe_pause = ProbePause()
         self._status: v1.PodStatus = (pod.get("status") or {}).copy()
         self._shutdown_grace: int | None = None
         self._stopped = asyncio.Event()
@@ -256,9 +255,14 @@ class PodWorker(PodActions):
         if ("supersede", "") in self._running_actions:
             return math.inf  # The restart must be on disk before the first container is killed.
         wake = min(self._sync_limits(now), self._sync_resize(now), self._sync_volumes(now))
+        self._read_gate()
+        self._resume_post_start_hooks()
+        if self._is_draining():
+            self._spawn_once("drain", "", self._drain)
         decision = steps.step(self.pod, self._observe(), now)
         self._sync_probes()
         self._report_status(decision, now)
+        self._sync_gate()
         self._unblock_sidecar_kills(decision.actions)
         for action in decision.actions:
             self.begin(action)
@@ -314,6 +318,9 @@ class PodWorker(PodActions):
             superseded=self._superseded,
             totals=self._resizer.totals,
             backoff_max=self._shared.backoff_max,
+            hold=self._hold,
+            has_answered=self._has_answered,
+            is_draining=self._shutdown_grace is None and self._is_draining(),
         )
 
     def _report_status(self, decision: steps.Decision, now: float) -> None:

@@ -19,25 +19,22 @@ The result maps each pod's uid to:
 from __future__ import annotations
 
 import asyncio
-import re
-import struct
 import time
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
 from knarr.conventions.pod_needs import pod_needs
 from knarr.kits.objects import at
-from knarr.kits.system.netns import inside_namespace
 
-from ..host.tcp_connections import stalled_ports
+from ..host.pod_sockets import Listener, StalledPort, read_listeners, read_stalled_ports
 from ..pods.env import ConfigError
 from ..pods.env_digests import changed_sources
+from ..pods.pod_network import read_network
 from ..pods.podspec import cgroup, every_container
 from ..pods.referenced_objects import KINDS
 from ..pods.shared import WorkerContext
@@ -52,12 +49,6 @@ if TYPE_CHECKING:
 DEADLINE_SECONDS: Final = 8.0  # for a request. The API server waits longer.
 _PODS_AT_ONCE: Final = 8  # Each may take one of the agent's shared threads.
 _LATE: Final[dict[str, Any]] = {"late": True, "listeners": None, "redirects": True, "oldImages": [], "sources": {}}
-_SOCKETS_MAX: Final = 512  # for each table. A pod with more is not reported.
-_TCP_IN_USE: Final = re.compile(r"^TCP6?: inuse (\d+)", re.MULTILINE)
-_LISTENING_STATES: Final = {"TCP": "0A", "UDP": "07"}
-
-Listener = tuple[str, str, int]
-StalledPort = tuple[int, int, int]
 
 
 class _Images:
@@ -205,22 +196,11 @@ class PodFacts:
         return own is None or own.id != current.id
 
     async def _sockets(self, view: PodView) -> tuple[list[Listener] | None, list[StalledPort]]:
-        cgroups = self._shared.cgroups
-        sandbox = next((each for each in view.sandboxes.values() if each.ready), None)
-        # Runtimes such as gVisor and Kata have their own network stack, whose sockets the host does not see.
-        if cgroups is None or sandbox is None or view.pod["spec"].get("runtimeClassName"):
-            return None, []
-        group = f"{cgroup(view.pod, self._shared.facts())}/{sandbox.id}"
-
-        def read() -> tuple[list[Listener], list[StalledPort]]:
-            directory = cgroups.network_directory(group)
+        def read(directory: Path) -> tuple[list[Listener], list[StalledPort]]:
             listeners = read_listeners(directory)
             return listeners, [] if view.pod["spec"].get("hostNetwork") else read_stalled_ports(directory, listeners)
 
-        try:
-            return await asyncio.to_thread(read)
-        except (OSError, IndexError, ValueError):  # The sandbox has ended, or has too many sockets.
-            return None, []
+        return await read_network(self._shared, view.pod, view.sandboxes.values(), read) or (None, [])
 
 
 def mounts_token(pod: v1.Pod) -> bool:
@@ -233,41 +213,3 @@ def _may_change_packet_rules(container: Mapping[str, Any]) -> bool:
     context = container.get("securityContext") or {}
     added = (context.get("capabilities") or {}).get("add") or ()
     return bool(context.get("privileged")) or any(each.upper().endswith(("NET_ADMIN", "ALL")) for each in added)
-
-
-def read_listeners(directory: Path) -> list[Listener]:
-    """The listening sockets in a /proc/PID/net. Raises OSError, and ValueError if there are too many."""
-    tables = [directory / name for name in ("tcp6", "udp6") if (directory / name).exists()]
-    return sorted({each for table in (*tables, directory / "tcp", directory / "udp") for each in _read_table(table)})
-
-
-def read_stalled_ports(directory: Path, listeners: Sequence[Listener]) -> list[StalledPort]:
-    """Listing connections takes the kernel milliseconds, so a pod that has none is skipped."""
-    servers = sum(protocol == "TCP" for protocol, _, _ in listeners)
-    with suppress(OSError):  # The sandbox has ended, or the kernel lacks tcp_diag.
-        counters = "".join(each.read_text() for each in directory.glob("sockstat*")) if servers else ""
-        if sum(map(int, _TCP_IN_USE.findall(counters))) > servers:
-            with (directory.parent / "ns/net").open("rb") as namespace, inside_namespace(namespace.fileno()):
-                return stalled_ports()
-    return []
-
-
-def _read_table(path: Path) -> Iterator[Listener]:
-    protocol = path.name[:3].upper()
-    with path.open() as lines:
-        lines.readline()
-        for count, line in enumerate(lines):
-            if count == _SOCKETS_MAX:
-                raise ValueError(f"{path} has too many sockets")
-            _, local, _, state = line.split()[:4]
-            if state == _LISTENING_STATES[protocol]:
-                address, _, port = local.partition(":")
-                yield protocol, _parse_address(address), int(port, 16)
-            elif protocol == "TCP":  # The kernel lists all listening sockets before the connections.
-                return
-
-
-def _parse_address(text: str) -> str:
-    """Decode an address that is printed as 32-bit words in the host's byte order."""
-    address = ip_address(b"".join(struct.pack("=I", int(text[i : i + 8], 16)) for i in range(0, len(text), 8)))
-    return str((address.ipv4_mapped if isinstance(address, IPv6Address) else None) or address)

@@ -30,6 +30,14 @@ from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watc
 from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.controllers.workloads._release_gate import (
+    GATE_FIELD,
+    has_other_gate,
+    request_drain,
+    update_gates,
+    with_gate,
+)
+from knarr.conventions.release_gate import DRAIN
 from knarr.kits.objects import find_condition
 from knarr.kits.text.timestamps import format_time, time_or_none
 
@@ -56,6 +64,8 @@ class Owner(ObjectRow):
     template: Annotated[dict[str, Any] | None, "spec.template"]
     min_ready: Annotated[int | None, "spec.minReadySeconds"]
     status: Annotated[dict[str, Any] | None, "status"]
+    gate: Annotated[str | None, GATE_FIELD]
+    drains: Annotated[str | None, f"metadata.annotations['{DRAIN}']"]
 
 
 class Pod(ObjectRow):
@@ -69,6 +79,7 @@ class Pod(ObjectRow):
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
     restarts: Annotated[int | None, "status.containerStatuses[max].restartCount"]
     init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
+    gate: Annotated[str | None, GATE_FIELD]
 
 
 class PodGroup(NamedTuple):
@@ -79,6 +90,7 @@ class PodGroup(NamedTuple):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    gate: Annotated[str | None, GATE_FIELD]
 
 
 class ReadyGroup(NamedTuple):
@@ -146,6 +158,8 @@ class ReplicaReconciler:
         active = [pods for pods in groups if _is_active(pods)]
         if found.deleted is None:
             _scale_pods(state, sum(pods.number for pods in active))
+            if any(has_other_gate(pods.ready, pods.gate, found.gate) for pods in active):
+                plan.writes += update_gates(in_same_namespace(found, views[Pod].controlled_by(found.uid)), found.gate)
         _write_status(state, active, sum(pods.number for pods in groups if pods.deleted and pods.phase not in _ENDED))
         return plan
 
@@ -191,6 +205,7 @@ def _scale_pods(state: _ReconcileState, active: int) -> None:
     regarding = reference_to(state.resource, found)
     if missing > 0:
         body = pod_from_template(found.template, controller_reference(state.resource, found.name, found.uid))
+        body = with_gate(body, found.gate)
         plan.writes += create_pods(regarding, [body] * min(missing, _BURST, pods_per_plan_max(body)))
     elif missing < 0:
         strays = {pod.uid for pod in state.views[Pod].strays(found.uid, state.selector)}
@@ -198,7 +213,9 @@ def _scale_pods(state: _ReconcileState, active: int) -> None:
         ranked = sort_for_deletion(
             in_same_namespace(found, owned), _related_pods_per_node(state.views, found), state.now, found.min_ready or 0
         )
-        plan.writes += (delete_pod(regarding, pod) for pod in ranked[: min(-missing, _BURST)])
+        surplus = ranked[: min(-missing, _BURST)]
+        drains = request_drain(regarding, surplus, 0) if found.drains else []
+        plan.writes += [*drains, *(delete_pod(regarding, pod, 1 if drains else 0) for pod in surplus)]
     if missing:
         plan.report.append(f"{active} pods, {wanted} wanted")
 

@@ -22,6 +22,7 @@ from knarr.controllers.runtime.declare import Identity, ObjectRow, Views, Watch,
 from knarr.controllers.runtime.objects import adopt, controller_reference, safe_encode_hash
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, SelectedBy
+from knarr.conventions.release_gate import current_gate
 
 _PREFIX_MAX: Final = 223  # The maximum length of the owner's name within a revision's name.
 
@@ -56,6 +57,10 @@ class RevisionOwner(ObjectRow):
 
     def spec_field(self, field: str) -> Any:
         return (self.spec or {}).get(field)
+
+    @property
+    def gate(self) -> str | None:
+        return current_gate(self.annotations, self.spec_field("template"))
 
     @property
     def min_ready(self) -> int:

@@ -34,6 +34,13 @@ from knarr.controllers.workloads._daemonset.rollout import (
     has_current_template,
     plan_rolling_update,
 )
+from knarr.controllers.workloads._release_gate import (
+    GATE_FIELD,
+    end_gate,
+    request_drain,
+    update_gates,
+    with_gate,
+)
 from knarr.controllers.workloads._restart.hold import seconds_held
 from knarr.controllers.workloads._revisions import LatestRevision, Revision
 
@@ -98,7 +105,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     _write_status(state)
     _plan_pod_writes(state, step)
     _prune_history(state, revisions, pods)
+    plan.writes += update_gates((pod for pod in pods if has_current_template(found, pod, newest.hash)), found.gate)
+    if not plan.writes and _is_complete(state):
+        plan.writes += end_gate(DAEMON_SETS, found, found.annotations)
     return plan
+
+
+def _is_complete(state: _ReconcileState) -> bool:
+    """Call this only if the stored status is up to date."""
+    counts = ((state.found.status or {}).get(name) or 0 for name in ("updatedNumberScheduled", "numberAvailable"))
+    return all(count == len(state.census.wanted) for count in counts)
 
 
 def _track_rejections(state: _ReconcileState, key: str, step: RolloutStep, rejections: Counter[str]) -> None:
@@ -249,10 +265,13 @@ def _plan_pod_writes(state: _ReconcileState, step: RolloutStep) -> None:
     found = state.found
     regarding = reference_to(DAEMON_SETS, found)
     nodes = step.create[: min(_BURST, pods_per_plan_max(found.template))]
-    state.plan.writes += create_pods(
-        regarding, [new_pod(found, state.newest.hash, node) for node in nodes], _PODS_GROUP
-    )
-    state.plan.writes += (delete_pod(regarding, pod, _PODS_GROUP) for pod in step.delete[:_BURST])
+    gate = found.gate
+    bodies = [with_gate(new_pod(found, state.newest.hash, node), gate) for node in nodes]
+    state.plan.writes += create_pods(regarding, bodies, _PODS_GROUP)
+    has_other_pods = allows_surge(found) or len(state.census.wanted) > 1
+    drains = request_drain(regarding, step.delete[:_BURST], _PODS_GROUP) if gate and has_other_pods else []
+    group = _PODS_GROUP + 1 if drains else _PODS_GROUP
+    state.plan.writes += [*drains, *(delete_pod(regarding, pod, group) for pod in step.delete[:_BURST])]
     if step.create or step.delete:
         state.plan.report.append(f"{len(step.create)} nodes lack a pod, {len(step.delete)} pods are too many")
 
@@ -315,7 +334,7 @@ CONTROLLER = Controller(
         Writes(DAEMON_SETS, ("get",)),
         Writes(PODS, ("create", "delete", "patch")),
         Writes(CONTROLLER_REVISIONS, ("create", "delete", "patch")),
-        Writes(DAEMON_SETS, ("patch",), "status", ("status",)),
+        Writes(DAEMON_SETS, ("patch",), "status", ("status", GATE_FIELD)),
     ),
     reconcile=reconcile,
     extra_rules=({"apiGroups": ["apps"], "resources": ["daemonsets/finalizers"], "verbs": ["update"]},),

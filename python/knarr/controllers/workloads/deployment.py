@@ -28,7 +28,12 @@ from knarr.controllers.workloads._annotations import NUMBER_MAX, parse_number
 from knarr.controllers.workloads._deployment import rollout, status
 from knarr.controllers.workloads._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
 from knarr.controllers.workloads._deployment.template import HASH, template_key
+from knarr.controllers.workloads._release_gate import (
+    GATE_FIELD,
+    end_gate,
+)
 from knarr.controllers.workloads._restart.hold import seconds_held
+from knarr.conventions.release_gate import DRAIN, GATE
 from knarr.conventions.rollouts import COMPLETED_REVISION, ROLLBACK_ON_FAILURE, is_on
 from knarr.kits.objects import find_condition
 
@@ -109,10 +114,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         plan.writes += _patch_writes(state)
         return plan
     steady = _rolling_update(state) if deployment.rolling else _recreate(state)
-    if steady and state.new is not None and status.is_complete(deployment, _new_status(state)):
+    is_complete = steady and state.new is not None and status.is_complete(deployment, _new_status(state))
+    if is_complete:
         _prune_old_sets(state)
     _write_status(state, rolling=True)
     plan.writes += _patch_writes(state)
+    if is_complete and not plan.writes:
+        plan.writes += end_gate(DEPLOYMENTS, deployment, deployment.annotations)
     return plan
 
 
@@ -274,6 +282,7 @@ def _rolling_update(state: _ReconcileState) -> bool:
     new = state.new
     if new is None:
         return False
+    _mark_draining_sets(state)
     if new.replicas > deployment.replicas:
         size = deployment.replicas
     else:
@@ -286,6 +295,15 @@ def _rolling_update(state: _ReconcileState) -> bool:
         if row.uid in shrunk:
             _scale_replica_set(state, row, shrunk[row.uid])
     return steady and not shrunk
+
+
+def _mark_draining_sets(state: _ReconcileState) -> None:
+    """Old pods drain during a release, and while an unfinished one is taken back."""
+    is_release = state.deployment.gate is not None
+    for row in state.old:
+        drains = not row.empty and (is_release or bool(row.annotation(GATE)))
+        if drains != bool(row.annotation(DRAIN)):
+            _add_patch(state, row, {"metadata": {"annotations": {DRAIN: "true" if drains else None}}})
 
 
 def _recreate(state: _ReconcileState) -> bool:
@@ -415,7 +433,10 @@ CONTROLLER = Controller(
     writes=(
         Writes(DEPLOYMENTS, ("get",)),
         Writes(
-            DEPLOYMENTS, ("patch",), "status", ("status", "metadata.annotations['deployment.kubernetes.io/revision']")
+            DEPLOYMENTS,
+            ("patch",),
+            "status",
+            ("status", "metadata.annotations['deployment.kubernetes.io/revision']", GATE_FIELD),
         ),
         Writes(REPLICA_SETS, ("create", "delete", "patch"), fields=("spec", "metadata.annotations")),
     ),

@@ -27,6 +27,13 @@ from knarr.controllers.runtime.objects import adopt, release, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, slow_start
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
 from knarr.controllers.workloads import _revisions
+from knarr.controllers.workloads._release_gate import (
+    GATE_FIELD,
+    end_gate,
+    request_drain,
+    update_gates,
+    with_gate,
+)
 from knarr.controllers.workloads._restart.hold import seconds_held
 from knarr.controllers.workloads._revisions import LatestRevision
 from knarr.controllers.workloads._statefulset import claims
@@ -61,6 +68,7 @@ class _ReconcileState:
     replaced: set[str] = field(default_factory=set)  # the names of the pods that are deleted for an update
     group: int = _FIRST  # the write group that waits for the new pods
     creations_left: int = 0
+    gates: dict[str, str | None] = field(default_factory=dict)  # by the name of a revision
 
     def seconds_until_available(self, pod: Pod) -> float | None:
         return seconds_until_available(pod.ready, pod.ready_since, self.found.min_ready, self.now)
@@ -100,9 +108,13 @@ class _ReconcileState:
             )
         )
 
-    def delete(self, member: Member) -> None:
+    def delete(self, member: Member, *, drains: bool = False) -> None:
         """Deletes a pod, but only when its claims have the right owners."""
-        self.add_pod_write("delete", member, max(self.group, _FIRST + bool(self.owners.get(member.name))))
+        group = max(self.group, _FIRST + bool(self.owners.get(member.name)))
+        if drains and member.pod is not None:
+            self.plan.writes += request_drain(reference_to(STATEFUL_SETS, self.found), [member.pod], group)
+            group += 1
+        self.add_pod_write("delete", member, group)
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -133,14 +145,39 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     state.creations_left = min(
         pods_per_plan_max(state.templates[name], claims.bytes_per_pod(found)) for name in {current, newest.name}
     )
+    state.gates = {newest.name: found.gate}
     _protect_claims(state)
-    if _ensure_pods(state) and _scale_down(state):
+    if _sync_held_pods(state, newest.name) and _ensure_pods(state) and _scale_down(state):
         _rolling_update(state, newest.name)
     plan.writes += (write for writes in state.owners.values() for write in writes)
     _write_status(state, current, newest)
     live = {current, newest.name, *(member.template for member in (*state.kept, *state.condemned))}
     plan.writes += _revisions.prune_history(found, [row for row in revisions if row.name not in live], (), _FIRST)
+    if not plan.writes and _is_complete(state, newest.name):
+        plan.writes += end_gate(STATEFUL_SETS, found, found.annotations)
     return plan
+
+
+def _is_complete(state: _ReconcileState, update: str) -> bool:
+    updated = state.kept[state.found.partition or 0 :]
+    return not any(map(state.is_unavailable, state.kept)) and all(member.template == update for member in updated)
+
+
+def _sync_held_pods(state: _ReconcileState, update: str) -> bool:
+    """Give held pods the current gate, and replace those of a release that was abandoned: an ordered set would wait for
+    them for ever. Returns False if it deletes one."""
+    found = state.found
+    current = [member.pod for member in state.kept if member.pod is not None and member.template == update]
+    state.plan.writes += update_gates(current, state.gates[update])
+    if not (found.rolling and found.ordered):
+        return True
+    for member in state.kept[found.partition or 0 :]:
+        pod = member.pod
+        if pod is not None and pod.is_held and pod.deleted is None and member.template != update:
+            state.delete(member)
+            state.replaced.add(member.name)
+            return False
+    return True
 
 
 def _claim_pods(state: _ReconcileState) -> list[Pod]:
@@ -256,7 +293,8 @@ def _create_pods(state: _ReconcileState, missing: Sequence[Member]) -> None:
             state.plan.writes += new
             state.group += 1
         for member in batch:
-            state.add_pod_write("create", member, state.group, new_pod(found, member, state.templates[member.template]))
+            pod = with_gate(new_pod(found, member, state.templates[member.template]), state.gates.get(member.template))
+            state.add_pod_write("create", member, state.group, pod)
         state.group += 1
 
 
@@ -299,7 +337,8 @@ def _rolling_update(state: _ReconcileState, update: str) -> None:
             budget -= 1
             if budget < 0:
                 continue
-        state.delete(member)
+        # A single pod has nobody to hand its requests to, so a drain would only lengthen the outage.
+        state.delete(member, drains=state.gates[update] is not None and found.replicas > 1)
         state.replaced.add(member.name)
 
 
@@ -357,7 +396,7 @@ CONTROLLER = Controller(
         Writes(PODS, ("create", "delete", "patch")),
         Writes(PERSISTENT_VOLUME_CLAIMS, ("create", "patch"), fields=("metadata.ownerReferences",)),
         Writes(CONTROLLER_REVISIONS, ("create", "delete", "patch")),
-        Writes(STATEFUL_SETS, ("patch",), "status", ("status",)),
+        Writes(STATEFUL_SETS, ("patch",), "status", ("status", GATE_FIELD)),
     ),
     reconcile=reconcile,
     extra_rules=({"apiGroups": ["apps"], "resources": ["statefulsets/finalizers"], "verbs": ["update"]},),

@@ -16,7 +16,7 @@ from knarr.agent.host.pid_shares import PidShares
 from knarr.agent.images.pull import ImagePuller
 from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.node.orphans import OrphanRemover
-from knarr.agent.pods import admission, container_start, isolation, pleg, state, status_reporter, worker
+from knarr.agent.pods import admission, container_start, isolation, pleg, release_gate, state, status_reporter, worker
 from knarr.agent.pods.manager import PodManager
 from knarr.agent.pods.podspec import NodeFacts
 from knarr.agent.pods.referenced_objects import ObjectCache, TokenCache
@@ -177,7 +177,7 @@ class Node:
         self.pods_changed = Mock()
         self.huge_pages = Mock()
         self.metrics = Mock()
-        for module in (hollow, pleg, status_reporter, worker):
+        for module in (hollow, pleg, release_gate, status_reporter, worker):
             monkeypatch.setattr(module, "time", CLOCK)
         for name in ("POD_START", "POD_WORKER", "EVICTIONS"):
             monkeypatch.setattr(metrics, name, getattr(self.metrics, name))

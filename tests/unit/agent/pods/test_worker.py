@@ -280,3 +280,19 @@ async def test_a_container_starts_only_after_its_pods_cgroup_has_grown(node):
     await sleep(7)
     assert node.messages("Killing") == ["Container c0 resize requires restart"]
     assert node.runtime.times("create_container") == [0, MOMENT + 6] and not node.runtime.calls["update_container"]
+
+
+@pytest.mark.parametrize("has_record", [True, False], ids=["this release", "release 0.5"])
+@simulated
+async def test_a_post_start_hook_runs_again_only_if_a_restart_has_cut_it_off(node, has_record):
+    node.runtime.seconds["exec_sync"] = 15
+    await node.run({"lifecycle": {"postStart": {"exec": {"command": ["true"]}}}})
+    (record,) = node.root.rglob("post-start-c0")
+    if not has_record:
+        record.unlink()
+    await node.restart()
+    assert node.container()["ready"] is not has_record
+    await asyncio.sleep(20)
+    await node.restart()
+    assert node.container()["ready"] and node.container()["restartCount"] == 0
+    assert len(node.runtime.calls["exec_sync"]) == 1 + has_record

@@ -13,13 +13,14 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
+from knarr.agent.host.pod_sockets import read_listeners
 from knarr.agent.images.pull import ImagePuller
 from knarr.agent.pods.env_digests import env_annotation
 from knarr.agent.pods.referenced_objects import TokenCache
 from knarr.agent.pools import Pools
 from knarr.agent.runtime import Container, ContainerState, Image, Sandbox
 from knarr.agent.server import pod_facts
-from knarr.agent.server.pod_facts import PodFacts, read_listeners
+from knarr.agent.server.pod_facts import PodFacts
 
 from tests.unit.agent.samples import facts, make
 
@@ -112,7 +113,7 @@ def test_listening_sockets_of_both_families_are_read(tmp_path, monkeypatch):
     write_table(tmp_path / "tcp", ("127.0.0.1", 80, "0A"), ("10.0.0.1", 1, "01"), ("10.0.0.1", 2, "0A"))
     write_table(tmp_path / "tcp6", ("::ffff:10.0.0.2", 443, "0A"), ("fd00::1", 8080, "0A"))
     write_table(tmp_path / "udp", ("10.0.0.1", 3, "01"), ("0.0.0.0", 53, "07"))
-    monkeypatch.setattr(pod_facts, "_SOCKETS_MAX", 2)
+    monkeypatch.setattr("knarr.agent.host.pod_sockets._SOCKETS_MAX", 2)
     assert read_listeners(tmp_path) == [
         ("TCP", "10.0.0.2", 443),
         ("TCP", "127.0.0.1", 80),

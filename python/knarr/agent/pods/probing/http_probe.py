@@ -71,6 +71,21 @@ async def http_get(
     return ProbeResult(False, f'Get "{request.url}": {reason}')
 
 
+async def http_status(url: str, virtual_host: str, headers: Headers, seconds: float) -> int | str:
+    """Send one GET, and follow no redirect. Returns the status, or why there is none, without the server's own text."""
+    try:
+        async with probe_timeout(seconds), _Request(url, lambda _: None).send(virtual_host, headers) as response:
+            return response.status
+    except TimeoutError:
+        return f"none within {seconds:g}s"
+    except ssl.SSLError:
+        return "TLS fails"
+    except OSError as error:
+        return describe_os_error(error)
+    except (ResponseError, ValueError):
+        return "the server closes the connection, or does not speak HTTP"
+
+
 class _Request:
     """A request and its redirects. `url` and `has_head` tell how far it has come."""
 
@@ -84,7 +99,7 @@ class _Request:
         virtual_host = next((value for name, value in given if name == "Host"), "")
         headers = own_headers = [(name, value) for name, value in given if name != "Host"]
         for _ in range(REDIRECTS_MAX):
-            async with self._send(virtual_host, headers) as response:
+            async with self.send(virtual_host, headers) as response:
                 location = _location_of(response)
                 is_absolute = bool(_parse_url(location).scheme)
                 following = urlsplit(urljoin(self.url, location))
@@ -105,7 +120,7 @@ class _Request:
         raise ResponseError(f"stopped after {REDIRECTS_MAX} redirects")
 
     @asynccontextmanager
-    async def _send(self, virtual_host: str, headers: Headers) -> AsyncIterator[Response]:
+    async def send(self, virtual_host: str, headers: Headers) -> AsyncIterator[Response]:
         url = urlsplit(self.url)
         if url.scheme not in _DEFAULT_PORTS:
             raise ValueError(f'unsupported protocol scheme "{url.scheme}"')

@@ -122,6 +122,8 @@ class Census:
         is_available = pod.seconds_until_available(found, now) == 0.0
         if pod.deleted is not None or pod.ended or not (is_available or (is_current and pod.ready != "True")):
             return False
+        if pod.gate is not None and not is_available:  # Its gate may need a correction.
+            return False
         settled = self._settled[node] = _shared_settled_pod((pod.labels or {}).get(REVISION), is_current, is_available)
         self._counts[settled] += 1
         if not is_current:

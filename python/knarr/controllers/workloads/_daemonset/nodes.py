@@ -14,6 +14,9 @@ from knarr.client.resources import DAEMON_SETS
 from knarr.controllers._pods import pod_from_template, seconds_until_available
 from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.objects import controller_reference
+from knarr.controllers.workloads._release_gate import (
+    GATE_FIELD,
+)
 from knarr.controllers.workloads._revisions import RevisionOwner
 from knarr.pods import Placement, daemon_pod_spec
 
@@ -52,6 +55,7 @@ class Pod(ObjectRow):
     phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
+    gate: Annotated[str | None, GATE_FIELD]
 
     @property
     def target(self) -> str:

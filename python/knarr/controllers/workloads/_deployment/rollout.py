@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final
 from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.workloads._annotations import parse_number
 from knarr.controllers.workloads._deployment.template import are_templates_equivalent, template_key
+from knarr.conventions.release_gate import DRAIN, GATE, current_gate
 from knarr.conventions.rollouts import ROLLED_BACK
 from knarr.kits.text.timestamps import time_or_none
 
@@ -27,6 +28,8 @@ _NOT_COPIED: Final = {
     DESIRED,
     MAXIMUM,
     ROLLED_BACK,
+    GATE,
+    DRAIN,
     "deprecated.deployment.rollback.to",
 }
 _INT32_MAX: Final = 2**31 - 1
@@ -49,6 +52,10 @@ class Deployment(ObjectRow):
     @property
     def rolling(self) -> bool:
         return bool(((self.spec or {}).get("strategy") or {}).get("type", "RollingUpdate") == "RollingUpdate")
+
+    @property
+    def gate(self) -> str | None:
+        return current_gate(self.annotations, (self.spec or {}).get("template"))
 
     @property
     def deadline(self) -> int | None:
@@ -170,6 +177,9 @@ def annotation_changes(
     for key, value in (deployment.annotations or {}).items():
         if key not in _NOT_COPIED and current.get(key) != value:
             change[key] = value
+    for key, wanted in ((GATE, deployment.gate), (DRAIN, None)):
+        if current.get(key) != wanted:
+            change[key] = wanted
     old = current.get(REVISION, "")
     if parse_number(old) < revision:
         change[REVISION] = str(revision)

@@ -15,7 +15,11 @@ from knarr.client.resources import STATEFUL_SETS
 from knarr.controllers._pods import pod_from_template
 from knarr.controllers.runtime.declare import ObjectRow
 from knarr.controllers.runtime.objects import controller_reference
+from knarr.controllers.workloads._release_gate import (
+    GATE_FIELD,
+)
 from knarr.controllers.workloads._revisions import RevisionOwner
+from knarr.conventions.release_gate import ANSWERING
 
 REVISION: Final = "controller-revision-hash"
 _NAME: Final = "statefulset.kubernetes.io/pod-name"
@@ -74,6 +78,13 @@ class Pod(ObjectRow):
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
     # This message changes when a claim disappears, so even a claim without the set's labels causes a reconcile.
     unscheduled: Annotated[str | None, "status.conditions[type=PodScheduled].message"]
+    gate: Annotated[str | None, GATE_FIELD]
+    answering: Annotated[str | None, f"status.conditions[type={ANSWERING}].status"]
+
+    @property
+    def is_held(self) -> bool:
+        """Whether it belongs to a release, and has not passed its gate."""
+        return self.gate is not None and "True" not in (self.answering, self.ready)
 
     @property
     def ended(self) -> bool:
