@@ -62,7 +62,9 @@ class NodeImage:
 
     @property
     def digest(self) -> str:
-        return next((each.digest for each in self.found), "")
+        """That of the first node. Empty if any node has the image from elsewhere than a registry."""
+        digests = [each.digest for each in self.found]
+        return digests[0] if digests and all(digests) else ""
 
     @property
     def config(self) -> ImageConfig | None:

@@ -19,6 +19,7 @@ from knarr.cluster import image_collector, images, unused_images
 from knarr.cluster.ingress.settings import IMAGE
 from knarr.cluster.roles import admin_tasks
 from knarr.conventions.image_space import REQUEST_LABEL, SpaceRequest
+from knarr.conventions.loaded_images import pinned_name
 from knarr.kits.tasks import TaskSet
 from knarr.testing.cluster import Cluster
 
@@ -40,6 +41,15 @@ def image_list(loaded):
 
 def names(found):
     return [each.name.removeprefix("r.io/") for each in found]
+
+
+def test_a_tag_stays_while_its_pinned_form_is_in_use():
+    tag = entry("web:1")
+    pinned = tag._replace(name=pinned_name(tag.name, tag.digest))
+    earlier = entry("web:1-0123456789ab")
+    listed = image_list({earlier: 1, tag: 2, pinned: 3})
+    listed["metadata"]["resourceVersion"] = "1"
+    assert unused_images.classify(listed, [pinned.name], DAY).all == [earlier]
 
 
 def test_old_builds_go_first_and_what_was_just_loaded_goes_last():

@@ -28,6 +28,7 @@ def why(state, *others, claim="x", **spec):
         ("no-pids", ["error ProcessLimitReached"]),
         ("data-beside-claim", ["error DataBesideClaim"]),
         ("files-beside-claim", ["warning DataBesideClaim"]),
+        ("data-in-image-volume", ["warning DataInImageVolume"]),
         ("killed", ["warning ProcessOutOfMemory"]),
         ("killed-and-missing", ["warning ProcessOutOfMemory"]),
         ("killed-often", ["error ProcessOutOfMemory"]),

@@ -108,3 +108,12 @@ def test_volumes_of_the_image_end_with_the_pod_too_and_caches_do_not_count(tmp_p
     write(tmp_path / "root/var/cache/app/rows")
     mounts = f"2 1 8:1 /docker/volumes/{'b' * 64}/_data /health rw - ext4 disk rw\n"
     assert unkept(tmp_path, ["/var/cache/app"], mounts) == {"/health": "unkept-data"}
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(LATER, 1), (AT_START, 1), (IN_THE_IMAGE, 0)])
+def test_only_a_file_that_was_written_to_a_volume_of_the_image_is_a_fault(tmp_path, seconds, expected):
+    write(tmp_path / "root/data/rows", seconds)
+    write(tmp_path / "root/own/rows", seconds)
+    (tmp_path / "mountinfo").write_text(f"2 1 8:1 /docker/volumes/{'b' * 64}/_data /data rw - ext4 disk rw\n")
+    found = find_unkept_data(RunningContainer("c", [tmp_path], STARTED, []), ["/own"], 0)
+    assert [each.detail for each in found if each.state == "data-in-image-volume"] == ["/data/rows"] * expected
