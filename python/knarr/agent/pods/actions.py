@@ -17,6 +17,7 @@ from knarr.kits.shares import FairSlots
 from ..devices.errors import AllocationFailed, ClaimError
 from ..runtime import Container, ContainerState, RuntimeCallError, Sandbox
 from ..volumes import in_disk_thread
+from ..volumes.handover import hand_over
 from . import interrupted
 from . import step as steps
 from .container_start import ContainerStarter, StartFailed, read_termination_message
@@ -402,6 +403,8 @@ class PodActions(PodState):
         self._cancel("start", "sandbox", "volumes", "usage")
         shared.pod_stopped(self.uid)
         try:
+            if facts.real and shared.open_store is not None:
+                await hand_over(self.pod, self.containers.values(), facts.pods_dir, shared.open_store)
             if facts.real:
                 await self._volumes.teardown()
         except OSError as error:
