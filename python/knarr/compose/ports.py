@@ -11,7 +11,7 @@ from knarr.compose.ipv6 import DUAL_STACK, has_ipv6, read_host_address
 from knarr.compose.keys import EXTENSION, Keys
 from knarr.compose.names import new_object, without_empty
 from knarr.compose.service import Service
-from knarr.conventions.service_names import UNDERSCORE_NAME
+from knarr.conventions.service_names import HEALTHY_FIRST, UNDERSCORE_NAME
 from knarr.kits.objects import Object
 
 MIDDLEWARES: Final = "traefik.ingress.kubernetes.io/router.middlewares"
@@ -29,7 +29,7 @@ def is_host_name(text: str) -> bool:
 
 
 def name_service(service: Service, keys: Keys, key: str, name: str) -> Object | None:
-    """A headless Service, so that the name leads to the containers on every port, also before they are healthy."""
+    """A headless Service, so that the name works on every port, and also while no container is healthy."""
     name = name.lower()
     dashed = name.replace("_", "-")
     if not is_label(dashed):
@@ -38,8 +38,9 @@ def name_service(service: Service, keys: Keys, key: str, name: str) -> Object | 
     spec = {"clusterIP": "None", "publishNotReadyAddresses": True, "selector": service.labels}
     spec |= DUAL_STACK if has_ipv6(service) else {}
     item = new_object("Service", dashed, service.labels, spec=spec)
+    item["metadata"]["annotations"] = {HEALTHY_FIRST: "true"}
     if name != dashed:
-        item["metadata"]["annotations"] = {UNDERSCORE_NAME: name}
+        item["metadata"]["annotations"][UNDERSCORE_NAME] = name
         if not service.context.target.is_known:
             keys.warn(key, f"only knarr's DNS knows the name {name}; in other clusters, use {dashed}")
     return item

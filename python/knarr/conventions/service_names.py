@@ -1,4 +1,4 @@
-"""A second DNS name for a Service, with the underscores that Compose allows and Kubernetes does not."""
+"""Annotations with which a Service gets the DNS names that Compose needs, and Kubernetes has no field for."""
 
 from __future__ import annotations
 
@@ -6,7 +6,16 @@ from typing import Final
 
 from knarr.kits.objects import Object
 
+#: A second name, with the underscores that Compose allows.
 UNDERSCORE_NAME: Final = "knarr.dev/underscore-name"
+#: On a headless Service that publishes unready pods: its name leads to these only if no pod is ready.
+HEALTHY_FIRST: Final = "knarr.dev/healthy-first"
+
+
+def is_healthy_first(service: Object) -> bool:
+    spec = service.get("spec") or {}
+    is_asked = (service["metadata"].get("annotations") or {}).get(HEALTHY_FIRST) == "true"
+    return is_asked and spec.get("clusterIP") == "None" and bool(spec.get("publishNotReadyAddresses"))
 
 
 def underscore_name(service: Object) -> str:

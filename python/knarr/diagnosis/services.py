@@ -11,6 +11,7 @@ from knarr.client.resources import (
 from knarr.client.workload_resources import workload_resources
 from knarr.conventions.faults import Severity, ref_of
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS
+from knarr.diagnosis.balancer_ports import balancer_addresses
 from knarr.diagnosis.blocked_ports import service_policy_causes
 from knarr.diagnosis.entrances.backends import SERVICE_NAME, SYSTEM_SERVICES, PortsByKey, ports_by_key
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
@@ -177,7 +178,11 @@ async def _port_numbers_and_names(inquiry: Inquiry, namespace: str, name: str) -
 
 
 async def _load_balancer_causes(inquiry: Inquiry, service: Object) -> list[Cause]:
-    if service["spec"].get("type") != "LoadBalancer" or at(service, "status", "loadBalancer", "ingress"):
+    if service["spec"].get("type") != "LoadBalancer":
+        return []
+    has_address = bool(at(service, "status", "loadBalancer", "ingress"))
+    closed = [str(each["port"]) for each in service["spec"].get("ports") or () if not balancer_addresses(service, each)]
+    if has_address and not closed:
         return []
     failure = next((each for each in await inquiry.reader.events(service) if each.warning), None)
     severity = (
@@ -187,7 +192,7 @@ async def _load_balancer_causes(inquiry: Inquiry, service: Object) -> list[Cause
     hint = "check that a load balancer controller serves it"
     if failure:
         hint = "if its port or address is taken, choose another; type NodePort needs no load balancer"
-    text = f"{title(service)} has no external address"
+    text = f"{title(service)} has no external address" + f" for port {format_names(closed)}" * has_address
     return [inquiry.cause(severity, "NoLoadBalancer", text, ref_of(service), evidence, hint=hint)]
 
 

@@ -161,6 +161,8 @@ class ClusterDns:
         self._set_underscore_name(service.key, service.underscore_name)
         if service.external_name:
             self._server.put_external(service.namespace, service.name, service.external_name)
+        elif service.is_healthy_first:
+            self._server.put_healthy_first(service.namespace, service.name, *split_by_health(backends))
         elif service.headless:
             self._server.put_headless(service.namespace, service.name, named_endpoints(service, backends))
         else:
@@ -190,10 +192,24 @@ class ClusterDns:
 
 
 Ports = tuple[tuple[str, str, int], ...]
+NamedEndpoint = tuple[str, str, Ports]  # address, hostname, ports
 
 
-def named_endpoints(service: Service, backends: Backends) -> list[tuple[str, str, Ports]]:
-    """Return (address, hostname, ports) of each endpoint that gets a DNS name."""
+def split_by_health(backends: Backends) -> tuple[list[NamedEndpoint], list[NamedEndpoint]]:
+    """The endpoints that a name leads to, and the other ones that stay. The best are healthy, and then those that are
+    not being deleted. A Service that publishes unready pods marks all as ready, so `serving` tells their health."""
+    ranked = [
+        ((not endpoint.serving, endpoint.terminating), (endpoint.address, endpoint.hostname, each.ports))
+        for _, each in sorted(backends.slices.items())
+        for endpoint in each.endpoints
+    ]
+    best = min((rank for rank, _ in ranked), default=None)
+    others = [named for rank, named in ranked if rank != best and not rank[1]]
+    return [named for rank, named in ranked if rank == best], others
+
+
+def named_endpoints(service: Service, backends: Backends) -> list[NamedEndpoint]:
+    """The endpoints that get a DNS name."""
     return [
         (endpoint.address, endpoint.hostname, each.ports)
         for _, each in sorted(backends.slices.items())

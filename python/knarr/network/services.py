@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
 
-from knarr.conventions.service_names import underscore_name
+from knarr.conventions.service_names import is_healthy_first, underscore_name
 from knarr.kits.objects import Object
 from knarr.network.balancer_status import matches_record, recorded_ports
 from knarr.network.family import FAMILIES, IPV4, IPV6, Family, family_of
@@ -74,6 +74,7 @@ class Service:
     candidates: tuple[tuple[str, ...], ...] = ()  # for each of these, the nodes that may hold it
     kept: tuple[tuple[str, str, int], ...] = ()  # see kept_sockets
     underscore_name: str = ""
+    is_healthy_first: bool = False
 
     @property
     def key(self) -> Key:
@@ -219,6 +220,7 @@ def parse_service(item: Object, warn: Warn = ignore_warning) -> Service:
         kept=kept_sockets(item, bool(virtual)) if is_balancer else (),
         created=meta.get("creationTimestamp") or "",
         underscore_name=underscore_name(item),
+        is_healthy_first=is_healthy_first(item),
     )
 
 

@@ -332,7 +332,10 @@ def test_a_service_gets_its_names_ports_and_site():
     }
     objects = component(keys).objects()
     assert named(objects, "service/web")["spec"]["clusterIP"] == "None"
-    assert named(objects, "service/the-web")["metadata"]["annotations"] == {"knarr.dev/underscore-name": "the_web"}
+    assert named(objects, "service/the-web")["metadata"]["annotations"] == {
+        "knarr.dev/healthy-first": "true",
+        "knarr.dev/underscore-name": "the_web",
+    }
     assert named(objects, "service/web-ports")["spec"]["ports"] == [
         {"name": "tcp-8080", "port": 8080, "targetPort": "tcp-8080"},
         {"name": "udp-53", "port": 53, "targetPort": "udp-53", "protocol": "UDP"},

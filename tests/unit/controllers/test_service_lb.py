@@ -107,6 +107,24 @@ def test_a_port_that_is_taken_leaves_a_service_pending() -> None:
     assert addresses(made, "second") == ["10.0.0.1", "10.0.0.2"]
 
 
+@pytest.mark.parametrize("taken", [22, 81], ids=["by a program", "by a Service"])
+def test_a_new_port_that_is_taken_leaves_the_other_ports_open(taken: int) -> None:
+    made = world(service("web"), service("other", 81))
+
+    def served() -> list[list[int]]:
+        ingress = made.objects[SERVICES, "d", "web"]["status"]["loadBalancer"]["ingress"]
+        return [[port["port"] for port in entry["ports"]] for entry in ingress]
+
+    change_spec(made, "web", ports=[{"port": 80}, {"port": taken}])
+    assert served() == [[80], [80]] and addresses(made, "other") == ["10.0.0.1", "10.0.0.2"]
+    assert f"port {taken}/TCP is taken" in made.events[-1][1]
+    made.remove(SERVICES, "d", "other")
+    for name, address in (("a", "10.0.0.1"), ("b", "10.0.0.2")):
+        made.put(NODES, node(name, address, listening=""))
+    made.step("service-lb", "d/web")
+    assert served() == [sorted([80, taken])] * 2
+
+
 def test_a_service_keeps_its_port_from_older_ones_and_leaves_a_node_whose_program_comes_later() -> None:
     made = world(service("old", 8080), service("young", 80))
     old = made.objects[SERVICES, "d", "old"]
@@ -134,7 +152,7 @@ def test_a_port_stays_with_its_owner_while_that_has_no_address(outage: str, is_f
         mistake = {"ports": [{"port": 80}, {"port": 22}]} if outage == "wrong port" else {"loadBalancerIP": "10.9.9.9"}
         made.objects[SERVICES, "d", "owner"]["spec"] = spec | mistake
     made = restart_controller(restart_controller(made))
-    assert addresses(made, "owner") == addresses(made, "older") == []
+    assert (addresses(made, "owner"), addresses(made, "older")) == (["10.0.0.1"] * (outage == "wrong port"), [])
     made.put(NODES, node("a", "10.0.0.1"))
     run_pod(made, "owner", "a")
     change_spec(made, "owner", **spec, loadBalancerIP=None)

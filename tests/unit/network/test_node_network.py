@@ -159,6 +159,30 @@ async def test_an_added_pod_range_reaches_every_part_at_once(host, api):
     assert "larger than a /8" in warning and "is not written as 10.1.0.0/16" in warning
 
 
+HEALTHY, STARTING = {"serving": True}, {"serving": False}
+DRAINING, DEAD = HEALTHY | {"terminating": True}, STARTING | {"terminating": True}
+
+
+@pytest.mark.parametrize(
+    ("states", "answered", "others"),
+    [
+        ([DRAINING, HEALTHY, STARTING, DEAD], [1], [2]),
+        ([DRAINING, STARTING], [0], [1]),
+        ([DEAD, STARTING, STARTING], [1, 2], []),
+        ([DEAD], [0], []),
+    ],
+)
+@on_jumping_clock
+async def test_a_compose_name_leads_to_the_healthiest_pods(host, api, states, answered, others):
+    name = service("api", "None", publishNotReadyAddresses=True)
+    name[1]["metadata"]["annotations"] = {"knarr.dev/healthy-first": "true"}
+    pods = ({"addresses": [f"10.244.0.{n}"], "conditions": each} for n, each in enumerate(states))
+    api.add(name, endpoints("api", *pods))
+    async with started(host, api):
+        numbers = [[int(address[-1]) for address, _, _ in group] for group in host.dns.records["api"]]
+    assert numbers == [answered, others]
+
+
 @on_jumping_clock
 async def test_dns_gets_the_services_the_namespaces_and_its_clients(host, api):
     unready = {"addresses": ["10.244.0.8"], "conditions": {"ready": False}}

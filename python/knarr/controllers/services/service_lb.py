@@ -2,6 +2,7 @@
 
     all ports are free   -->  status.loadBalancer.ingress: the addresses of the Ready nodes, with the ports
     a port is in use     -->  no address (kubectl shows <pending>), and an event that says who uses it
+    a new port is in use -->  the addresses stay, with the ports that it had, and the same event
 
 Only one Service can have a port: the one whose node port it is, else the one that already has it, else the oldest. It
 keeps the port until its spec drops it, also while it has no address (balancer_status.py). An annotation of each Node
@@ -112,7 +113,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if service is not None:
             conditions = pool_rules.conditions_patch(service)
             if service.type != "LoadBalancer" and (service.ingress or conditions):
-                plan.writes.append(_status_write(service, [], conditions))
+                plan.writes.append(_status_write(service, [], set(), conditions))
         return plan
     pool = current_pool(views)
     nodes = current_nodes(views)
@@ -143,12 +144,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     record = new_record(service.conditions, on_nodes.ports, addresses, now)
     conditions = pool_rules.conditions_patch(service, *(each.condition for each in from_pool.values()), former, record)
     present = service.ingress or ()
-    if (
-        conditions
-        or addresses != [each.get("ip") for each in present]
-        or (addresses and service.listed != service.wanted)
-    ):
-        plan.writes.append(_status_write(service, addresses, conditions))
+    ports = (
+        on_nodes.ports if len(addresses) > sum(bool(each.address) for each in from_pool.values()) else service.wanted
+    )
+    if conditions or addresses != [each.get("ip") for each in present] or (addresses and service.listed != ports):
+        plan.writes.append(_status_write(service, addresses, ports, conditions))
     return plan
 
 
@@ -199,15 +199,24 @@ def _grant_nodes(views: Views, service: Service, nodes: BalancerNodes, requests:
     if conflicts := sorted(_port_conflicts(views, service)):
         port, owner = conflicts[0]
         kept -= {lost for lost, _ in conflicts}
-        return NodeGrant(kept, {}, _conflict_message(port, f"by Service {owner}"))
-    names = {f"{protocol}/{number}": (protocol, number) for protocol, number in wanted}
-    used = [(port, node) for name, port in names.items() for node in nodes.listeners.get(name, ())]
+        return _grant_free_nodes(nodes, kept, _conflict_message(port, f"by Service {owner}"))
+    used = _used_on_nodes(nodes, wanted)
     if not used:
         return NodeGrant(wanted, nodes.usable)
-    new, busy = [each for each in used if each[0] not in held], {name for _, name in used}
+    new = [each for each in used if each[0] not in held]
     port, name = min(new or used)
-    free = {} if new else {node: address for node, address in nodes.usable.items() if node not in busy}
-    return NodeGrant(kept if new else wanted, free, _conflict_message(port, f"on node {name}"))
+    return _grant_free_nodes(nodes, kept if new else wanted, _conflict_message(port, f"on node {name}"))
+
+
+def _used_on_nodes(nodes: BalancerNodes, ports: set[Port]) -> list[tuple[Port, str]]:
+    return [(port, node) for port in ports for node in nodes.listeners.get(f"{port[0]}/{port[1]}", ())]
+
+
+def _grant_free_nodes(nodes: BalancerNodes, ports: set[Port], obstacle: str) -> NodeGrant:
+    """Grant these ports on the nodes where none of them is in use."""
+    busy = {node for _, node in _used_on_nodes(nodes, ports)}
+    free = {node: addresses for node, addresses in nodes.usable.items() if node not in busy} if ports else {}
+    return NodeGrant(ports, free, obstacle)
 
 
 def _node_request_problem(service: Service, nodes: BalancerNodes, requests: list[str]) -> str:
@@ -271,9 +280,9 @@ def _is_ready(endpoint: Object) -> bool:
     return (endpoint.get("conditions") or {}).get("ready") is not False
 
 
-def _status_write(service: Service, addresses: list[str], conditions: Object) -> Write:
-    ports = [{"port": port, "protocol": protocol} for protocol, port in sorted(service.wanted)]
-    ingress = [{"ip": address, "ipMode": "VIP", "ports": ports} for address in addresses]
+def _status_write(service: Service, addresses: list[str], ports: set[Port], conditions: Object) -> Write:
+    entries = [{"port": port, "protocol": protocol} for protocol, port in sorted(ports)]
+    ingress = [{"ip": address, "ipMode": "VIP", "ports": entries} for address in addresses]
     done = Event(reference_to(SERVICES, service), "EnsuredLoadBalancer", "Ensured load balancer")
     body = {"status": {"loadBalancer": {"ingress": ingress or None}, **conditions}}
     return patch_status(

@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import cached_property
 
 from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.diagnosis.balancer_ports import balancer_addresses
 from knarr.diagnosis.budget import TooMuchWork
 from knarr.diagnosis.entrances.backends import Backends
 from knarr.diagnosis.entrances.objects import ROUTE_KINDS, Objects
@@ -92,8 +93,7 @@ class Entrances:
             yield replace(row, key=_published_key("", port["nodePort"], protocol))
         addresses = list(spec.get("externalIPs") or ())
         if spec.get("type") == "LoadBalancer":
-            entries = at(service, "status", "loadBalancer", "ingress") or ()
-            given = [each.get("ip") or each.get("hostname", "") for each in entries]
+            given = balancer_addresses(service, port)
             if not given:
                 name = f"port {port_text(number, protocol)} of load balancer {name_of(service)}.{namespace_of(service)}"
                 way = row.way.behind(Way(end=obstacle("address", "NoLoadBalancer")))

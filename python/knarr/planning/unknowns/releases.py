@@ -14,6 +14,7 @@ from typing import Final
 from knarr.client import resources
 from knarr.client.protocol import Object
 from knarr.client.workload_resources import workload_resources
+from knarr.conventions.service_names import is_healthy_first
 from knarr.conventions.workload_kinds import BATCH_KINDS, POD_SPEC_PATHS, ROLLOUT_KINDS
 from knarr.kits.objects import at, labels_of, name_of
 from knarr.kits.text.wording import format_count, format_names
@@ -204,7 +205,8 @@ def _unready_gap(change: Change, namespace: str, services: list[Object]) -> str:
     for each in services:
         spec = each["spec"]
         is_for_clients = spec.get("clusterIP") != "None" or (spec.get("ports") and not has_regular)
-        if spec.get("publishNotReadyAddresses") and (is_for_clients or _is_called(change, namespace, each)):
+        takes_unready = spec.get("publishNotReadyAddresses") and not is_healthy_first(each)
+        if takes_unready and (is_for_clients or _is_called(change, namespace, each)):
             return f"the Service {name_of(each)} also sends requests to pods that are not ready"
     return ""
 

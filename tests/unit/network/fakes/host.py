@@ -86,7 +86,7 @@ class FakeDnsServer:
         self.take_outcomes = dict
         self.put_namespace = self.namespaces.add
         self.remove_namespace = self.namespaces.discard
-        self.put_cluster = self.put_headless = self.put_external = self._put
+        self.put_cluster = self.put_headless = self.put_healthy_first = self.put_external = self._put
 
     def listen(self, address, port):
         if port in self.host.used_ports or (address, port) in self.listening or address not in self.host.addresses():
