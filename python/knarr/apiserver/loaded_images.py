@@ -11,10 +11,10 @@ import time
 from typing import NamedTuple
 
 from knarr.apiserver.local import Local
-from knarr.containerd import full_name
 from knarr.conventions.loaded_images import LIST, LOADED_PREFIX, NAMESPACE, pinned_name
 from knarr.errors import NotFound
 from knarr.kits.system.paths import short_id
+from knarr.kits.text.image_references import full_name
 
 
 class PinnedImage(NamedTuple):

@@ -15,7 +15,6 @@ import lzma
 import os
 import platform
 import posixpath
-import re
 import shutil
 import subprocess
 import tempfile
@@ -25,6 +24,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, NamedTuple
+
+from knarr.kits.text.image_references import full_name as full_name
 
 from .errors import ArchiveError
 
@@ -41,8 +42,6 @@ GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
 ARCHITECTURES = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
 """The image architectures that each machine type can run, the native architecture first."""
 SAVE_HINT = "create one with `docker save NAME:TAG`"
-_DOCKER_HUB = re.compile(r"^(index\.)?docker\.io/")
-_REGISTRY = re.compile(r"[^/]*[.:][^/]*/|localhost/")
 
 Descriptor = dict[str, Any]
 """An OCI descriptor: the mediaType, digest and size of a blob."""
@@ -308,14 +307,6 @@ def _decompress(file: IO[bytes], opened: Any) -> IO[bytes]:
         raise ArchiveError(f"{file.name} is damaged: {error}", "create it again") from None
     unpacked.seek(0)  # also flushes the write buffer
     return unpacked
-
-
-def full_name(name: str) -> str:
-    """The name that containerd uses for an image: `web:1` is `docker.io/library/web:1`."""
-    path = _DOCKER_HUB.sub("", name)
-    if path != name or not _REGISTRY.match(name):
-        name = f"docker.io/{path if '/' in path else f'library/{path}'}"
-    return name if ":" in name.rsplit("/", 1)[-1] else f"{name}:latest"
 
 
 def annotated_image_name(annotations: Mapping[str, str]) -> str:

@@ -27,6 +27,7 @@ from typing import Final
 
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.http import Request, Response
+from knarr.apiserver.loaded_images import pin_loaded_image
 from knarr.apiserver.local import Local
 from knarr.apiserver.usage import AgentRefused, fetch_from_agent, is_hollow
 from knarr.conventions.image_reports import PATH, ImageReport
@@ -68,13 +69,10 @@ def _prepare(context: RouteContext, request: Request, namespace: str, asked: Obj
         each["imagePullPolicy"] = "Never"
     result = {each["name"]: {"image": each["image"], "reports": []} for each in containers}
     nodes = _nodes_for(local, namespace, spec, asked.get("nodes") or ())
-    if name := asked.get("loadedName"):
-        from knarr.apiserver.loaded_images import pin_loaded_image  # It imports containerd's names.
-
-        if pinned := pin_loaded_image(local, name, looks_only=looks_only):
-            wanted[0] = {"image": pinned.source if looks_only else pinned.name, "imagePullPolicy": "Never"}
-            result[containers[0]["name"]] |= {"image": pinned.name, "isLoaded": True}
-            nodes = [each for each in nodes if not pinned.nodes or name_of(each) in pinned.nodes] or nodes
+    if (name := asked.get("loadedName")) and (pinned := pin_loaded_image(local, name, looks_only=looks_only)):
+        wanted[0] = {"image": pinned.source if looks_only else pinned.name, "imagePullPolicy": "Never"}
+        result[containers[0]["name"]] |= {"image": pinned.name, "isLoaded": True}
+        nodes = [each for each in nodes if not pinned.nodes or name_of(each) in pinned.nodes] or nodes
     secrets = _pull_secrets(local, namespace, spec, asked.get("secrets") or ())
     body = json.dumps({"attempt": str(asked["attempt"]), "containers": wanted, "secrets": secrets}).encode()
     with ThreadPoolExecutor(NODES_MAX) as pool:
