@@ -298,10 +298,13 @@ def _rolling_update(state: _ReconcileState) -> bool:
 
 
 def _mark_draining_sets(state: _ReconcileState) -> None:
-    """Old pods drain during a release, and while an unfinished one is taken back."""
-    is_release = state.deployment.gate is not None
+    """Old pods drain during a release, and while an unfinished one is taken back. A single pod that has to make room
+    does not: it may hold a volume or a port that its successor needs."""
+    deployment = state.deployment
+    is_release = deployment.gate is not None
+    has_other_pods = deployment.replicas > 1 or rollout.rolling_update_limits(deployment)[0] > 0
     for row in state.old:
-        drains = not row.empty and (is_release or bool(row.annotation(GATE)))
+        drains = has_other_pods and not row.empty and (is_release or bool(row.annotation(GATE)))
         if drains != bool(row.annotation(DRAIN)):
             _add_patch(state, row, {"metadata": {"annotations": {DRAIN: "true" if drains else None}}})
 
