@@ -20,7 +20,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final
@@ -34,9 +34,11 @@ from knarr.conventions.image_reports import PATH, ImageReport
 from knarr.errors import NotFound, StatusError
 from knarr.kits.objects import Object, annotations_of, at, is_ready, labels_of, name_of
 from knarr.pods import Placement
+from knarr.values import selector_text
 
 #: With more candidates, a pull on each would cost more than it saves.
 NODES_MAX: Final = 8
+_LISTED_MAX: Final = 250
 _RESPONSE_SECONDS: Final = 10.0
 _ACCOUNT_WAITS: Final = (0.05, 0.1, 0.25, 0.5, 1.0, 2.0)
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
@@ -131,23 +133,12 @@ def _nodes_for(local: Local, namespace: str, spec: Object, present: Sequence[str
         is_open = name in present or spec.get("nodeName") or own.tolerates(_taints(node), "NoSchedule", "NoExecute")
         return bool(is_open) and all(rule.names(name) and rule.selects(name, labels_of(node)) for rule in rules)
 
-    chosen: list[Object] = []
-    others: list[Object] = []
-    query = {"limit": "250"}
-    while True:
-        page = local.request("list", "", "v1", "nodes", query=query)
-        for node in filter(is_candidate, page["items"]):
-            (chosen if name_of(node) in present else others).append(node)
-        if len(chosen) + len(others) > NODES_MAX:
-            return _present_nodes(local, present, is_candidate) or others[:1]
-        if not (token := page["metadata"].get("continue")):
-            return [*chosen, *others]
-        query["continue"] = token
-
-
-def _present_nodes(local: Local, names: Sequence[str], is_candidate: Callable[[Object], bool]) -> list[Object]:
-    found = (_find(local, "nodes", "", name) for name in names[:NODES_MAX])
-    return [node for node in found if node is not None and is_candidate(node)]
+    found = (_find(local, "nodes", "", name) for name in present[:NODES_MAX])
+    first = [node for node in found if node is not None and is_candidate(node)]
+    query = {"limit": str(_LISTED_MAX), "labelSelector": selector_text({"matchLabels": spec.get("nodeSelector")})}
+    listed = local.request("list", "", "v1", "nodes", query=query)["items"]
+    others = [node for node in listed if name_of(node) not in present and is_candidate(node)]
+    return [*first, *others] if len(first) + len(others) <= NODES_MAX else first or others[:1]
 
 
 def _taints(node: Object) -> list[Object]:
