@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -20,7 +21,8 @@ from knarr.agent.daemons.containerd import import_images
 from knarr.cluster.hosts.lost_host import HEARTBEAT_SECONDS_MAX
 from knarr.kits.text.timestamps import seconds_or_zero
 
-from tests.support.clusters import Done, logs, run
+from tests.support.clusters import KNARR, Done, logs, run
+from tests.support.host_clusters import cluster_of
 from tests.support.hosts import HostCluster, hosts, ip
 from tests.support.local_volumes import directory_of, running_pod, start, stateful_set, volume_command
 from tests.support.nodes import joined
@@ -105,6 +107,14 @@ def visit(host: HostCluster) -> list[Row]:
     return rows_in(page.out.rpartition("\n")[0])
 
 
+def join_and_rescue(master: HostCluster, host: HostCluster, *role: str) -> list[int]:
+    """Follow the hints for a host that has returned. Returns the numbers of the rows that it had."""
+    succeeds(host, *succeeds(master, "token", "create", *role, "--print-join-command").out.split()[1:])
+    rescue = eventually(lambda: RESCUE.search(master.knarr("status").err), step=1)[1]
+    succeeds(master, *rescue.split())
+    return [row.number for row in rows_in((directory_of(master, f"{DATA}-old") / "rows").read_text())]
+
+
 def test_one_command_brings_the_site_back_and_the_lost_rows_can_be_had(site: Site) -> None:
     lost, survivor, other, flags = site
     command = ("host", "remove", lost.node, "--restore")
@@ -149,15 +159,51 @@ def test_one_command_brings_the_site_back_and_the_lost_rows_can_be_had(site: Sit
     # The host returns. Its owner follows the hints.
     set_link(lost, "up")
     started = lost.knarr("up", "--detach")
-    print(started.out + started.err, lost.knarr("status").err)
-    assert started.code == 1 and "knarr join" in started.err
+    assert started.code == 1 and "was removed" in started.err and "knarr join" in started.err
     assert rows_in(old.read_text())[-1].number == written[-1].number
-    join = succeeds(survivor, "token", "create", "--master", "--print-join-command").out.split()[1:]
-    print(succeeds(lost, *join).err)
-
-    rescue = eventually(lambda: RESCUE.search(survivor.knarr("status").err), step=1)[1]
-    print(survivor.knarr("status"))
-    succeeds(survivor, *rescue.split())
-    rescued = rows_in((directory_of(survivor, f"{DATA}-old") / "rows").read_text())
-    assert [row.number for row in rescued] == [row.number for row in written]
+    assert join_and_rescue(survivor, lost, "--master") == [row.number for row in written]
     assert len(visit(other)) > len(served)
+
+
+@pytest.mark.parametrize(("masters", "nodes"), [(1, 1), (3, 0)])
+def test_a_host_that_was_only_cut_off_keeps_all_its_rows(
+    tmp_path: Path, images: Path, masters: int, nodes: int
+) -> None:
+    flags = (f"--volume-backup-dir={tmp_path}/backups",)
+    with cluster_of(tmp_path, images, masters=masters, nodes=nodes, flags=flags) as [master, *others, lost]:
+        command = ("host", "remove", lost.node, "--restore")
+        master.ok("cordon", *(each.node for each in (master, *others)))
+        start(master, "shop", stateful_set("db", WRITER, ("data", "log"), ports=[{"containerPort": 8080}]))
+        master.ok("uncordon", *(each.node for each in (master, *others)))
+        old = directory_of(master, DATA) / "rows"
+        volume_command(master, "backup", DATA)
+
+        # Without knarr's processes, its containers still run.
+        for role in lost.status()["roles"].values():
+            os.kill(role["pid"], signal.SIGKILL)
+        assert "its pod shop/db-0 answers" in master.knarr(*command, "--force").err
+        succeeds(lost, "up", "--detach")
+
+        set_link(lost, "down")
+        pack = max((tmp_path / "backups" / LOG / "data").rglob("*/*"), key=lambda each: each.stat().st_size)
+        whole = pack.read_bytes()
+        pack.write_bytes(bytes([whole[0] ^ 1]) + whole[1:])
+        assert f"{LOG} cannot be restored" in master.knarr(*command).err
+        pack.write_bytes(whole)
+        hint = f"knarr {' '.join(command)}"
+        eventually(lambda: hint in master.knarr("status").err, step=2)
+        eventually(
+            lambda: hint in run(*master.prefix, KNARR, "why", "-A", KUBECONFIG=str(master.kubeconfig)).out, step=2
+        )
+
+        arguments = [*master.prefix, KNARR, *command, "--data-dir", master.data_dir]
+        with subprocess.Popen(arguments, stdout=subprocess.PIPE, text=True) as first:
+            assert f"host {lost.node} removed\n" in first.stdout
+            first.kill()
+        again = succeeds(master, *command).out
+        assert LOSS.search(again) and "pod shop/db-0 is ready" in again
+
+        set_link(lost, "up")
+        eventually(lambda: "knarr join" in lost.knarr("status").err, step=1)
+        last = rows_in(old.read_text().rpartition("\n")[0])[-1].number
+        assert join_and_rescue(master, lost, *(["--master"] if masters > 1 else []))[-1] >= last

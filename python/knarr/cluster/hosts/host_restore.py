@@ -104,9 +104,11 @@ class HostRestore:
         await self._await_earlier_restores()
         volumes = list((await client.list(PERSISTENT_VOLUMES))["items"])
         host = await lost_host.find(client, removal.name, volumes)
-        silence = SilenceCheck(client, host, removal.force)
         is_known = any(host.label in (objects.host_of(each), *left_behind(each)) for each in volumes)
-        await asyncio.to_thread(membership.require_removable, self._config, host.name, removal.force or is_known)
+        server = await asyncio.to_thread(
+            membership.require_removable, self._config, host.name, removal.force or is_known
+        )
+        silence = SilenceCheck(client, host, server, removal.force)
         await self._check_target(host)
         await silence.require_no_answer()
         claims = await self._stranded_claims(host, volumes)

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final, Literal, NamedTuple
+from urllib.parse import urlsplit
 
 from knarr.agent.node.lease import LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, RETRY_SECONDS
 from knarr.apiserver.usage import agent_address
@@ -45,8 +46,7 @@ class LostHost(NamedTuple):
     @classmethod
     def of(cls, node: Object, lease: Object | None) -> LostHost:
         address, port = agent_address({"status": {}} | node)
-        heartbeat = seconds_or_zero(at(lease, "spec", "renewTime"))
-        return cls(name_of(node), objects.host_name(node), address, port, heartbeat)
+        return cls(name_of(node), objects.host_name(node), address, port, _renewal_of(lease))
 
     @classmethod
     def recorded(cls, name: str, volumes: Iterable[Object]) -> LostHost:
@@ -69,10 +69,11 @@ class LostHost(NamedTuple):
 
 async def find(client: Client, name: str, volumes: Iterable[Object]) -> LostHost:
     """Raises Refusal, ApiError."""
-    if (node := await objects.find(client, NODES, name)) is not None:
-        host = LostHost.of(node, await objects.find(client, LEASES, name, LEASE_NAMESPACE))
-    else:
-        host = LostHost.recorded(name, volumes)
+    node = await objects.find(client, NODES, name)
+    lease = await objects.find(client, LEASES, name, LEASE_NAMESPACE)
+    host = LostHost.of(node, lease) if node else LostHost.recorded(name, volumes)
+    if lease is not None:  # It outlives a deleted Node for a moment.
+        host = host._replace(heartbeat=_renewal_of(lease))
     for other in (await client.list(NODES, label_selector=f"{objects.HOSTNAME}={host.label}"))["items"]:
         if name_of(other) != name:
             message = f"the volumes of the host name {host.label} belong to node {name_of(other)}"
@@ -82,11 +83,13 @@ async def find(client: Client, name: str, volumes: Iterable[Object]) -> LostHost
 
 class SilenceCheck:
     """Looks for signs of life. A host that is cut off from the cluster shows none, although its pods may run.
-    force: accept that a machine at its address refuses connections. The methods raise Refusal and ApiError."""
+    server: a master's ADDRESS:PORT, or "". force: accept that a machine at its address refuses connections.
+    The methods raise Refusal and ApiError."""
 
-    def __init__(self, client: Client, host: LostHost, force: bool) -> None:
+    def __init__(self, client: Client, host: LostHost, server: str, force: bool) -> None:
         self._client = client
         self._host = host
+        self._server = urlsplit(f"//{server}")
         self._force = force
         self._began = time.monotonic()
 
@@ -96,6 +99,8 @@ class SilenceCheck:
         nodes = (await self._client.list(NODES))["items"]
         is_reused = any(name_of(each) != host.name and host.address in node_addresses(each) for each in nodes)
         places = await self._pod_ports() if host.name in map(name_of, nodes) else {}
+        if self._server.hostname and self._server.port and not is_reused:
+            places = {"its server": (self._server.hostname, self._server.port)} | places
         if host.address and not is_reused:
             places = {"its agent": (host.address, host.port)} | places
         answers = dict(zip(places, await asyncio.gather(*(connect(*each) for each in places.values())), strict=True))
@@ -121,7 +126,7 @@ class SilenceCheck:
 
     async def _require_no_heartbeat(self) -> None:
         lease = await objects.find(self._client, LEASES, self._host.name, LEASE_NAMESPACE)
-        if lease is not None and seconds_or_zero(at(lease, "spec", "renewTime")) != self._host.heartbeat:
+        if lease is not None and _renewal_of(lease) != self._host.heartbeat:
             raise Refusal(f"{self._host.name} is not lost: it has just sent a heartbeat", _SWITCH_OFF)
 
     async def _pod_ports(self) -> dict[str, tuple[str, int]]:
@@ -148,6 +153,10 @@ async def connect(address: str, port: int) -> Answer:
         return "none"
     writer.close()
     return "accepted"
+
+
+def _renewal_of(lease: Object | None) -> float:
+    return seconds_or_zero(at(lease, "spec", "renewTime"))
 
 
 def _tcp_port(pod: Object) -> int:

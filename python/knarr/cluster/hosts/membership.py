@@ -79,20 +79,22 @@ def require_other_host(config: Config, name: str) -> None:
         raise Refusal(f"{name!r} is not the name of a host", "see `knarr get nodes`")
 
 
-def require_removable(config: Config, name: str, force: bool) -> None:
-    """Raises Refusal if `expel` would, or if the host is unknown and `force` is not set."""
-    if _require_known(config, name, force) and not config.store:
+def require_removable(config: Config, name: str, force: bool) -> str:
+    """Returns a master's ADDRESS:PORT for Raft, else "". Raises Refusal if `expel` would, or if the host is unknown
+    and `force` is not set."""
+    member = _require_known(config, name, force)
+    if member is not None and not config.store:
         with translate_api_errors(f"{name} cannot be removed"):
             call(config, "GET", f"{MEMBERS}/{name}/removal")
+    return member["address"] if member else ""
 
 
-def _require_known(config: Config, name: str, force: bool) -> bool:
-    """Returns whether the host is a member."""
-    is_member = any(each["name"] == name for each in get_members(config)["members"])
+def _require_known(config: Config, name: str, force: bool) -> Member | None:
+    member = next((each for each in get_members(config)["members"] if each["name"] == name), None)
     with translate_api_errors(f"{name} cannot be removed"):
-        if not (is_member or force or any(get_object(config, path + name) for path in (NODES, HOST_RECORDS))):
+        if not (member or force or any(get_object(config, path + name) for path in (NODES, HOST_RECORDS))):
             raise Refusal(f"there is no host {name}", "see `knarr get nodes`; if its Node is deleted, add --force")
-    return is_member
+    return member
 
 
 def expel(config: Config, name: str, say: Say) -> str:

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
-from knarr._core import pod_total
+from knarr.agent.pods.resources import pod_total
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import PODS
@@ -132,6 +132,8 @@ class StrandedPlanner:
                 )
             if backup.note == "live":
                 self._plan.warnings.append(f"{claim} changed while it was backed up, so a database may not open")
+            elif backup.note == "hook":
+                self._plan.warnings.append(f"{claim} was not frozen for its backup, so only its hook's dump is safe")
             for newer in sources.newer_than(backup, sources.on_nodes(self._inventory))[:1]:
                 self._plan.warnings.append(f"{claim} also has data that may be newer than its backup: {newer}")
         return chosen

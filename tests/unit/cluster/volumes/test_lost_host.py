@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 from knarr.client.resources import LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PODS
 from knarr.cluster.config import load
-from knarr.cluster.hosts import lost_host, membership
+from knarr.cluster.hosts import backup_takeover, lost_host, membership
 from knarr.cluster.hosts.host_restore import HostRestore, Removal
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import host_watch
@@ -19,10 +19,11 @@ from knarr.kits.system.programs import Ended
 from knarr.kits.text.timestamps import format_micro_time
 
 from tests.support.jumping_clock import on_jumping_clock, running
+from tests.support.s3_server import credentials
 from tests.unit.cluster.volumes.world import CLAIM, World
 
 LOGS, OTHER = "shop/logs", "shop/other"
-ADDRESS, POD_ADDRESS = "192.0.2.1", "192.0.2.99"
+ADDRESS, SERVER_ADDRESS, POD_ADDRESS = "192.0.2.1", "192.0.2.2", "192.0.2.99"
 
 
 class Scene:
@@ -50,6 +51,7 @@ class Scene:
     def _require_removable(self, _config, name, force):
         if not (force or self.world.api.find(NODES, name)):
             raise Refusal(f"there is no host {name}")
+        return f"{SERVER_ADDRESS}:6444"
 
     def _expel(self, _config, name, _say):
         if self.world.api.find(NODES, name):
@@ -143,6 +145,7 @@ async def test_an_unknown_freeze_or_heartbeat_is_not_made_up(world, new_scene):
     ("answers", "force", "problem"),
     [
         ({ADDRESS: "accepted"}, True, "its agent answers"),
+        ({ADDRESS: "refused", SERVER_ADDRESS: "accepted"}, True, "its server answers"),
         ({ADDRESS: "refused"}, False, "so its pods may still run"),
         ({ADDRESS: "refused", POD_ADDRESS: "accepted"}, True, "its pod shop/db answers"),
         ({POD_ADDRESS: "refused"}, False, "(its pod shop/db) refuses a connection"),
@@ -352,6 +355,22 @@ async def test_it_is_said_if_nobody_makes_backups_any_more(world, new_scene):
     await scene.run(skipped=[CLAIM, LOGS])
     assert "warning: from now on, nobody makes backups of volumes" in scene.text
     assert list(await masters.read_entries(world.api)) == ["a"]  # `knarr status` fails for that
+
+
+def test_taken_settings_override_the_file_and_never_break_the_masters_snapshots(world, tmp_path):
+    config = replace(world.config, file_fields=("volume_backup_dir", "max_pods"), snapshot_schedule_cron="none")
+    config.save()
+    taken = backup_takeover.settings_for(config, "a", {}, {"volume_backup_dir": str(tmp_path / "other")})
+    assert (taken.file_fields, taken.overridden) == (
+        ("max_pods",),
+        (f'volume_backup_dir="{config.volume_backup_dir}"',),
+    )
+    with pytest.raises(Refusal, match="a does not make the backups of volumes; m2 does"):
+        backup_takeover.settings_for(config, "a", {"m2": "{}"}, {"volume_backup_retention": 3})
+    config = replace(config, snapshot_dir="s3://bucket", snapshot_s3_credentials=credentials(tmp_path / "keys"))
+    config.save()
+    with pytest.raises(Refusal, match="would also apply to this master's snapshots"):
+        backup_takeover.settings_for(config, "a", {}, {"snapshot_s3_region": "elsewhere"})
 
 
 def test_the_supervisor_keeps_the_taken_backups_when_the_address_changes(world):
