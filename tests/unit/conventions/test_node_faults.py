@@ -122,3 +122,9 @@ def test_the_hint_for_a_silent_node_leads_to_its_status_before_its_removal():
     node = node_with(entries=[{"type": "Ready", "status": "Unknown"}], **{"knarr.dev/volumes": "/volumes"})
     (finding,) = node_findings(node, 0)
     assert re.search("`knarr status` on it .* the master's address.*knarr host remove n$", finding.hint)
+
+
+def test_the_hint_for_a_silent_node_with_volumes_restores_them():
+    annotations = {"knarr.dev/volumes": "/volumes", "knarr.dev/created-volumes": "pvc-1"}
+    (finding,) = node_findings(node_with(entries=[{"type": "Ready", "status": "Unknown"}], **annotations), 0)
+    assert finding.hint.endswith("knarr host remove n --restore")
