@@ -1,4 +1,4 @@
-"""Checks that new kinds and fields wait for the last master, and that a pod which uses one waits for its node."""
+"""Checks that new kinds and fields wait for the end of an upgrade, and that a pod which uses one waits for its node."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def check_held_back(upgraded: list[Machine], old: Machine) -> None:
     for master in upgraded:
         assert new_kinds(master) == {(404, False)}
         code, status = master.request("POST", PODS, pod("early", hostnameOverride="chosen"))
-        assert code == 422 and "until all masters have been upgraded" in status["message"], status
+        assert code == 422 and "`knarr upgrade finish`" in status["message"], status
     # A strict patch fails if the stored object has a field that the master does not know.
     new = upgraded[0]
     new.api("POST", DRIVERS, {"metadata": {"name": "mixed"}, "spec": {}})
@@ -40,6 +40,14 @@ def check_held_back(upgraded: list[Machine], old: Machine) -> None:
     pods = [f"/api/v1/namespaces/default/pods/{each['metadata']['name']}" for each in _default_pods(new)]
     for path in (f"{DRIVERS}/mixed", f"{CSI_NODES}/mixed", f"/api/v1/nodes/{new.name}", *pods):
         old.api("PATCH", f"{path}?fieldValidation=Strict&dryRun=All", {"metadata": {"annotations": {"by": "old"}}})
+
+
+def finish_upgrade(masters: list[Machine]) -> None:
+    """All masters are upgraded, and still hold everything back."""
+    for master in masters:
+        eventually(lambda master=master: "or on `knarr upgrade finish`" in master.knarr("status"), WAIT_SECONDS, 1)
+        assert new_kinds(master) == {(404, False)}
+    assert "has risen" in masters[-1].knarr("upgrade", "finish")
 
 
 def _default_pods(master: Machine) -> list[dict]:

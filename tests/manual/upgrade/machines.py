@@ -47,6 +47,13 @@ class Machine:
         assert done.code == 0, f"{self.name}: knarr {' '.join(map(str, arguments))}: {done.err}"
         return done.out
 
+    def client(self, *arguments: str | Path) -> str:
+        """The output of a command that takes a kubeconfig, and must succeed."""
+        enter = ("nsenter", f"--net=/run/netns/{self.namespace}", "env", f"KUBECONFIG={self.data_dir}/admin.conf")
+        done = run(*enter, self.program, *arguments, timeout=WAIT_SECONDS)
+        assert done.code == 0, f"{self.name}: knarr {' '.join(map(str, arguments))}: {done.out}{done.err}"
+        return done.out
+
     def join_arguments(self, master: Machine, *token_flags: str) -> list[str]:
         words = master.knarr("token", "create", "--print-join-command", *token_flags).split()[1:]
         return [*words, "--node-name", self.name, "--node-ip", self.address]
@@ -73,9 +80,9 @@ class Machine:
     def crash(self) -> None:
         self.signal_roles(signal.SIGKILL, "supervisor", "server", "controllers", "agent")
 
-    def start(self, program: Path | None = None) -> None:
+    def start(self, program: Path | None = None, *flags: str) -> None:
         self.program = program or self.program
-        self.knarr("up", "--detach")
+        self.knarr("up", "--detach", *flags)
         self.wait_until_healthy()
 
     def tls_context(self, certificate: Path | None = None) -> ssl.SSLContext:

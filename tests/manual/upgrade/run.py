@@ -1,5 +1,5 @@
 """Goal: a rolling upgrade from an earlier release loses no write and restarts no pod. One from 0.2 also migrates to
-the Raft CA.
+the Raft CA. After one from 0.5, one master and three can go back with every write and its history.
 
 Method: three masters and a node in network namespaces run real containers, while clients write to every master. On
 the way, masters crash, go back, join and leave. Start it with `sh tests/manual.sh upgrade`.
@@ -24,7 +24,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from knarr.kits.crypto.certificates import PEM, make_key, pem_of_key
 
-from tests.manual.upgrade import features
+from tests.manual.upgrade import features, way_back
 from tests.manual.upgrade.machines import WAIT_SECONDS, Machine
 from tests.manual.upgrade.writers import Writers
 from tests.support import raft_port
@@ -234,6 +234,7 @@ def roll(masters: list[Machine], node: Machine, guest: Machine, old: Path, write
     assert [master.status()["cluster"]["standing"]["level"] for master in (first, second)] == [4, 4]
     assert not any(is_migrated(master) for master in masters)
     third.start(KNARR)
+    features.finish_upgrade(masters)
 
     step("m2 crashes while the masters switch to the Raft CA")
     second.crash()
@@ -320,6 +321,11 @@ def databases(master: Machine) -> list[str]:
 def finish_from_0_3(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
     check_held_back(masters)
     upgrade_last_master(masters, writers)
+    step("m3 goes back once more, and the upgrade is finished")
+    for program in (old, KNARR):
+        masters[2].stop()
+        masters[2].start(program)
+    features.finish_upgrade(masters)
     upgrade_node(masters, node)
     reject_old_release(masters, guest, old, writers)
 
@@ -416,21 +422,26 @@ def upgrade_from_0_2(machines: list[Machine], old: Path, images: Path, directory
     report(writers, pods)
 
 
-UPGRADES = {
-    "0.2": upgrade_from_0_2,
-    "0.3": partial(upgrade_with_volumes, finish_from_0_3),
-    "0.4": partial(upgrade_with_volumes, finish_at_level_6),
-    "0.5": partial(upgrade_with_volumes, finish_at_level_6),
+def go_back(master_count: int, machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
+    way_back.go_there_and_back(machines[:master_count], machines[3:4], images, step)
+
+
+Scenario = Callable[[list[Machine], Path, Path, Path], None]
+UPGRADES: dict[str, list[Scenario]] = {
+    "0.2": [upgrade_from_0_2],
+    "0.3": [partial(upgrade_with_volumes, finish_from_0_3)],
+    "0.4": [partial(upgrade_with_volumes, finish_at_level_6)],
+    "0.5": [partial(go_back, 1), partial(go_back, 3), partial(upgrade_with_volumes, finish_at_level_6)],
 }
 
 
-def main(release: str, old: Path, images: Path) -> None:
+def run_on_new_hosts(scenario: Scenario, old: Path, images: Path) -> None:
     names = ("m1", "m2", "m3", "n1", "guest")
     directory = Path(tempfile.mkdtemp(prefix="knarr-upgrade-"))
     with hosts(len(names)) as places:
         machines = [Machine(name, *place, directory / name, old) for name, place in zip(names, places, strict=True)]
         try:
-            UPGRADES[release](machines, old, images, directory)
+            scenario(machines, old, images, directory)
         except BaseException:
             for logs in directory.glob("*/logs"):
                 shutil.copytree(logs, directory / f"{logs.parent.name}-logs")
@@ -446,4 +457,5 @@ def main(release: str, old: Path, images: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], Path(sys.argv[2]).absolute(), Path(sys.argv[3]).absolute())
+    for each in UPGRADES[sys.argv[1]]:
+        run_on_new_hosts(each, Path(sys.argv[2]).absolute(), Path(sys.argv[3]).absolute())

@@ -25,10 +25,12 @@ class Writers:
         self.acknowledged: dict[str, dict] = {}
         self.times: dict[str, list[float]] = {master.name: [] for master in masters}
         self.stopping = threading.Event()
+        self.numbers = {master.name: itertools.count() for master in masters}
+        masters[0].api("POST", "/api/v1/namespaces", {"metadata": {"name": "load"}})
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        self.masters[0].api("POST", "/api/v1/namespaces", {"metadata": {"name": "load"}})
+        self.stopping.clear()
         threads = [threading.Thread(target=self.write, args=(master,)) for master in self.masters]
         for thread in threads:
             thread.start()
@@ -42,7 +44,7 @@ class Writers:
     def write(self, master: Machine) -> None:
         context = master.tls_context()
         with closing(http.client.HTTPSConnection(master.address, API_PORT, timeout=30, context=context)) as connection:
-            for number in itertools.count():
+            for number in self.numbers[master.name]:
                 if self.stopping.wait(PAUSE_SECONDS):
                     return
                 name = f"{master.name}-{number}"
