@@ -55,6 +55,8 @@ IMPORTERS = {
     "cluster/hosts/recovery.py": "the store of a master that begins anew",
     "cluster/store_guard.py": "the trial opening of a stopped master's store",
     "cluster/api/masters.py": "the forwarder",
+    "apiserver/upgrade.py": "the feature levels of the store and of this build",
+    "cluster/roles/upgrade_countdown.py": "the store's leadership and term",
     "cluster/roles/group_watch.py": "the store's members",
     "cluster/store_copy.py": "the stores between which a cluster moves",
     "cluster/backup/snapshot_file.py": "the store that a snapshot becomes",

@@ -22,7 +22,7 @@ _ADDRESS: Final = ("", "v1", "configmaps", _NAMESPACE, _NAME)
 #: What users lack below each level. The other levels have changed only the store's formats.
 _FEATURES: Final = {
     5: ("the encryption of Secrets", "the rotation of keys", "the masters' own CA", "pods with hostUsers: false"),
-    6: ("the kinds and fields that Kubernetes 1.35 to 1.37 have added",),
+    6: ("the kinds and fields of Kubernetes that knarr 0.4 has added",),
 }
 
 

@@ -94,9 +94,8 @@ def check_encryption(master: Cluster, release: str) -> None:
     assert {form for form, count in counts.items() if count} == {"plain" if release in RELEASES[:2] else "currentKey"}
 
 
-def check_upgrade(master: Cluster, release: str) -> None:
+def check_upgrade(master: Cluster, level: int) -> None:
     """The release's feature level stays, which is no fault, until the upgrade is finished."""
-    level = LEVELS[release]
     assert get(master, "/knarr/v1/members")["standing"]["level"] == level
     if level == FEATURE_LEVEL:
         return
@@ -128,7 +127,8 @@ def test_a_data_directory_opens_whole(release: str, tmp_path: Path) -> None:
         check_objects(master, tmp_path / "embedded.json")
         check_rules(master)
         check_encryption(master, release)
-        check_upgrade(master, release)
+        # A single master of 0.1 recorded no level, so its store counts as new.
+        check_upgrade(master, FEATURE_LEVEL if release == "0.1" else LEVELS[release])
         check_raft_ca(master, tmp_path)
 
 
@@ -145,7 +145,7 @@ def test_a_snapshot_file_is_restored_whole(release: str, tmp_path: Path) -> None
         check_objects(master, tmp_path / "snapshot.json")
         check_rules(master)
         check_encryption(master, release)
-        check_upgrade(master, release)
+        check_upgrade(master, LEVELS[release])
         check_raft_ca(master, tmp_path)
 
 
@@ -170,7 +170,7 @@ def test_an_etcd_prefix_opens_whole(release: str, tmp_path: Path) -> None:
             check_objects(master, tmp_path / "etcd.json", loaded)
             check_rules(master)
             check_encryption(master, release)
-            check_upgrade(master, release)
+            check_upgrade(master, 3 if release == "0.2" else LEVELS[release])  # That is what 0.2 wrote into etcd.
 
 
 @pytest.mark.parametrize("release", RELEASES[2:])

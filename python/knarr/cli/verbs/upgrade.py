@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import click
 
 from knarr.cli import options
-from knarr.cluster import upgrade
-from knarr.cluster.config import load
+from knarr.client.errors import NotFound
+from knarr.cluster.api.admin_client import call, require_master, translate_api_errors
+from knarr.cluster.config import Config, load
+from knarr.cluster.ingress import install
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.status import ingress_status
+
+_TRAEFIK_SECONDS_MAX: Final = 300
 
 
 @click.group()
@@ -22,4 +30,34 @@ def finish(data_dir: str | None) -> None:
     A release with a lower feature level cannot open the cluster's data afterwards. Without this command, the level
     rises three days after the last master was upgraded.
     """
-    upgrade.finish(load(data_dir), click.echo)
+    config = load(data_dir)
+    require_master(config)
+    _raise_level(config)
+    _update_traefik(config)
+
+
+def _raise_level(config: Config) -> None:
+    hint = "upgrade and start every master, and try again; `knarr host remove` removes one that is lost"
+    with translate_api_errors("cannot finish the upgrade", hint):
+        try:
+            levels = call(config, "POST", "/knarr/v1/upgrade/finish", {})
+        except NotFound:
+            raise Refusal("this master still runs the previous release", "restart knarr on it") from None
+    if levels["level"] == levels["previousLevel"]:
+        click.echo(f"the feature level is already {levels['level']}, and nothing is held back")
+    else:
+        click.echo(f"the feature level has risen from {levels['previousLevel']} to {levels['level']}")
+
+
+def _update_traefik(config: Config) -> None:
+    with translate_api_errors("cannot read the state of ingress"):
+        outdated = ingress_status.status(config).get("outdated")
+    if outdated is None:
+        return
+    if outdated["isPinned"]:
+        click.echo(f"warning: {outdated['message']}; {outdated['hint']}")
+        return
+    click.echo(f"{outdated['message']}: updating it")
+    install.enable(config, {}, None, click.echo)
+    ingress_status.wait_until_serving(config, _TRAEFIK_SECONDS_MAX, click.echo)
+    click.echo("Traefik is up to date")

@@ -2,7 +2,8 @@
 commands run against an API in memory."""
 
 import pytest
-from knarr.cluster import upgrade
+from click.testing import CliRunner
+from knarr.cli.verbs import upgrade
 from knarr.cluster.ingress import health, objects
 from knarr.cluster.ingress.settings import IMAGE
 from knarr.cluster.status import ingress_status
@@ -46,7 +47,7 @@ def test_finishing_an_upgrade_updates_traefik_unless_its_image_was_chosen(master
     monkeypatch.setattr(upgrade, "call", lambda *_: {"previousLevel": 6, "level": 6})
     monkeypatch.setattr(ingress_status, "status", lambda _: inspect(master))
     monkeypatch.setattr(ingress_status, "wait_until_serving", lambda *_: {})
-    said = []
-    upgrade.finish(master.config, said.append)
-    assert "Traefik 3.7.10 is older than" in said[1]
+    monkeypatch.setattr(upgrade, "load", lambda _: master.config)
+    result = CliRunner().invoke(upgrade.command, ["finish"], catch_exceptions=False)
+    assert result.exit_code == 0 and "Traefik 3.7.10 is older than" in result.output
     assert (master.pod["containers"][0]["image"], master.settings.trusted_proxies) == (image, ["192.0.2.0/24"])

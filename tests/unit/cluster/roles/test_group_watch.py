@@ -4,6 +4,7 @@ Method: a fake store and gateway, with the threads' loops run step by step."""
 from __future__ import annotations
 
 import dataclasses
+import json
 import os
 import shutil
 import signal
@@ -82,6 +83,16 @@ def test_a_start_announces_and_records_the_stores_group(tmp_path, watch):
     assert group_record.read(config) == GroupRecord(Group("07"), 1, 60, A, {"a": A, "b": B})
     assert made.gateway.mock_calls == [call.set_group("07/0/0/1")] and not store_guard.is_rescued(config)
     assert group_record.read_label(config.paths.store) == Group("07")
+
+
+@pytest.mark.parametrize("rewritten", [{}, {"installation": "1/id"}], ids=["without the field", "at another level"])
+def test_the_installation_is_new_only_after_another_release_has_run(tmp_path, watch, rewritten):
+    config = member_of(tmp_path, C)
+    first, again = (watch(config, Store(Group("07"), "a", "b")).installation for _ in range(2))
+    saved = json.loads(config.paths.group.read_text())
+    assert saved.pop("installation") == first == again
+    config.paths.group.write_text(json.dumps(saved | rewritten))
+    assert watch(config, Store(Group("07"), "a", "b")).installation not in (first, "", "1/id")
 
 
 @pytest.mark.parametrize(
