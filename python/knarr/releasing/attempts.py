@@ -53,14 +53,16 @@ def try_address(address: str, check: Check) -> Answer:
 def try_pod(http: HttpClient, namespace: str, name: str, check: Check) -> Answer:
     """Send a request through `portforward`. Unlike `proxy`, that passes any Host header and no NetworkPolicy stops it.
 
-    It connects to the pod's loopback address, so only a status tells anything about the port."""
+    It connects to the pod's loopback address, so the port may be open there and closed to others."""
     errors: list[str] = []
     try:
         with _forwarded(http, PODS.path(namespace, name, "portforward"), check.port, errors) as connection:
             answer = _ask(connection, check)
     except OSError as error:
         return Answer("untried", detail=_describe(error))
-    return answer._replace(detail=errors[0]) if errors and not answer.status else answer
+    if answer.status or not errors:
+        return answer
+    return Answer("closed" if "refused" in errors[0] else "untried", detail=errors[0])
 
 
 @contextmanager

@@ -15,6 +15,7 @@ from knarr.diagnosis.entrances.backends import ports_by_key
 from knarr.diagnosis.entrances.routes import ingress_paths
 from knarr.diagnosis.entrances.rows import Backend
 from knarr.kits.objects import Object, at, labels_of, name_of, namespace_of
+from knarr.releasing.judging import highest_good_status
 from knarr.releasing.trials import Trial, published_port
 
 #: Higher ports are usually chosen by chance, anew at each start.
@@ -111,5 +112,4 @@ def _check_at(trial: Trial, port: int) -> Check:
     status = trial.inside.status or (trial.outside.status if trial.key.kind == "published" else 0)
     if not (trial.check and 0 < status < 500):
         return Check(port)
-    check = trial.check._replace(port=port)
-    return check._replace(status_max=399) if status < 400 else check
+    return trial.check._replace(port=port, status_max=highest_good_status(status))

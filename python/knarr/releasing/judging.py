@@ -5,19 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from knarr.conventions.release_gate import is_bad_status
 from knarr.diagnosis.entrances.rows import Key, Obstacle
 from knarr.releasing.attempts import Answer
 from knarr.releasing.trials import Trial
 
 #: How long each kind of fault may last. Without a health check, a program may still be starting.
 STATUS_SECONDS: Final = 5.0  # Traefik takes up to two seconds to load a route.
-GATEWAY_SECONDS: Final = 8.0
+GATEWAY_SECONDS: Final = 7.0
 OTHER_PORT_SECONDS: Final = 30.0
 START_SECONDS: Final = 120.0
 UNUSED_PORT_SECONDS: Final = 10.0
 _GATEWAY_STATUSES: Final = (502, 503, 504)
-#: A login, a redirect or a rate limit may be just what the release adds. 400 is Django's answer to an unknown host.
-_BROKEN_STATUSES: Final = (400, 404, 410, 421)
+#: If that was so before, the release has left the pods alone, or it would have failed earlier.
+_WITHOUT_PODS: Final = ("NoReadyPod", "NoEndpoints")
 _ENDS: Final = {
     "UnknownClass": "no ingress controller has the class {class}",
     "MissingGateway": "the Gateway {name} does not exist",
@@ -48,7 +49,7 @@ def regression(before: Trial, after: Trial) -> Complaint | None:
     if not before.is_open:
         return None
     if after.end and not after.is_open:
-        seconds = _patience(after, UNUSED_PORT_SECONDS)
+        seconds = _patience(after, STATUS_SECONDS)
         return Complaint(after, f"{name} answered before, but now {_describe(after.end, after)}", seconds)
     for old, new in ((before.outside, after.outside), (before.inside, after.inside)):
         if _is_worse(old, new):
@@ -65,7 +66,11 @@ def _is_worse(old: Answer, new: Answer) -> bool:
         return False
     if new.state == "closed" or not (old.status and new.status):
         return new.state == "closed" or bool(old.status)
-    return (old.status < 500 <= new.status) or (old.status < 400 and new.status in _BROKEN_STATUSES)
+    return old.status < 500 and is_bad_status(new.status, highest_good_status(old.status))
+
+
+def highest_good_status(earlier: int) -> int:
+    return 399 if earlier < 400 else 499
 
 
 def of_new(trials: Sequence[Trial], before: Mapping[Key, Trial]) -> list[Complaint]:
@@ -81,7 +86,8 @@ def of_new(trials: Sequence[Trial], before: Mapping[Key, Trial]) -> list[Complai
         name = each.key
         if each.end and not each.is_open:
             text = f"{name} does not answer: {_describe(each.end, each)}"
-            if is_dead or each.end.code == "NoLoadBalancer":
+            was_down = earlier is not None and earlier.end == each.end and each.end.code in _WITHOUT_PODS
+            if (is_dead or each.end.code == "NoLoadBalancer") and not was_down:
                 complaints.append(Complaint(each, text, _patience(each, OTHER_PORT_SECONDS)))
             else:
                 complaints.append(Complaint(each, text, 0.0 if earlier else UNUSED_PORT_SECONDS, is_failure=False))

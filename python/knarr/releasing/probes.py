@@ -56,6 +56,7 @@ class Probes:
         self._trials = Trials(http)
         self._before: dict[Key, Trial] = {}
         self._gates = Gates([], [])
+        self._faulty_since: dict[Key, float] = {}
 
     def try_before(self) -> None:
         survey = Survey(self._http, self._namespaces)
@@ -81,7 +82,6 @@ class Probes:
 
     def verify(self, clock: Clock) -> Verification:
         """Try all entrances, and those with a fault again until it has gone or counts."""
-        start = clock.now()
         settled: dict[Key, Trial] = {}
         while True:
             survey = Survey(self._http, self._namespaces)
@@ -91,11 +91,12 @@ class Probes:
                 each.key: each for each in self._trials.run(survey, [row for row in rows if row.key not in after])
             }
             complaints = self._complaints(survey, after)
-            due = [each for each in complaints if clock.now() - start >= each.seconds]
+            now = clock.now()
+            self._faulty_since = {each.trial.key: self._faulty_since.get(each.trial.key, now) for each in complaints}
+            due = [each for each in complaints if now - self._faulty_since[each.trial.key] >= each.seconds]
             if len(due) == len(complaints) or any(each.is_failure for each in due):
                 return self._result(survey, due, after)
-            faulty = {each.trial.key for each in complaints}
-            settled = {key: each for key, each in after.items() if key not in faulty and each.is_open}
+            settled = {key: each for key, each in after.items() if key not in self._faulty_since and each.is_open}
             clock.sleep(RETRY_SECONDS)
 
     def _complaints(self, survey: Survey, after: dict[Key, Trial]) -> list[Complaint]:

@@ -24,6 +24,7 @@ from knarr.conventions.faults import ObjectRef
 from knarr.conventions.release_gate import Check
 from knarr.diagnosis.entrances.backends import ports_by_key
 from knarr.diagnosis.entrances.rows import Backend, Entrance, Key, Obstacle, Target
+from knarr.diagnosis.pod_facts import Listener
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.route_faults import parents_of
 from knarr.kits.objects import Object, at, name_of, namespace_of
@@ -104,12 +105,15 @@ class Trials:
         self._refusals: dict[str, str] = {}  # by namespace: why `portforward` cannot be used, or ""
         self._not_http: set[Key] = set()
         self._unreachable: set[Key] = set()
+        self._connected: set[Key] = set()  # without HTTP, since the release. Their sockets tell the rest.
 
     def remember(self, trials: Sequence[Trial]) -> None:
         """Call it with the trials from before the release."""
+        self._connected.clear()
         for each in (each for each in trials if each.is_open):
             answers = (each.inside, each.outside)
-            if each.key.kind != "route" and not any(answer.status for answer in answers):
+            was_asked = any(answer.state == "open" for answer in answers)
+            if each.key.kind != "route" and was_asked and not any(answer.status for answer in answers):
                 self._not_http.add(each.key)
             if each.outside.state == "closed":
                 self._unreachable.add(each.key)
@@ -133,6 +137,7 @@ class Trials:
             for trial, inside, outside in pending
         ]
         self._not_http |= {each.key for each in trials if _is_other_protocol(each)}
+        self._connected |= {each.key for each in trials if each.outside == Answer("open")}
         return trials
 
     def _start(
@@ -160,10 +165,14 @@ class Trials:
         inside = outside = None
         if check.path and (refusal := self._refusal(pod)):
             trial = trial._replace(inside=Answer("untried", detail=refusal))
+        elif check.path and sockets and not any(_is_local(each, check.port) for each in sockets):
+            trial = trial._replace(inside=Answer("untried", detail="it does not listen on its loopback address"))
         elif check.path:
             inside = start(pod.uid, check, partial(attempts.try_pod, self._http, pod.namespace, pod.name))
         if row.key in self._unreachable:
             trial = trial._replace(outside=Answer("untried", detail="this machine cannot reach it"))
+        elif row.key in self._connected and trial.is_seen:
+            trial = trial._replace(outside=Answer("open"))
         elif address and check.port not in COUNTS_CONNECTIONS:
             is_tls = check.is_behind_tls if row.key.kind == "route" else check.is_tls
             public = check._replace(port=port, is_tls=is_tls, is_behind_tls=False)
@@ -206,12 +215,20 @@ def published_port(key: Key) -> int:
     return int(text) if text.isdecimal() else 0
 
 
+def _is_local(socket: Listener, port: int) -> bool:
+    return socket.port == port and (socket.is_loopback or socket.address in ("0.0.0.0", "::"))
+
+
 def _is_other_protocol(trial: Trial) -> bool:
     return trial.key.kind != "route" and attempts.NOT_HTTP in (trial.inside.detail, trial.outside.detail)
 
 
 def _end_of(row: Entrance) -> Obstacle | None:
+    """Nothing could reach the pods of hollow nodes, so they need no load balancer."""
     end = row.way.end
+    is_hollow = bool(row.way.targets) and all(each.replicas.sample.is_hollow for each in row.way.targets)
+    if end and end.code == "NoLoadBalancer" and is_hollow:
+        return None
     return None if end and row.key.kind == "service" and end.code in _CLIENT_CODES else end
 
 
