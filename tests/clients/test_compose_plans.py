@@ -3,9 +3,9 @@
 import json
 
 from knarr import Cluster
-from knarr.cli.plan_compose_terms import ProjectChange
 from knarr.codec import yaml_dump
 from knarr.compose.names import NAME
+from knarr.compose.plan_terms import ProjectChange
 from knarr.planning.report import Harm, PlanReport
 
 from tests.support.clusters import KNARR, run
@@ -22,7 +22,7 @@ def test_an_unchanged_project_changes_nothing_and_a_restart_is_one_brief_harm(tm
 
     with Cluster() as cluster:
         cluster.add_nodes(1)
-        assert knarr("info", "compose", "up").code == 0
+        assert knarr("info", "compose", "up", "--watch=0").code == 0
         unchanged = knarr("info", "plan", "compose", "up")
         edited = knarr("debug", "plan", "compose", "up")
         accepted = knarr("debug", "plan", "compose", "up", "--accept=brief,operator", "-o", "json")
@@ -40,7 +40,7 @@ def test_a_renamed_service_is_named_as_in_the_file_and_a_finished_task_may_leave
     def knarr(services, *arguments):
         write_files(tmp_path, {"compose.yaml": yaml_dump({"name": "blog", "services": {"web": server} | services})})
         variables = {"PATH": search_path(), "COMPOSE_FILE": str(tmp_path / "compose.yaml")}
-        return run(KNARR, "--kubeconfig", cluster.kubeconfig, *arguments, "compose", "up", **variables)
+        return run(KNARR, "--kubeconfig", cluster.kubeconfig, *arguments, "compose", "up", "--watch=0", **variables)
 
     server = {"image": "web:1", "restart": "always", "healthcheck": {"test": "true"}}
     db = {"image": "db:1", "restart": "always", "scale": 0, "volumes": ["/data"]}

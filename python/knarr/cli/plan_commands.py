@@ -146,11 +146,10 @@ def _plan(action: str, command: Command, session: Session, line: Line) -> tuple[
 
         use_kustomization(flags)
     if action == "compose":
-        from knarr.cli.plan_compose import prepare
+        from knarr.cli.plan_compose import ProjectPlan
 
-        project, bring_up = prepare(session, line)
-        report = project.complete(_rehearse(session, project.namespace, change, bring_up))
-        return report, str(project.reword(report))
+        project = ProjectPlan(session, line)
+        return project.describe(_rehearse(session, project.namespace, change, project.rehearse))
     change = " ".join([change, *(flags.filename if "filename" in flags else ())])
     report = _rehearse(session, session.namespace, change, _kubectl_change(action, command, session, line))
     return report, str(report)

@@ -13,7 +13,6 @@ from knarr.cluster.refusal import Refusal
 from knarr.compose.component import Component
 from knarr.compose.convert import Application
 from knarr.compose.names import PART_OF, reference_to
-from knarr.compose.placement.constraints import HOSTNAME
 from knarr.compose.removal import CLAIM
 from knarr.compose.stored import MANAGED, Stored
 from knarr.kits.objects import Object, name_of
@@ -24,41 +23,31 @@ _UNRELATED_REFUSAL: Final = re.compile(
 )
 
 
-def ensure_namespace(stored: Stored) -> None:
-    """Raises Refusal, ApiError."""
+def has_namespace(stored: Stored) -> bool:
+    """Raises Refusal if it is being deleted, and ApiError."""
     try:
         namespace = finish(stored.client.get(resources.NAMESPACES, stored.namespace))
     except Forbidden:  # The user may still have rights inside it.
-        return
+        return True
     except NotFound:
-        try:
-            namespace = finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
-        except AlreadyExists as error:  # In a plan, the deletion has ended only in the copy.
-            if "is being deleted" not in error.message:
-                raise
-            raise _being_deleted(stored.namespace) from None
+        return False
     if "deletionTimestamp" in namespace["metadata"]:
         raise _being_deleted(stored.namespace)
+    return True
+
+
+def create_namespace(stored: Stored) -> None:
+    """Raises Refusal, ApiError."""
+    try:
+        finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
+    except AlreadyExists as error:  # In a plan, the deletion has ended only in the copy.
+        if "is being deleted" in error.message:
+            raise _being_deleted(stored.namespace) from None
 
 
 def _being_deleted(namespace: str) -> Refusal:
     hint = "wait until it is gone. If the deletion was a mistake, run `knarr undo` before the next `up`"
     return Refusal(f"the namespace {namespace} is being deleted", hint)
-
-
-def check_same_node(component: Component, workloads: Sequence[Object]) -> None:
-    """On another node, the same path would be an empty directory."""
-    spec = component.template["spec"]
-    node = spec.get("nodeSelector", {}).get(HOSTNAME)
-    for each in (each["spec"]["template"]["spec"] for each in workloads if name_of(each) == component.name):
-        earlier = (each.get("nodeSelector") or {}).get(HOSTNAME)
-        if node and earlier not in (None, node) and (paths := _host_paths(each)):
-            problem = f"{component.title} has its data in {paths[0]} on the node {earlier}, and this is {node}"
-            raise Refusal(problem, "run the command there. To move it, run `knarr compose down`, and copy the data")
-
-
-def _host_paths(pod_spec: Object) -> list[str]:
-    return [each["hostPath"]["path"] for each in pod_spec.get("volumes") or () if "hostPath" in each]
 
 
 def missing_claims(stored: Stored, application: Application) -> list[Object]:
@@ -82,23 +71,25 @@ def missing_claims(stored: Stored, application: Application) -> list[Object]:
     return [each for each in application.claims if name_of(each) not in present]
 
 
-def check_accepted(stored: Stored, new: Sequence[Object], others: Sequence[Object]) -> None:
-    """Send every object as a dry run. Raises Refusal, ApiError."""
+def check_accepted(stored: Stored, new: Sequence[Object], others: Sequence[Object]) -> dict[str, Object]:
+    """Send every object as a dry run, and return the results by their references. Raises Refusal, ApiError."""
     problems = []
+    results = {}
     for item in (*new, *others):
         try:
             if item in new:
-                stored.create(item, dry_run=True)
+                results[reference_to(item)] = stored.create(item, dry_run=True)
             elif item["kind"] != "Job":
-                stored.write(item, dry_run=True)
+                results[reference_to(item)] = stored.write(item, dry_run=True)[1]
             elif stored.find_own(item):  # A Job cannot be changed, so it will be replaced.
                 stored.create(item | {"metadata": item["metadata"] | {"name": f"{name_of(item)}-next"}}, dry_run=True)
             else:
-                stored.create(item, dry_run=True)
+                results[reference_to(item)] = stored.create(item, dry_run=True)
         except (AlreadyExists, BadRequest, Forbidden, Invalid) as error:
             problems.append(f"the cluster rejects {reference_to(item)}: {' '.join(error.message.split())}")
     if problems:
         raise Refusal("\n  ".join(problems), "nothing was changed; `knarr compose convert` shows the objects")
+    return results
 
 
 def check_pods_admitted(stored: Stored, components: Sequence[Component]) -> None:

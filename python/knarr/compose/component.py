@@ -16,7 +16,7 @@ from knarr.compose.service import Service
 from knarr.compose.updates import Updates, read_updates
 from knarr.compose.variables import Variables
 from knarr.conventions.docker_habits import FILL_VOLUMES, USER_NAME
-from knarr.kits.objects import Object, name_of
+from knarr.kits.objects import Object, at, name_of
 
 #: A mount shows a file until an editor replaces it. With its inode in the pod's template, `up` then mounts it again.
 MOUNTED_FILES: Final = "knarr.dev/mounted-inodes"
@@ -111,6 +111,9 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     if updates.starts_first and "preStop" not in lifecycle:
         lifecycle["preStop"] = {"sleep": {"seconds": DRAIN_SECONDS}}
         grace_seconds += DRAIN_SECONDS
+    is_inner_server = bool(declared or awaited) and not (restarts.is_job or is_exclusive)
+    if is_inner_server and not _states_order(keys):  # The release drains it, so its template needs no pause.
+        updates = updates._replace(starts_first=True)
     main = {"name": service.name, **container.image_fields(service), **container.command_fields(service, variables)}
     main |= variables.container_fields() | without_empty(
         ports=ports.container_ports(open_ports if has_host_network else [*declared, *open_ports], names),
@@ -145,6 +148,11 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
         is_awaited=COMPLETED in awaited,
         health_seconds_max=health_seconds,
     )
+
+
+def _states_order(keys: Keys) -> bool:
+    sections = (at(keys.values, "deploy", name) or {} for name in ("update_config", "rollback_config"))
+    return any(each.keys() & {"order", "parallelism"} for each in sections)
 
 
 def _replicas(keys: Keys) -> int:

@@ -9,10 +9,10 @@ from typing import Final
 from knarr.client.rollouts import REVISION, standing_rollback
 from knarr.compose.component import Component
 from knarr.compose.restarts import COMPLETED, HEALTHY, STARTED
-from knarr.kits.objects import Object, controller_uid, is_active
+from knarr.conventions.release_gate import DRAIN, HoldReason, hold_of
+from knarr.kits.objects import Object, annotations_of, at, controller_uid, is_active, is_terminating
+from knarr.releasing.symptoms import RESTARTS_MAX as RESTARTS_MAX
 
-#: An application may end a few times while its database starts. With the back-off, this allows it about 30 seconds.
-RESTARTS_MAX: Final = 3
 STARTING: Final = "starting"
 _LASTING_REASONS: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 _FAILING_REASONS: Final = (*_LASTING_REASONS, "ErrImagePull", "CrashLoopBackOff", "RunContainerError")
@@ -89,9 +89,12 @@ def _of_pods(component: Component, pods: Sequence[Object]) -> Progress:
     running = [each for each in containers if _is_running(each)]
     unready = [each for each in running if not each.get("ready")]
     codes = [code for each in containers if (code := _exit_code(each)) is not None]
+    holds = [hold for pod in pods if (hold := hold_of(pod)) and hold.reason is not HoldReason.NOT_TRIED]
     text = STARTING
     if codes:
         text = f"exited with code {codes[0]}, restarting"
+    elif running and holds:
+        text = f"waiting, because {holds[0]}"
     elif running:
         text = "waiting for its health check" if unready and component.health_seconds_max else "started"
     return Progress(
@@ -101,6 +104,12 @@ def _of_pods(component: Component, pods: Sequence[Object]) -> Progress:
         unready=frozenset(each.get("containerID", "") for each in unready),
         running=frozenset(each.get("containerID", "") for each in running),
     )
+
+
+def _gets_requests(old_pod: Object) -> bool:
+    """Where pods are not drained, as with release 0.5, the service's name leads to an old one until it has gone."""
+    is_draining = is_terminating(old_pod) and DRAIN in annotations_of(old_pod)
+    return at(old_pod, "status", "phase") == "Running" and not is_draining
 
 
 def of_deployment(
@@ -119,8 +128,7 @@ def of_deployment(
     ready = [pod for pod in own if is_active(pod) and _container(pod).get("ready")]
     if len(ready) < wanted or (current.get("status") or {}).get("availableReplicas", 0) < wanted:
         return progress
-    # The service's name leads to an old container until that has gone.
-    if any((pod.get("status") or {}).get("phase") == "Running" for pod in older) or len(ready) > wanted:
+    if any(map(_gets_requests, older)) or len(ready) > wanted:
         return Progress("stopping its old containers", met=frozenset([STARTED]))
     text = "healthy" if component.health_seconds_max else "running"
     return Progress(text if wanted else "has no replicas", met=frozenset([STARTED, HEALTHY]), is_done=True)

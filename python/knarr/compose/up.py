@@ -1,244 +1,212 @@
-"""Makes the cluster run what the project says, and changes only what differs. Each step can be repeated."""
+"""`up` as a release: what the transaction must know of a project."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Collection
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from pathlib import Path
-from typing import Final
+import math
+from collections.abc import Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.http import HttpClient
-from knarr.compose import checks, deleted_volumes, going_back, identity
-from knarr.compose.addresses import Addresses
+from knarr.client.resources import NAMESPACES
+from knarr.client.wire import finish
+from knarr.compose import deleted_volumes
+from knarr.compose.changed_keys import changed_keys
 from knarr.compose.component import Component
-from knarr.compose.convert import Application
-from knarr.compose.hidden_data import Release, find_hidden_data
-from knarr.compose.names import object_name, reference_to
-from knarr.compose.progress import is_backing_off
-from knarr.compose.removal import CLAIM, DEPENDS_ON, stop_workloads
-from knarr.compose.stored import DATA, ROUTES, WORKLOADS, Stored, service_of
-from knarr.compose.versions import choose_versions, unused_versions
-from knarr.compose.waiting import Clock, Follower, Show
-from knarr.kits.objects import Object, name_of
-from knarr.kits.system.paths import short_id
+from knarr.compose.differences import Differences
+from knarr.compose.names import reference_to
+from knarr.compose.plan_terms import ProjectChange
+from knarr.compose.positions import position_of
+from knarr.compose.preparation import Prepared
+from knarr.compose.removal import CLAIM
+from knarr.compose.request import Output, Request, dependencies_of
+from knarr.compose.steps import Steps
+from knarr.compose.stored import RESOURCES, ROUTES, WORKLOADS, Stored, service_of
+from knarr.conventions.faults import ObjectRef
+from knarr.kits.objects import Object, at, name_of, uid_of
+from knarr.planning.errors import CommandStuck
+from knarr.planning.report import PlanReport
+from knarr.planning.writes import Write
+from knarr.releasing.change import Change, Switch
+from knarr.releasing.errors import Fault
+from knarr.releasing.problems import Clock
 
-RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
-#: On a Job: a digest of the spec that it was created from. The server adds labels, so specs cannot be compared.
-JOB_DIGEST: Final = "knarr.dev/spec-digest"
+if TYPE_CHECKING:
+    from knarr.planning.rehearsal import Rehearsal
+
+_IDLE_SLEEP_SECONDS: Final = 5.0  # What a sleep lasts while a plan's copy is at rest. Its steps take no time.
 
 
-@dataclass(frozen=True, slots=True)
-class Output:
-    show: Show
-    warn: Callable[[str], None]
+class Up(Change):
+    keeps_first_release = True
+    has_images = True
 
-
-class Up:
-    """Call `check`, then set the images, then call `run`. Both raise Refusal and ApiError."""
-
-    def __init__(self, stored: Stored, application: Application, inactive: Collection[str], output: Output) -> None:
-        """inactive: the services of other profiles, which are left alone."""
+    def __init__(self, stored: Stored, prepared: Prepared, request: Request, output: Output) -> None:
+        self.command = " ".join(["compose up", *request.services])
+        self.namespace = stored.namespace
         self._stored = stored
-        self._application = application
-        self._components = {each.title: each for each in application.components}
-        self._inactive = set(map(object_name, inactive))
+        self._prepared = prepared
+        self._request = request
         self._output = output
-        self._new: list[Object] = []  # claims, and versions of Secrets and ConfigMaps
-        self._present: dict[str, Object] = {}  # the workloads before this run, by their references
-        self._replaced: set[str] = set()  # the services that get new containers
-        self.hidden_data: list[tuple[Object, str]] = []  # each workload or claim, with its warning
+        self._components = {each.name: each for each in prepared.application.components}
+        self._project = ProjectChange(stored.namespace, {name: each.title for name, each in self._components.items()})
 
-    def check(self, directory: Path | None = None) -> None:
-        """directory: the one that the project may be named after."""
-        stored = self._stored
-        identity.check_directory(stored, directory)
-        self._application.policy["metadata"]["annotations"] = {identity.DIRECTORY: str(directory or "")}
-        components = self._application.components
-        workloads = stored.own(*WORKLOADS)
-        identity.check_services(stored, workloads, {each.name for each in components} | self._inactive)
-        self._new = checks.missing_claims(stored, self._application)
-        checks.ensure_namespace(stored)
-        versions = stored.own(*DATA)
-        others = [self._application.policy]
-        for each in components:
-            checks.check_same_node(each, workloads)
-            self._new += choose_versions(each, versions)
-            others += [*each.names, each.workload, *each.routes]
-        checks.check_host_names(stored, others)
-        checks.check_accepted(stored, self._new, others)
-        checks.check_pods_admitted(stored, components)
+    @cached_property
+    def differences(self) -> Differences:
+        """It is read at its first use, when it is this release's turn."""
+        found = Differences(self._stored, self._prepared, self._request)
+        for text in found.placements.warnings:
+            self._output.warn(text)
+        self._project.before = list(found.present.values())
+        self._project.hidden_data = found.hidden_data
+        return found
+
+    def scope(self) -> list[ObjectRef]:
+        """All releases of a project take turns."""
+        policy = self._prepared.application.policy
+        return [ObjectRef(policy["apiVersion"], policy["kind"], self.namespace, name_of(policy))]
+
+    def writes(self) -> list[Write]:
+        differences = self.differences
+        self.warn_of_deleted_volumes(self._stored.client)
+        writes = []
+        if not differences.has_namespace:
+            namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}}
+            writes.append(Write(NAMESPACES, "", self.namespace, None, namespace))
+        for item in (*differences.new, *differences.objects()):
+            before = differences.present_of(item)
+            after = differences.accepted.get(reference_to(item), item)
+            if item["kind"] == "Job" and self._components[name_of(item)].title not in differences.replaced:
+                after = before or after
+            writes.append(Write(RESOURCES[item["kind"]], self.namespace, name_of(item), before, after))
+        wanted = set(map(reference_to, differences.objects()))
+        leaving = (each for each in differences.leaving if reference_to(each) not in wanted)
+        return writes + [Write(RESOURCES[each["kind"]], self.namespace, name_of(each), each, None) for each in leaving]
 
     def warn_of_deleted_volumes(self, real: HttpClient) -> None:
-        """Call it after `check`. real: reaches the nodes, which a plan's copy does not have."""
-        for text in deleted_volumes.warnings_for(real, self._stored.namespace, self._new_claims()):
+        """real: reaches the nodes, which a plan's copy does not have."""
+        for text in deleted_volumes.warnings_for(real, self.namespace, self.differences.new_claims()):
             self._output.warn(text)
 
-    def run(self, seconds: float, clock: Clock) -> dict[str, list[str]]:
-        """Returns each service's addresses. Also raises Failure."""
-        components = self._application.components
-        self._warn_of_hidden_data()
-        self._remove_leftovers(seconds, only_obstacles=True)
-        self._present = {reference_to(each): each for each in self._stored.own(*WORKLOADS)}
-        self._find_changes()
-        for item in self._new:
-            self._stored.create(item)
-        self._stored.write(self._application.policy)
-        for item in (item for each in components for item in each.names):
-            self._stored.write(item)
+    def rehearse(self, rehearsal: Rehearsal) -> None:
+        """Raises CommandStuck."""
+        differences = self.differences
+        tasks = [each for each in differences.components if each.restarts.is_job and not each.restarts.serves]
+        running = {name_of(each) for each in differences.present.values() if at(each, "status", "active")}
+        ending = [each.name for each in tasks if each.is_awaited or each.name not in running]
+        rehearsal.kept_paths |= {(uid_of(each.pod), path) for each in self._prepared.moves for path in each.claims}
+        rehearsal.complete_jobs(self.namespace, ending)
+        rehearsal.mirror.awaits_deletion = lambda resource: resource.kind in WORKLOADS
+        copy = Stored(rehearsal.client, self.namespace, differences.application.labels)
+        switch = _CopySwitch(rehearsal)
+        steps = Steps(copy, differences, Output(), switch, Clock(lambda: switch.seconds, switch.sleep))
         try:
-            Follower(self._stored, self._output.show, self._output.warn, clock).run(components, self._start, seconds)
-            listed = self._await_addresses(clock)
-            self._remove_leftovers(seconds, only_obstacles=False)
+            steps.start()
+            steps.route()
+            steps.remove()
+        except Fault as fault:
+            raise CommandStuck(str(fault)) from None
         finally:
-            self._remove_unused_versions()
-        going_back.record_success(self._stored)
+            self._project.after = copy.own(*WORKLOADS, *ROUTES)
+
+    def review(self, report: PlanReport) -> PlanReport:
+        return self._project.complete(report)
+
+    def reword(self, report: PlanReport) -> PlanReport:
+        return self._project.reword(report)
+
+    def start(self, switch: Switch) -> None:
+        self._steps = Steps(self._stored, self.differences, self._output, switch, Clock(sleep=switch.sleep))
+        self._steps.start()
+
+    def route(self, switch: Switch) -> None:
+        self._steps.route()
+
+    def remove(self, switch: Switch) -> None:
+        self._steps.remove()
         self._warn_of_unused_claims()
-        return listed
-
-    def _await_addresses(self, clock: Clock) -> dict[str, list[str]]:
-        addresses = Addresses(self._stored, self._output.warn, clock)
-        return {each.title: addresses.of(each) for each in self._application.components}
-
-    def _remove_leftovers(self, seconds: float, only_obstacles: bool) -> None:
-        """A renamed service must not run beside its predecessor, on the same volume or port. Any other service that
-        has left the file stays until the new release works."""
-        wanted = set(map(reference_to, self._application.objects()))
-        leftovers = [
-            each
-            for each in self._stored.own(*WORKLOADS, *ROUTES)
-            if "deletionTimestamp" in each["metadata"]
-            or (reference_to(each) not in wanted and service_of(each) not in self._inactive)
-        ]
-        if only_obstacles:
-            names = {each.name for each in self._components.values()}
-            harmless = {name_of(each) for each in leftovers if _holds_nothing(each)} - names
-            leftovers = [each for each in leftovers if service_of(each) not in harmless]
-        stop_workloads(
-            self._stored, [each for each in leftovers if each["kind"] in WORKLOADS], self._output.show, seconds
-        )
-        self._stored.delete(each for each in leftovers if each["kind"] in ROUTES)
-
-    def _find_changes(self) -> None:
-        for component in self._components.values():
-            workload = component.workload
-            names = [self._components[each.title].name for each in component.dependencies]
-            workload["metadata"].setdefault("annotations", {})[DEPENDS_ON] = " ".join(names)
-            present = self._present.get(reference_to(workload))
-            if component.restarts.is_job:
-                workload["metadata"]["annotations"][JOB_DIGEST] = short_id(json.dumps(workload["spec"], sort_keys=True))
-            if present is None or self._differs(component, present):
-                self._replaced.add(component.title)
-        changed = set(self._replaced)
-        for component in self._components.values():
-            present = self._present.get(reference_to(component.workload))
-            if present and component.restarts.is_job and self._must_run_again(component, present, changed):
-                self._replaced.add(component.title)
-
-    def _differs(self, component: Component, present: Object) -> bool:
-        """Whether it needs new containers. This also sets the time of its last restart in a Deployment."""
-        workload = component.workload
-        follows_restart = any(each.restart and each.title in self._replaced for each in component.dependencies)
-        if component.restarts.is_job:
-            digest = (present["metadata"].get("annotations") or {}).get(JOB_DIGEST)
-            return follows_restart or digest != workload["metadata"]["annotations"][JOB_DIGEST]
-        restarted_at = (present["spec"]["template"]["metadata"].get("annotations") or {}).get(RESTARTED_AT)
-        if restarted_at := datetime.now(UTC).isoformat() if follows_restart else restarted_at:
-            component.template["metadata"].setdefault("annotations", {})[RESTARTED_AT] = restarted_at
-        _, result = self._stored.write(workload, dry_run=True)
-        return bool(result["spec"]["template"] != present["spec"]["template"])
-
-    def _must_run_again(self, component: Component, job: Object, changed: set[str]) -> bool:
-        """A Job that has ended runs again if it failed, is a server, or if anything around it may have changed.
-
-        So does a suspended one, such as an undo brings back, because it would never end.
-        """
-        status = job.get("status") or {}
-        ends = {each["type"] for each in status.get("conditions") or () if each["status"] == "True"}
-        if "Complete" not in ends:
-            return bool(ends & {"Failed", "FailureTarget"} or job["spec"].get("suspend"))
-        related = self._dependencies_of(component.title)
-        related |= {title for title in self._components if component.title in self._dependencies_of(title)}
-        reads_host_files = any("hostPath" in each for each in component.template["spec"].get("volumes", ()))
-        has_new_volume = any(each["kind"] == CLAIM and name_of(each) in component.claims for each in self._new)
-        return bool(related & changed) or reads_host_files or has_new_volume or component.restarts.serves
-
-    def _dependencies_of(self, title: str) -> set[str]:
-        """Also the indirect ones."""
-        reached: set[str] = set()
-        pending = [title]
-        while pending:
-            new = {each.title for each in self._components[pending.pop()].dependencies} - reached
-            reached |= new
-            pending += new
-        return reached
-
-    def _start(self, component: Component) -> bool:
-        stored = self._stored
-        present = self._present.get(reference_to(component.workload))
-        is_replaced = component.title in self._replaced
-        if component.restarts.is_job and present and is_replaced:
-            if (present.get("status") or {}).pop("active", 0):  # Removing it keeps the next call from warning again.
-                self._output.warn(f"{component.title} is still running, and is stopped for its new version")
-            stored.delete([present])
-            if stored.remaining([present]):
-                return False
-        for item in component.routes:
-            stored.write(item)
-        action = "updating" if is_replaced else "unchanged"
-        if not component.restarts.is_job:
-            before, after = stored.write(component.workload)
-            action = "updating" if before and before["spec"] != after["spec"] else action
-        elif is_replaced:
-            stored.create(component.workload)
-            action = "running again"
-        if not is_replaced:  # The cause may be gone, and the node would try again only after minutes.
-            stored.delete(pod for pod in stored.pods() if service_of(pod) == component.name and is_backing_off(pod))
-        self._output.show(component.title, action if present else "creating")
-        return True
-
-    def _remove_unused_versions(self) -> None:
-        stored = self._stored
-        users = [*stored.own(*WORKLOADS), *stored.replica_sets(), *stored.pods()]
-        stored.delete(unused_versions(stored.own(*DATA), users))
-
-    def _warn_of_hidden_data(self) -> None:
-        workloads = self._stored.own(*WORKLOADS)
-        release = Release(
-            components=self._application.components,
-            replaced=[each for each in workloads if service_of(each) not in self._inactive],
-            untouched=[each for each in workloads if service_of(each) in self._inactive],
-            claims=self._stored.own(CLAIM),
-            new_claims=self._new_claims(),
-        )
-        self.hidden_data = find_hidden_data(release)
-        for _, text in self.hidden_data:
-            self._output.warn(text)
-
-    def _new_claims(self) -> list[str]:
-        return [name_of(each) for each in self._new if each["kind"] == CLAIM]
-
-    def _unused_claims(self) -> list[Object]:
-        """None while a profile is inactive, because its services may use any of them."""
-        used = {name for each in self._components.values() for name in each.claims}
-        return [] if self._inactive else [each for each in self._stored.own(CLAIM) if name_of(each) not in used]
 
     def _warn_of_unused_claims(self) -> None:
         """A renamed volume starts empty, and its user should learn where the data is."""
-        for claim in self._unused_claims():
-            command = f"knarr delete pvc {name_of(claim)} -n {self._stored.namespace}"
+        application = self.differences.application
+        used = {name for each in (*application.components, *application.inactive) for name in each.claims}
+        for workload in self._stored.own(*WORKLOADS):
+            volumes = workload["spec"]["template"]["spec"].get("volumes") or ()
+            used |= {at(each, "persistentVolumeClaim", "claimName") for each in volumes}
+        for name in (name_of(each) for each in self._stored.own(CLAIM) if name_of(each) not in used):
             self._output.warn(
-                f"no service uses the volume {name_of(claim)}, which keeps its files."
-                f" To use them again, mount it under that name. To delete them, run `{command}`"
+                f"no service uses the volume {name}, which keeps its files. To use them again, mount it under that"
+                f" name. To delete them, run `knarr delete pvc {name} -n {self.namespace}`"
             )
 
+    def title(self, ref: ObjectRef) -> str:
+        if ref.kind == CLAIM:
+            return f"the volume {ref.name}"
+        service = self._service_of(ref)
+        return self._project.titles.get(service, service) or str(ref)
 
-def _holds_nothing(item: Object) -> bool:
-    """Whether it is a workload without ports and lasting volumes."""
-    if item["kind"] not in WORKLOADS:
+    def position(self, ref: ObjectRef) -> str:
+        """The line of the key that has changed, if it is only one, and else that of the service."""
+        if (component := self._components.get(self._service_of(ref))) is None:
+            return ""
+        differences = self.differences
+        before = [each for each in differences.present.values() if service_of(each) == component.name]
+        after = [differences.accepted.get(reference_to(each), each) for each in (component.workload, *component.routes)]
+        keys = changed_keys(before, [*after, *component.names]) if before and not component.restarts.is_job else []
+        if ref.kind in ("Service", "Ingress") and len(keys) != 1:
+            keys = changed_keys([], [each for each in component.routes if (each["kind"], name_of(each)) == ref[1::2]])
+        path = keys[0].split()[0].split(".") if len(keys) == 1 else []
+        return position_of(self._request.project.files, component.title, path)
+
+    def _service_of(self, ref: ObjectRef) -> str:
+        items = (*self.differences.objects(), *self.differences.leaving)
+        return next((service_of(each) for each in items if (each["kind"], name_of(each)) == (ref.kind, ref.name)), "")
+
+    def must_complete(self, job: Object) -> bool:
+        """`start` has waited for those that others need. The rest may be servers."""
         return False
-    spec = item["spec"]["template"]["spec"]
-    has_data = any(each.keys() & {"persistentVolumeClaim", "hostPath"} for each in spec.get("volumes") or ())
-    has_ports = any(port.get("name") for port in spec["containers"][0].get("ports") or ())
-    return not (has_data or has_ports or spec.get("hostNetwork"))
+
+    def is_migration(self, job: Object) -> bool:
+        component = self._components.get(name_of(job))
+        return component is not None and not component.restarts.serves
+
+    def may_go_back(self, workload: Object) -> bool:
+        """A one-off service has no `failure_action`. It follows the changed services that wait for it."""
+        if (component := self._components.get(name_of(workload))) is None:
+            return False
+        deciding = self._replaced_dependents(component) if component.restarts.is_job else [component]
+        return bool(deciding) and all(self._failure_action(each) == "rollback" for each in deciding)
+
+    def must_stay(self, workload: Object) -> bool:
+        component = self._components.get(name_of(workload))
+        return component is not None and self._failure_action(component) == "pause"
+
+    def _replaced_dependents(self, component: Component) -> list[Component]:
+        components = self.differences.components
+        replaced = (each for each in components if each.title in self.differences.replaced and not each.restarts.is_job)
+        return [each for each in replaced if component.title in dependencies_of(components, [each.title])]
+
+    def _failure_action(self, component: Component) -> str | None:
+        keys = self._request.project.config["services"][component.title]
+        action: str | None = at(keys, "deploy", "update_config", "failure_action")
+        return action
+
+
+class _CopySwitch:
+    """A plan's copy has no containers that a gate could try, and no time passes in its steps."""
+
+    seconds_left = math.inf
+
+    def __init__(self, rehearsal: Rehearsal) -> None:
+        self._mirror = rehearsal.mirror
+        self.seconds = 0.0
+
+    def gated(self, item: Object) -> Object:
+        return item
+
+    def check(self, workloads: Sequence[Object]) -> None:
+        """The plan's report has the pods that cannot start."""
+
+    def sleep(self, seconds: float) -> None:
+        finish(self._mirror.sleep(seconds))
+        self.seconds += _IDLE_SLEEP_SECONDS if self._mirror.idle_sleeps else 0.0

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
-from knarr.client import resources
-from knarr.client.wire import finish
-from knarr.compose import progress
+from knarr.client import resources, wire
+from knarr.compose import progress, silent_nodes
 from knarr.compose.component import SETTLE_SECONDS, Component
 from knarr.compose.progress import Progress
 from knarr.compose.restarts import HEALTHY, STARTED
 from knarr.compose.stored import RESOURCES, WORKLOADS, Stored
 from knarr.diagnosis import Diagnosis, diagnose
 from knarr.kits.objects import Object, name_of
+from knarr.releasing.errors import Fault
+from knarr.releasing.problems import Clock
 
 POLL_SECONDS: Final = 0.4
 #: If no container of a service runs for this long, `why` decides whether that is a fault or only slow.
@@ -28,53 +27,72 @@ HEALTH_SLACK_SECONDS: Final = 15.0
 Show = Callable[[str, str], None]  # Prints a service's name and its state.
 
 
-class Failure(Exception):
-    """An object of the project does not work."""
+class PartOfSwitch(Protocol):
+    """The part of a release's `Switch` that `up` uses."""
 
-    def __init__(self, message: str, item: Object, *, is_timeout: bool = False) -> None:
-        super().__init__(message)
-        self.item = item
-        self.is_timeout = is_timeout  # It may only be slow.
+    @property
+    def seconds_left(self) -> float: ...
 
+    def gated(self, item: Object) -> Object: ...
 
-@dataclass(frozen=True, slots=True)
-class Clock:
-    now: Callable[[], float] = time.monotonic
-    sleep: Callable[[float], None] = time.sleep
+    def check(self, workloads: Sequence[Object]) -> None: ...
 
 
 def why(stored: Stored, item: Object) -> Diagnosis:
-    return finish(diagnose(stored.client, RESOURCES[item["kind"]], name_of(item), stored.namespace))
+    return wire.finish(diagnose(stored.client, RESOURCES[item["kind"]], name_of(item), stored.namespace))
 
 
 class Follower:
-    def __init__(self, stored: Stored, show: Show, warn: Callable[[str], None], clock: Clock) -> None:
+    def __init__(
+        self, stored: Stored, show: Show, warn: Callable[[str], None], switch: PartOfSwitch, clock: Clock
+    ) -> None:
         self._stored = stored
         self._show = show
         self._warn = warn
+        self._switch = switch
         self._clock = clock
         self._states: dict[str, Progress] = {}
         self._active_at: dict[str, float] = {}  # when each service last had a running container, or was examined
         self._first_seen: dict[str, float] = {}  # by the id of a running container
-        self._stopped: set[str] = set()
+        self._skipped: set[str] = set()
+        self._required: set[str] = set()
 
-    def run(self, components: Sequence[Component], start: Callable[[Component], bool], seconds: float) -> None:
-        """start: returns False if it must be called again later. Raises Failure, ApiError."""
-        deadline = self._clock.now() + seconds
+    def skip(self, title: str) -> None:
+        """Let nothing wait for this service."""
+        self._skipped.add(title)
+        self._states[title] = Progress("", met=frozenset([STARTED, HEALTHY]), is_done=True)
+
+    def require_running(self, title: str) -> None:
+        """It has run until now, so it is no one-off task, and the exit code 0 is a failure too."""
+        self._required.add(title)
+
+    def is_done(self, title: str) -> bool:
+        return title in self._states and self._states[title].is_done
+
+    def run(
+        self, components: Sequence[Component], start: Callable[[Component], bool], finish: Callable[[Component], None]
+    ) -> None:
+        """start: returns False if it must be called again later. finish: gets a service when it works.
+
+        Raises Fault, ApiError."""
         while True:
             for each in components:
                 if each.title not in self._states and self._may_start(each, components) and start(each):
                     self._states[each.title] = Progress("")
                     self._active_at[each.title] = self._clock.now()
-            self._observe([each for each in components if each.title in self._states.keys() - self._stopped])
-            unfinished = [each for each in components if not self._states.get(each.title, Progress("")).is_done]
-            if not unfinished:
+            unfinished = [each for each in components if not self.is_done(each.title)]
+            self._observe([each for each in components if each.title in self._states.keys() - self._skipped])
+            finished = [each for each in unfinished if self.is_done(each.title)]
+            for each in finished:
+                finish(each)
+            if not (waiting := [each for each in components if not self.is_done(each.title)]):
                 return
-            if self._clock.now() >= deadline:
-                first = unfinished[0]
-                message = f"{first.title} is not ready after {seconds:.0f} s; --timeout waits longer"
-                raise Failure(message, first.workload, is_timeout=True)
-            self._clock.sleep(POLL_SECONDS)
+            if self._switch.seconds_left <= 0:
+                state = self._states.get(waiting[0].title, Progress("")).text or "waiting"
+                message = f"{waiting[0].title} is not ready in time ({state})"
+                raise Fault(message, waiting[0].workload, "if it is only slow, give it more time with --timeout")
+            if not finished:
+                self._clock.sleep(POLL_SECONDS)
 
     def _may_start(self, component: Component, components: Sequence[Component]) -> bool:
         awaited = {each.title: each.condition for each in component.dependencies}
@@ -94,10 +112,12 @@ class Follower:
         workloads = {(each["kind"], name_of(each)): each for each in self._stored.own(*WORKLOADS)}
         replica_sets = self._stored.replica_sets()
         pods = self._stored.pods()
+        cut_off = silent_nodes.cut_off_pods(self._stored, pods)
+        pods = [each for each in pods if each not in cut_off]
         for component in components:
             workload = workloads.get((component.workload["kind"], component.name))
             if workload is None:
-                raise Failure(f"{component.title} was deleted meanwhile", component.workload)
+                raise Fault(f"{component.title} was deleted meanwhile", component.workload)
             if component.restarts.is_job:
                 state = self._of_job(component, workload, pods)
             else:
@@ -105,8 +125,16 @@ class Follower:
             earlier = self._states[component.title].text
             if state.text not in (earlier, progress.STARTING) and (earlier or not state.is_done):
                 self._show(component.title, state.text)
-            self._states[component.title] = self._stop(component) if state.has_exited else state
+            self._states[component.title] = state
             self._check(component, state)
+            if state.has_exited:
+                self._stop(component)
+        self._switch.check([each.workload for each in components if self._must_work(each)])
+
+    def _must_work(self, component: Component) -> bool:
+        """A task's own result is known here, with its exit code. A new service without `restart` may be a task too."""
+        restarts = component.restarts
+        return not restarts.is_job and (restarts.is_stated or component.title in self._required)
 
     def _of_job(self, component: Component, job: Object, pods: Sequence[Object]) -> Progress:
         """A task that nothing waits for may be a worker that never ends."""
@@ -123,30 +151,29 @@ class Follower:
             self._warn(f"{component.title} is still running, and nothing waits for it; `{command}` tells how it ends")
         return state
 
-    def _stop(self, component: Component) -> Progress:
+    def _stop(self, component: Component) -> None:
         """Docker would not start it again, and a Deployment would do so for ever."""
         self._stored.patch(component.workload, {"spec": {"replicas": 0}})
-        self._stopped.add(component.title)
+        self.skip(component.title)
         self._warn(f'{component.title} is stopped, but may have run twice. Add `restart: "no"` if it is a one-off task')
-        return Progress("stopped", met=frozenset([STARTED, HEALTHY]), is_done=True)
 
     def _age(self, container_id: str) -> float:
         return self._clock.now() - self._first_seen[container_id]
 
     def _check(self, component: Component, state: Progress) -> None:
-        """Raises Failure."""
+        """Raises Fault."""
         now = self._clock.now()
         for container_id in state.running:
             self._first_seen.setdefault(container_id, now)
-        if state.has_failed:
-            raise Failure(f"{component.title} {state.text}", component.workload)
+        if state.has_failed or (state.has_exited and component.title in self._required):
+            raise Fault(f"{component.title} {state.text}", component.workload)
         health_seconds = component.health_seconds_max + HEALTH_SLACK_SECONDS
         if component.health_seconds_max and any(self._age(each) > health_seconds for each in state.unready):
-            raise Failure(f"{component.title} is unhealthy", component.workload)
+            raise Fault(f"{component.title} is unhealthy", component.workload)
         wanted = component.workload["spec"].get("replicas", 1)
         if state.is_done or state.unready or len(state.running) >= wanted or state.is_restarting:
             self._active_at[component.title] = now
         elif now - self._active_at[component.title] >= STALL_SECONDS:
             self._active_at[component.title] = now
             if why(self._stored, component.workload).status == "unhealthy":
-                raise Failure(f"{component.title} cannot start", component.workload)
+                raise Fault(f"{component.title} cannot start", component.workload)

@@ -9,7 +9,7 @@ from knarr.compose.service import IngressClass, Target
 ON_A_NODE = Target(is_known=True, node="node-0", ingress=IngressClass("traefik", is_built_in=True))
 
 
-def project(services, written=None, inactive=(), variables=None, **sections):
+def project(services, written=None, inactive=(), variables=None, files=(), **sections):
     """written: the services as the file has them, if variables have changed them."""
     defaults = {"image": "web:1", "restart": "always", "networks": {"default": None}}
     services = {name: defaults | copy.deepcopy(keys) for name, keys in services.items()}
@@ -18,7 +18,7 @@ def project(services, written=None, inactive=(), variables=None, **sections):
     }
     volumes = {name: {"name": f"shop_{name}"} for name in named if name}
     config = {"name": "shop", "services": services, "volumes": volumes, "networks": {"default": {}}} | sections
-    return Project(config, config | {"services": written or services}, frozenset(inactive), variables)
+    return Project(config, config | {"services": written or services}, frozenset(inactive), variables, files=files)
 
 
 def application(services, target=ON_A_NODE, **rest):

@@ -1,13 +1,14 @@
 """Goal: `up` tells slow from broken, and never calls a service done too early. Method: prepared objects, and a clock
 that the test moves."""
 
-import itertools
 from types import SimpleNamespace
 
 import pytest
-from knarr.compose import addresses, progress, waiting
+from knarr.compose import progress, waiting
+from knarr.releasing.errors import Fault
+from knarr.releasing.problems import Clock
 
-from tests.unit.compose.projects import component, port
+from tests.unit.compose.projects import component
 
 RUNNING = {"containerID": "c", "ready": True, "state": {"running": {}}}
 UNREADY = RUNNING | {"ready": False}
@@ -20,7 +21,7 @@ def child(owner, uid, **rest):
 
 
 def pod(owner, container, phase="Running"):
-    return child(owner, "pod", status={"phase": phase, "containerStatuses": [container]})
+    return child(owner, "pod", spec={}, status={"phase": phase, "containerStatuses": [container]})
 
 
 def exited(code, restarts):
@@ -79,7 +80,7 @@ def test_a_running_job_is_waited_for_only_if_another_service_needs_its_end(is_aw
     assert state.is_done == is_done and "service_completed_successfully" not in state.met
 
 
-def follow(monkeypatch, keys, pods, verdict, workload=None):
+def follow(monkeypatch, keys, pods, verdict, workload=None, has_run=False):
     """Returns the failure, or None, with the time, the patches and the warnings."""
     record = SimpleNamespace(now=0.0, patches=[], warnings=[], failure=None)
     stored = SimpleNamespace(
@@ -90,10 +91,20 @@ def follow(monkeypatch, keys, pods, verdict, workload=None):
         patch=lambda _, patch: record.patches.append(patch),
     )
     monkeypatch.setattr(waiting, "why", lambda *_: SimpleNamespace(status=verdict))
-    clock = waiting.Clock(lambda: record.now, lambda _: setattr(record, "now", record.now + 1))
+    switch = SimpleNamespace(seconds_left=500, check=lambda _: None)
+
+    def sleep(_):
+        record.now += 1
+        switch.seconds_left -= 1
+
+    follower = waiting.Follower(
+        stored, lambda *_: None, record.warnings.append, switch, Clock(lambda: record.now, sleep)
+    )
+    if has_run:
+        follower.require_running("web")
     try:
-        waiting.Follower(stored, lambda *_: None, record.warnings.append, clock).run([component(keys)], bool, 500)
-    except waiting.Failure as failure:
+        follower.run([component(keys)], bool, bool)
+    except Fault as failure:
         record.failure = str(failure)
     return record
 
@@ -103,7 +114,7 @@ def follow(monkeypatch, keys, pods, verdict, workload=None):
     [
         (CHECKED, [pod("set-2", UNREADY)], "unhealthy", "web is unhealthy", 51),
         ({}, [pod("set-2", {}, "Pending")], "unhealthy", "web cannot start", 30),
-        ({}, [pod("set-2", {}, "Pending")], "progressing", "web is not ready after 500 s; --timeout waits longer", 500),
+        ({}, [pod("set-2", {}, "Pending")], "progressing", "web is not ready in time (starting)", 500),
     ],
 )
 def test_a_slow_service_gets_its_time_and_a_broken_one_does_not(monkeypatch, keys, pods, verdict, failure, seconds):
@@ -117,25 +128,12 @@ def test_a_service_without_a_restart_policy_is_stopped_when_it_succeeds(monkeypa
     assert 'Add `restart: "no"`' in record.warnings[0]
 
 
+def test_a_service_that_has_run_until_now_fails_if_it_exits_with_0(monkeypatch):
+    record = follow(monkeypatch, {"restart": None}, [pod("set-2", exited(0, 1))], "unhealthy", has_run=True)
+    assert (record.failure, record.patches) == ("web exited with code 0", [])
+
+
 def test_a_task_that_nothing_waits_for_is_watched_for_a_while_and_then_named(monkeypatch):
     job = child("", "job", kind="Job")
     record = follow(monkeypatch, {"restart": "no"}, [pod("job", RUNNING)], "healthy", job)
     assert (record.failure, record.now) == (None, 30) and "is still running" in record.warnings[0]
-
-
-@pytest.mark.parametrize(
-    ("keys", "outcome"),
-    [
-        ({"ports": [port(80)]}, "a port of web does not answer yet"),
-        ({"x-knarr": {"host": "a.example", "port": 80}}, "web does not answer on the `port` of its `x-knarr`"),
-    ],
-)
-def test_a_port_where_nothing_listens_is_reported(monkeypatch, keys, outcome):
-    monkeypatch.setattr(addresses, "why", lambda *_: SimpleNamespace(status="unhealthy"))
-    stored = SimpleNamespace(pods=list, find=lambda *_: None)
-    said = []
-    try:
-        addresses.Addresses(stored, said.append, waiting.Clock(itertools.count().__next__, bool)).of(component(keys))
-    except waiting.Failure as failure:
-        said.append(str(failure))
-    assert len(said) == 1 and said[0].startswith(outcome)

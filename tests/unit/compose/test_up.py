@@ -2,26 +2,28 @@
 Method: a control plane in this process, with hollow nodes."""
 
 import itertools
-import time
 
 import pytest
 from knarr import Cluster
-from knarr.cli.compose.up import _explain
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
-from knarr.compose import going_back, removal
+from knarr.compose import removal, waiting
+from knarr.compose.convert import convert
 from knarr.compose.names import PART_OF, reference_to
-from knarr.compose.progress import revision_of
-from knarr.compose.service import Target
-from knarr.compose.stored import DATA, RESOURCES, Stored
-from knarr.compose.up import Output, Up
-from knarr.compose.waiting import Clock, Failure, why
-from knarr.conventions.rollouts import ROLLBACK_ON_FAILURE, ROLLED_BACK
+from knarr.compose.preparation import Prepared, check_project
+from knarr.compose.request import Output, Request, selected_part
+from knarr.compose.stored import RESOURCES, WORKLOADS, Stored
+from knarr.compose.up import Up
 from knarr.kits.objects import name_of
+from knarr.planning.errors import PlanError
+from knarr.releasing import preparing
+from knarr.releasing.change import Options
+from knarr.releasing.errors import ReleaseFailed
+from knarr.releasing.transaction import release
 
 from tests.support.polling import eventually
-from tests.unit.compose.projects import after, application, bind, volume
+from tests.unit.compose.projects import ON_A_NODE, after, application, port, project, volume
 
 NAMESPACES = (f"shop-{number}" for number in itertools.count())
 COMPLETED = "service_completed_successfully"
@@ -49,22 +51,44 @@ class Session:
     def show(self, title, state):
         self.lines.append(f"{title} {state}")
 
-    def up(self, services, inactive=(), directory=None, **rest):
+    def up(self, services, named=(), *, directory=None, with_dependencies=True, accept=(), **rest):
         """Returns what it did to each service, in order."""
         self.lines = []
-        run = Up(self.stored, application(services, **rest), inactive, Output(self.show, self.warnings.append))
-        run.check(directory)
-        run.run(120, Clock(sleep=lambda _: time.sleep(0.02)))
+        whole = project(services, **rest)
+        request = Request(project=whole, services=named, directory=directory, with_dependencies=with_dependencies)
+        selected = selected_part(convert(whole, ON_A_NODE), request, set(map(name_of, self.stored.own(*WORKLOADS))))
+        check_project(self.stored, request, selected)
+        self.change = Up(self.stored, Prepared(selected), request, Output(self.show, self.warnings.append))
+        release(self.stored.client, self.change, Options(timeout_seconds=120, watch_seconds=0, accept=accept))
         actions = ("creating", "updating", "unchanged", "running again", "removed")
         return [line for line in self.lines if line.endswith(actions)]
+
+    def hidden_data(self):
+        return [text for _, text in self.change.differences.hidden_data]
+
+    def images(self):
+        workloads = self.stored.own("Deployment")
+        return {name_of(each): each["spec"]["template"]["spec"]["containers"][0]["image"] for each in workloads}
 
     def objects(self, *kinds):
         return sorted(map(reference_to, self.stored.own(*kinds or RESOURCES)))
 
 
 @pytest.fixture
-def session(cluster):
+def planning_session(cluster, monkeypatch):
+    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.02)
     return Session(cluster)
+
+
+@pytest.fixture
+def session(planning_session, monkeypatch):
+    """Its releases make no plan, which would start a process each time."""
+
+    def refuse(*_, **__):
+        raise PlanError("this test makes none")
+
+    monkeypatch.setattr(preparing, "rehearse", refuse)
+    return planning_session
 
 
 def shop(release="1", code=0):
@@ -100,11 +124,10 @@ def test_each_release_migrates_first_and_an_unchanged_project_is_left_alone(sess
 def test_a_failed_migration_leaves_the_earlier_release_running_and_is_repeated(session):
     session.up(shop())
     for _ in range(2):
-        with pytest.raises(Failure, match="migrate exited with code 3"):
+        with pytest.raises(ReleaseFailed, match="migrate exited with code 3"):
             session.up(shop("2", code=3))
         assert "migrate running again" in session.lines
     assert "web:1" in str(session.stored.find("Deployment", "web"))
-    assert going_back.undo_commands(session.stored) == []
 
 
 def test_a_task_that_came_back_suspended_runs_again(session):
@@ -138,17 +161,21 @@ NOT_KEPT = ". What it writes to /var/db is not kept"
         ([], [GONE + NOT_KEPT]),
     ],
 )
-def test_up_warns_if_a_service_no_longer_mounts_its_data(session, volumes, warnings):
+def test_up_notices_if_a_service_no_longer_mounts_its_data(session, volumes, warnings):
     session.up({"db": {"scale": 0, "volumes": [volume("data", "/var/db")]}})
     session.up({"db": {"scale": 0, "volumes": volumes}})
-    assert [each for each in session.warnings if not each.startswith("no service uses")] == warnings
+    assert session.hidden_data() == warnings
 
 
-def test_a_volume_that_is_renamed_after_down_causes_a_warning(session):
+def test_a_volume_that_is_renamed_after_down_stops_the_release_unless_that_is_accepted(planning_session):
+    session = planning_session
     session.up({"db": {"scale": 0, "volumes": [volume("data")]}})
     removal.down(session.stored, None, session.show, 120)
-    session.up({"db": {"scale": 0, "volumes": [volume("renamed")]}})
-    assert session.warnings[0] == "the volume renamed starts empty, and nothing is copied from the volume data"
+    renamed = {"db": {"scale": 0, "volumes": [volume("renamed")]}}
+    with pytest.raises(ReleaseFailed, match="renamed starts empty, and nothing is copied from the volume data"):
+        session.up(renamed)
+    assert session.objects() == ["persistentvolumeclaim/data"]
+    assert session.up(renamed, accept=["data-hidden"]) == ["db creating"]
 
 
 def test_an_inactive_profile_hides_no_renamed_volume_and_its_own_volume_is_left_out(session):
@@ -156,55 +183,84 @@ def test_an_inactive_profile_hides_no_renamed_volume_and_its_own_volume_is_left_
     tool = {"scale": 0, "volumes": [volume("data"), volume("tools", "/tools")]}
     session.up(kept | {"db": {"scale": 0, "volumes": [volume("data")]}, "tool": tool})
     session.up(kept | {"store": {"scale": 0, "volumes": [volume("renamed")]}}, inactive=["tool"])
-    assert session.warnings == ["the volume renamed starts empty, and nothing is copied from the volume data"]
+    assert session.hidden_data() == ["the volume renamed starts empty, and nothing is copied from the volume data"]
 
 
-def test_the_way_back_leads_to_what_last_worked_and_its_values_are_kept(session):
-    def release(password, code):
-        services = {
-            "web": SERVER | {"environment": {"PW": password}},
-            "last": task(code) | after("service_healthy", "web"),
-        }
-        return session.up(services, written={"web": SERVER, "last": {}})
-
-    release("first", 0)
-    for password in ("second", "third"):
-        with pytest.raises(Failure):
-            release(password, 1)
-    command = f"knarr rollout undo deployment/web --to-revision=1 -n {session.stored.namespace}"
-    assert going_back.undo_commands(session.stored) == [command]
-    assert len(session.objects(*DATA)) == 3
-    release("first", 0)
-    assert len(session.objects(*DATA)) == 3 and going_back.undo_commands(session.stored) == []
+def failing_last(image, **keys):
+    """A release that fails after `web` has got its new version."""
+    last = task(0 if image == "web:1" else 1) | after("service_healthy", "web") | {"expose": ["80"]}
+    return {"web": SERVER | {"image": image} | keys, "last": last}
 
 
-def test_a_failed_release_offers_only_one_way_back(session, capsys):
-    session.up({"web": SERVER | {"deploy": {"update_config": {"order": "start-first"}}}})
-    web = session.stored.find("Deployment", "web")
-    unschedulable = {"spec": {"nodeSelector": {"no": "node"}}}
-    session.stored.patch(web, {"spec": {"progressDeadlineSeconds": 1, "template": unschedulable}})
-    eventually(lambda: all(each in str(why(session.stored, web)) for each in ("knarr undo", "knarr rollout undo")))
-    refusal = _explain(session.stored, Failure("web does not start", web))
-    printed = capsys.readouterr().err
-    assert "the last edit" in printed and "undo" not in printed
-    assert refusal.hint.count("knarr rollout undo") == 1
+def test_a_failed_release_takes_back_all_services_ports_and_values(session):
+    good = failing_last("web:1", environment={"PW": "first"}, ports=[port(80, 18080)]) | {"old": SERVER}
+    session.up(good, written={"web": SERVER, "last": {}, "old": {}})
+    before = session.objects()
+    bad = failing_last("web:2", environment={"PW": "second"}, ports=[port(80, 18081)]) | {"new": SERVER}
+    with pytest.raises(ReleaseFailed, match="last exited with code 1") as raised:
+        session.up(bad, written={"web": SERVER, "last": {}, "new": {}})
+    assert raised.value.state == "taken-back"
+    eventually(lambda: session.objects() == before)
+    assert session.images() == {"web": "web:1", "old": "web:1"}
+    assert session.stored.find("Service", "web-ports")["spec"]["ports"][0]["port"] == 18080
 
 
-def test_a_failed_service_is_rolled_back_only_if_its_file_asks_for_that(session):
-    """A selector that no node matches stands for a release that does not work."""
-    rolls_back = SERVER | {"deploy": {"update_config": {"failure_action": "rollback"}}}
-    session.up({"web": rolls_back})
-    good = session.stored.find("Deployment", "web")
-    assert not going_back.roll_back(session.stored, good, Clock()), "there is no earlier version"
-    session.stored.patch(good, {"spec": {"template": {"spec": {"nodeSelector": {"no": "node"}}}}})
-    eventually(lambda: revision_of(session.stored.find("Deployment", "web")) == "2")
-    assert going_back.roll_back(session.stored, good, Clock(now=lambda: 0, sleep=lambda _: time.sleep(0.02)))
-    assert session.stored.find("Deployment", "web")["spec"] == good["spec"]
-    assert going_back.undo_commands(session.stored) == []
-    session.up({"web": SERVER})
-    assert not {ROLLBACK_ON_FAILURE, ROLLED_BACK} & {
-        *session.stored.find("Deployment", "web")["metadata"]["annotations"]
-    }
+@pytest.mark.parametrize(
+    ("action", "has_migration", "image"),
+    [(None, True, "web:2"), ("rollback", True, "web:1"), (None, False, "web:1"), ("pause", False, "web:2")],
+)
+def test_failure_action_decides_whether_a_release_goes_back(session, action, has_migration, image):
+    def services(image):
+        keys = {"deploy": {"update_config": {"failure_action": action}}}
+        if has_migration:
+            return failing_last(image, **keys, **after(COMPLETED, "migrate")) | {"migrate": task()}
+        return failing_last(image, **keys)
+
+    session.up(services("web:1"))
+    with pytest.raises(ReleaseFailed) as raised:
+        session.up(services("web:2"))
+    assert session.images() == {"web": image}
+    assert ("knarr undo" in raised.value.hint) == (image == "web:2")
+
+
+def test_a_failure_names_the_file_and_the_line(session, tmp_path):
+    file = tmp_path / "compose.yaml"
+    file.write_text("services:\n  web: {}\n  last:\n    image: web:1\n")
+    with pytest.raises(ReleaseFailed, match=f"^{file}, line 3: last exited with code 1"):
+        session.up(failing_last("web:2"), files=[file])
+
+
+def test_named_services_bring_their_dependencies_and_leave_the_others_alone(session):
+    def services(image):
+        server = SERVER | {"image": image}
+        proxy = server | after("service_started", "web", restart=True)
+        return {"db": server, "web": server | after("service_healthy", "db"), "proxy": proxy, "other": server}
+
+    assert session.up(services("web:1"), ["web"]) == ["db creating", "web creating"]
+    session.up(services("web:1") | {"gone": SERVER})
+    assert session.up(services("web:2"), ["web"], with_dependencies=False) == ["web updating"]
+    assert session.up(services("web:3"), ["web"]) == ["db updating", "web updating", "proxy updating"]
+    assert session.images() == {"db": "web:3", "web": "web:3", "proxy": "web:3", "other": "web:1", "gone": "web:1"}
+
+
+def test_a_named_task_runs_again(session):
+    session.up(shop())
+    assert session.up(shop(), ["migrate"]) == ["db unchanged", "migrate running again"]
+
+
+def test_a_port_keeps_its_name_when_a_site_is_added(session):
+    published = SERVER | {"ports": [port(80, 18082)]}
+    session.up({"web": published})
+    with_site = {"web": published | {"x-knarr": {"host": "named.example"}}}
+    metadata = {"name": "traefik"}
+    finish(
+        session.stored.client.create(
+            resources.INGRESS_CLASSES, {"metadata": metadata, "spec": {"controller": "a.example/b"}}
+        )
+    )
+    for _ in range(2):
+        assert session.up(with_site) == ["web unchanged"]
+    assert session.stored.find("Service", "web-http")["spec"]["ports"][0]["targetPort"] == "tcp-18082"
 
 
 def test_a_change_by_hand_is_reverted_but_a_restart_is_not(session):
@@ -284,17 +340,26 @@ def test_a_refusal_changes_nothing(cluster, session, services, sections, message
     assert name_of(session.stored.find("Service", "foreign")) == "foreign"
 
 
-def test_a_bind_mount_does_not_move_to_another_node(session, tmp_path):
-    services = {"db": {"scale": 0, "volumes": [bind(tmp_path)]}}
-    session.up(services)
-    with pytest.raises(Refusal, match=f"db has its data in {tmp_path} on the node node-0, and this is node-1"):
-        session.up(services, target=Target(is_known=True, node="node-1"))
+@pytest.mark.parametrize(
+    ("held", "order"),
+    [
+        ({"scale": 0, "volumes": [volume("data")]}, ["old", "new"]),
+        ({"ports": [port(80, 18083, host_ip="127.0.0.1")]}, ["old", "new"]),
+        ({"ports": [port(80, 18084)]}, ["new", "old"]),
+    ],
+)
+def test_a_renamed_service_stays_until_the_migration_has_passed(session, held, order):
+    def services(name, code):
+        return {name: SERVER | held, "migrate": task(code), "web": SERVER | after(COMPLETED, "migrate")}
 
-
-def test_a_renamed_service_leaves_its_volume_before_its_successor_starts(session):
-    store = {"scale": 0, "volumes": [volume("data")]}
-    session.up({"web": SERVER, "old": store})
-    assert session.up({"web": SERVER, "new": store}) == ["old removed", "web unchanged", "new creating"]
+    session.up(services("old", 0))
+    uid = session.stored.find("Deployment", "old")["metadata"]["uid"]
+    with pytest.raises(ReleaseFailed, match="migrate exited"):
+        session.up(services("new", 1))
+    assert session.stored.find("Deployment", "old")["metadata"]["uid"] == uid
+    done = [each for each in session.up(services("new", 0)) if each.startswith(("old", "new"))]
+    assert [each.split()[0] for each in done] == order
+    assert not [name for name in session.objects() if "old" in name]
 
 
 def test_a_server_that_has_ended_starts_again(cluster, session):
@@ -336,3 +401,36 @@ def test_what_would_fail_only_later_is_refused_first(cluster, session, keys, mes
     with pytest.raises(Refusal, match=message):
         session.up({"web": SERVER | keys})
     assert session.lines == []
+
+
+def test_a_silent_node_holds_up_only_the_services_that_need_it(monkeypatch):
+    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.02)
+    with Cluster() as cluster:
+        (lost,) = cluster.add_nodes(1)
+        session = Session(cluster)
+        local = SERVER | {"ports": [port(80, 18085, host_ip="127.0.0.1")]}
+        session.up({"worker": SERVER, "idle": SERVER, "local": local})
+        cluster._nodes.running.fail(1)
+        (other,) = cluster.add_nodes(1)
+        silent = {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}
+        finish(session.stored.client.patch(resources.NODES, lost, silent, subresource="status"))
+        eventually(lambda: not any(each["status"].get("readyReplicas") for each in session.stored.own("Deployment")))
+        session.up({"worker": SERVER | {"image": "web:2"}, "idle": SERVER, "local": local})
+        nodes = {name_of(each).partition("-")[0]: each["spec"]["nodeName"] for each in session.stored.pods()}
+        assert nodes == {"worker": other, "idle": other, "local": lost}
+        assert session.warnings[-1].startswith("local is down, and the release goes on without it")
+        with pytest.raises(Refusal, match=f"local can run only on the node {lost}"):
+            session.up({"worker": SERVER, "idle": SERVER, "local": local | {"image": "web:2"}})
+
+
+@pytest.mark.parametrize(
+    ("keys", "strategy"),
+    [
+        ({}, "RollingUpdate"),
+        ({"volumes": [volume("data")]}, "Recreate"),
+        ({"deploy": {"update_config": {"order": "stop-first"}}}, "Recreate"),
+    ],
+)
+def test_a_service_that_another_depends_on_starts_first_unless_it_has_data(keys, strategy):
+    api, worker = application({"api": keys, "worker": after("service_started", "api")}).components
+    assert [each.workload["spec"]["strategy"]["type"] for each in (api, worker)] == [strategy, "Recreate"]

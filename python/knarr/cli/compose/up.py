@@ -2,86 +2,143 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
 from knarr.cli.compose.shared import TIMEOUT, always, project_in_cluster, say, show, warn
 from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
+from knarr.planning.harm_types import check_acceptable
 
 if TYPE_CHECKING:
     from knarr.compose.reader import Selection
-    from knarr.compose.stored import Stored
-    from knarr.compose.waiting import Failure
+    from knarr.releasing.change import Rollback
+
+#: The same as for any release. Importing that would slow down `--help`.
+_WATCH_SECONDS: Final = 10
+
+
+class _Result(NamedTuple):
+    """addresses: by the services' titles. down: the services that could not run, and that the release left alone."""
+
+    project: str
+    namespace: str
+    addresses: dict[str, list[str]]
+    down: list[str]
+    has_published_ports: bool
+
+
+def _split_accepted(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> list[str]:
+    names = [name for each in values for name in each.split(",")]
+    try:
+        check_acceptable(names)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    return names
 
 
 @click.command()
-@click.argument("services", metavar="", nargs=-1)
+@click.argument("services", metavar="[SERVICE]...", nargs=-1)
+@click.option("--no-deps", is_flag=True, help="Only the named services, without those that they depend on.")
+@click.option("--pull", type=click.Choice(["always", "missing", "never"]), help="Instead of each pull_policy.")
+@click.option(
+    "--watch",
+    type=click.IntRange(0),
+    default=_WATCH_SECONDS,
+    metavar="SECONDS",
+    show_default=True,
+    help="How long the new version must keep working.",
+)
+@click.option(
+    "--rollback",
+    type=click.Choice(["safe", "always", "never"]),
+    default="safe",
+    show_default=True,
+    help="When a failed release is taken back. safe: unless it may have changed data.",
+)
+@click.option("--accept", metavar="HARMS", multiple=True, callback=_split_accepted, help="Go on despite these.")
+@click.option("--remove-orphans", is_flag=True, help="Remove services even if a file of the last `up` is left out.")
 @TIMEOUT
-@always("-d", "--detach", "--build", "--wait", "--remove-orphans")
+@always("-d", "--detach", "--build", "--wait")
 @click.pass_obj
-def up(given: tuple[Selection, str], services: tuple[str, ...], timeout: int) -> None:
-    """Build, start or update the project, and wait until it works.
+def up(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: Any) -> None:
+    """Build, start or update the project, and check that it works. If not, take the release back.
 
-    It changes only what differs, and removes the services that have left the file. Volumes always stay."""
-    from knarr.compose import images
-    from knarr.compose.convert import convert
-    from knarr.compose.reader import read_project
-    from knarr.compose.target import data_directory, examine
-    from knarr.compose.up import Output, Up
-    from knarr.compose.waiting import Clock, Failure
-
-    if services:
-        raise click.UsageError("`up` takes no service: it updates those that have changed. Profiles select services.")
-    selection, namespace = given
-    project = read_project(selection)
-    with project_in_cluster(project.name, namespace) as stored:
-        data_dir = data_directory(open_session().kubeconfigs)
-        application = convert(project, examine(stored.client, project, data_dir))
-        for warning in application.warnings:
-            warn(warning)
-        width = max(len(each.title) for each in application.components)
-        output = Output(lambda title, state: show(title.ljust(width), state), warn)
-        host = images.building_host(application.components, stored.client.connection, data_dir)
-        run = Up(stored, application, project.inactive, output)
-        run.check(selection.naming_directory())
-        run.warn_of_deleted_volumes(stored.client)
-        if host:
-            images.build_images(host, application.components, output.show, say)
-        try:
-            addresses = run.run(timeout, Clock())
-        except Failure as failure:
-            raise _explain(stored, failure) from None
-    click.echo(f"{project.name} is up, in the namespace {stored.namespace}")
-    for title, own in addresses.items():
+    It changes only what differs, and removes the services that have left the file. Volumes always stay.
+    With SERVICE, it leaves the other services alone."""
+    if flags["no_deps"] and not services:
+        raise click.UsageError("--no-deps needs a service")
+    result = bring_up(*given, services, **flags)
+    subject = f"{', '.join(services)} of {result.project}" if services else result.project
+    verb = "are" if len(services) > 1 else "is"
+    exception = f", except for {', '.join(result.down)}" if result.down else ""
+    click.echo(f"{subject} {verb} up{exception}, in the namespace {result.namespace}")
+    width = max(map(len, result.addresses))
+    for title, own in result.addresses.items():
         for address in own:
             click.echo(f"{title.ljust(width)}  {address}")
-    if any(item["spec"].get("type") == "LoadBalancer" for each in application.components for item in each.routes):
+    if result.has_published_ports:
         say("Use these addresses on this machine too: published ports are not on localhost.")
 
 
-def _explain(stored: Stored, failure: Failure) -> Refusal:
-    """Print what `why` says, roll back if the file asks for it, and return the error with the way back."""
-    from knarr.client.errors import NotFound
-    from knarr.compose.going_back import WORKING_TEMPLATE, roll_back, undo_commands, without_undo_commands
-    from knarr.compose.waiting import Clock, why
+def bring_up(
+    selection: Selection,
+    namespace: str,
+    services: Sequence[str],
+    timeout: int,
+    *,
+    no_deps: bool = False,
+    pull: str | None = None,
+    watch: int = 0,
+    rollback: Rollback = "safe",
+    accept: Collection[str] = (),
+    remove_orphans: bool = False,
+) -> _Result:
+    """It prints only to standard error. Raises Refusal."""
+    from knarr.compose.addresses import Addresses
+    from knarr.compose.preparation import prepare
+    from knarr.compose.reader import read_project
+    from knarr.compose.request import Output, Request
+    from knarr.compose.target import data_directory
+    from knarr.compose.up import Up
+    from knarr.releasing.change import Options
+    from knarr.releasing.errors import ReleaseFailed
+    from knarr.releasing.problems import Clock
+    from knarr.releasing.transaction import release
 
-    try:
-        say(f"\n{without_undo_commands(why(stored, failure.item))}\n")
-    except NotFound:
-        say("")
-    problem = str(failure)
-    if not failure.is_timeout and roll_back(stored, failure.item, Clock()):
-        problem += ", and is being rolled back to its last working version"
-    hint = "correct the cause, and run the command again"
-    if commands := undo_commands(stored):
-        hint += ". To go back to what last worked, which undoes no change to data, run:\n  " + "\n  ".join(commands)
-        hint += (
-            "\n  If you have also changed published ports or removed services, run `up` with the earlier files instead"
+    project = read_project(selection, services)
+    request = Request(
+        project=project,
+        services=services,
+        with_dependencies=not no_deps,
+        directory=selection.naming_directory(),
+        pull=pull,
+        removes_orphans=remove_orphans,
+    )
+    width = max(map(len, project.config.get("services") or ()), default=0)
+    output = Output(lambda title, state: show(title.ljust(width), state), warn, say)
+    options = Options(
+        timeout_seconds=timeout, watch_seconds=watch, accept=accept, rollback=rollback, say=say, warn=warn
+    )
+    with project_in_cluster(project.name, namespace) as stored:
+        prepared = prepare(stored, request, data_directory(open_session().kubeconfigs), output, seconds=timeout)
+        change = Up(stored, prepared, request, output)
+        try:
+            release(stored.client, change, options)
+        except ReleaseFailed as failure:
+            for text in failure.details:
+                say(f"\n{text}\n")
+            raise Refusal(failure.message, failure.hint) from None
+        components = prepared.application.components
+        addresses = Addresses(stored, warn, Clock())
+        return _Result(
+            project=project.name,
+            namespace=stored.namespace,
+            addresses={each.title: addresses.of(each) for each in components},
+            down=list(change.differences.stranded),
+            has_published_ports=any(
+                item["spec"].get("type") == "LoadBalancer" for each in components for item in each.routes
+            ),
         )
-    elif any(WORKING_TEMPLATE in each["metadata"]["labels"] for each in stored.own("Deployment")):
-        hint += ". The services that are still in the file have their earlier version"
-    else:
-        hint += ". `knarr compose down` removes the project, and keeps its volumes"
-    return Refusal(problem, hint)

@@ -1,0 +1,182 @@
+"""Compares a project with what the cluster runs, and gives its objects their final form. It changes nothing."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Final
+
+from knarr.cluster.refusal import Refusal
+from knarr.compose import bind_directories, checks, handover, identity
+from knarr.compose.component import Component
+from knarr.compose.hidden_data import Release, find_hidden_data
+from knarr.compose.names import object_name, reference_to
+from knarr.compose.placement.decision import place
+from knarr.compose.preparation import Prepared
+from knarr.compose.removal import CLAIM, DEPENDS_ON
+from knarr.compose.request import Request, dependencies_of
+from knarr.compose.stored import DATA, ROUTES, WORKLOADS, Stored, service_of
+from knarr.compose.versions import choose_versions
+from knarr.kits.objects import Object, annotations_of, at, is_terminating, name_of
+from knarr.kits.system.paths import short_id
+
+RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
+#: On a Job: a digest of the spec that it was created from. The server adds labels, so specs cannot be compared.
+JOB_DIGEST: Final = "knarr.dev/spec-digest"
+
+
+class Differences:
+    """Raises Refusal, ApiError.
+
+    present: the project's workloads and routes in the cluster, by their references.
+    is_partial: whether services run that the user has not named.
+    new: the claims, and the versions of Secrets and ConfigMaps, that do not exist yet.
+    leaving: the workloads and routes that have left the file, or are being deleted.
+    replaced: the titles of the services that get new containers.
+    stranded: for each unchanged service that cannot run now, why not.
+    accepted: the result of each object's dry run, by its reference. Empty if the namespace is missing.
+    """
+
+    def __init__(self, stored: Stored, prepared: Prepared, request: Request) -> None:
+        self._stored = stored
+        self._images = prepared.images
+        self._request = request
+        self.application = application = prepared.application
+        self.components = application.components
+        titles = {*request.project.config["services"], *request.project.inactive}
+        self.untouched = {object_name(each) for each in titles - {each.title for each in self.components}}
+        self.has_namespace = checks.has_namespace(stored)
+        self.placements = place(stored, application)
+        live = stored.own(*WORKLOADS, *ROUTES)
+        self.present = {reference_to(each): each for each in live if not is_terminating(each)}
+        self.is_partial = bool(request.services) and any(service_of(each) in self.untouched for each in live)
+        self.new = checks.missing_claims(stored, application)
+        self._finish_objects()
+        self.leaving = [each for each in live if self._is_leaving(each)]
+        self.replaced: set[str] = set()
+        self.accepted: dict[str, Object] = {}
+        self._find_replaced()
+        self.stranded = dict(self._find_stranded())
+        if self.has_namespace:
+            self.accepted = self.check_accepted(stored)
+        self.hidden_data = self._find_hidden_data(live)
+
+    def present_of(self, item: Object) -> Object | None:
+        return self.present.get(reference_to(item))
+
+    def objects(self) -> list[Object]:
+        """Those that `up` writes, apart from `new`."""
+        own = (item for each in self.components for item in (*each.names, each.workload, *each.routes))
+        return [self.application.policy, *own]
+
+    def new_claims(self) -> list[str]:
+        return [name_of(each) for each in self.new if each["kind"] == CLAIM]
+
+    def check_accepted(self, stored: Stored) -> dict[str, Object]:
+        """It needs the namespace. Raises Refusal, ApiError."""
+        accepted = checks.check_accepted(stored, self.new, self.objects())
+        checks.check_pods_admitted(stored, [each for each in self.components if each.title in self.replaced])
+        return accepted
+
+    def _finish_objects(self) -> None:
+        request = self._request
+        origin = {identity.DIRECTORY: str(request.directory or "")} | identity.files_annotation(request.project.files)
+        policy = self.application.policy
+        earlier = annotations_of(self.present_of(policy)) if request.services else {}
+        policy["metadata"]["annotations"] = origin | {key: earlier[key] for key in origin.keys() & earlier.keys()}
+        versions = self._stored.own(*DATA)
+        for each in self.components:
+            self.new += choose_versions(each, versions)
+            handover.keep_port_names(each, self.present)
+            names = " ".join(object_name(other.title) for other in each.dependencies)
+            each.workload["metadata"].setdefault("annotations", {})[DEPENDS_ON] = names
+        for item in (*self.new, *self.objects()):
+            item["metadata"]["namespace"] = self._stored.namespace
+
+    def _is_leaving(self, item: Object) -> bool:
+        """With named services, only their own objects go."""
+        if service_of(item) in self.untouched:
+            return False
+        if self._request.services and service_of(item) not in {each.name for each in self.components}:
+            return False
+        return is_terminating(item) or reference_to(item) not in set(map(reference_to, self.objects()))
+
+    def _find_replaced(self) -> None:
+        for component in self.components:
+            present = self.present_of(component.workload)
+            must_restart = bind_directories.have_changed(component.workload, present)
+            must_restart |= any(each.restart and each.title in self.replaced for each in component.dependencies)
+            earlier = self._earlier_form(component) if present and not must_restart else None
+            if present and earlier and not self._differs(earlier, present, must_restart):
+                component.workload = earlier.workload
+            elif self._differs(component, present, must_restart):
+                self.replaced.add(component.title)
+        changed = set(self.replaced)
+        for component in self.components:
+            present = self.present_of(component.workload)
+            if present and component.restarts.is_job and self._must_run_again(component, present, changed):
+                self.replaced.add(component.title)
+
+    def _earlier_form(self, component: Component) -> Component | None:
+        """The component with the placement and the image's name that it runs with, which are no reason to restart."""
+        earlier = self.placements.earlier_form(component)
+        return (self._images and self._images.earlier_form(earlier or component)) or earlier
+
+    def _differs(self, component: Component, present: Object | None, must_restart: bool) -> bool:
+        """Whether it needs new containers. This also sets a Job's digest, and the time of a Deployment's restart."""
+        workload = component.workload
+        if component.restarts.is_job:
+            digest = short_id(json.dumps(workload["spec"], sort_keys=True))
+            workload["metadata"]["annotations"][JOB_DIGEST] = digest
+            return must_restart or annotations_of(present).get(JOB_DIGEST) != digest
+        if present is None:
+            return True
+        restarted_at = annotations_of(present["spec"]["template"]).get(RESTARTED_AT)
+        if restarted_at := datetime.now(UTC).isoformat() if must_restart else restarted_at:
+            component.template["metadata"].setdefault("annotations", {})[RESTARTED_AT] = restarted_at
+        result = checks.check_accepted(self._stored, [], [workload])[reference_to(workload)]
+        return bool(result["spec"]["template"] != present["spec"]["template"])
+
+    def _must_run_again(self, component: Component, job: Object, changed: set[str]) -> bool:
+        """A Job that has ended runs again if it failed, is a server, was named, or if anything around it may have
+        changed.
+
+        So does a suspended one, such as an undo brings back, because it would never end.
+        """
+        ends = {each["type"] for each in at(job, "status", "conditions") or () if each["status"] == "True"}
+        if "Complete" not in ends:
+            return bool(ends & {"Failed", "FailureTarget"} or job["spec"].get("suspend"))
+        related = dependencies_of(self.components, [component.title])
+        related |= {title for title in changed if component.title in dependencies_of(self.components, [title])}
+        reads_host_files = any("hostPath" in each for each in component.template["spec"].get("volumes", ()))
+        has_new_volume = not set(self.new_claims()).isdisjoint(component.claims)
+        is_wanted = component.restarts.serves or component.title in self._request.services
+        return bool(related & changed) or reads_host_files or has_new_volume or is_wanted
+
+    def _find_stranded(self) -> Iterator[tuple[str, str]]:
+        for component in self.components:
+            obstacle = self.placements.of[component.title].obstacle
+            if not obstacle or component.workload["spec"].get("replicas") == 0:
+                continue
+            if component.title in self.replaced:
+                hint = (
+                    "nothing was changed; `knarr why` says what the node lacks. Or name the other services after `up`"
+                )
+                raise Refusal(obstacle, hint)
+            status = at(self.present_of(component.workload), "status") or {}
+            if not any(status.get(key) for key in ("readyReplicas", "ready", "succeeded")):
+                yield component.title, obstacle
+
+    def _find_hidden_data(self, live: list[Object]) -> list[tuple[Object, str]]:
+        """Each workload or claim, with its warning."""
+        names = {each.name for each in self.components} | set(map(service_of, self.leaving))
+        workloads = [each for each in live if each["kind"] in WORKLOADS]
+        release = Release(
+            components=self.components,
+            replaced=[each for each in workloads if service_of(each) in names],
+            untouched=[each for each in workloads if service_of(each) not in names],
+            claims=self._stored.own(CLAIM),
+            new_claims=self.new_claims(),
+        )
+        return find_hidden_data(release)

@@ -1,0 +1,37 @@
+"""Finds the line of a service, or of one of its keys, in the Compose files."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from knarr.codec import YamlError, yaml_nodes
+
+
+def position_of(files: Sequence[Path], title: str, keys: Sequence[str] = ()) -> str:
+    """Such as `compose.yaml, line 12`; "" if no file has the service itself, as with `include`.
+
+    keys: the path of a key within the service. The last file that sets it counts, or the first that has the service."""
+    found = [(lines, file) for file in files if len(lines := list(_lines(file, ["services", title, *keys]))) > 1]
+    if not found:
+        return ""
+    lines, file = max(reversed(found), key=lambda each: len(each[0]))
+    if len(lines) == 2:
+        lines, file = found[0]
+    name = os.path.relpath(file)
+    return f"{file if name.startswith('..') else name}, line {lines[-1]}"
+
+
+def _lines(file: Path, path: Sequence[str]) -> Iterator[int]:
+    """The line of each key of the path, as far as the file has them."""
+    try:
+        node = yaml_nodes(file.read_bytes())[0]
+    except (OSError, YamlError, IndexError):
+        return
+    for name in path:
+        entry = next((each for each in node.entries if each[0].text == name), None)
+        if entry is None:
+            return
+        key, node = entry
+        yield key.line

@@ -1,0 +1,43 @@
+"""Deals with the pods on nodes that do not respond. Such a pod never stops, so a release must not wait for it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from knarr.client.errors import Conflict, Forbidden, NotFound
+from knarr.client.protocol import Preconditions
+from knarr.client.resources import NODES, PODS
+from knarr.client.wire import finish
+from knarr.compose.stored import Stored
+from knarr.kits.objects import Object, condition, has_ended, is_ready, name_of, uid_of
+
+
+def cut_off_pods(stored: Stored, pods: Sequence[Object]) -> list[Object]:
+    """None of them, if the user may not read nodes. Raises ApiError."""
+    suspects = [each for each in pods if each["spec"].get("nodeName") and not is_ready(each) and not has_ended(each)]
+    silent = {name for name in {each["spec"]["nodeName"] for each in suspects} if _is_silent(stored, name)}
+    return [each for each in suspects if each["spec"]["nodeName"] in silent]
+
+
+def _is_silent(stored: Stored, node: str) -> bool:
+    try:
+        return bool(condition(finish(stored.client.get(NODES, node)), "Ready", "Unknown"))
+    except (Forbidden, NotFound):
+        return False
+
+
+def give_up(stored: Stored, pods: Sequence[Object]) -> list[Object]:
+    """Remove those without a volume at once, and return them. The others may still write. Raises ApiError.
+
+    The eviction would replace them within minutes too, and their node stops them when it returns."""
+    stateless = [pod for pod in pods if not any(map(_has_data, pod["spec"].get("volumes") or ()))]
+    for pod in stateless:
+        only_this = Preconditions(uid=uid_of(pod))
+        with suppress(NotFound, Conflict):
+            finish(stored.client.delete(PODS, name_of(pod), stored.namespace, grace_period=0, preconditions=only_this))
+    return stateless
+
+
+def _has_data(volume: Object) -> bool:
+    return "persistentVolumeClaim" in volume or "hostPath" in volume
