@@ -13,6 +13,8 @@ from knarr.cluster.config import load
 from knarr.cluster.hosts import backup_takeover, lost_host, membership
 from knarr.cluster.hosts.host_restore import HostRestore, Removal
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.status import master_status
+from knarr.cluster.status.volume_survey import VolumeSurvey
 from knarr.cluster.supervision import host_watch
 from knarr.cluster.volumes import masters, objects, runner, service
 from knarr.kits.system.programs import Ended
@@ -378,3 +380,12 @@ def test_the_supervisor_keeps_the_taken_backups_when_the_address_changes(world):
     world.config.save()
     host_watch.save_new_address(started, "127.0.0.2")
     assert load(started.data_dir).volume_backup_dir == world.config.volume_backup_dir
+
+
+def test_the_hint_for_a_master_that_is_down_restores_only_if_it_has_volumes(world):
+    world.add_claim()
+    survey = VolumeSurvey(world.config)
+    vars(survey).update(volumes=[world.volume()], nodes=world.api.all(NODES))
+    down = [{"name": name, "address": "", "problem": "no response"} for name in "ab"]
+    first, second = master_status.faults(down, survey.has_volumes)
+    assert "`knarr host remove a --restore`" in first.hint and "`knarr host remove b`" in second.hint
