@@ -83,6 +83,11 @@ class Lifecycle:
         """Start those that are stopped. As with Docker Compose, a task that has ended runs again."""
         self._bring_up(workloads, replaces=False, until_healthy=until_healthy)
 
+    def start_for(self, dependent: str, workloads: Sequence[Object]) -> None:
+        """Start what another container of this service needs. A task that has completed does not run again."""
+        wanted = [each for each in workloads if not is_condition_true(each, "Complete")]
+        self._bring_up(wanted, replaces=False, until_healthy=False, also_waiting=dependent)
+
     def restart(self, workloads: Sequence[Object]) -> None:
         self._check_grace(workloads)
         self._bring_up(workloads, replaces=True, until_healthy=False)
@@ -129,22 +134,26 @@ class Lifecycle:
                         finish(client.delete(resources.PODS, name_of(each), namespace, grace_period=seconds))
         return pods
 
-    def _bring_up(self, workloads: Sequence[Object], *, replaces: bool, until_healthy: bool) -> None:
+    def _bring_up(
+        self, workloads: Sequence[Object], *, replaces: bool, until_healthy: bool, also_waiting: str = ""
+    ) -> None:
         startable = [each for each in workloads if not _has_no_replicas(each)]
         for group in reversed(list(dependents_first(startable))):
             for each in group:
                 if replaces or is_stopped(each):
                     self._start_anew(each)
             for each in group:
-                conditions = self._awaited_conditions(each, startable) | ({HEALTHY} if until_healthy else set())
-                self._await_start(each, conditions)
-                self._show(self._title(each), "restarted" if replaces else "started" if is_stopped(each) else "running")
+                conditions = self._awaited_conditions(each, startable, also_waiting)
+                self._await_start(each, conditions | {HEALTHY} if until_healthy else conditions)
+                if replaces or is_stopped(each):
+                    self._show(self._title(each), "restarted" if replaces else "started")
 
-    def _awaited_conditions(self, workload: Object, starting: Sequence[Object]) -> set[str]:
+    def _awaited_conditions(self, workload: Object, starting: Sequence[Object], also_waiting: str) -> set[str]:
         """Without the file, the most that a dependent can have asked for."""
         terms = self._deployed.terms_of_dependents(name_of(workload))
         strictest = COMPLETED if is_condition_true(workload, "Complete") else HEALTHY
         dependents = [name_of(each) for each in starting if name_of(workload) in dependencies_of(each)]
+        dependents += [also_waiting] if also_waiting in terms else []
         return {terms.get(each, {}).get("condition", strictest) for each in dependents}
 
     def _start_anew(self, workload: Object) -> None:

@@ -11,6 +11,8 @@ from knarr.cli.compose.exec import exec_
 from knarr.cli.compose.lifecycle import restart, start, stop
 from knarr.cli.compose.logs import logs
 from knarr.cli.compose.ps import ps
+from knarr.cli.compose.pull import pull
+from knarr.cli.compose.run import run
 from knarr.cli.compose.shared import TIMEOUT, always, project_in_cluster, say, show, warn
 from knarr.cli.compose.up import up
 from knarr.cli.confirmation import confirm_on_terminal
@@ -78,7 +80,7 @@ def command(context: click.Context, /, namespace: str, data_dir: str | None, **f
     context.obj = Selection(**flags), namespace
 
 
-for _each in (up, ps, logs, exec_, restart, stop, start):
+for _each in (up, ps, logs, exec_, run, pull, restart, stop, start):
     command.add_command(_each)
 
 

@@ -1,0 +1,175 @@
+"""The Job of `compose run`: a service's container with another command. No Service selects it.
+
+The container first waits for a line from the client, because Kubernetes can only attach to one that runs already. What
+it printed before that would come from its log, which changes line ends and mixes in standard error.
+"""
+
+from __future__ import annotations
+
+import copy
+import re
+import secrets
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+from knarr.client.wire import finish
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import Say, wait_until
+from knarr.compose.component import Component
+from knarr.compose.deployed import container_status, is_running
+from knarr.compose.names import NAME, PART_OF, new_object, without_empty
+from knarr.compose.progress import owned_by
+from knarr.compose.stored import ONE_OFF, RESOURCES, Stored
+from knarr.compose.variables import escape
+from knarr.compose.versions import choose_versions
+from knarr.conventions.image_reports import ImageConfig
+from knarr.kits.deadline import Deadline
+from knarr.kits.objects import Object, at, has_ended, is_condition_true, name_of
+
+#: How long a Job stays after its end if no client removes it. Its log stays longer.
+_KEPT_SECONDS: Final = 60
+_SHELL: Final = "/bin/sh"
+_SHELL_VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_START_FAULTS: Final = (
+    *("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"),
+    *("CreateContainerError", "CreateContainerConfigError", "RunContainerError"),
+)
+
+
+class CannotStart(Refusal):
+    """The runtime could not start the container's first program."""
+
+
+def whole_command(container: Object, image: ImageConfig | None) -> list[str]:
+    """What the container runs, with the image's part filled in. Empty if that is unknown."""
+    if "command" in container:
+        return [*container["command"], *container.get("args", ())]
+    if image is None:
+        return []
+    return [*map(escape, image.entrypoint), *(container.get("args") or map(escape, image.command))]
+
+
+class OneOff:
+    """All methods raise ApiError. held_command: the container waits for the client, and then runs this."""
+
+    def __init__(
+        self, stored: Stored, component: Component, held_command: Sequence[str], *, stdin: bool, tty: bool
+    ) -> None:
+        self._stored = stored
+        self._component = copy.deepcopy(component)
+        self.name = f"{component.name}-run-{secrets.token_hex(3)}"
+        self._labels = {NAME: self.name, PART_OF: component.workload["metadata"]["labels"][PART_OF]}
+        self._labels[ONE_OFF] = component.name
+        self._job: Object | None = None
+        container = self._component.container
+        for key in ("ports", "readinessProbe", "stdin", "tty"):
+            container.pop(key, None)
+        if "sleep" in (at(container, "lifecycle", "preStop") or {}):  # No proxy has to drop it first.
+            del container["lifecycle"]["preStop"]
+        container |= without_empty(stdin=stdin, stdinOnce=stdin, tty=tty)
+        if held_command:
+            # Without a terminal, the end of the input means that the client has gone.
+            script = f'read -r _ {";" if tty else "&&"} exec "$@"'
+            container["command"] = [_SHELL, "-c", script, "sh", *self._restoring_variables(), *held_command]
+            container.pop("args", None)
+        #: What lets it go on. A terminal would echo a newline, but not Ctrl-D.
+        self.release = b"\x04" if tty else b"\n"
+
+    def _restoring_variables(self) -> list[str]:
+        """Some shells drop variables with names such as `discovery.type`."""
+        names = [each["name"] for each in self._component.container.get("env", ())]
+        hidden = (each["stringData"] for each in self._component.data if name_of(each).endswith("-env"))
+        names += [name for each in hidden for name in each]
+        odd = [f"{name}=$({name})" for name in names if not _SHELL_VARIABLE.fullmatch(name)]
+        return ["env", *odd] if odd else []
+
+    def _create_all(self) -> None:
+        """The Job is suspended until all that it owns exists."""
+        component = self._component
+        data = choose_versions(component, [])
+        template = component.template
+        template["metadata"]["labels"] = template["metadata"]["labels"] | self._labels
+        template["spec"]["restartPolicy"] = "Never"
+        spec = {"template": template, "backoffLimit": 0, "ttlSecondsAfterFinished": _KEPT_SECONDS, "suspend": True}
+        self._job = job = self._create(new_object("Job", self.name, self._labels, spec=spec))
+        owner = {"apiVersion": "batch/v1", "kind": "Job", "name": self.name, "uid": job["metadata"]["uid"]}
+        for item in (*data, *self._policies()):
+            metadata = {"name": name_of(item), "labels": self._labels, "ownerReferences": [owner]}
+            self._create(item | {"metadata": metadata})
+        self._stored.patch(job, {"spec": {"suspend": False}})
+
+    def _create(self, item: Object) -> Object:
+        return finish(self._stored.client.create(RESOURCES[item["kind"]], item, self._stored.namespace))
+
+    def _policies(self) -> list[Object]:
+        """A service that cannot reach the outside must not do so here either."""
+        specs = (each["spec"] for each in self._component.routes if each["kind"] == "NetworkPolicy")
+        own = {"podSelector": {"matchLabels": self._labels}, "policyTypes": ["Egress"]}
+        return [
+            new_object("NetworkPolicy", self.name, self._labels, spec=own | without_empty(egress=each.get("egress")))
+            for each in specs
+            if "Egress" in each["policyTypes"]
+        ]
+
+    @contextmanager
+    def existing(self, *, stays: bool = False) -> Iterator[None]:
+        """stays: whether it outlasts a block that succeeds."""
+        try:
+            self._create_all()
+            yield
+        except BaseException:
+            self._remove()
+            raise
+        if not stays:
+            self._remove()
+
+    def _remove(self) -> None:
+        if self._job is not None:
+            self._stored.delete([self._job])
+
+    def await_start(self, deadline: Deadline, say: Say) -> Object:
+        """Returns the pod, whose container runs or has ended. Raises Refusal."""
+
+        def pending() -> str:
+            pod = self._pod()
+            if pod is None:
+                return "it has no pod"
+            state = container_status(pod).get("state") or {}
+            fault = state.get("waiting") or state.get("terminated") or {}
+            if fault.get("reason") in (*_START_FAULTS, "StartError", "ContainerCannotRun"):
+                kind = CannotStart if _SHELL in fault.get("message", "") else Refusal
+                raise kind(f"{self._component.title} cannot start: {fault.get('message') or fault['reason']}")
+            if is_running(pod) or has_ended(pod):
+                return ""
+            scheduling = (each.get("message") for each in at(pod, "status", "conditions") or ())
+            return str(fault.get("reason") or next(filter(None, scheduling), "it is pending"))
+
+        hint = f"`knarr events -n {self._stored.namespace}` may say more"
+        wait_until(f"{self._component.title} to start", pending, deadline, hint, say)
+        return self._require_pod()
+
+    def await_exit_code(self) -> int:
+        """Raises Refusal if the container has gone without one."""
+
+        def ended() -> Object | None:
+            pod = self._require_pod()
+            state: Object | None = at(container_status(pod), "state", "terminated")
+            if state is None and has_ended(pod):
+                raise Refusal(f"{self.name} was stopped: {pod['status'].get('message', 'its pod has failed')}")
+            return state
+
+        wait_until("its end", lambda: "" if ended() else "it runs", Deadline(float("inf")), "")
+        return int((ended() or {})["exitCode"])
+
+    def _pod(self) -> Object | None:
+        job = self._stored.find("Job", self.name)
+        pods = owned_by(job, self._stored.pods()) if job else []
+        if not pods and (job is None or is_condition_true(job, "Failed")):
+            raise Refusal(f"{self.name} was removed before its command had ended")
+        return next(iter(pods), None)
+
+    def _require_pod(self) -> Object:
+        if (pod := self._pod()) is None:
+            raise Refusal(f"the pod of {self.name} was removed before its command had ended")
+        return pod
