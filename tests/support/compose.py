@@ -45,4 +45,4 @@ def write_files(directory: Path, files: dict[str, str]) -> Path:
 
 def knarr_compose(directory: Path, *arguments: str, prefix: tuple[str, ...] = (), **environment: str) -> Done:
     command = ("env", f"--chdir={directory}", KNARR, "compose", *arguments)
-    return run(*prefix, *command, timeout=600, **({"PATH": search_path()} | environment))
+    return run(*prefix, *command, stdin="", timeout=600, **({"PATH": search_path()} | environment))

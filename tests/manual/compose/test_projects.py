@@ -1,15 +1,17 @@
 """Goal: a project behaves alike under Docker Compose and under knarr. Method: both get the steps of each file in
 projects/, on hosts of their own, and must give the results that it names.
 
-A step is one of: `write` (files), `up` (`works` or `fails`), `down` (flags), or `run` with `prints`. `run` is a shell
-script for the container of the service `in`, or for the host, whose address is in $HOST. `once` says that its first
-result counts.
+A step is `write` (files), `up` (`works` or `fails`), `down` (flags), `crash` (services), or `run` with `prints`.
+`run` is a shell script for the container of the service `in`, or for the host, whose address is in $HOST and whose
+Compose command is $COMPOSE. `once` says that its first result counts. After its steps, each project is crashed and
+updated, and the steps marked `lasting` must hold after both.
 """
 
 from __future__ import annotations
 
-import json
-from contextlib import ExitStack
+import os
+import signal
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -17,14 +19,12 @@ import yaml
 
 from tests.cluster.agent.dockerd import Dockerd
 from tests.manual.compose.images import write_images
-from tests.support.clusters import Done, eventually, logs, run
-from tests.support.compose import knarr_compose, write_files
+from tests.support.clusters import KNARR, Done, eventually, logs, run
+from tests.support.compose import OLDEST, knarr_compose, search_path, write_files
 from tests.support.hosts import HostCluster, hosts
-from tests.support.programs import ROOT
+from tests.support.programs import printed_path, program
 
 PROJECTS = sorted(Path(__file__).with_name("projects").glob("*.yaml"))
-# Later releases build only with the plugin buildx, and need a newer Engine than Debian 12's.
-COMPOSE_FOR_DOCKER = "2.26.1"
 
 
 def succeed(done: Done) -> str:
@@ -36,22 +36,21 @@ class Docker:
     def __init__(self, stack: ExitStack, netns: str, address: str, _directory: Path, archives: list[Path]) -> None:
         self.address = address
         self.prefix = ("nsenter", f"--net=/run/netns/{netns}")
-        self._program = succeed(run("sh", ROOT / "tests/programs/get.sh", "docker-compose", COMPOSE_FOR_DOCKER)).strip()
+        # Later releases build only with the plugin buildx, and need a newer Engine than Debian 12's.
+        self.program = str(printed_path("tests/programs/get.sh", "docker-compose", OLDEST))
         self._engine = Dockerd(netns=netns)
         stack.callback(self._engine.remove)
         self._engine.start()
+        self.environment = {"DOCKER_HOST": self._engine.endpoint, "DOCKER_BUILDKIT": "0"}
         for archive in archives:
             succeed(run("docker", "--host", self._engine.endpoint, "load", "--input", archive))
 
     def compose(self, directory: Path, *arguments: str) -> Done:
-        command = ("env", f"--chdir={directory}", self._program, *arguments)
-        return run(*command, stdin="", DOCKER_HOST=self._engine.endpoint, DOCKER_BUILDKIT="0")
+        command = ("env", f"--chdir={directory}", self.program, *arguments)
+        return run(*command, stdin="", **self.environment)
 
     def up(self, directory: Path, *flags: str) -> Done:
         return self.compose(directory, *flags, "up", "--detach", "--build", "--remove-orphans")
-
-    def execute(self, directory: Path, service: str, script: str) -> Done:
-        return self.compose(directory, "exec", "-T", service, "sh", "-c", script)
 
 
 class Knarr:
@@ -61,7 +60,9 @@ class Knarr:
         self.prefix = self._cluster.prefix
         storage = directory / "storage.conf"
         storage.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{directory}/b"\nrunroot = "{directory}/run"\n')
-        self._environment = {
+        self.program = f"{KNARR} compose"
+        self.environment = {
+            "PATH": search_path(),
             "KUBECONFIG": str(self._cluster.kubeconfig),
             "CONTAINERS_STORAGE_CONF": str(storage),
             "BUILDAH_ISOLATION": "chroot",
@@ -71,23 +72,15 @@ class Knarr:
         assert self._cluster.up().code == 0, logs(self._cluster)
         for archive in archives:
             succeed(self._cluster.knarr("image", "load", archive))
-            succeed(run("buildah", "pull", f"oci-archive:{archive}", **self._environment))
+            succeed(run("buildah", "pull", f"oci-archive:{archive}", **self.environment))
 
     def compose(self, directory: Path, *arguments: str) -> Done:
-        done = knarr_compose(directory, *arguments, prefix=self.prefix, **self._environment)
+        done = knarr_compose(directory, *arguments, prefix=self.prefix, **self.environment)
         print(f"$ knarr compose {' '.join(arguments)}\n{done.err}{done.out}")
         return done
 
     def up(self, directory: Path, *flags: str) -> Done:
         return self.compose(directory, *flags, "up")
-
-    def execute(self, directory: Path, service: str, script: str) -> Done:
-        namespace = f"--namespace={directory.name}"
-        selector = f"--selector=app.kubernetes.io/name={service.replace('_', '-')}"
-        listed = json.loads(self._cluster.ok("get", "pods", namespace, selector, "-o", "json"))["items"]
-        pods = [each["metadata"]["name"] for each in listed if each["status"]["phase"] == "Running"]
-        assert pods, f"{service} has no running pod"
-        return self._cluster.kubectl("exec", namespace, pods[0], "--", "sh", "-c", script)
 
 
 @pytest.fixture(scope="module")
@@ -102,12 +95,38 @@ def side(request, tmp_path_factory, archives):
         yield request.param(stack, netns, address, tmp_path_factory.mktemp("side"), archives)
 
 
+def execute(side, directory, service, script):
+    return side.compose(directory, "exec", "-T", service, "sh", "-c", script)
+
+
+def services(side, directory, state):
+    return succeed(side.compose(directory, "--profile=*", "ps", "--all", "--services", "--status", state)).split()
+
+
+def crash(side, directory, service):
+    """Kill the processes of one container from outside, as the kernel would. They share a mount namespace."""
+    namespace = succeed(execute(side, directory, service, "stat -L -c %i /proc/self/ns/mnt"))
+    assert int(namespace) != os.stat("/proc/self/ns/mnt").st_ino
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "ns/mnt").stat().st_ino == int(namespace):
+                os.kill(int(process.name), signal.SIGKILL)
+
+
+def await_outcome_of_crash(side, directory, service):
+    eventually(
+        lambda: service in services(side, directory, "exited") or execute(side, directory, service, "true").code == 0,
+        seconds=120,
+    )
+
+
 def take_step(side, directory, step):
     def prints_it():
         if "in" in step:
-            done = side.execute(directory, step["in"], step["run"])
+            done = execute(side, directory, step["in"], step["run"])
         else:
-            done = run(*side.prefix, "env", f"--chdir={directory}", "sh", "-c", step["run"], HOST=side.address)
+            variables = {"HOST": side.address, "COMPOSE": side.program, **side.environment}
+            done = run(*side.prefix, "env", f"--chdir={directory}", "sh", "-c", step["run"], stdin="", **variables)
         assert done.out.strip() == str(step["prints"]).strip(), f"{step['run']}: {done.err}"
         return True
 
@@ -118,17 +137,44 @@ def take_step(side, directory, step):
         assert {True: "works", False: "fails"}[done.code == 0] == step["up"], done.err
     elif "down" in step:
         succeed(side.compose(directory, "down", *step["down"]))
+    elif "crash" in step:
+        for service in step["crash"]:
+            crash(side, directory, service)
     elif step.get("once"):
         prints_it()
     else:
         eventually(prints_it, seconds=60)
 
 
+def crash_and_update(side, directory, steps):
+    """Each container crashes, and then each service gets a new variable. `up` follows both, and the lasting steps."""
+    last_up = [each for each in steps if "up" in each][-1]
+    lasting = [each | {"once": False} for each in steps if each.get("lasting")]
+    assert lasting, "the project must say what outlasts a crash and an update"
+    take_step(side, directory, last_up)
+    running = services(side, directory, "running")
+    take_step(side, directory, {"crash": running})
+    for service in running:
+        await_outcome_of_crash(side, directory, service)
+    for step in (last_up | {"flags": ["--profile=*"]}, *lasting):
+        take_step(side, directory, step)
+    listed = run("env", f"--chdir={directory}", program("docker-compose"), "--profile=*", "config", "--services")
+    update = {"services": {title: {"environment": {"UPDATED": "yes"}} for title in succeed(listed).split()}}
+    write_files(directory, {"update.yaml": yaml.safe_dump(update)})
+    files = [each for each in ("compose.yaml", "compose.override.yaml", "update.yaml") if (directory / each).exists()]
+    take_step(side, directory, last_up | {"flags": ["--profile=*", *(f"--file={each}" for each in files)]})
+    updated = [{"in": each, "run": "echo $UPDATED", "prints": "yes"} for each in running if last_up["up"] == "works"]
+    for step in (*updated, *lasting):
+        take_step(side, directory, step)
+
+
 @pytest.mark.parametrize("project", PROJECTS, ids=lambda path: path.stem)
-def test_a_project_behaves_as_its_steps_say(side, project, tmp_path):
+def test_a_project_behaves_as_its_steps_say_also_after_a_crash_and_an_update(side, project, tmp_path):
     directory = tmp_path / project.stem
+    steps = yaml.safe_load(project.read_text())
     try:
-        for step in yaml.safe_load(project.read_text()):
+        for step in steps:
             take_step(side, directory, step)
+        crash_and_update(side, directory, steps)
     finally:
         side.compose(directory, "--profile=*", "down", "--volumes", "--remove-orphans")

@@ -16,6 +16,6 @@
 - {in: app, run: cat /www/index.html; touch /www/x || echo ' refused', prints: second refused}
 - write: {app.conf: two}
 - up: works
-- {in: app, run: cat /etc/app.conf, prints: two}
+- {in: app, run: cat /etc/app.conf, prints: two, lasting: true}
 - down: [--volumes]
-- {run: cat state/file, prints: written}
+- {run: cat state/file, prints: written, lasting: true}

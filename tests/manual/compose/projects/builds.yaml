@@ -17,10 +17,11 @@
         plain: {image: own, pull_policy: never, restart: always, depends_on: [app], entrypoint: [sh, -c, "trap exit TERM; sleep 9999 & wait"]}
 - up: works
 - {in: app, run: cat /color /tmp/argument /src/word; touch /tmp/mark, prints: "green\ngiven\nfirst"}
-- {in: plain, run: cat /color; ls /tmp, prints: green}
+- {in: plain, run: cat /color; ls /tmp, prints: green, lasting: true}
 - write: {notes: ignored}
 - up: works
 - {in: app, run: ls /tmp | xargs, prints: argument mark, once: true}
 - write: {word: second}
 - up: works
 - {in: app, run: cat /src/word; ls /tmp, prints: secondargument}
+- {in: app, run: cat /src/word, prints: second, lasting: true}

@@ -23,4 +23,5 @@
 - up: works
 - {in: changed, run: echo $LEVEL; ls /tmp, prints: 2, once: true}
 - {in: kept, run: ls /tmp, prints: mark, once: true}
-- {in: kept, run: ping -c 1 -W 1 dropped >/dev/null || echo gone, prints: gone}
+- {in: kept, run: ping -c 1 -W 1 dropped >/dev/null || echo gone, prints: gone, lasting: true}
+- {in: changed, run: echo $LEVEL, prints: 2, lasting: true}

@@ -17,3 +17,4 @@
 - write: {state/allowed: ""}
 - up: works
 - {run: xargs <state/log, prints: task task app}
+- {in: app, run: head -n 3 /state/log | xargs, prints: task task app, lasting: true}

@@ -18,7 +18,7 @@
             - {type: volume, source: plain, target: /srv/plain, volume: {nocopy: true}}
       volumes: {data: , plain: }
 - up: works
-- {in: app, run: id -u; id -g, prints: "1234\n5678"}
+- {in: app, run: id -u; id -g, prints: "1234\n5678", lasting: true}
 - in: app
   run: cd /data && stat -c '%n %u:%g %a' . deep/file && stat -c %h hard && cat link && ls -A . /srv/plain | xargs
   prints: ". 1234:5678 750\ndeep/file 1234:5678 604\n2\nseed\n.: deep hard link /srv/plain:"
@@ -29,3 +29,5 @@
 - down: [--volumes]
 - up: works
 - {in: app, run: cat /data/link, prints: seed}
+- {in: app, run: echo kept >/data/new && echo done, prints: done, once: true}
+- {in: app, run: cat /data/new, prints: kept, lasting: true}

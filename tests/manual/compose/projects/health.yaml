@@ -15,3 +15,5 @@
 - {in: eager, run: cat /tmp/first, prints: ready}
 - {in: slow, run: mv /www/index.html /www/moved && sleep 5 && echo alive, prints: alive, once: true}
 - {in: eager, run: wget -qO- slow/moved, prints: ready}
+- {in: slow, run: mv /www/moved /www/index.html; wget -qO- localhost, prints: ready}
+- {in: eager, run: wget -qO- slow, prints: ready, lasting: true}

@@ -17,5 +17,6 @@
 - in: client
   run: for name in my_store the-store shelf depot linked; do timeout 4 wget -qO- $name:7001; done | uniq -c | xargs
   prints: 5 stored
-- {in: my_store, run: hostname; wget -qO- my_store:7001, prints: "shelf\nstored"}
+  lasting: true
+- {in: my_store, run: hostname; wget -qO- my_store:7001, prints: "shelf\nstored", lasting: true}
 - {in: client, run: env | grep -c MY_STORE_PORT; ls /var/run/secrets, prints: 0}

@@ -13,8 +13,8 @@
         alone: {<<: *server, network_mode: none}
       networks: {outer: , inner: {internal: true}}
 - up: works
-- {in: middle, run: timeout 4 wget -qO- front back | xargs, prints: reached reached}
+- {in: middle, run: timeout 4 wget -qO- front back | xargs, prints: reached reached, lasting: true}
 - {in: back, run: timeout 4 wget -qO- middle, prints: reached}
-- {in: front, run: timeout 4 wget -qO- back || echo cut off, prints: cut off, once: true}
+- {in: front, run: timeout 4 wget -qO- back || echo cut off, prints: cut off, once: true, lasting: true}
 - {in: back, run: timeout 4 wget -qO- front || echo cut off, prints: cut off, once: true}
-- {in: alone, run: timeout 4 wget -qO- middle || echo cut off, prints: cut off, once: true}
+- {in: alone, run: timeout 4 wget -qO- middle || echo cut off, prints: cut off, once: true, lasting: true}

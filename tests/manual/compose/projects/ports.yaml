@@ -17,6 +17,6 @@
       services:
         public: {ports: !override ["8080:81"], environment: [WORD=moved]}
 - up: works
-- {run: "curl -s -m 5 --noproxy '*' $HOST:8080", prints: moved}
+- {run: "curl -s -m 5 --noproxy '*' $HOST:8080", prints: moved, lasting: true}
 - down: []
 - {run: "curl -s -m 2 --noproxy '*' $HOST:8080 || echo closed", prints: closed}

@@ -14,4 +14,4 @@
 - {in: app, run: echo $A $B; ping -c 1 -W 1 tool >/dev/null || echo no tool, prints: "base override\nno tool"}
 - {up: works, flags: [--profile, debug]}
 - up: works
-- {in: app, run: nslookup -type=a tool | grep -c '^Name:', prints: 1}
+- {in: app, run: nslookup -type=a tool | grep -c '^Name:', prints: 1, lasting: true}

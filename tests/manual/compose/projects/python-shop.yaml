@@ -64,4 +64,5 @@
 - down: []
 - up: works
 - *serves
-- {in: db, run: "psql -Atc 'select count(*) from visits'", prints: 2}
+- {in: db, run: "psql -Atc 'select count(*) from visits'", prints: 2, lasting: true}
+- {<<: *serves, lasting: true}

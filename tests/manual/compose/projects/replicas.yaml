@@ -10,4 +10,4 @@
 - &count {in: client, run: "nslookup -type=a worker | grep -A1 '^Name:' | grep -c '^Address'", prints: 3}
 - write: {.env: COUNT=1}
 - up: works
-- {<<: *count, prints: 1}
+- {<<: *count, prints: 1, lasting: true}

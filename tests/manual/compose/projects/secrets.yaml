@@ -20,6 +20,6 @@
         motd: {content: "costs $$5"}
         script: {content: "#!/bin/sh\necho greetings"}
 - up: works
-- {in: app, run: cat /run/secrets/password, prints: hunter2}
-- {in: app, run: cat /run/secrets/renamed, prints: "line one\ntwo=="}
-- {in: app, run: cat /motd; echo; /usr/local/greet, prints: "costs $5\ngreetings"}
+- {in: app, run: cat /run/secrets/password, prints: hunter2, lasting: true}
+- {in: app, run: cat /run/secrets/renamed, prints: "line one\ntwo==", lasting: true}
+- {in: app, run: cat /motd; echo; /usr/local/greet, prints: "costs $5\ngreetings", lasting: true}

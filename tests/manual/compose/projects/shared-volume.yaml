@@ -10,8 +10,8 @@
       volumes: {files: }
 - up: works
 - {in: writer, run: echo hello | tee /out/a /cache/b, prints: hello}
-- {in: reader, run: cat /in/a; touch /in/x || echo refused, prints: "hello\nrefused"}
-- {in: borrower, run: cat /in/a, prints: hello}
+- {in: reader, run: cat /in/a; touch /in/x || echo refused, prints: "hello\nrefused", lasting: true}
+- {in: borrower, run: cat /in/a, prints: hello, lasting: true}
 - write: {.env: RELEASE=2}
 - up: works
-- {in: writer, run: echo $RELEASE; cat /cache/b, prints: "2\nhello"}
+- {in: writer, run: echo $RELEASE; cat /cache/b, prints: "2\nhello", lasting: true}

@@ -16,3 +16,4 @@
 - {run: ls state | xargs, prints: a b}
 - down: []
 - {run: xargs <state/log, prints: top base, once: true}
+- {run: head -n 2 state/log | xargs, prints: top base, lasting: true}

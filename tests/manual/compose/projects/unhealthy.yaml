@@ -13,4 +13,4 @@
           volumes: ["./state:/state"]
           depends_on: {broken: {condition: service_healthy}}
 - up: fails
-- {run: ls state, prints: "", once: true}
+- {run: ls state, prints: "", once: true, lasting: true}

@@ -34,4 +34,5 @@
 - in: app
   run: printf '%s|' "$PASSWORD" "$DEBUG" "$ODD" "$PLAIN" "$FALLBACK" "$NUMBER" "$FROM_FILE"
   prints: "two words|0|a$$b $(HOME) $c|$(DEBUG) $$ end$|none|8000|first\nsecond|"
-- {in: app, run: cat /tmp/args, prints: a$$b $(HOME) $c|$(DEBUG)|inner}
+  lasting: true
+- {in: app, run: cat /tmp/args, prints: a$$b $(HOME) $c|$(DEBUG)|inner, lasting: true}
