@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import copy
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
 from knarr.client import resources
 from knarr.client.command_headers import one_command
+from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
@@ -30,9 +31,21 @@ from knarr.compose.stored import WORKLOADS, Stored, service_of
 from knarr.compose.waiting import Show
 from knarr.conventions.docker_habits import FILL_VOLUMES, HAND_OVER
 from knarr.conventions.rollouts import ROLLBACK_ON_FAILURE
+from knarr.conventions.scratch_space import is_scratch_path
 from knarr.diagnosis.data_table import mounts_of
+from knarr.diagnosis.pod_facts import fetch_facts
 from knarr.kits.deadline import Deadline
-from knarr.kits.objects import Object, annotations_of, at, controller_uid, is_active, is_ready, name_of, uid_of
+from knarr.kits.objects import (
+    Object,
+    annotations_of,
+    at,
+    controller_uid,
+    is_active,
+    is_ready,
+    name_of,
+    namespace_of,
+    uid_of,
+)
 from knarr.releasing.images import ImageFinder
 
 #: On a claim, until the files are in it.
@@ -48,6 +61,11 @@ class Move(NamedTuple):
     pod: Object
     claims: dict[str, Object]
 
+    def moved_workload(self) -> Object:
+        """The workload as it is afterwards, for a plan to compare the release with."""
+        template = _with_claims(copy.deepcopy(self.workload["spec"]["template"]), self)
+        return self.workload | {"spec": self.workload["spec"] | {"template": template}}
+
     def __str__(self) -> str:
         names = ", ".join(map(name_of, self.claims.values()))
         paths = ", ".join(self.claims)
@@ -56,6 +74,7 @@ class Move(NamedTuple):
 
 def find_moves(stored: Stored, application: Application, real: HttpClient | None = None) -> list[Move]:
     """It changes nothing. real: reaches the nodes, if `stored` is a plan's copy. Raises Refusal, ApiError."""
+    http = real or stored.client
     workloads = {service_of(each): each for each in stored.own(*WORKLOADS)}
     pods = [each for each in stored.pods() if is_active(each) and _image_id(each)]
     present = stored.list_of(resources.PERSISTENT_VOLUME_CLAIMS, {})
@@ -65,16 +84,20 @@ def find_moves(stored: Stored, application: Application, real: HttpClient | None
     for component in application.components:
         workload = workloads.get(component.name)
         own = [each for each in pods if service_of(each) == component.name and controller_uid(each)]
-        # Several replicas cannot share one directory, and a task's files end with it. A plan reports their loss.
-        is_task = component.restarts.is_job and not component.restarts.serves
-        if workload is None or not own or at(workload, "spec", "replicas") not in (None, 1) or is_task:
+        is_task = component.restarts.is_job and not component.restarts.serves  # Its files are meant to end with it.
+        if workload is None or not own or is_task:
             continue
         pod = min(own, key=lambda each: (not is_ready(each), each["metadata"]["creationTimestamp"]))
-        mounted = mounts_of(pod["spec"]["containers"][0])
-        wanted = {path: name for path, name in _claim_paths(component) if name in empty and path not in mounted}
-        paths = _image_volumes(real or stored.client, Move(component, workload, pod, {}), list(wanted))
-        if claims := {path: empty.pop(wanted[path]) for path in paths if wanted[path] in empty}:
-            moves.append(Move(component, workload, pod, claims))
+        move = Move(component, workload, pod, {})
+        if at(workload, "spec", "replicas") in (None, 1):
+            wanted = {
+                path: name for path, name in _claim_paths(component) if name in empty and path not in _mounted(pod)
+            }
+            paths = _image_volumes(http, move, list(wanted))
+            move.claims.update({path: empty.pop(wanted[path]) for path in paths if wanted[path] in empty})
+        _refuse_loss(http, move, own)
+        if move.claims:
+            moves.append(move)
     return moves
 
 
@@ -84,6 +107,45 @@ def carry_over(stored: Stored, application: Application, show: Show, seconds: fl
         show(move.component.title, f"moving {', '.join(move.claims)} into a volume")
         with one_command("knarr compose up (keep an image's VOLUME)", is_separate=True):
             _make(stored, move, seconds)
+
+
+def _mounted(pod: Object) -> Collection[str]:
+    return mounts_of(pod["spec"]["containers"][0])
+
+
+def _declared(workload: Object) -> Collection[str] | None:
+    """The VOLUMEs of its image; None if that has not been read."""
+    known = recorded_image(workload)
+    return None if known is None or known.config is None else known.config.volumes
+
+
+def _stop_command(move: Move) -> str:
+    reference = f"{reference_to(move.workload)} -n {namespace_of(move.pod)}"
+    return f"knarr delete {reference}" if move.workload["kind"] == "Job" else f"knarr scale {reference} --replicas=0"
+
+
+def _refuse_loss(http: HttpClient, move: Move, pods: Sequence[Object]) -> None:
+    """Several replicas cannot share one claim, and a new image may have its VOLUME elsewhere."""
+    earlier = _declared(move.workload)
+    if _declared(move.component.workload) is None:
+        return
+    for pod in pods:
+        kept = {*_mounted(pod), *(move.claims if pod is move.pod else ())}
+        if earlier is not None and all(path in kept or is_scratch_path(path) for path in earlier):
+            continue
+        try:
+            facts = finish(fetch_facts(http, pod["spec"]["nodeName"], namespace_of(pod))).get(uid_of(pod))
+        except ApiError:  # A node that is down blocks nothing that cannot be moved anyway.
+            continue
+        for trouble in facts.troubles if facts else ():
+            if trouble.state == "data-in-image-volume" and trouble.path not in kept:
+                copy_out = f"knarr cp -n {namespace_of(pod)} {name_of(pod)}:{trouble.path} {name_of(pod)}"
+                raise Refusal(
+                    f"{move.component.title} has written {trouble.detail} to its image's VOLUME {trouble.path}."
+                    " That is in no volume, and its new containers would not get it",
+                    f"nothing was changed. Copy out what you need, as with `{copy_out}`. Then delete those files for"
+                    f" good with `{_stop_command(move)}`, and run the command again",
+                )
 
 
 def _image_id(pod: Object) -> str:
@@ -105,20 +167,17 @@ def _image_volumes(http: HttpClient, move: Move, paths: Sequence[str]) -> list[s
     pod: Object = move.pod | {"kind": "Pod"}
     found = ImageFinder(http, pod, pods=[pod]).find({"image": _image_id(pod)}, looks_only=True)
     image = found[pod["spec"]["containers"][0]["name"]]
-    known = recorded_image(move.workload) or recorded_image(move.component.workload)
-    config = image.config or (known and known.config)
-    declared = [path for path in paths if config and path in config.volumes]
+    volumes = image.config.volumes if image.config else _declared(move.workload) or _declared(move.component.workload)
+    declared = [path for path in paths if path in (volumes or ())]
     if not declared or any(each.state != "unknown" for each in image.reports):
         return declared
     why = image.obstacle or next((each.message for each in image.reports), "it is not ready")
     node = pod["spec"]["nodeName"]
-    reference = f"{reference_to(move.workload)} -n {pod['metadata']['namespace']}"
-    stop = f"delete {reference}" if move.workload["kind"] == "Job" else f"scale {reference} --replicas=0"
     raise Refusal(
         f"{move.component.title} may have data in its image's VOLUME {', '.join(declared)}, which is in no volume."
         f" Node {node} cannot move it into one: {why}",
         f"nothing was changed. Run the command again once {node} is up and has this release of knarr."
-        f" To delete those files for good instead, first run `knarr {stop}`",
+        f" To delete those files for good instead, first run `{_stop_command(move)}`",
     )
 
 
@@ -134,7 +193,11 @@ def _make(stored: Stored, move: Move, seconds: float) -> None:
 
     def successors() -> list[Object]:
         own = (each for each in stored.pods() if service_of(each) == move.component.name)
-        return [each for each in own if move.claims.keys() <= mounts_of(each["spec"]["containers"][0]).keys()]
+        return [each for each in own if all(path in _mounted(each) for path in move.claims)]
+
+    def is_available() -> bool:
+        status = at(stored.find(move.workload["kind"], name_of(move.workload)), "status") or {}
+        return any(map(is_ready, successors())) and bool(status.get("availableReplicas") or status.get("ready"))
 
     title = move.component.title
     hint = f"its files wait on node {move.pod['spec']['nodeName']} for a week. See `knarr why -n {stored.namespace}`"
@@ -146,7 +209,7 @@ def _make(stored: Stored, move: Move, seconds: float) -> None:
     if is_ready(move.pod):
         with suppress(Refusal):  # The release then finds it unready, and may be the cure.
             deadline = Deadline(min(seconds, _READY_SECONDS))
-            wait_until(title, lambda: "" if any(map(is_ready, successors())) else title, deadline, "")
+            wait_until(title, lambda: "" if is_available() else title, deadline, "")
 
 
 def _replace(stored: Stored, move: Move, seconds: float) -> None:

@@ -80,7 +80,9 @@ class Images:
         choices = self._choose_all(pull, float("inf"), None, looks_only=True)
         self._refuse_failures([each for each in choices if self._policy(each.component, pull) == "Never"], "")
         for component, known, image in choices:
-            if image.config is None and known.name != self._recorded(component).name:
+            if image.doubts and (image.obstacle or any(each.state == "unknown" for each in image.reports)):
+                self._warn(image.doubts[0])
+            elif image.config is None and known.name != self._recorded(component).name:
                 self._warn(f"{component.title}: `up` reads its new image, and may find a VOLUME or HEALTHCHECK there")
             elif self._policy(component, pull) == "Always" and not image.is_loaded:
                 self._warn(f"{component.title}: `up` pulls {known.name}, and replaces the service if that is newer")
@@ -153,7 +155,8 @@ class Images:
             return found[component.container["name"]]
 
         policy = self._policy(component, pull)
-        kept = recorded.reference if recorded.name == name else self._running_reference(component, pods)
+        is_pinned = recorded.name == name != recorded.reference
+        kept = recorded.reference if is_pinned else self._running_reference(component, pods)
         reference = kept if kept and (policy != "Always" or looks_only) else name
         image = find(reference, policy)
         if image.is_loaded:

@@ -4,6 +4,7 @@ Method: a control plane in this process, whose nodes answer for a simulated regi
 import itertools
 import json
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 from knarr import Cluster
@@ -12,11 +13,14 @@ from knarr.apiserver.routes import images as route
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
+from knarr.compose import image_data
 from knarr.compose.image_data import find_moves
 from knarr.compose.image_versions import Images
 from knarr.compose.names import PART_OF
 from knarr.compose.stored import Stored
+from knarr.conventions.container_troubles import Trouble
 from knarr.conventions.image_reports import ImageReport
+from knarr.diagnosis.pod_facts import Facts
 from knarr.kits.objects import is_ready, name_of
 from knarr.planning.guard import read_only
 from knarr.releasing.images import prepare_images
@@ -78,10 +82,9 @@ class Site:
         self.stored.write(web.workload)
         return web.container["image"]
 
-    def run_as_release_0_5(self):
-        self.stored.write(application({"web": {}}).components[0].workload)
-        (pod,) = eventually(lambda: list(filter(is_ready, self.stored.pods())))
-        return pod
+    def run_as_release_0_5(self, **keys):
+        self.stored.write(application({"web": keys}).components[0].workload)
+        return eventually(lambda: list(filter(is_ready, self.stored.pods())))[0]
 
 
 @pytest.fixture
@@ -192,6 +195,17 @@ def test_the_files_of_a_0_5_container_are_moved_or_the_release_is_refused(site):
     assert (name_of(move.pod), list(move.claims)) == (name_of(pod), ["/data"])
     site.older = {pod["spec"]["nodeName"]}
     with pytest.raises(Refusal, match="web may have data in its image's VOLUME /data"):
+        find_moves(site.stored, made)
+
+
+def test_files_that_cannot_be_moved_stop_the_release(site, monkeypatch):
+    pod = site.run_as_release_0_5(scale=2)
+    site.config = {"Volumes": {"/data": {}}}
+    made = site.converted(scale=2)
+    assert find_moves(site.stored, made) == []
+    written = Facts(None, False, [], {}, troubles=(Trouble("data-in-image-volume", "web", "/data", "", "/data/rows"),))
+    monkeypatch.setattr(image_data, "fetch_facts", AsyncMock(return_value={pod["metadata"]["uid"]: written}))
+    with pytest.raises(Refusal, match="web has written /data/rows"):
         find_moves(site.stored, made)
 
 
