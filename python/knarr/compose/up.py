@@ -30,6 +30,7 @@ from knarr.planning.writes import Write
 from knarr.releasing.change import Change, Switch
 from knarr.releasing.errors import Fault
 from knarr.releasing.problems import Clock
+from knarr.releasing.writes import is_changed
 
 if TYPE_CHECKING:
     from knarr.planning.rehearsal import Rehearsal
@@ -81,7 +82,9 @@ class Up(Change):
             writes.append(Write(RESOURCES[item["kind"]], self.namespace, name_of(item), before, after))
         wanted = set(map(reference_to, differences.objects()))
         leaving = (each for each in differences.leaving if reference_to(each) not in wanted)
-        return writes + [Write(RESOURCES[each["kind"]], self.namespace, name_of(each), each, None) for each in leaving]
+        writes += [Write(RESOURCES[each["kind"]], self.namespace, name_of(each), each, None) for each in leaving]
+        self.is_strict = not any(map(is_changed, writes))  # A dead port must not take back an unrelated change.
+        return writes
 
     def warn_of_deleted_volumes(self, real: HttpClient) -> None:
         """real: reaches the nodes, which a plan's copy does not have."""

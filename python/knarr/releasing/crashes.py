@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 from knarr.client.http import HttpClient
 from knarr.client.resources import PODS
@@ -12,8 +11,6 @@ from knarr.conventions.workload_kinds import workload_kind
 from knarr.kits.objects import Object, at, is_ready, is_terminating, name_of, namespace_of, uid_of
 from knarr.releasing.problems import Clock, Problem
 from knarr.releasing.survey import list_all
-
-POLL_SECONDS: Final = 0.5
 
 
 class CrashWatch:
@@ -28,12 +25,10 @@ class CrashWatch:
         self._restarts: dict[tuple[str, str], int] = {}  # by the pod's uid and the container's name
         self._earlier: set[str] = set()  # the pods that existed at the beginning
         self._ready: set[str] = set()
-        self._began_at: float | None = None
 
     def begin(self, clock: Clock | None = None) -> None:
         """Call it when the rollouts are done. Earlier restarts do not count: a program may wait for its database by
-        exiting. With a clock, the time to watch runs from now."""
-        self._began_at = clock.now() if clock else None
+        exiting."""
         for _, pod in self._pods():
             self._earlier.add(uid_of(pod))
             if is_ready(pod):
@@ -41,18 +36,8 @@ class CrashWatch:
             for status in _statuses(pod):
                 self._restarts[uid_of(pod), status["name"]] = status.get("restartCount", 0)
 
-    def watch(self, seconds: float, clock: Clock) -> Problem | None:
-        """Returns the first crash as soon as it is seen."""
-        end = (clock.now() if self._began_at is None else self._began_at) + seconds
-        while self._workloads:
-            if problem := self.look():
-                return problem
-            if (left := end - clock.now()) <= 0:
-                break
-            clock.sleep(min(POLL_SECONDS, left))
-        return None
-
     def look(self) -> Problem | None:
+        """The first crash since `begin`."""
         for workload, pod in self._pods():
             if text := self._crash_of(pod):
                 return Problem(workload, f"{name_of(workload)} {text}")

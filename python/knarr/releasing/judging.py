@@ -13,11 +13,11 @@ from knarr.releasing.trials import Trial
 #: How long each kind of fault may last. Without a health check, a program may still be starting.
 STATUS_SECONDS: Final = 5.0  # Traefik takes up to two seconds to load a route.
 GATEWAY_SECONDS: Final = 7.0
-OTHER_PORT_SECONDS: Final = 30.0
+OTHER_PORT_SECONDS: Final = 60.0
 START_SECONDS: Final = 120.0
 UNUSED_PORT_SECONDS: Final = 10.0
 _GATEWAY_STATUSES: Final = (502, 503, 504)
-#: If that was so before, the release has left the pods alone, or it would have failed earlier.
+#: The wait for the rollouts has judged the pods already. Their node may be down.
 _WITHOUT_PODS: Final = ("NoReadyPod", "NoEndpoints")
 _ENDS: Final = {
     "UnknownClass": "no ingress controller has the class {class}",
@@ -73,10 +73,13 @@ def highest_good_status(earlier: int) -> int:
     return 399 if earlier < 400 else 499
 
 
-def of_new(trials: Sequence[Trial], before: Mapping[Key, Trial]) -> list[Complaint]:
+def of_new(
+    trials: Sequence[Trial], before: Mapping[Key, Trial], is_strict: bool, start_seconds: float
+) -> list[Complaint]:
     """Judge the entrances of one Service or route that have no earlier answer to compare with.
 
-    Many programs use only some of their ports, so it fails only if none answers."""
+    Many programs use only some of their ports, so it fails only if none answers. One that did not answer before either
+    fails only with `is_strict`."""
     complaints = []
     is_dead = not any(each.is_open for each in trials)
     for each in trials:
@@ -86,11 +89,13 @@ def of_new(trials: Sequence[Trial], before: Mapping[Key, Trial]) -> list[Complai
         name = each.key
         if each.end and not each.is_open:
             text = f"{name} does not answer: {_describe(each.end, each)}"
-            was_down = earlier is not None and earlier.end == each.end and each.end.code in _WITHOUT_PODS
-            if (is_dead or each.end.code == "NoLoadBalancer") and not was_down:
-                complaints.append(Complaint(each, text, _patience(each, OTHER_PORT_SECONDS)))
+            is_failure = is_dead or each.end.code == "NoLoadBalancer"
+            if earlier:
+                is_failure &= is_strict and each.end.code not in _WITHOUT_PODS
+                seconds = UNUSED_PORT_SECONDS if is_failure else 0.0
             else:
-                complaints.append(Complaint(each, text, 0.0 if earlier else UNUSED_PORT_SECONDS, is_failure=False))
+                seconds = _patience(each, OTHER_PORT_SECONDS, start_seconds) if is_failure else UNUSED_PORT_SECONDS
+            complaints.append(Complaint(each, text, seconds, is_failure))
         elif (status := each.outside.status or each.inside.status) >= 500:
             complaints.append(Complaint(each, f"{name} gives the status {status}", STATUS_SECONDS, is_failure=False))
         elif each.outside.status == 404 and 0 < each.inside.status < 400:
@@ -115,11 +120,11 @@ def why_untried(trial: Trial) -> str:
     return ""
 
 
-def _patience(trial: Trial, if_listening: float) -> float:
+def _patience(trial: Trial, if_listening: float, if_silent: float = START_SECONDS) -> float:
     """A program that has opened another port has probably finished its start."""
     code = trial.end.code if trial.end else ""
     if code in ("NotListening", "LoopbackOnly"):
-        return if_listening if trial.listeners else START_SECONDS
+        return if_listening if trial.listeners else if_silent
     return START_SECONDS if code == "NoLoadBalancer" else GATEWAY_SECONDS
 
 

@@ -11,7 +11,7 @@ trials.py tries, and judging.py compares. The client must be a blocking one, and
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -31,6 +31,7 @@ from knarr.releasing.survey import Survey
 from knarr.releasing.trials import Trial, Trials
 
 RETRY_SECONDS: Final = 1.0
+_ANNOUNCE_SECONDS: Final = 10.0
 _SOURCES: Final = ("Service", "Ingress", "HTTPRoute")
 
 
@@ -80,9 +81,21 @@ class Probes:
         """For each entrance that answered before and will lead to this workload, the check at its new pods."""
         return self._gates.checks_for(workload)
 
-    def verify(self, clock: Clock) -> Verification:
-        """Try all entrances, and those with a fault again until it has gone or counts."""
+    def verify(
+        self,
+        clock: Clock,
+        *,
+        is_strict: bool = True,
+        seconds_max: float = judging.START_SECONDS,
+        say: Callable[[str], object] = lambda text: None,
+    ) -> Verification:
+        """Try all entrances, and those with a fault again until it has gone or counts.
+
+        is_strict: whether an entrance can fail that did not answer before either.
+        seconds_max: how long a new program may take to open its first port. say: is told of a long wait.
+        """
         settled: dict[Key, Trial] = {}
+        is_announced = False
         while True:
             survey = Survey(self._http, self._namespaces)
             rows = self._rows(survey, without=self._leaving)
@@ -90,16 +103,22 @@ class Probes:
             after |= {
                 each.key: each for each in self._trials.run(survey, [row for row in rows if row.key not in after])
             }
-            complaints = self._complaints(survey, after)
+            complaints = self._complaints(survey, after, is_strict, seconds_max)
             now = clock.now()
             self._faulty_since = {each.trial.key: self._faulty_since.get(each.trial.key, now) for each in complaints}
             due = [each for each in complaints if now - self._faulty_since[each.trial.key] >= each.seconds]
             if len(due) == len(complaints) or any(each.is_failure for each in due):
                 return self._result(survey, due, after)
+            slow = (each for each in complaints if now - self._faulty_since[each.trial.key] >= _ANNOUNCE_SECONDS)
+            if not is_announced and (first := next(slow, None)):
+                is_announced = True
+                say(f"waiting, because {first.text}")
             settled = {key: each for key, each in after.items() if key not in self._faulty_since and each.is_open}
             clock.sleep(RETRY_SECONDS)
 
-    def _complaints(self, survey: Survey, after: dict[Key, Trial]) -> list[Complaint]:
+    def _complaints(
+        self, survey: Survey, after: dict[Key, Trial], is_strict: bool, start_seconds: float
+    ) -> list[Complaint]:
         trials = [each for each in after.values() if not self._is_resting(each)]
         compared = (judging.regression(self._before[each.key], each) for each in trials if each.key in self._before)
         complaints = [each for each in compared if each]
@@ -108,7 +127,7 @@ class Probes:
             if not each.is_by_name and (each.source in self._items or each.source.kind == "Pod"):
                 groups[each.source, each.key.kind].append(each)
         for group in groups.values():
-            complaints += judging.of_new(group, self._before)
+            complaints += judging.of_new(group, self._before, is_strict, start_seconds)
         return [*complaints, *self._closed_ports(survey, after)]
 
     def _closed_ports(self, survey: Survey, after: dict[Key, Trial]) -> Iterator[Complaint]:

@@ -84,9 +84,14 @@ class RunningCopy:
             return ("compose", "-f", str(path), "-p", name, "up", "--timeout=90")
         return (*change.words, f"-n{name}", "-f", str(path))
 
+    def real_command(self, change: Change) -> tuple[str, ...]:
+        """`compose up` would refuse a harmful change, or take it back. The plan is compared with the change itself."""
+        forcing = ("--watch=0", "--rollback=never", "--accept=data,lasting")
+        return (*self.command(change), *(forcing if change.words[0] == "compose" else ()))
+
     def deploy(self) -> None:
         """Bring the unchanged application up, or back."""
-        done = self.site.knarr(*self.command(edit_of(self.copy, "", self.copy.documents())))
+        done = self.site.knarr(*self.real_command(edit_of(self.copy, "", self.copy.documents())))
         assert done.code == 0, done.output
         eventually(lambda: self._is_complete(self.pods()), START_SECONDS, POLL_SECONDS)
 

@@ -121,7 +121,7 @@ def _made(change: Change, running: RunningCopy, result: Result) -> Iterator[None
                 stack.callback(site.knarr, "uncordon", node)
                 _run(running, result, *change.words)
             case _:
-                _run(running, result, *running.command(change))
+                _run(running, result, *running.real_command(change))
         yield
 
 

@@ -1,9 +1,7 @@
-"""Goal: the watch reports a crash as soon as it sees one, and nothing that is normal.
-Method: prepared pods, and a clock that the test moves."""
+"""Goal: the watch reports a crash, and nothing that is normal. Method: prepared pods."""
 
 import pytest
 from knarr.releasing import crashes
-from knarr.releasing.problems import Clock
 
 WORKLOAD = {
     "apiVersion": "apps/v1",
@@ -41,11 +39,12 @@ def pod(restarts=0, code=1, *, is_ready=True, has_port=True, phase="Running", re
         (pod(is_ready=False, phase="Failed"), pod(is_ready=False, phase="Failed"), ""),
     ],
 )
-def test_only_a_crash_ends_the_watch_early(monkeypatch, first, later, problem):
-    slept = []
-    clock = Clock(now=lambda: sum(slept), sleep=slept.append)
-    monkeypatch.setattr(crashes, "list_all", lambda *_, **__: [later if clock.now() >= 3 else first])
+def test_only_a_crash_since_the_beginning_counts(monkeypatch, first, later, problem):
+    pods = [first]
+    monkeypatch.setattr(crashes, "list_all", lambda *_, **__: pods)
     watch = crashes.CrashWatch(None, [WORKLOAD])
-    watch.begin(clock)
-    found = watch.watch(60, clock)
-    assert (found.text if found else "", clock.now()) == (problem, 3 if problem else 60)
+    watch.begin()
+    assert watch.look() is None
+    pods[0] = later
+    found = watch.look()
+    assert (found.text if found else "") == problem

@@ -174,6 +174,24 @@ def test_a_new_service_fails_if_none_of_its_ports_answers(site):
     assert failures(probes) == [], "the Service is not part of this release"
     probes = site.begin(site.workload(), site.publish("other"))
     assert "does not answer: nothing listens on the container's port 8000" in failures(probes)[0]
+    lenient = probes.verify(simulated_clock(), is_strict=False)
+    assert not lenient.failures and lenient.warnings
+
+
+def test_a_new_program_gets_all_the_time_to_open_its_first_port(site):
+    site.add_pod()
+    site.listen()
+    service = site.publish()
+    probes = Probes(site.http, [site.workload(), service])
+    probes.restore([])
+    clock, said = simulated_clock(), []
+
+    def sleep(_):
+        clock.sleep(100)
+        site.listen(*[8000] * (clock.now() >= 500))
+
+    assert probes.verify(Clock(clock.now, sleep), seconds_max=900, say=said.append).failures == []
+    assert clock.now() == 500 and len(said) == 1
 
 
 def test_a_service_that_is_scaled_to_zero_need_not_answer(site):
