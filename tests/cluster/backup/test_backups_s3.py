@@ -250,7 +250,17 @@ def test_a_damaged_or_missing_object_is_not_restored(server: S3Server, config: C
     flags = [f"{flag_of(name)}={value}" for name, value in server.settings.items()]
     (tmp_path / "tmp").mkdir()
     for url, error in ((made.path, f"{made.path} is damaged"), (f"{made.path}2", "NoSuchKey")):
-        done = run(KNARR, "snapshot", "restore", url, "--data-dir", tmp_path / "new", *flags, TMPDIR=f"{tmp_path}/tmp")
+        done = run(
+            KNARR,
+            "snapshot",
+            "restore",
+            url,
+            "--take-over",
+            "--data-dir",
+            tmp_path / "new",
+            *flags,
+            TMPDIR=f"{tmp_path}/tmp",
+        )
         assert done.code == 1 and error in done.err, done
     assert not (tmp_path / "new").exists() and not any((tmp_path / "tmp").iterdir())
 

@@ -94,6 +94,8 @@ def test_a_copy_is_made_on_request_while_the_original_is_off(original: Host) -> 
     backup = original.data_dir.with_name("backup")
     original.do("down")
     assert "not a place for a copy" in original.refuses("snapshot", "restore", backup, "--as-copy")
+    spare = ("--data-dir", backup.with_name("trial"), "--node-ip", f"{NET}.82", "--runtime", "hollow")
+    assert "add --as-copy" in run(KNARR, "snapshot", "restore", backup, *spare).err
     copy, said = restore_beside(original, "trial", 82, "--as-copy")
     assert "this is a copy" in said and json.loads((copy.data_dir / "group.json").read_bytes())["former"] == []
 
@@ -118,7 +120,9 @@ def test_a_cluster_on_etcd_comes_back_after_another_has_replaced_it(original: Ho
             own_id = cluster_id(load(str(host.data_dir)))
             host.write("own")
             host.do("down")
-            said = host.knarr("snapshot", "restore", original.data_dir.with_name("backup"), "--replace-cluster").err
+            said = host.knarr(
+                "snapshot", "restore", original.data_dir.with_name("backup"), "--replace-cluster", "--take-over"
+            ).err
             host.follow("The wrong snapshot was restored", KEPT=re.findall(r"are kept in (\S+)", said)[0])
             assert host.has("own") and cluster_id(load(str(host.data_dir))) == own_id
             assert json.loads((host.data_dir / "group.json").read_bytes())["former"] == []

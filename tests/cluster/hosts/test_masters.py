@@ -177,7 +177,7 @@ def test_a_file_becomes_the_cluster_again(group: Group, tmp_path: Path) -> None:
     assert run(KNARR, "reset", "--yes", "--data-dir", first.data_dir).code == 0
     again = group.of("m2")
     flags = ("--node-name", "m2", "--node-ip", again.address, "--port", str(again.port), "--runtime", "hollow")
-    done = run(KNARR, "snapshot", "restore", file, "--data-dir", tmp_path / "m2", *flags)
+    done = run(KNARR, "snapshot", "restore", file, "--take-over", "--data-dir", tmp_path / "m2", *flags)
     assert done.code == 0, done.err
     done = run(KNARR, "up", "--detach", "--data-dir", tmp_path / "m2")
     assert done.code == 0, done.err

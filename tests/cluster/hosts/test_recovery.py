@@ -356,7 +356,7 @@ def test_a_host_joins_no_other_cluster_and_an_old_master_stops_after_a_restore_e
         old.do("down")
         new = dataclasses.replace(other, data_dir=other.data_dir.with_name("new"))
         host = ("--node-name", "m3", "--node-ip", new.address, "--port", str(new.port), "--runtime", "hollow")
-        new.do("snapshot", "restore", tmp_path / "backup", *host)
+        new.do("snapshot", "restore", tmp_path / "backup", "--take-over", *host)
         new.do("up", "--detach")
         old.up()
         eventually(lambda: "recovered or restored without this master" in old.refuses("status"))

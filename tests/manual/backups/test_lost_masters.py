@@ -84,7 +84,7 @@ def test_old_nodes_return_with_their_pods(tmp_path: Path, images: Path, store: s
 
         new = third if address == "new" else second
         own = ("--node-name=m4", f"--node-ip={new.address}", "--runtime=hollow")
-        done = new.knarr("snapshot", "restore", backup, "--identity", tmp_path / "key", *own)
+        done = new.knarr("snapshot", "restore", backup, "--identity", tmp_path / "key", "--take-over", *own)
         assert done.code == 0 and ("nodes look for a master" in done.err) == (address == "new"), done.err
         if on_etcd:
             target = ("--to", on_etcd.url, *on_etcd.files, "--store-prefix=/restored")

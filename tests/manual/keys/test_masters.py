@@ -200,7 +200,7 @@ def test_a_node_returns_to_a_snapshot_from_before_a_rotation(tmp_path: Path) -> 
         succeeds(master, *RETIRE)
         assert master.down("--purge").code == 0
         own = ("--node-name", "m1", "--node-ip", master.address, "--port", str(port), "--runtime", "hollow")
-        succeeds(master, "snapshot", "restore", snapshot, *own)
+        succeeds(master, "snapshot", "restore", snapshot, "--take-over", *own)
         start(master)
         (kept := node.data_dir / "kept").touch()
         command = succeeds(master, "token", "create", "--print-join-command").out.split()[1:]
@@ -223,7 +223,7 @@ def test_a_snapshot_from_a_rotation_finishes_it(hosts: list[Cluster], tmp_path: 
     for host in hosts[:4]:
         assert host.down("--purge").code == 0
     own = ("--node-name", "m2", "--node-ip", new.address, "--port", str(new.port), "--runtime", "hollow")
-    succeeds(new, "snapshot", "restore", str(tmp_path / "snapshot"), *own)
+    succeeds(new, "snapshot", "restore", str(tmp_path / "snapshot"), "--take-over", *own)
     start(new)
     for name in ("m1", "m3", "n4"):
         succeeds(new, "host", "remove", name)

@@ -65,7 +65,9 @@ def kill_restores(config: Config) -> int:
     file, target = Path(backups.create_backup(config).path), config.paths.data_dir.with_name("restored")
 
     def restore() -> None:
-        restore_snapshot(str(target), file, {"node_name": "b", "node_ip": "127.0.0.1"}, lambda _text: None)
+        restore_snapshot(
+            str(target), file, {"node_name": "b", "node_ip": "127.0.0.1"}, lambda _text: None, take_over=True
+        )
 
     step = 0
     while is_killed(restore, step):

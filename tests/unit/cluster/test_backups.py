@@ -54,7 +54,7 @@ def config(tmp_path: Path, store_file: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def restore(file: Path, directory: Path, *identities: bytes, **given) -> Config:
-    restore_snapshot(str(directory), file, HOST | given, print, identities)
+    restore_snapshot(str(directory), file, HOST | given, print, identities, take_over=True)
     return load(str(directory))
 
 
@@ -279,7 +279,7 @@ def test_another_clusters_snapshot_needs_a_flag_and_leaves_the_old_backups(confi
     with pytest.raises(Refusal, match="is of cluster 0123456789, but this host belongs to abcdefabcd"):
         restore(foreign, tmp_path / "new")
     assert not own.paths.replaced.exists()
-    restore_snapshot(own.data_dir, foreign, {}, print, replace_cluster=True)
+    restore_snapshot(own.data_dir, foreign, {}, print, replace_cluster=True, take_over=True)
     assert backups.cluster_id_in_name(backups.create_backup(load(own.data_dir)).path) == "0123456789"
     assert old.exists()
 

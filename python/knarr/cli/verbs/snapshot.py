@@ -17,6 +17,7 @@ from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
+from knarr.kits.system.terminal import is_interactive
 from knarr.kits.text.timestamps import format_time
 
 FILE = click.Path(path_type=Path, dir_okay=False)
@@ -74,12 +75,25 @@ def save(data_dir: str | None, file: str | None, **given: Any) -> None:
 @click.argument("file", type=FILE_OR_URL)
 @identity_option
 @click.option("--replace-cluster", is_flag=True, help="Restore even if this host is a master of another cluster.")
-@click.option("--as-copy", is_flag=True, help="Make a separate copy, even if the saved cluster does not respond.")
+@click.option("--as-copy", is_flag=True, help="Make a separate copy, to try the backup.")
+@click.option("--take-over", is_flag=True, help="On a new host: replace the saved cluster's masters, which are lost.")
 @options.host_settings
 def restore(
-    data_dir: str | None, file: str, identity: Path | None, replace_cluster: bool, as_copy: bool, **given: Any
+    data_dir: str | None,
+    file: str,
+    identity: Path | None,
+    replace_cluster: bool,
+    as_copy: bool,
+    take_over: bool,
+    **given: Any,
 ) -> None:
-    """Make this host the first master of the saved cluster. Start it with `knarr up`, then join other hosts."""
+    """Make this host the first master of the saved cluster. Start it with `knarr up`, then join other hosts.
+
+    On a host outside the cluster, give --as-copy or --take-over. Without them, the command asks on a terminal. A
+    script goes on only if this host has the address of a saved master.
+    """
+    if as_copy and take_over:
+        raise click.UsageError("give either --as-copy or --take-over")
     request = options.merge_settings(data_dir, given)
     identities = read_identities(identity)
     s3 = {**saved_settings(request.data_dir), **request.values}
@@ -92,7 +106,19 @@ def restore(
             identities,
             replace_cluster=replace_cluster,
             as_copy=as_copy,
+            take_over=take_over,
+            wants_copy=_wants_copy if is_interactive() else None,
         )
+
+
+def _wants_copy() -> bool:
+    question = (
+        "This host is not a master of the saved cluster, and that cluster does not respond.\n"
+        "  copy       try the backup, and leave the cluster alone\n"
+        "  take-over  its masters are lost. This host gets its nodes, addresses and backups, and old masters stop\n"
+        "Which is meant?"
+    )
+    return bool(click.prompt(question, type=click.Choice(["copy", "take-over"]), err=True) == "copy")
 
 
 @command.command()

@@ -1,7 +1,7 @@
 """`knarr snapshot`: saves the whole cluster to one file with mode 0600, from which new hosts can restore it.
 
-Besides the data, the file has the private keys of the CA, of ServiceAccount tokens and of encrypted Secrets, and the
-security settings. It gets its name only after it was read back and its data was loaded.
+Besides the data, the file has the private keys of the CA, of ServiceAccount tokens and of encrypted Secrets, the
+security settings, and the manifests. It gets its name only after it was read back and its data was loaded.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 from knarr.cluster import encryption, identity
 from knarr.cluster.api import masters
 from knarr.cluster.api.admin_client import call, get_members, require_master, translate_api_errors
-from knarr.cluster.backup import snapshot_file
+from knarr.cluster.backup import saved_directories, snapshot_file
 from knarr.cluster.backup.snapshot_file import (
     ENCRYPTION_KEYS,
     KEYS,
@@ -146,7 +146,7 @@ def collect_files(config: Config) -> dict[str, bytes]:
     files[SECURITY_SETTINGS] = json.dumps(security.shared_settings(config)).encode()
     if (keys := encryption.backup_keys(config)) is not None:
         files[ENCRYPTION_KEYS] = keys
-    return files
+    return files | saved_directories.to_members(saved_directories.collect(config))
 
 
 def await_store_file(config: Config, data: Path) -> None:

@@ -1,7 +1,7 @@
 """`knarr snapshot restore`: makes this host the only master of the cluster in a snapshot.
 
-On a host that has a cluster, only the store and the keys are replaced, and the old ones are kept aside. If the saved
-cluster still works elsewhere, this host becomes a separate copy of it (restored_copy.py).
+On a host that has a cluster, only the store and the keys are replaced, and the old ones are kept aside. Any other host
+either takes the cluster over, or becomes a separate copy of it (restored_copy.py).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import json
 import os
 import shutil
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,7 @@ from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.cluster import encryption, identity, startup
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.group_record import Group
-from knarr.cluster.backup import backup_state, snapshot_file
+from knarr.cluster.backup import backup_state, saved_directories, snapshot_file
 from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, SnapshotContents, create_store
 from knarr.cluster.config import (
     Config,
@@ -30,7 +30,7 @@ from knarr.cluster.config import (
     with_defaults,
     write_private,
 )
-from knarr.cluster.hosts import restored_copy, store_replacement
+from knarr.cluster.hosts import restored_copy, restored_directories, store_replacement
 from knarr.cluster.hosts.recovery import record_new_group
 from knarr.cluster.pki.key_file import check_key_directory
 from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
@@ -60,8 +60,13 @@ def restore_snapshot(
     *,
     replace_cluster: bool = False,
     as_copy: bool = False,
+    take_over: bool = False,
+    wants_copy: Callable[[], bool] | None = None,
 ) -> None:
-    """Restore a snapshot into a data directory. An interrupted call can be repeated. Raises Refusal, OSError."""
+    """Restore a snapshot into a data directory. An interrupted call can be repeated. Raises Refusal, OSError.
+
+    wants_copy: asks the user, if neither `as_copy` nor `take_over` says what a host outside the cluster is to become.
+    """
     directory = resolve_data_dir(data_dir)
     before = load(directory) if saved_settings(directory) else None
     if before is not None and not before.master:
@@ -69,6 +74,7 @@ def restore_snapshot(
     if given.get("store"):
         raise Refusal("a snapshot is restored into a data directory", "leave out --store, then use `knarr store copy`")
     contents = snapshot_file.read(file, identities)
+    directories = saved_directories.from_members(contents.files)
     in_place = before is not None and is_same_cluster(before, contents)
     if before is not None and not in_place and not replace_cluster:
         message = f"{file} is of cluster {contents.cluster_id}, but this host belongs to {identity.cluster_id(before)}"
@@ -91,8 +97,13 @@ def restore_snapshot(
         if lock is None or role_process(config, "server") is not None:
             raise Refusal(f"the master in {directory} is running", "first stop all masters with `knarr down`")
         own_peers = peers.peer_addresses(before) if before else []
-        responding = require_stopped_masters(config, in_place, contents, own_peers, say)
+        responding = require_stopped_masters(config, in_place or take_over, contents, own_peers, say)
         is_copy = as_copy or any(each.ready for each in responding)
+        if not (is_copy or in_place or take_over):
+            if wants_copy is None:
+                require_saved_address(config, contents)
+            else:
+                is_copy = wants_copy()
         record = group_record.read(before or config)
         known = contents.about.get("masters", [])
         new_id = unpack_store(config, file, identities, contents, scratch)
@@ -104,6 +115,7 @@ def restore_snapshot(
             earlier = (group_record.parse_group(contents.about.get("group")), record.latest if record else None)
             group = group_record.new_successor_group(new_id, *earlier, *(each.group for each in responding))
             former = [*own_peers, *known]
+        config = restored_directories.put_back(config, directories, is_copy, say)
         if aside := store_replacement.move_store_and_keys_aside(before or config):
             say(f"the store and keys that were here are kept in {aside}")
             if not in_place:  # Retention must not delete the backups of the replaced cluster.
@@ -144,8 +156,20 @@ def is_same_cluster(host: Config, contents: SnapshotContents) -> bool:
     return is_same_group or identity.cluster_id(host) in ("", contents.cluster_id)
 
 
+def require_saved_address(config: Config, contents: SnapshotContents) -> None:
+    """Without a flag, only a host that has replaced a saved master takes over. A cluster that does not respond may
+    merely be off or out of reach."""
+    if masters.own_address(config) not in contents.about.get("masters", []):
+        message = f"this host is not a master of cluster {contents.cluster_id}, which may still be in use"
+        hint = (
+            "to try the backup, add --as-copy. Only if that cluster's masters are lost, add --take-over: this host then"
+            " gets its nodes, addresses and backups, and the old masters stop"
+        )
+        raise Refusal(message, hint)
+
+
 def require_stopped_masters(
-    config: Config, in_place: bool, contents: SnapshotContents, peer_addresses: list[str], say: Say
+    config: Config, is_successor: bool, contents: SnapshotContents, peer_addresses: list[str], say: Say
 ) -> list[peers.Peer]:
     """Returns the masters that respond. Raises Refusal if healthy ones know this host, because the restore would stop
     them. A restore on an unknown host only makes a separate copy of the cluster."""
@@ -155,7 +179,7 @@ def require_stopped_masters(
         others += sorted({f"{api_address}:{each.rpartition(':')[2]}" for each in saved})
     own_peers = peers.probe(config, peer_addresses)
     responding = [*own_peers, *peers.probe(config, others, contents.files["pki/ca.crt"])]
-    is_known = in_place or own in saved
+    is_known = is_successor or own in saved
     if working := ", ".join(each.address for each in responding if each.ready):
         if is_known or any(each.ready for each in own_peers):
             hint = "to go back to the snapshot, first stop all masters with `knarr down`. Otherwise see `knarr status`"

@@ -10,6 +10,7 @@ from knarr.cluster import identity
 from knarr.cluster.api import group_record
 from knarr.cluster.backup import backup_state
 from knarr.cluster.config import DEFAULTS, Config, saved_settings
+from knarr.cluster.hosts import restored_copy
 from knarr.cluster.paths import Paths
 from knarr.cluster.settings import store_settings, synced
 from knarr.cluster.settings.declarations import FOLLOWED, SECURITY, SHARED
@@ -22,6 +23,8 @@ RESTORED_FIELDS: Final = (
     *store_settings.ETCD_FIELDS,
     *("security_files", "previous_service_cidr"),
     *("volume_backup_schedule_cron", "file_fields", "overridden"),  # A restore as a copy changes these.
+    *restored_copy.FILE_FIELDS,
+    "manifests_dir",
 )
 
 

@@ -22,6 +22,9 @@ from knarr.errors import NotFound
 
 # With these, a copy would take the original's addresses, send its own clients there, or mix its logs with theirs.
 ORIGINALS_FIELDS: Final = ("api_address", "load_balancer_pool", "control_plane_endpoint", "logs_store", "logs_forward")
+# A snapshot lacks these, but the original's configuration file has them. A copy would write to its bucket, report to
+# its receivers, and keep its heartbeat alive.
+FILE_FIELDS: Final = ("snapshot_dir", "notify_url", "notify_command", "heartbeat_url")
 
 
 def separate_settings(config: Config, saved: Mapping[str, Any], given: Mapping[str, Any], say: Say) -> Config:
@@ -33,6 +36,9 @@ def separate_settings(config: Config, saved: Mapping[str, Any], given: Mapping[s
     }
     for name in values:
         say(f"the copy does not use the original's {flag_of(name)}")
+    for name in (each for each in FILE_FIELDS if each in config.file_fields and getattr(config, each)):
+        values[name] = DEFAULTS[name]
+        say(f"the copy does not use the {flag_of(name)[2:]} in its configuration file until you change that value")
     values["volume_backup_schedule_cron"] = NEVER
     say("the copy makes no backups of volumes; give it a --volume-backup-dir and a --volume-backup-schedule-cron")
     # The file may be the original's. A synced setting in it counts only when it is edited, and so must the others.

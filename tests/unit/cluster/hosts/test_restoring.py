@@ -86,7 +86,7 @@ def test_a_new_host_becomes_the_only_master(snapshot, said, monkeypatch):
     keys = []
     monkeypatch.setattr(restore.encryption, "restore_keys", lambda _config, content: keys.append(content))
     snapshot.files[snapshot_file.ENCRYPTION_KEYS] = b"keys"
-    config = snapshot.restore()
+    config = snapshot.restore(take_over=True)
     record = group_record.read(config)
     assert (config.cluster_id, config.cluster_domain, record.former) == (ID, "saved.internal", (B, C))
     assert record.group.succeeds(SECOND) and snapshot.skipped_revisions > 10**12 and keys == [b"keys"]
@@ -101,6 +101,34 @@ def test_a_new_host_becomes_the_only_master(snapshot, said, monkeypatch):
     ]
     assert all(line.startswith(start) for line, start in zip(said, beginnings, strict=True))
     os.close(try_lock(config))
+
+
+def test_a_host_outside_the_cluster_does_not_take_it_over_by_default(snapshot):
+    with refused("may still be in use", "--as-copy"):
+        snapshot.restore()
+    assert not snapshot.directory.exists()
+    snapshot.about["masters"] = [A]
+    assert snapshot.restore().cluster_id == ID
+
+
+@pytest.mark.parametrize("wants_copy", [False, True])
+def test_the_user_is_asked_even_at_a_saved_address(snapshot, wants_copy):
+    snapshot.about["masters"] = [A]
+    assert (snapshot.restore(wants_copy=lambda: wants_copy).cluster_id != ID) == wants_copy
+
+
+def test_a_working_cluster_is_not_taken_over(snapshot, world):
+    world.add_peer(B)
+    with refused("still works"):
+        snapshot.restore(take_over=True)
+
+
+def test_a_copy_ignores_the_backups_and_receivers_in_the_originals_file(snapshot, tmp_path):
+    in_file = {"snapshot_dir": str(tmp_path / "shared"), "heartbeat_url": "http://127.0.0.1:1/beat"}
+    given = in_file | {"file_fields": tuple(in_file), "notify_url": "http://127.0.0.1:1/own"}
+    config = snapshot.restore(given, as_copy=True)
+    assert (config.snapshot_dir, config.heartbeat_url, config.notify_url) == (None, None, given["notify_url"])
+    assert [each.partition("=")[0] for each in config.overridden] == list(in_file)
 
 
 def test_a_master_keeps_its_old_store_and_names_volumes_that_the_snapshot_lacks(snapshot, said):
@@ -220,7 +248,7 @@ def test_recover_undoes_a_restore_once_the_store_is_moved_back(snapshot, world, 
         group_record.write_label(before.paths.store, FIRST)
     before.paths.backup_state.write_text("{}")
     write_files(before.paths.history, {"segment": b"before"})
-    restored = snapshot.restore(replace_cluster=True)
+    restored = snapshot.restore(replace_cluster=True, take_over=True)
     assert not any(before.paths.history.iterdir())
     write_files(before.paths.history, {"segment": b"restored", "later": b""})
     assert restore_undo.find_origin_of_store(restored) is None

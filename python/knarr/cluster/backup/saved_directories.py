@@ -1,0 +1,89 @@
+"""The manifests directory and the directories of admission manifests, as members of a snapshot.
+
+    directories.json          a `Directory` for each
+    directories/N/NAME        a file of the Nth directory. A large one continues in NAME.1, NAME.2, ...
+
+Release 0.5 verifies these members and ignores them, as long as none exceeds its limit.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from knarr.cluster.backup.snapshot_file import MEMBER_BYTES_MAX
+from knarr.cluster.config import Config
+from knarr.cluster.manifests import directory as manifests
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import admission
+from knarr.files import admission_manifests
+from knarr.files.kube_file import KubeFileError
+
+INDEX: Final = "directories.json"
+
+
+@dataclass(slots=True)
+class Directory:
+    path: str  # relative for a manifests directory in the data directory
+    is_admission: bool
+    files: dict[str, bytes] = field(default_factory=dict)  # by relative path
+    omitted: dict[str, str] = field(default_factory=dict)  # why a file could not be read
+
+
+def read_directory(path: str, is_admission: bool) -> Directory:
+    """The files that a master would use. A manifest that others could have written is omitted, because a restore would
+    make it trusted."""
+    found = Directory(path, is_admission)
+    if is_admission:
+        try:
+            contents = admission_manifests.read_directory(path)
+            found.files = {os.path.basename(name): content for name, content in contents.items()}
+        except KubeFileError as error:
+            found.omitted["."] = str(error)
+        return found
+    for name in manifests.scan(Path(path)):
+        try:
+            found.files[name] = manifests.read_file(Path(path), name)
+        except (OSError, ValueError) as error:
+            found.omitted[name] = getattr(error, "strerror", None) or str(error)
+    return found
+
+
+def collect(config: Config) -> list[Directory]:
+    found = [read_directory(path, True) for path in sorted(set(admission.manifest_directories(config)))]
+    if config.manifests_dir:
+        found.append(read_directory(config.manifests_dir, False))
+        found[-1].path = config.manifests_dir.removeprefix(f"{config.data_dir}/")
+    return found
+
+
+def to_members(directories: list[Directory]) -> dict[str, bytes]:
+    members, index = {}, []
+    for number, directory in enumerate(directories):
+        parts: dict[str, list[str]] = {}
+        for name, content in directory.files.items():
+            for part, start in enumerate(range(0, len(content) or 1, MEMBER_BYTES_MAX)):
+                member = f"directories/{number}/{name}" + (f".{part}" if part else "")
+                members[member] = content[start : start + MEMBER_BYTES_MAX]
+                parts.setdefault(name, []).append(member)
+        described = {"path": directory.path, "admission": directory.is_admission, "omitted": directory.omitted}
+        index.append(described | {"files": parts})
+    return members | {INDEX: json.dumps(index, indent=1).encode()} if index else {}
+
+
+def from_members(members: Mapping[str, bytes]) -> list[Directory]:
+    """Raises Refusal."""
+    directories = []
+    try:
+        for each in json.loads(members.get(INDEX, b"[]")):
+            files = {name: b"".join(members[part] for part in parts) for name, parts in each["files"].items()}
+            if any(os.path.isabs(name) or ".." in Path(name).parts for name in files):
+                raise ValueError
+            directories.append(Directory(str(each["path"]), bool(each["admission"]), files, dict(each["omitted"])))
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise Refusal(f"the snapshot's {INDEX} is invalid", "use another copy of it, or an older snapshot") from None
+    return directories

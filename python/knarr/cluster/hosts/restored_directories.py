@@ -1,0 +1,67 @@
+"""Puts back the manifests and the admission files of a snapshot. No file is ever overwritten or deleted."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from knarr.cluster.backup.saved_directories import Directory, read_directory
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.refusal import os_error_refusal
+from knarr.cluster.waiting import Say
+from knarr.kits.system.paths import make_directory, short_id, write_atomic
+from knarr.kits.text.wording import format_count, format_names, printable
+
+
+def put_back(config: Config, directories: Sequence[Directory], is_copy: bool, say: Say) -> Config:
+    """Returns the settings with the manifests directory. This host's own setting comes first. Raises Refusal."""
+    for saved in directories:
+        path = saved.path
+        if not saved.is_admission:
+            if not config.manifests_dir:
+                config = replace(config, manifests_dir=os.path.join(config.data_dir, path))
+                say(f"this master now applies the manifests in {config.manifests_dir}, as the saved one did")
+            path = config.manifests_dir or ""
+        for name, why in saved.omitted.items():
+            say(printable(f"warning: the snapshot lacks {Path(path, name)}: {why}"))
+        try:
+            _put_back(config, saved, Path(path), is_copy, say)
+        except OSError as cause:
+            raise os_error_refusal(cause, path) from None
+    return config
+
+
+def _put_back(config: Config, saved: Directory, root: Path, is_copy: bool, say: Say) -> None:
+    present = read_directory(str(root), saved.is_admission).files
+    added = sorted(present.keys() - saved.files.keys())
+    missing = [name for name in saved.files if not os.path.lexists(root / name)]
+    changed = [name for name, content in saved.files.items() if name not in missing and present.get(name) != content]
+    # A copy may share the directory with its original. And a policy that has moved to another file would be defined
+    # twice, with which no master starts.
+    is_left_alone = bool(present) if is_copy else saved.is_admission and bool(added or changed)
+    if not saved.omitted or saved.files:  # An empty directory would lift the policies that could not be saved.
+        _make_directories(root)
+    for name in () if is_left_alone else missing:
+        _make_directories((root / name).parent)
+        write_atomic(root / name, saved.files[name], 0o600)
+    if missing and not is_left_alone:
+        say(f"{format_count(len(missing), 'file')} put back into {root}: {format_names(missing)}")
+    if added:
+        say(f"warning: {root} has files that the snapshot lacks. They apply at the start: {format_names(added)}")
+    if differing := sorted([*changed, *(missing if is_left_alone else ())]):
+        aside = config.paths.replaced / f"snapshot-files-{short_id(str(root), repr(saved.files))[:8]}"
+        for name in differing:
+            write_private(aside / name, saved.files[name])
+        say(
+            f"warning: these files in {root} differ from the snapshot, and stay as they are: {format_names(differing)}."
+            f" To go back to the snapshot's, copy them from {aside} before the start"
+        )
+
+
+def _make_directories(path: Path) -> None:
+    """Whatever the umask is, no other user may be able to write to a parent."""
+    for each in (*reversed(path.parents), path):
+        if not each.is_dir():
+            make_directory(each, 0o755)
