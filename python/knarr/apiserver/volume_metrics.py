@@ -32,7 +32,7 @@ def volume_backup_metrics(local: Local) -> str:
         [
             gauge("last_success_timestamp_seconds", "When the newest backup was made; 0 if none.", lambda it: it.made),
             gauge("failing", "Whether the last backup failed.", lambda it: it.verdict == "failing"),
-            gauge("overdue", "Whether the backup is more than an hour late.", lambda it: it.verdict == "overdue"),
+            gauge("overdue", "Whether the backup is an hour or one interval late.", lambda it: it.verdict == "overdue"),
         ]
     )
 

@@ -19,6 +19,9 @@ def next_steps(config: Config) -> Iterator[str]:
     own = _kubeconfig_warning(config, os.environ.get("KUBECONFIG", ""), "~")
     callers = _kubeconfig_warning(config, "", f"~{user}") if user else ""
     yield from filter(None, dict.fromkeys((own, callers)))
+    is_unused = config.volume_backup_dir and not config.paths.volume_backup_target.exists()
+    if is_unused and not config.volume_backup_password_file:
+        yield "\nSave the password of the volumes' backups away from this cluster: see `knarr volume password --help`."
     file = shlex.quote(config.admin_kubeconfig)
     is_found = is_primary(config) and not own
     yield f"\nTo use this cluster with {'' if is_found else 'knarr, '}kubectl or Helm{', as root' if user else ''}:"

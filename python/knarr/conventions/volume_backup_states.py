@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from knarr._core import View
 from knarr.conventions import volume_backups
-from knarr.conventions.volume_backups import BackupResult, Verdict
+from knarr.conventions.volume_backups import BackupInterval, BackupResult, Verdict
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 
@@ -19,6 +19,7 @@ _ANNOTATIONS: Final = (
     volume_backups.PROVISIONED_BY[0],
     volume_backups.RESULT_ANNOTATION,
     volume_backups.DUE_ANNOTATION,
+    volume_backups.INTERVAL_ANNOTATION,
 )
 _FIELDS: Final = (
     "status.phase",
@@ -47,6 +48,7 @@ class VolumeBackupState:
     result: BackupResult
     made: float  # when the newest backup was made; 0 if there is none
     due: float  # 0 if none is scheduled
+    interval: BackupInterval
 
     @property
     def is_faulty(self) -> bool:
@@ -68,7 +70,8 @@ class VolumeBackupState:
         """Such as `backed up 3h ago (pods frozen)`, or `no backup`."""
         if not self.made:
             return "no backup"
-        return f"backed up {self.age(now)} ago" + (f" ({self.method})" if self.method else "")
+        every = f", every {duration(self.interval.seconds)}" if self.interval.seconds else ""
+        return f"backed up {self.age(now)} ago" + (f" ({self.method})" if self.method else "") + every
 
 
 def state_of(volume: Mapping[str, Any], now: float) -> VolumeBackupState | None:
@@ -86,6 +89,7 @@ def state_of(volume: Mapping[str, Any], now: float) -> VolumeBackupState | None:
         result=result,
         made=seconds_or_zero(result.time),
         due=volume_backups.due_time(volume),
+        interval=BackupInterval.of(volume),
     )
 
 

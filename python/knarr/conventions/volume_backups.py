@@ -2,20 +2,27 @@
 
 knarr.dev/backup-result    a `BackupResult` as JSON. Each attempt updates it
 knarr.dev/backup-due       when the next backup is due, or "excluded". It is missing while none is scheduled
+knarr.dev/backup-interval  a `BackupInterval` as JSON, if the claim has the annotation knarr.dev/backup-every
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Final, Literal
 
+from knarr.conventions.faults import FaultType
 from knarr.kits.objects import annotations_of
 from knarr.kits.text.timestamps import seconds_or_zero
+from knarr.kits.text.wording import printable
 
 RESULT_ANNOTATION: Final = "knarr.dev/backup-result"
 DUE_ANNOTATION: Final = "knarr.dev/backup-due"
+INTERVAL_ANNOTATION: Final = "knarr.dev/backup-interval"
+EVERY_ANNOTATION: Final = "knarr.dev/backup-every"  # on a claim
+INTERVAL_NOT_MET: Final = FaultType("BackupIntervalNotMet", "warning")  # also the reason of an Event on a claim
 EXCLUDED: Final = "excluded"
 PROVISIONED_BY: Final = ("pv.kubernetes.io/provisioned-by", "knarr.dev/local-path")
 OVERDUE_SECONDS: Final = 3600
@@ -40,6 +47,8 @@ class BackupResult:
     hint: str = ""
     reason: str = ""  # DAMAGED, or "" for any other error
     as_of: str = ""  # It has every write before this instant, such as that of its freeze, by the node's clock.
+    frozen: str = ""  # for how many seconds its pods were frozen
+    checked: str = ""  # when a scheduled backup last checked and thinned its repository
 
     @property
     def is_damaged(self) -> bool:
@@ -55,6 +64,30 @@ class BackupResult:
 
     def text(self) -> str:
         return json.dumps({name: value for name, value in asdict(self).items() if value})
+
+
+@dataclass(frozen=True, slots=True)
+class BackupInterval:
+    """What a claim gets of the interval that it asks for."""
+
+    seconds: int = 0  # 0 if it follows the schedule
+    notice: str = ""  # why that is not what it asks for
+    hint: str = ""
+
+    @classmethod
+    def of(cls, volume: Mapping[str, Any]) -> BackupInterval:
+        with suppress(KeyError, ValueError, TypeError, OverflowError):
+            saved = json.loads(annotations_of(volume)[INTERVAL_ANNOTATION])
+            return cls(max(int(saved["seconds"]), 0), str(saved["notice"]), str(saved["hint"]))
+        return cls()
+
+    def text(self) -> str:
+        return json.dumps(asdict(self))
+
+
+def describe_request(every: str) -> str:
+    """How each notice about this value of knarr.dev/backup-every begins."""
+    return f'{EVERY_ANNOTATION} "{printable(every, 40)}"'
 
 
 def is_local_path(volume: Mapping[str, Any]) -> bool:
@@ -82,6 +115,6 @@ def verdict(volume: Mapping[str, Any], now: float) -> Verdict:
         return "excluded"
     if result.error:
         return "failing"
-    if due and now > due + OVERDUE_SECONDS:
+    if due and now > due + min(BackupInterval.of(volume).seconds or OVERDUE_SECONDS, OVERDUE_SECONDS):
         return "overdue"
     return "good" if result.time else "none"

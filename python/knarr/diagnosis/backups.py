@@ -13,14 +13,14 @@ from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.conventions.faults import FaultType, ObjectRef, Severity, ref_of
 from knarr.conventions.pod_claims import claim_names
 from knarr.conventions.volume_backup_states import VolumeBackupState, state_of
-from knarr.conventions.volume_backups import PROVISIONED_BY
+from knarr.conventions.volume_backups import EVERY_ANNOTATION, INTERVAL_NOT_MET, PROVISIONED_BY, describe_request
 from knarr.conventions.volume_verdicts import MISSING, NODE_MISSING, NODE_NOT_READY
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS, workload_kind
 from knarr.diagnosis.claim_data import absent_claim_causes, claim_data_causes
 from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict, has_error
 from knarr.diagnosis.object_refs import ref_to
 from knarr.diagnosis.workloads import pods_of
-from knarr.kits.objects import at, name_of, namespace_of
+from knarr.kits.objects import annotations_of, at, name_of, namespace_of
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.wording import command, format_count
 
@@ -41,7 +41,7 @@ async def add_backups_of(inquiry: Inquiry, item: Object, verdict: Verdict) -> Ve
     survey = _Survey(inquiry, "error" if is_storage else "warning", ref_of(item))
     with inquiry.reader.ignoring_denials():
         others = await inquiry.isolated(ref_of(item), survey.add_subject(item))
-    if is_storage and survey.causes:
+    if is_storage and has_error(survey.causes):
         verdict = verdict._replace(summary=f"{verdict.summary}, but its backups do not work")
     elif not has_error(verdict.causes) and has_error(others):
         verdict = verdict._replace(summary=f"{verdict.summary}, but one of its claims has a fault")
@@ -106,7 +106,21 @@ class _Survey:
                 await self._add_events(claim, is_local=bool(provisioner))
             elif volume:
                 self.add_volume(volume)
+                self._add_unscheduled(claim, volume)
         return []
+
+    def _add_unscheduled(self, claim: Object, volume: Object) -> None:
+        """While backups are off, no master tells the owner that the claim's interval is ignored."""
+        every, state = annotations_of(claim).get(EVERY_ANNOTATION), state_of(volume, self._inquiry.now)
+        if every is not None and state and not (state.due or state.interval.notice or state.verdict == "excluded"):
+            notice = f"{describe_request(every)} has no effect, because no backup is scheduled"
+            self._add_notice(ref_of(claim), notice, "an administrator must set volume-backup-dir on a master")
+
+    def _add_notice(self, claim: ObjectRef, notice: str, hint: str) -> None:
+        fault, text = INTERVAL_NOT_MET, "a claim does not get the interval of backups that it asks for"
+        cause = self._inquiry.cause(fault.severity, fault.code, text, claim, f"claim {claim.name}: {notice}", hint=hint)
+        cause.affected += [self._subject, claim] if self._subject else [claim]
+        self.causes[cause] = None
 
     def add_volume(self, volume: Object) -> None:
         now = self._inquiry.now
@@ -114,6 +128,8 @@ class _Survey:
             return
         self._states.append(state)
         claim = ref_to(PERSISTENT_VOLUME_CLAIMS, state.claim, state.namespace)
+        if state.interval.notice:
+            self._add_notice(claim, state.interval.notice, state.interval.hint)
         if state.verdict == "failing":
             cause = self._add_failure(claim, state.result.error, state.result.hint)
             faults = ((MISSING, claim), (NODE_MISSING, ref_of(volume)), (NODE_NOT_READY, ref_of(volume)))
@@ -130,6 +146,11 @@ class _Survey:
         attempts = [each for each in events if each.reason in ("BackupMade", "BackupFailed")]
         if attempts and attempts[0].reason == "BackupFailed":
             self._add_failure(ref_of(claim), attempts[0].message, "")
+        if (every := annotations_of(claim).get(EVERY_ANNOTATION)) is not None:  # Events may be about earlier values.
+            notices = (each.message for each in events if each.reason == INTERVAL_NOT_MET.code)
+            if current := next((each for each in notices if each.startswith(describe_request(every))), ""):
+                notice, _, hint = current.rpartition("; to fix: ")
+                self._add_notice(ref_of(claim), notice, hint)
         name = self._name(namespace_of(claim), name_of(claim))
         if made := next((each for each in attempts if each.reason == "BackupMade"), None):
             self._event_notes.append(f"claim {name}: backed up {self._inquiry.ago(made.time)}")

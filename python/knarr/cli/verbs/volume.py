@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
@@ -155,6 +156,35 @@ def backup(claims: tuple[str, ...], namespace: str, data_dir: str | None) -> Non
     cluster = _Cluster(data_dir, namespace)
     chosen = [cluster.claim(each) for each in claims]
     cluster.run(lambda client: commands.back_up(client, chosen, namespace))
+
+
+@command.command()
+@click.option("--saved", is_flag=True, help="Enter your copy of it, at a prompt or on standard input.")
+@options.data_dir
+def password(saved: bool, data_dir: str | None) -> None:
+    """Print the password of the backups, on the master that makes them. Save it away from the cluster.
+
+    It stays beside the backups until you have entered your copy with --saved. Then only the cluster has it.
+    --saved also gives the password to a new cluster.
+    """
+    from knarr.cluster.api.admin_client import require_master
+    from knarr.cluster.config import load
+    from knarr.cluster.settings.volume_backup_settings import parse_password
+    from knarr.cluster.volumes import password_command
+    from knarr.kits.restic import ResticError
+
+    if given_flags():
+        raise click.UsageError(f"{given_flags()[0].partition('=')[0]} does not apply: run this command on a master")
+    require_master(config := load(data_dir))
+    if not saved:
+        click.echo(password_command.show(config))
+        return
+    stdin = sys.stdin.buffer
+    text = click.prompt("Your copy of the password", hide_input=True, err=True).encode() if stdin.isatty() else None
+    try:
+        click.echo(password_command.confirm(config, parse_password(text or stdin.read(), "the input")))
+    except ResticError as error:
+        raise Refusal(str(error), error.hint) from None
 
 
 @command.command()

@@ -394,15 +394,23 @@ class Config(RecordedFields):
     volume_backup_retention: int = setting(
         "number",
         "COUNT",
-        "How many backups of each volume are kept.",
+        "Keep this many newest backups of each volume, and as many hourly, half-daily and scheduled ones.",
         default=28,
         check=volume_settings.check_retention,
+        scope="master",
+    )
+    volume_backup_interval_min: str = setting(
+        "text",
+        "DURATION",
+        "The shortest interval that a claim gets with knarr.dev/backup-every.",
+        default="5m",
+        check=volume_settings.parse_interval_min,
         scope="master",
     )
     volume_backup_password_file: str | None = setting(
         "path",
         "FILE",
-        "The password of these backups.  [default: a new one, beside them]",
+        "The password of these backups.  [default: a new one; see `knarr volume password`]",
         default=None,
         scope="master",
     )

@@ -9,6 +9,7 @@ from knarr.cluster.settings import parsing
 from knarr.cluster.settings.node_settings import duration_seconds
 
 BIN_SECONDS_MAX: Final = 3650 * 86400
+INTERVAL_SECONDS_MIN: Final = 300
 
 
 def parse_bin_retention(text: str) -> float:
@@ -18,6 +19,14 @@ def parse_bin_retention(text: str) -> float:
         message = f"--volume-bin-retention {text!r} is not a duration from 0 to 3650d"
         raise Refusal(message, "use one such as 12h or 7d, or 0 for no bin")
     return seconds
+
+
+def parse_interval_min(text: str) -> int:
+    """The shortest interval of backups that a claim gets, in seconds. Raises Refusal."""
+    seconds = duration_seconds(text)
+    if seconds is None or seconds < INTERVAL_SECONDS_MIN:
+        raise Refusal(f"--volume-backup-interval-min {text!r} is not a duration of 5m or more", "use one such as 15m")
+    return int(seconds)
 
 
 def check_schedule(text: str) -> None:

@@ -5,24 +5,28 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from contextlib import suppress
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.protocol import Object
 from knarr.cluster import identity
+from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import objects
+from knarr.cluster.settings.parsing import NEVER
+from knarr.cluster.volumes import objects, retention
 from knarr.cluster.volumes.agents import Agent, Channel, NodeUnreachable
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.masters import unreachable_backups
-from knarr.cluster.volumes.repository import Repository, select_expired
+from knarr.cluster.volumes.repository import Repository, Snapshot
 from knarr.cluster.volumes.results import RepositoryDamaged, record_result
 from knarr.cluster.volumes.storage import TargetFull
 from knarr.cluster.volumes.target import TURN_ON, Target, open_target
 from knarr.conventions.volume_backups import BackupResult
 from knarr.kits import restic
 from knarr.kits.objects import is_ready, name_of
-from knarr.kits.text.timestamps import format_micro_time, format_time
+from knarr.kits.text.timestamps import format_micro_time, format_time, seconds_or_zero
 
 if TYPE_CHECKING:
     from knarr.agent.volume_jobs.messages import BackupOutcome, BackupRequest, BackupVolume
@@ -38,6 +42,9 @@ LIVE_HINT = (
     "give the pod the annotation knarr.dev/backup-hook, or raise its knarr.dev/backup-freeze-limit;"
     " with the limit 0s, such backups are accepted"
 )
+CHECK_SECONDS: Final = 3000
+"""A check and a prune walk through every snapshot, and cost far more than a small backup. Scheduled backups do them
+only after this long, which an hourly schedule always reaches."""
 
 
 async def back_up(context: Context) -> None:
@@ -47,6 +54,7 @@ async def back_up(context: Context) -> None:
         raise unreachable
     if not context.config.volume_backup_dir:
         raise Refusal("backups of volumes are off", TURN_ON)
+    _require_own_location(context.config)
     plan = context.plan
     failures = plan.failures = plan.failures or {}
     for group in objects.group_by_pods(claims, set(), await objects.pods_near(context.client, claims)):
@@ -59,11 +67,20 @@ async def back_up(context: Context) -> None:
         raise Refusal(*("\n".join(lines) for lines in zip(*failures.values(), strict=True)))
 
 
+def _require_own_location(config: Config) -> None:
+    """A restored copy with its original's configuration file may read the backups, to try them."""
+    is_inherited = "volume_backup_dir" in config.file_fields and config.volume_backup_schedule_cron == NEVER
+    if is_inherited and identity.cluster_id(config).startswith(identity.COPY_PREFIX):
+        message = f"this cluster is a restored copy, and {config.volume_backup_dir} may be its original's"
+        raise Refusal(message, "give it a volume-backup-dir and a volume-backup-schedule-cron of its own")
+
+
 class _GroupBackup:
     def __init__(self, context: Context, claims: list[str]) -> None:
         self._context = context
         self._claims = claims
         self._id = secrets.token_hex(4)
+        self._began = 0.0
         self._volumes: dict[str, Object] = {}
         self._repositories: dict[str, Repository] = {}
         self._new_repositories: set[str] = set()
@@ -106,7 +123,7 @@ class _GroupBackup:
                 self._failures[claim] = refusal
         if not self._repositories:
             return
-        began = time.time()
+        self._began = time.time()
         try:
             outcome, snapshots = await self._run_job(agent, target)
         except TargetFull:
@@ -115,9 +132,28 @@ class _GroupBackup:
                     await repository.prune()
             raise
         as_of = format_micro_time(outcome["as_of"]) if "as_of" in outcome else ""
+        frozen = f"{outcome['frozen_seconds']:.1f}" if outcome["frozen_seconds"] else ""
+        began = format_time(self._began)
+        made = BackupResult(began, "", outcome["consistency"], target.id, as_of=as_of, frozen=frozen)
+        is_scheduled = context.task.request.is_scheduled
+        is_check_due = not (is_scheduled and self._was_checked_recently(target))
         for claim, snapshot in snapshots.items():
-            result = BackupResult(format_time(began), snapshot[:8], outcome["consistency"], target.id, as_of=as_of)
-            await self._finish(claim, snapshot, result, outcome)
+            checked = began if is_check_due and is_scheduled else BackupResult.of(self._volumes[claim]).checked
+            if not is_check_due or await self._passes_check(claim):
+                await self._report(claim, replace(made, id=snapshot[:8], checked=checked), outcome)
+        if is_check_due:
+            old = self._results.keys() - self._new_repositories
+            await self._apply_retention(target, {claim: snapshots[claim] for claim in sorted(old)})
+
+    def _was_checked_recently(self, target: Target) -> bool:
+        """One answer for the whole group, so that its claims lose the backups of a moment at the same time."""
+        results = (BackupResult.of(self._volumes[claim]) for claim in self._repositories)
+        return all(
+            0 <= self._began - seconds_or_zero(each.checked) < CHECK_SECONDS
+            and each.target == target.id
+            and not each.error
+            for each in results
+        )
 
     async def _agent(self) -> Agent:
         claim, volume = next(iter(self._volumes.items()))
@@ -179,21 +215,24 @@ class _GroupBackup:
             "policy": spec.get("persistentVolumeReclaimPolicy", ""),
             "group": self._id,
             "claims": "+".join(self._repositories),
+            "moment": str(int(self._began)),
         }
         return [f"{name}={value}" for name, value in tags.items()]
 
-    async def _finish(self, claim: str, snapshot: str, result: BackupResult, outcome: BackupOutcome) -> None:
-        """Older backups are deleted only after the repository has passed its check."""
-        context = self._context
-        repository = self._repositories[claim]
+    async def _passes_check(self, claim: str) -> bool:
         if claim not in self._new_repositories:
-            context.show(f"{claim}: checking its repository")
+            self._context.show(f"{claim}: checking its repository")
             try:
                 # A new backup may share the data in which an earlier check or a restore has found damage.
-                await repository.check(all_data=BackupResult.of(self._volumes[claim]).is_damaged)
+                await self._repositories[claim].check(all_data=BackupResult.of(self._volumes[claim]).is_damaged)
             except Refusal as refusal:
                 self._failures[claim] = refusal
-                return
+                return False
+        return True
+
+    async def _report(self, claim: str, result: BackupResult, outcome: BackupOutcome) -> None:
+        context = self._context
+        repository = self._repositories[claim]
         self._results[claim] = result
         how = DESCRIPTIONS[result.consistency].format(seconds=outcome["frozen_seconds"])
         context.say(f"{claim}: backup {result.id} made in {repository.location} ({result.consistency}: {how})")
@@ -201,24 +240,39 @@ class _GroupBackup:
         if outcome["problem"]:
             message = f"the backup {result.id} may not be consistent, because {outcome['problem']}"
             self._failures[claim] = Refusal(message, LIVE_HINT)
-        if claim not in self._new_repositories:
-            await self._apply_retention(repository, snapshot)
 
-    async def _apply_retention(self, repository: Repository, newest: str) -> None:
-        context = self._context
+    async def _apply_retention(self, target: Target, newest: dict[str, str]) -> None:
+        """newest: the new snapshots of the claims whose repositories have passed their check."""
+        config = self._context.config
+        snapshots: dict[str, list[Snapshot]] = {}
+        for claim in newest:
+            with self._reporting_retention(claim):
+                if len(await self._repositories[claim].snapshot_ids()) > config.volume_backup_retention:
+                    snapshots[claim] = await self._repositories[claim].snapshots()
+        partners = {claim for own in snapshots.values() for each in own for claim in each.claims}
+        for claim in sorted(partners - snapshots.keys()):
+            with suppress(Refusal):  # Then the backups that were made together with its own stay.
+                repository = Repository(config, target, claim)
+                snapshots[claim] = await repository.snapshots() if await repository.exists() else []
+        periods = retention.periods_of(config.volume_backup_schedule_cron)
+        chosen = retention.select_expired_together(snapshots, newest, config.volume_backup_retention, periods)
+        for claim, expired in chosen.items():
+            if expired:
+                self._context.show(f"{claim}: deleting old backups")
+                with self._reporting_retention(claim):
+                    await self._repositories[claim].forget(expired)
+
+    @contextmanager
+    def _reporting_retention(self, claim: str) -> Iterator[None]:
         try:
-            if len(await repository.snapshot_ids()) <= context.config.volume_backup_retention:
-                return
-            context.show(f"{repository.claim}: deleting old backups")
-            if expired := select_expired(await repository.snapshots(), newest, context.config.volume_backup_retention):
-                await repository.forget(expired)
+            yield
         except Refusal as refusal:
             message = f"old backups were not deleted: {refusal.message}"
             if "already locked" in refusal.message:  # by another restic, or by a killed one for half an hour
-                context.say(f"{repository.claim}: old backups are deleted next time, because its repository is locked")
+                self._context.say(f"{claim}: old backups are deleted next time, because its repository is locked")
             else:
                 kind = RepositoryDamaged if isinstance(refusal, RepositoryDamaged) else Refusal
-                self._failures.setdefault(repository.claim, kind(message, refusal.hint))
+                self._failures.setdefault(claim, kind(message, refusal.hint))
 
     async def _record(self, claim: str) -> None:
         volume = self._volumes[claim]

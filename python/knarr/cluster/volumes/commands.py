@@ -12,7 +12,7 @@ from knarr.client.errors import ApiError
 from knarr.client.protocol import Client
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import follow, listing, objects, tasks
+from knarr.cluster.volumes import follow, listing, masters, objects, tasks
 from knarr.cluster.volumes.inventory import Inventory, read_inventory
 from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.tasks import Request
@@ -52,7 +52,12 @@ async def list_volumes(client: Client, claim: str, namespace: str) -> Listing:
     def is_wanted(name: str) -> bool:
         return name == claim if claim else not namespace or name.startswith(f"{namespace}/")
 
-    return listing.describe(await read_inventory(client), await tasks.list_config_maps(client), is_wanted)
+    inventory = await read_inventory(client)
+    document = listing.describe(inventory, await tasks.list_config_maps(client), is_wanted)
+    volumes = [each for each in inventory.volumes if is_wanted(objects.claim_of(each))]
+    warnings = masters.same_host_warnings(await masters.read_entries(client), inventory.nodes.values(), volumes)
+    document["faults"] += (each.to_dict() for each in warnings)
+    return document
 
 
 async def list_backups(client: Client, claim: str, namespace: str, show: Callable[[list[BackupRow]], None]) -> None:

@@ -29,7 +29,9 @@ Options = TypedDict(
     total=False,
 )
 ClaimDetail = Literal["size", "storage_class", "access_modes", "policy"]
-Tag = Literal[ClaimDetail, "cluster", "origin", "series", "consistency", "used", "files", "length", "group", "claims"]
+Tag = Literal[
+    ClaimDetail, "cluster", "origin", "series", "consistency", "used", "files", "length", "group", "claims", "moment"
+]
 """The names of a snapshot's tags. backup.py and agent/volume_jobs/backup.py write them."""
 
 
@@ -75,6 +77,7 @@ class MasterEntry(TypedDict):
     address: str
     location: str
     policy: NotRequired[dict[str, Any]]  # see `policy_of` in masters.py
+    holder: NotRequired[str]  # see `holder_of` in location.py
 
 
 # What the agents report, with the name of the node
@@ -98,6 +101,7 @@ class NewestBackup(TypedDict):
     consistency: str
     error: str
     hint: str
+    intervalSeconds: int  # 0 if the claim follows the schedule
 
 
 class VolumeRow(TypedDict):

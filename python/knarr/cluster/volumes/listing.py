@@ -13,7 +13,7 @@ from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.tasks import Task, in_order
 from knarr.conventions import volume_tasks
 from knarr.conventions.faults import Finding
-from knarr.conventions.volume_backups import BackupResult, verdict
+from knarr.conventions.volume_backups import INTERVAL_NOT_MET, BackupInterval, BackupResult, verdict
 from knarr.conventions.volume_directories import DirectoryReport, DirectoryState
 from knarr.conventions.volume_verdicts import State, VolumeFacts, claim_ref, judge_claim
 from knarr.kits.objects import name_of
@@ -47,6 +47,9 @@ def describe(inventory: Inventory, config_maps: list[Object], is_wanted: Callabl
         judged = judge_claim(claim_ref(objects.claim_of(volume)), volume, facts, now)
         volumes.append(_volume(volume, judged.state, names, inventory.claimed.get(name_of(volume))))
         findings += judged.findings
+        if (interval := BackupInterval.of(volume)).notice:
+            claim = objects.claim_of(volume)
+            findings.append(INTERVAL_NOT_MET.finding(claim_ref(claim), f"{claim}: {interval.notice}", interval.hint))
     for claim in sorted({*facts.failed_restores, *facts.refused_restores} - {row["claim"] for row in volumes}):
         findings += judge_claim(claim_ref(claim), None, facts, now).findings if is_wanted(claim) else ()
     return {
@@ -93,6 +96,7 @@ def _volume(volume: Object, state: State, node_names: dict[str, str], item: Item
             "consistency": result.consistency,
             "error": result.error,
             "hint": result.hint,
+            "intervalSeconds": BackupInterval.of(volume).seconds,
         },
     }
 
@@ -217,6 +221,7 @@ def _used(item: VolumeRow | EntryRow | DirectoryRow | BackupRow) -> str:
 def _backup(backup: NewestBackup, now: float) -> str:
     age = duration(max(now - seconds_or_zero(backup["time"]), 0))
     newest = f"{age} ago ({backup['consistency']})" if backup["time"] else "none"
+    newest += f", every {duration(backup['intervalSeconds'])}" if backup["intervalSeconds"] else ""
     notes = {"excluded": ", excluded", "overdue": ", OVERDUE", "failing": f", FAILING: {backup['error']}"}
     return newest + notes.get(backup["state"], "")
 

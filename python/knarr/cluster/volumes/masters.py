@@ -7,18 +7,21 @@ Two masters may both act for a moment. That is safe, because a task has one runn
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from knarr.client.errors import AlreadyExists, NotFound
-from knarr.client.protocol import Client
+from knarr.client.protocol import Client, Object
 from knarr.client.resources import CONFIG_MAPS, ENDPOINTS
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import DEFAULTS
 from knarr.cluster.settings.volume_backup_settings import POLICY_FIELDS
 from knarr.cluster.volumes import objects, tasks
+from knarr.cluster.volumes.location import holder_of, same_host_findings
+from knarr.conventions.faults import Finding
+from knarr.kits.objects import name_of
 from knarr.kits.text.wording import command
 
 if TYPE_CHECKING:
@@ -66,6 +69,12 @@ def location_of(entry: str) -> str:
     return _field(entry, "location")
 
 
+def same_host_warnings(entries: Mapping[str, str], nodes: Collection[Object], volumes: list[Object]) -> list[Finding]:
+    """About the backups of the first listed master that still belongs to the cluster."""
+    entry = entries.get(min(entries.keys() & set(map(name_of, nodes)), default=""), "")
+    return same_host_findings(_field(entry, "holder"), location_of(entry), nodes, volumes)
+
+
 def policy_of(entry: str) -> dict[str, Any]:
     """A master's schedule, retention and the like, by field, for its successor. Release 0.5 records none."""
     with suppress(ValueError, KeyError, TypeError, AttributeError):
@@ -105,10 +114,11 @@ async def unreachable_backups(client: Client, config: Config) -> Refusal | None:
 def _entry_of(config: Config) -> str:
     policy = {name: getattr(config, name) for name in POLICY_FIELDS}
     entry: MasterEntry = {"address": config.node_ip, "location": config.volume_backup_dir or "", "policy": policy}
+    entry["holder"] = holder_of(config)
     return json.dumps(entry)
 
 
-def _field(text: str, name: Literal["address", "location"]) -> str:
+def _field(text: str, name: Literal["address", "location", "holder"]) -> str:
     try:
         entry: MasterEntry = json.loads(text)
         return str(entry[name])

@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes.agents import BUFFER_BYTES, Channel
+from knarr.cluster.volumes.password import PASSWORD_FLAG
 from knarr.cluster.volumes.rest_server import Access, RestServer
 from knarr.cluster.volumes.results import RepositoryDamaged
-from knarr.cluster.volumes.target import PASSWORD_FLAG, Target
+from knarr.cluster.volumes.target import Target
 from knarr.kits.restic import Restic, ResticError
 from knarr.kits.system.paths import short_id
 from knarr.kits.text.timestamps import seconds_or_zero
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 CHECKED_DATA: Final = "2%"  # Each check also reads this much of the data, chosen at random.
 _ID: Final = re.compile("[0-9a-f]{64}")
+_CLAIM: Final = re.compile("[-a-z0-9]+/[a-z0-9][-a-z0-9.]*")  # A node writes the tags, and they name directories.
 
 
 class ResticFailed(Refusal):
@@ -47,23 +49,15 @@ class Snapshot:
     def number(self, tag: Tag) -> int:
         return int(text) if (text := self.tags.get(tag, "")).isdecimal() else 0
 
+    @property
+    def moment(self) -> float:
+        """When its group's backup began, by the master's clock. Release 0.5 records only the node's time."""
+        return self.number("moment") or self.time
 
-def select_expired(snapshots: Iterable[Snapshot], newest: str, retention: int) -> list[Snapshot]:
-    """The snapshots that the one with the id `newest` pushes out. It pushes out only its like: those of the same series
-    that are also empty or not, and also consistent or not. So an accident cannot cost the backups from before it."""
-
-    def kind(snapshot: Snapshot) -> tuple[object, ...]:
-        return (
-            snapshot.tags.get("series"),
-            snapshot.tags.get("files") == "0",
-            snapshot.tags.get("consistency") == "live",
-        )
-
-    by_id = {snapshot.id: snapshot for snapshot in snapshots}
-    if (made := by_id.pop(newest, None)) is None:
-        return []
-    alike = sorted((each for each in by_id.values() if kind(each) == kind(made)), key=lambda each: -each.time)
-    return alike[retention - 1 :]
+    @property
+    def claims(self) -> set[str]:
+        """The claims that were backed up together."""
+        return set(filter(_CLAIM.fullmatch, self.tags.get("claims", "").split("+")))
 
 
 class Repository:

@@ -9,8 +9,9 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.cluster.volumes import objects
+from knarr.cluster.volumes.interval import Interval, pause_after
 from knarr.cluster.volumes.tasks import Task
-from knarr.conventions.volume_backups import EXCLUDED, BackupResult, due_time
+from knarr.conventions.volume_backups import EXCLUDED, BackupInterval, BackupResult, due_time
 from knarr.kits.objects import annotations_of
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
 
@@ -24,6 +25,13 @@ NAMESPACE_BACKUPS_MAX, BACKUPS_MAX = 2, 12
 
 After = Callable[[float], float]
 """The first scheduled time after this one."""
+
+
+def with_interval(after: After, interval: Interval) -> After:
+    """The schedule of one claim. Lengthening an interval never gives it fewer backups than it would have without."""
+    if not interval.seconds:
+        return after
+    return lambda instant: min(instant + interval.seconds, max(instant + interval.asked, after(instant)))
 
 
 def due_annotation(volume: Object, claim: Object | None, after: After | None, target: str, now: float) -> str | None:
@@ -48,7 +56,7 @@ def due_annotation(volume: Object, claim: Object | None, after: After | None, ta
 
 
 def start_time(volume: Object, after: After, now: float) -> float:
-    """When to start the next backup of a volume whose annotation is up to date."""
+    """When to start the next backup of a volume whose annotations are up to date. after: the cluster's schedule."""
     if not (due := due_time(volume)):
         return math.inf
     result = BackupResult.of(volume)
@@ -59,7 +67,15 @@ def start_time(volume: Object, after: After, now: float) -> float:
         return due
     if result.is_damaged:  # Damage does not go away, and looking for it again reads the whole repository.
         return after(failed)
-    return min(failed + RETRY_SECONDS, after(failed))
+    pause = pause_after(result) if BackupInterval.of(volume).seconds else 0  # A retry freezes the pods too.
+    return min(failed + max(RETRY_SECONDS, pause), after(failed))
+
+
+def by_turn(starts: Mapping[str, float], turns: Mapping[str, int], now: float) -> list[str]:
+    """The due claims, first those of the namespace that has waited longest, so that one tenant's many or frequent
+    backups do not hold up the others. turns: by namespace, the number of its last backup among all that started."""
+    due = (claim for claim, start in starts.items() if start <= now)
+    return sorted(due, key=lambda claim: (turns.get(objects.split_claim(claim)[0], 0), starts[claim]))
 
 
 def select_startable(due: Sequence[str], hosts: Mapping[str, str], known: Sequence[Task], now: float) -> list[str]:

@@ -1,4 +1,4 @@
-"""Keeps `knarr.dev/backup-due` on each local volume, and creates the tasks of the backups that are due."""
+"""Keeps the annotations about the schedule on each local volume, and creates the tasks of the backups that are due."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import NotFound
+from knarr.client.events import Event, Recorder
+from knarr.client.http import HttpClient
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
@@ -20,10 +22,20 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.settings.parsing import NEVER, parse_schedule
+from knarr.cluster.settings.volume_settings import parse_interval_min
 from knarr.cluster.volumes import objects, schedule, tasks
+from knarr.cluster.volumes.interval import Interval, choose_interval
 from knarr.cluster.volumes.results import LOOKUP_ANNOTATION, record_result
 from knarr.cluster.volumes.tasks import Request, Task
-from knarr.conventions.volume_backups import DUE_ANNOTATION, RESULT_ANNOTATION, BackupResult, is_local_path
+from knarr.conventions.volume_backups import (
+    DUE_ANNOTATION,
+    EVERY_ANNOTATION,
+    INTERVAL_ANNOTATION,
+    INTERVAL_NOT_MET,
+    RESULT_ANNOTATION,
+    BackupResult,
+    is_local_path,
+)
 from knarr.kits.objects import annotations_of, name_of
 from knarr.kits.restic import remove_other_caches
 from knarr.kits.system.paths import read_if_present, short_id
@@ -33,10 +45,11 @@ if TYPE_CHECKING:
 
 PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that each of its rounds checks
 PRESENCE_WAIT_SECONDS: Final = 1.0
+NOTICE_SECONDS: Final = 1800.0  # An Event lasts an hour, and a tenant can read nothing else about a volume.
 
 
 class Scheduler:
-    def __init__(self, client: Client, config: Config, on_change: Callable[[], None]) -> None:
+    def __init__(self, client: HttpClient, config: Config, on_change: Callable[[], None]) -> None:
         self._client, self._config = client, config
         self._volumes = ObjectSink(lambda *_: on_change(), keep=_without_managed_fields)
         self._claims = ObjectSink(lambda *_: on_change(), keep=_claim_metadata)
@@ -49,6 +62,10 @@ class Scheduler:
         self._next_lookup_at = 0.0
         cron = config.volume_backup_schedule_cron
         self._schedule = None if cron == NEVER else parse_schedule(cron)
+        self._floor = 0 if cron == NEVER else parse_interval_min(config.volume_backup_interval_min)
+        self._turns: dict[str, int] = {}  # see `by_turn` in schedule.py
+        self._recorder = Recorder(client, "knarr-volumes", config.node_name)
+        self._noticed: dict[tuple[str, str | None, str], float] = {}  # when an Event was last recorded
 
     async def step(self, known: Sequence[Task]) -> tuple[Task | None, float]:
         """Returns the task that it has created, and the seconds until it has more to do. Raises ApiError."""
@@ -63,12 +80,15 @@ class Scheduler:
         if self._schedule is None:
             return None, math.inf
         starts = {claim: schedule.start_time(volume, self._after, now) for claim, volume in volumes.items()}
-        due = sorted((claim for claim, start in starts.items() if start <= now), key=starts.__getitem__)
+        due = schedule.by_turn(starts, self._turns, now)
         hosts = {claim: objects.host_of(volume) for claim, volume in volumes.items()}
         if not (free := schedule.select_startable(due, hosts, known, now)):
             return None, schedule.SETTLE_SECONDS if due else min(starts.values(), default=math.inf) - now
         candidates = {claim for claim, start in starts.items() if start < math.inf}
         (group,) = objects.group_by_pods(free[:1], candidates, await objects.pods_near(self._client, free[:1]))
+        namespaces = {objects.split_claim(claim)[0] for claim in volumes}
+        self._turns = {namespace: turn for namespace, turn in self._turns.items() if namespace in namespaces}
+        self._turns[objects.split_claim(free[0])[0]] = max(self._turns.values(), default=0) + 1
         return await tasks.create_task(self._client, Request("backup", group, {"scheduled": True})), 0.0
 
     async def remove_stale_caches(self) -> None:
@@ -97,18 +117,36 @@ class Scheduler:
 
     async def _update_annotations(self, target: str, now: float) -> dict[str, Object]:
         """Returns the bound local volumes, by their claims."""
-        after, bound = self._after if self._schedule else None, {}
+        bound = {}
+        self._noticed = {key: at for key, at in self._noticed.items() if time.monotonic() - at < NOTICE_SECONDS}
         for volume in [each for each in self._volumes.objects.values() if is_local_path(each)]:
-            claim = objects.claim_of(volume)
-            due = schedule.due_annotation(
-                volume, self._claims.objects.get(objects.split_claim(claim)), after, target, now
-            )
+            name = objects.claim_of(volume)
+            claim = self._claims.objects.get(objects.split_claim(name))
+            interval = await self._interval_of(claim, volume) if claim else Interval()
+            after = schedule.with_interval(self._after, interval) if self._schedule else None
+            wanted = {
+                DUE_ANNOTATION: schedule.due_annotation(volume, claim, after, target, now),
+                INTERVAL_ANNOTATION: interval.annotation(),
+            }
             with suppress(NotFound):
-                if due != annotations_of(volume).get(DUE_ANNOTATION):
-                    volume = await _annotate(self._client, volume, {DUE_ANNOTATION: due})
-                if claim:
-                    bound[claim] = volume
+                if any(annotations_of(volume).get(key) != value for key, value in wanted.items()):
+                    volume = await _annotate(self._client, volume, wanted)
+                if name:
+                    bound[name] = volume
         return bound
+
+    async def _interval_of(self, claim: Object, volume: Object) -> Interval:
+        """Also tells the claim's owner if it is not the one that was asked for."""
+        text = None if objects.is_excluded(claim) else annotations_of(claim).get(EVERY_ANNOTATION)
+        interval = choose_interval(text, self._floor, BackupResult.of(volume))
+        if interval.notice and (key := (claim["metadata"]["uid"], text, interval.hint)) not in self._noticed:
+            self._noticed[key] = time.monotonic()
+            names = {each: claim["metadata"][each] for each in ("namespace", "name", "uid")}
+            regarding = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **names}
+            message = f"{interval.notice}; to fix: {interval.hint}"
+            self._recorder.record(Event(regarding, INTERVAL_NOT_MET.code, message, "Warning"))
+            await self._recorder.flush()
+        return interval
 
     async def _report_gone_backups(self, volumes: dict[str, Object], target: str, known: Sequence[Task]) -> None:
         """Notice an unmounted directory or a deleted repository. For a bucket, only the next backup does."""
@@ -138,10 +176,11 @@ class Scheduler:
 async def end_schedule(client: Client) -> None:
     """Backups were switched off, so none is due or failing any more. Raises ApiError."""
     for volume in (await client.list(PERSISTENT_VOLUMES))["items"]:
-        if annotations_of(volume).keys() & {DUE_ANNOTATION, RESULT_ANNOTATION}:
+        if annotations_of(volume).keys() & {DUE_ANNOTATION, INTERVAL_ANNOTATION, RESULT_ANNOTATION}:
             result = replace(BackupResult.of(volume), failed="", error="", hint="", reason="")
             with suppress(NotFound):
-                await _annotate(client, volume, {DUE_ANNOTATION: None, RESULT_ANNOTATION: result.text()})
+                changes = {DUE_ANNOTATION: None, INTERVAL_ANNOTATION: None, RESULT_ANNOTATION: result.text()}
+                await _annotate(client, volume, changes)
 
 
 def _without_snapshots(directory: Path, claims: set[str]) -> set[str]:
@@ -169,5 +208,5 @@ def _claim_metadata(claim: Object) -> Object:
         for key in ("namespace", "name", "uid", "resourceVersion", "ownerReferences")
         if key in metadata
     }
-    own = {objects.BACKUP: annotations[objects.BACKUP]} if objects.BACKUP in annotations else {}
+    own = {key: annotations[key] for key in (objects.BACKUP, EVERY_ANNOTATION) if key in annotations}
     return {"metadata": kept | {"annotations": own}}

@@ -46,10 +46,18 @@ class Storage(Protocol):
         """Write a file, unless it exists. Of two writers at the same time, only one succeeds."""
 
 
-def open_storage(config: Config, location: str) -> Storage:
+def open_storage(config: Config, location: str, seconds_max: float | None = None) -> Storage:
+    """seconds_max: for each request to a bucket, which is then not repeated."""
     if backup_s3_settings.is_url(location):
-        return BucketStorage(backup_s3_settings.parse(location), config)
+        return BucketStorage(backup_s3_settings.parse(location), config, seconds_max)
     return DirectoryStorage(Path(location), config.paths.data_dir)
+
+
+def read_or_none(storage: Storage, key: str) -> bytes | None:
+    try:
+        return storage.read(key)
+    except FileNotFoundError:
+        return None
 
 
 class DirectoryStorage:
@@ -120,8 +128,8 @@ class DirectoryStorage:
 
 
 class BucketStorage(Bucket):
-    def __init__(self, prefix: Url, config: Config) -> None:
-        super().__init__(prefix.bucket, backup_s3_settings.from_config(config))
+    def __init__(self, prefix: Url, config: Config, seconds_max: float | None = None) -> None:
+        super().__init__(prefix.bucket, backup_s3_settings.from_config(config), seconds_max)
         self._prefix = prefix
 
     def sizes(self, directory: str) -> dict[str, int]:

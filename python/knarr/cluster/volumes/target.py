@@ -1,7 +1,7 @@
 """The target of the backups of volumes, which `volume-backup-dir` names.
 
     knarr.id            a random id. It tells the target from an empty mount point, and from another target
-    restic.password     the password of all repositories, unless `volume-backup-password-file` names one elsewhere
+    restic.password, password.json    see password.py
     NAMESPACE/CLAIM/    a repository of restic
 
 No namespace has a dot in its name. Everything here blocks, and raises Refusal.
@@ -20,13 +20,11 @@ from knarr.cluster.config import Config
 from knarr.cluster.paths import write_private
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
-from knarr.cluster.settings.volume_backup_settings import parse_password, read_password_file
-from knarr.cluster.volumes.storage import Storage, open_storage
+from knarr.cluster.volumes.password import create_password, read_password
+from knarr.cluster.volumes.storage import Storage, open_storage, read_or_none
 from knarr.kits.system.paths import read_if_present
 
 ID_FILE: Final = "knarr.id"
-PASSWORD_FILE: Final = "restic.password"
-PASSWORD_FLAG: Final = "--volume-backup-password-file"
 TURN_ON: Final = (
     "on a master, set volume-backup-dir to a directory or to s3://BUCKET/PREFIX, and restart that master;"
     " see docs/guides/volume-backups.md"
@@ -52,7 +50,7 @@ def open_target(config: Config, create: bool) -> Target | None:
         raise Refusal("backups of volumes are off", TURN_ON)
     storage = open_storage(config, location)
     storage.directories("")  # A missing bucket or a wrong key must not look like a missing file.
-    found = _read_or_none(storage, ID_FILE)
+    found = read_or_none(storage, ID_FILE)
     if found is None and not is_url(location) and _known_location(config) == location:
         marker = shlex.quote(f"{location}/{ID_FILE}")
         hint = f"mount it on {config.node_name}. If it is a new disk, create that directory and run `touch {marker}`"
@@ -62,9 +60,9 @@ def open_target(config: Config, create: bool) -> Target | None:
         return None
     if not found and create:
         if not is_new:
-            _read_password(config, location, storage)  # It may be the wrong directory, which must get no id.
+            read_password(config, location, storage)  # It may be the wrong directory, which must get no id.
         found = _initialize(config, location, storage, is_new)
-    password, source = _read_password(config, location, storage)
+    password, source = read_password(config, location, storage)
     target_id = (found or b"").decode(errors="replace").strip()[:32]
     if found and read_if_present(config.paths.volume_backup_target) != (record := f"{target_id} {location}".encode()):
         with suppress(OSError):  # A full data directory must not prevent a restore.
@@ -86,29 +84,11 @@ def _initialize(config: Config, location: str, storage: Storage, is_new: bool) -
     except OSError as cause:
         raise os_error_refusal(cause, location) from None
     if is_new and not config.volume_backup_password_file:
-        storage.create(PASSWORD_FILE, f"{secrets.token_urlsafe(32)}\n".encode())
+        create_password(config, storage)
     storage.write(ID_FILE, f"{secrets.token_hex(8)}\n".encode())
     return storage.read(ID_FILE)
-
-
-def _read_password(config: Config, location: str, storage: Storage) -> tuple[str, str]:
-    """The password, and where it is from."""
-    if path := config.volume_backup_password_file:
-        return read_password_file(path), path
-    source = f"{location.rstrip('/')}/{PASSWORD_FILE}"
-    if (text := _read_or_none(storage, PASSWORD_FILE)) is None:
-        hint = f"check that volume-backup-dir is the directory of the backups itself, or set {PASSWORD_FLAG}"
-        raise Refusal(f"the password of the backups is unknown, because there is no {source}", hint)
-    return parse_password(text, source), source
 
 
 def _claims_in(storage: Storage) -> list[str]:
     namespaces = (name for name in storage.directories("") if name.replace("-", "").isalnum())
     return [f"{namespace}/{name}" for namespace in namespaces for name in storage.directories(namespace)]
-
-
-def _read_or_none(storage: Storage, key: str) -> bytes | None:
-    try:
-        return storage.read(key)
-    except FileNotFoundError:
-        return None

@@ -1,6 +1,7 @@
 """Goal: a backup is stored only when it is whole, pushes out older ones only after a check, and reports each failure.
 Method: runs the real task with a real target directory; see world.py."""
 
+import asyncio
 import shutil
 from dataclasses import replace
 
@@ -26,6 +27,7 @@ def bound_claim(world):
 
 
 async def back_up(world, content):
+    await asyncio.sleep(12 * 3600 * len(world.snapshots()))  # The first backup of each half day stays longer.
     world.write(content)
     world.restic_commands.clear()
     return await world.back_up()
@@ -197,6 +199,13 @@ async def test_no_repository_is_created_with_another_password_than_its_neighbour
     world.restic_errors["snapshots"] = Refusal("the password is wrong")
     assert (await world.back_up(LOGS)).error == f"{LOGS}: the password is wrong"
     assert not (world.root / "backups" / LOGS).exists()
+
+
+@on_jumping_clock
+async def test_a_restored_copy_does_not_write_to_the_place_in_the_originals_file(world):
+    settings = {"file_fields": ("volume_backup_dir",), "volume_backup_schedule_cron": "none"}
+    world.config = replace(world.config, cluster_id="copy-0123456789", **settings)
+    assert "is a restored copy" in (await world.back_up()).error and not (world.root / "backups").exists()
 
 
 @on_jumping_clock

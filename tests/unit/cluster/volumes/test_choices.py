@@ -9,7 +9,8 @@ from dataclasses import replace
 import pytest
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects, schedule
-from knarr.cluster.volumes.repository import Snapshot, select_expired
+from knarr.cluster.volumes.repository import Snapshot
+from knarr.cluster.volumes.retention import select_expired
 from knarr.cluster.volumes.service import select_runnable
 from knarr.cluster.volumes.sources import Source, choose
 from knarr.cluster.volumes.tasks import Request, State, Task
@@ -37,7 +38,7 @@ def test_backups_after_an_accident_push_out_only_each_other(accident: dict[str, 
 
 
 def test_the_new_backup_stays_although_a_wrong_clock_has_dated_others_later() -> None:
-    assert expired([snapshot(8), snapshot(9), snapshot(1)], 1) == ["8", "9"]
+    assert expired([snapshot(8), snapshot(9), snapshot(1)], 1) == ["8"]
 
 
 def source(

@@ -12,9 +12,10 @@ import pytest
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
 from knarr.cluster.volumes.agents import Channel
+from knarr.cluster.volumes.password import PASSWORD_FILE
 from knarr.cluster.volumes.rest_server import RestServer
 from knarr.cluster.volumes.storage import DirectoryStorage, TargetFull
-from knarr.cluster.volumes.target import ID_FILE, PASSWORD_FILE, open_target
+from knarr.cluster.volumes.target import ID_FILE, open_target
 
 OLD, NEW = "a" * 64, "b" * 64
 

@@ -1,0 +1,100 @@
+"""What could make the backups of volumes useless or unsafe, for `knarr status` and `knarr check`."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from knarr.client.resources import CONFIG_MAPS
+from knarr.cluster import identity
+from knarr.cluster.checks.host import Host
+from knarr.cluster.checks.result import Result, from_finding, ok, warning
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.status.reads import find
+from knarr.conventions.faults import FaultType, Finding, host_ref
+
+if TYPE_CHECKING:
+    from knarr.cluster.status.survey import Survey
+
+PASSWORD_BESIDE_BACKUPS: Final = FaultType("PasswordBesideBackups", "warning")
+PASSWORD_NOT_SAVED: Final = FaultType("BackupPasswordNotSaved")
+SAVE_SECONDS_MAX: Final = 86400
+TARGET_SECONDS_MAX: Final = 5
+_SHOWN: Final = ("BackupsOnSameHost", "BackupIntervalNotMet", PASSWORD_BESIDE_BACKUPS.code)
+_SHOWN_MAX: Final = 10
+
+
+def same_host(survey: Survey) -> list[Finding]:
+    """Raises ApiError, Refusal."""
+    if not survey.is_ready_master or not survey.volumes.volumes:
+        return []
+    from knarr.cluster.volumes import masters, tasks  # `knarr status` starts faster without them
+
+    listing = find(survey.config, CONFIG_MAPS.path(tasks.NAMESPACE, masters.CONFIG_MAP)) or {}
+    return masters.same_host_warnings(listing.get("data") or {}, survey.volumes.nodes, survey.volumes.volumes)
+
+
+def exposed_password(config: Config) -> list[Finding]:
+    """A target that cannot be read gives nothing, because its backups then fail. A thread looks: a mount may hang."""
+    found: list[Finding] = []
+
+    def look() -> None:
+        with suppress(Refusal):
+            found.extend(_password_findings(config, config.volume_backup_dir or ""))
+
+    if config.master and config.volume_backup_dir:
+        thread = threading.Thread(target=look, daemon=True)
+        thread.start()
+        thread.join(2 * TARGET_SECONDS_MAX)
+    return list(found)
+
+
+def _password_findings(config: Config, location: str) -> Iterator[Finding]:
+    from knarr.cluster.volumes import password
+    from knarr.cluster.volumes.storage import open_storage, read_or_none
+
+    host = host_ref(config.node_name)
+    message = f"the password of the backups of volumes is beside them in {location}, so whoever has them can read them"
+    if password.is_file_beside_backups(config):
+        hint = "keep a copy away from the cluster, move the file, and name its new path in volume-backup-password-file"
+        yield PASSWORD_BESIDE_BACKUPS.finding(host, message, hint)
+        return
+    storage = open_storage(config, location, TARGET_SECONDS_MAX)
+    if read_or_none(storage, password.PASSWORD_FILE) is None:
+        return
+    note, own = password.read_note(storage), identity.cluster_id(config)
+    if own.startswith(identity.COPY_PREFIX) and note.cluster != own:
+        return  # The original reports it, and only that can move it.
+    hint = (
+        f"on {config.node_name}, print it with `knarr volume password`, save it away from the cluster, and then enter"
+        " your copy with `knarr volume password --saved`"
+    )
+    if not note.created:
+        yield PASSWORD_BESIDE_BACKUPS.finding(host, message, hint)
+    elif time.time() - note.created < SAVE_SECONDS_MAX:
+        yield PASSWORD_BESIDE_BACKUPS.finding(host, message, f"{hint}. After its first day, this is an error")
+    else:
+        yield PASSWORD_NOT_SAVED.finding(host, message, hint)
+
+
+def check(config: Config, _host: Host) -> Iterator[Result]:
+    from knarr.cluster.volumes.location import SAME_HOST_HINT, holder_of
+
+    if holder_of(config) == config.node_ip:
+        message = f"if this host is lost, so are its volumes and all their backups in {config.volume_backup_dir}"
+        yield warning(message, SAME_HOST_HINT)
+    else:
+        yield ok("the backups of volumes are on another machine")
+    yield from map(from_finding, exposed_password(config))
+
+
+def lines(findings: Sequence[Finding]) -> list[str]:
+    shown = [each for each in findings if each.reason in _SHOWN]
+    texts = [f"{each.evidence[0] if each.evidence else each.message}; {each.hint}" for each in shown[:_SHOWN_MAX]]
+    if len(shown) > _SHOWN_MAX:
+        texts.append(f"{len(shown) - _SHOWN_MAX} more about backups: see `knarr status --all`")
+    return [f"warning     {each}" for each in texts]

@@ -1,0 +1,102 @@
+"""Where the password of the backups of volumes is.
+
+A password that knarr creates stays beside the backups until the owner shows a copy of it: before that, any other place
+could be lost with the cluster, and take every backup with it. Then it moves into a Secret, for all masters. Two files
+in the target tell which it is:
+
+    restic.password     the password, until it has moved
+    password.json       a `Note`. A target of release 0.5 has none
+
+Everything here blocks, and raises Refusal.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import re
+import secrets
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from knarr.client.errors import AlreadyExists, NotFound
+from knarr.client.resources import SECRETS
+from knarr.cluster import identity
+from knarr.cluster.api.admin_client import SECONDS_MAX, call, translate_api_errors
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.volume_backup_settings import parse_password, read_password_file
+from knarr.cluster.volumes.storage import Storage, read_or_none
+
+PASSWORD_FILE: Final = "restic.password"
+NOTE_FILE: Final = "password.json"
+PASSWORD_FLAG: Final = "--volume-backup-password-file"
+NAMESPACE: Final = "kube-system"
+_SECRET_PREFIX: Final = "knarr-volume-password-"
+
+
+class Note(NamedTuple):
+    created: int = 0
+    cluster: str = ""  # the id of the cluster that created the password
+    secret: str = ""  # the name of its Secret, once it has moved
+
+
+def read_note(storage: Storage) -> Note:
+    with suppress(ValueError, TypeError, KeyError, OverflowError):
+        saved = json.loads(read_or_none(storage, NOTE_FILE) or b"")
+        secret = saved["secret"] if re.fullmatch(f"{_SECRET_PREFIX}[0-9a-f]+", saved["secret"]) else ""
+        return Note(int(saved["created"]), str(saved["cluster"]), secret)
+    return Note()
+
+
+def _write_note(storage: Storage, note: Note) -> None:
+    storage.write(NOTE_FILE, json.dumps(note._asdict()).encode())
+
+
+def create_password(config: Config, storage: Storage) -> None:
+    if not read_note(storage).secret:  # It can move before the first backup.
+        storage.create(PASSWORD_FILE, f"{secrets.token_urlsafe(32)}\n".encode())
+        _write_note(storage, Note(int(time.time()), identity.cluster_id(config)))
+
+
+def read_password(config: Config, location: str, storage: Storage) -> tuple[str, str]:
+    """The password, and where it is from."""
+    if path := config.volume_backup_password_file:
+        return read_password_file(path), path
+    source = f"{location.rstrip('/')}/{PASSWORD_FILE}"
+    if (text := read_or_none(storage, PASSWORD_FILE)) is not None:
+        return parse_password(text, source), source
+    if not (name := read_note(storage).secret):
+        hint = f"check that volume-backup-dir is the directory of the backups itself, or set {PASSWORD_FLAG}"
+        raise Refusal(f"the password of the backups is unknown, because there is no {source}", hint)
+    source = f"the Secret {NAMESPACE}/{name}"
+    with translate_api_errors(f"cannot read {source}"), suppress(NotFound):
+        data = call(config, "GET", SECRETS.path(NAMESPACE, name), seconds=SECONDS_MAX).get("data") or {}
+        return parse_password(base64.b64decode(data.get("password", "")), source), source
+    hint = f"enter your copy with `knarr volume password --saved` on {config.node_name}, or set {PASSWORD_FLAG}"
+    raise Refusal(f"the password of the backups in {location} is unknown, because this cluster lacks {source}", hint)
+
+
+def is_file_beside_backups(config: Config) -> bool:
+    """Whether `volume-backup-password-file` is in the backups' directory."""
+    file, directory = config.volume_backup_password_file, config.volume_backup_dir
+    return bool(file and directory and Path(os.path.realpath(file)).is_relative_to(os.path.realpath(directory)))
+
+
+def move_to_secret(config: Config, storage: Storage, password: str) -> None:
+    """The caller has checked the password. The file goes last, so an interruption loses nothing."""
+    note = read_note(storage)
+    name = note.secret or _SECRET_PREFIX + secrets.token_hex(4)
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"password": password}}
+    with translate_api_errors("cannot store the password"):
+        try:
+            call(config, "POST", SECRETS.path(NAMESPACE), secret, seconds=SECONDS_MAX)
+        except AlreadyExists:
+            call(config, "PUT", SECRETS.path(NAMESPACE, name), secret, seconds=SECONDS_MAX)
+    if not note.secret:
+        _write_note(storage, note._replace(secret=name))
+    if read_or_none(storage, PASSWORD_FILE) is not None:
+        storage.remove(PASSWORD_FILE)

@@ -1,0 +1,86 @@
+"""Which backups stay. Everything here is pure.
+
+With the retention N, a claim keeps its N newest backups. It also keeps the first backup in each of its N newest hours,
+half days and periods of the schedule. Only periods with a backup count, and the present time plays no part. So neither
+a pause nor a clock that jumps ahead deletes more than a single backup does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final
+
+from knarr.cluster.settings.parsing import NEVER, parse_schedule
+from knarr.cluster.volumes.repository import Snapshot
+
+TIER_SECONDS: Final = (3600, 12 * 3600)
+
+Period = Callable[[float], float]
+"""Gives the same value for all times in one period."""
+
+
+def periods_of(cron: str) -> list[Period]:
+    periods = [_fixed_period(seconds) for seconds in TIER_SECONDS]
+    if cron == NEVER:
+        return periods
+    schedule = parse_schedule(cron)
+    if "@every" in cron:  # It counts from any time that it is given.
+        return [*periods, _fixed_period(schedule.after(0) or 1)]
+    return [*periods, lambda time: schedule.after(int(time)) or 0]
+
+
+def _fixed_period(seconds: int) -> Period:
+    return lambda time: time // seconds
+
+
+def select_expired(
+    snapshots: Iterable[Snapshot], newest: str, retention: int, periods: Sequence[Period] = ()
+) -> list[Snapshot]:
+    """The snapshots that the one with the id `newest` pushes out. It pushes out only its like: those of the same series
+    that are also empty or not, and also consistent or not. So an accident cannot cost the backups from before it."""
+    by_id = {snapshot.id: snapshot for snapshot in snapshots}
+    if (made := by_id.pop(newest, None)) is None:
+        return []
+    alike = sorted((each for each in by_id.values() if _kind(each) == _kind(made)), key=_order)
+    # If some seem to be later than the new one, a clock was wrong, or is now. Neither side may push out the other.
+    earlier = [each for each in alike if each.moment <= made.moment]
+    later = alike[len(earlier) :]
+    kept = _select_kept([*earlier, made], retention, periods) | _select_kept(later, retention, periods)
+    return [each for each in alike if each.id not in kept]
+
+
+def _kind(snapshot: Snapshot) -> tuple[object, ...]:
+    tags = snapshot.tags
+    return tags.get("series"), tags.get("files") == "0", tags.get("consistency") == "live"
+
+
+def _order(snapshot: Snapshot) -> tuple[float, float]:
+    return snapshot.moment, snapshot.time
+
+
+def _select_kept(oldest_first: Sequence[Snapshot], retention: int, periods: Sequence[Period]) -> set[str]:
+    kept = {each.id for each in oldest_first[-retention:]}
+    for period in periods:
+        firsts: dict[float, str] = {}
+        for snapshot in oldest_first:
+            firsts.setdefault(period(snapshot.moment), snapshot.id)
+        kept.update(list(firsts.values())[-retention:])
+    return kept
+
+
+def select_expired_together(
+    snapshots: Mapping[str, Sequence[Snapshot]], newest: Mapping[str, str], retention: int, periods: Sequence[Period]
+) -> dict[str, list[Snapshot]]:
+    """The expired snapshots of the claims in `newest`. Those that were made together stay while any claim keeps its
+    part, because a restore needs all. snapshots: by claim, oldest first, also of the other claims that they name. A
+    claim that is missing there could not be read, and counts as keeping everything."""
+    expired = {
+        claim: select_expired(own, newest.get(claim) or own[-1].id, retention, periods) if own else []
+        for claim, own in snapshots.items()
+    }
+    kept = {each.tags.get("group") for claim, own in snapshots.items() for each in own if each not in expired[claim]}
+
+    def is_needed(snapshot: Snapshot) -> bool:
+        return "group" in snapshot.tags and (snapshot.tags["group"] in kept or not snapshot.claims <= snapshots.keys())
+
+    return {claim: [each for each in expired.get(claim, ()) if not is_needed(each)] for claim in newest}
