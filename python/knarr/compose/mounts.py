@@ -25,7 +25,7 @@ _SYSTEM_PATHS: Final = (
     "/etc/ssl/certs",
 )
 #: An image's VOLUME at these paths holds nothing that a new container needs, so it is left to the runtime.
-_TEMPORARY: Final = re.compile(r"(/var)?/(tmp|run(/.*)?)")
+TEMPORARY_PATH: Final = re.compile(r"(/var)?/(tmp|run(/.*)?)")
 _PROPAGATIONS: Final = {"rprivate": "", "private": "", "rslave": "HostToContainer", "rshared": "Bidirectional"}
 _SIZE_SHIFTS: Final = {"": 0, "k": 10, "m": 20, "g": 30}
 
@@ -125,7 +125,7 @@ class Mounts:
         if owner.title != self._service.title:  # `volumes_from` does not pass on a tmpfs.
             taken |= {each.partition(":")[0] for each in owner.keys.get("tmpfs", ())}
         for path in known.config.volumes if known and known.config else ():
-            if path in taken or _TEMPORARY.fullmatch(path):
+            if path in taken or TEMPORARY_PATH.fullmatch(path):
                 continue
             if self._replicas > 1 and owner.title == self._service.title:
                 text = f"each replica has a directory of its own for its image's VOLUME {path}, deleted with its pod"
