@@ -21,6 +21,7 @@ from knarr.cluster.settings import store_quota
 from knarr.cluster.status import (
     address_status,
     audit_status,
+    backup_risks,
     backup_status,
     claim_status,
     counts,
@@ -102,6 +103,7 @@ def format_status(report: Status, verdict: Diagnosis) -> str:
         *ingress_status.lines(report["ingress"]),
         *backup_status.lines(report["backups"]),
         *volume_status.lines(report["volumeBackups"]),
+        *backup_risks.lines(verdict.findings),
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
         *forgotten_volumes.lines(report["forgottenVolumes"]),

@@ -22,6 +22,7 @@ from knarr.cluster.pod_ranges import shortage_findings
 from knarr.cluster.status import (
     address_status,
     audit_status,
+    backup_risks,
     backup_status,
     claim_status,
     delivery_status,
@@ -168,6 +169,13 @@ SOURCES: Final = (
         "ingress", _CLUSTER, lambda survey: ingress_status.outdated_faults(survey.ingress, "upgrade" in survey.group)
     ),
     Source(VOLUMES, _CLUSTER, _stopped_backups),
+    Source(VOLUMES, _CLUSTER, backup_risks.same_host),
+    Source(
+        "the backups of volumes",
+        _HOST | Scope.CHECK,
+        lambda survey: backup_risks.exposed_password(survey.config),
+        checks=lambda config: {"volume-backups": backup_risks.check} if config.volume_backup_dir else {},
+    ),
     Source("the history", _HOST, _history),
     Source("the notifications", _HOST, lambda survey: delivery_status.delivery_findings(survey.config)),
     Source("the nodes and applications", Scope.ALL, _objects),
