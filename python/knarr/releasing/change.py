@@ -25,7 +25,7 @@ Rollback = Literal["safe", "always", "never"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """timeout_seconds: for the preparation and the switch together. Going back gets the same time again.
+    """timeout_seconds: for the preparation and the switch together. Going back gets at least the default.
     accept: the impacts and types of harm that do not stop the release, as for `knarr plan`.
     say: gets lines of progress; warn gets warnings, without a prefix. Any thread may call them.
     stop: another thread sets it to interrupt the release, which then raises KeyboardInterrupt.
@@ -80,6 +80,8 @@ class Change(ABC):
     keeps_first_release: bool = False
     #: Whether the caller has brought the images to their nodes already.
     has_images: bool = False
+    #: Whether an entrance must answer even if it did not before the release.
+    is_strict: bool = False
 
     @abstractmethod
     def scope(self) -> Collection[ObjectRef]:

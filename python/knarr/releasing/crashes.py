@@ -9,7 +9,7 @@ from knarr.client.resources import PODS
 from knarr.client.workloads import container_named, selector_of
 from knarr.conventions.workload_kinds import workload_kind
 from knarr.kits.objects import Object, at, is_ready, is_terminating, name_of, namespace_of, uid_of
-from knarr.releasing.problems import Clock, Problem
+from knarr.releasing.problems import Problem
 from knarr.releasing.survey import list_all
 
 
@@ -26,7 +26,7 @@ class CrashWatch:
         self._earlier: set[str] = set()  # the pods that existed at the beginning
         self._ready: set[str] = set()
 
-    def begin(self, clock: Clock | None = None) -> None:
+    def begin(self) -> None:
         """Call it when the rollouts are done. Earlier restarts do not count: a program may wait for its database by
         exiting."""
         for _, pod in self._pods():

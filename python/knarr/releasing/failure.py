@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -19,12 +18,13 @@ from knarr.kits.objects import Object, at, uid_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.writes import Write
 from knarr.releasing import going_back
-from knarr.releasing.change import Change, Options
+from knarr.releasing.change import TIMEOUT_SECONDS, Change, Options
 from knarr.releasing.data_at_stake import runs_same_program, started_containers, writable_volumes
 from knarr.releasing.errors import Fault, ReleaseFailed, State
 from knarr.releasing.preparing import located
 from knarr.releasing.probes import Probes
 from knarr.releasing.problems import Clock
+from knarr.releasing.readers import readers
 from knarr.releasing.records import Turn
 from knarr.releasing.rollouts import read_rollout
 from knarr.releasing.switching import Switching
@@ -51,7 +51,7 @@ class Failure:
     ) -> None:
         self._http = http
         self._change = change
-        self._options = options
+        self._options = replace(options, timeout_seconds=max(options.timeout_seconds, TIMEOUT_SECONDS))
         self._turn = turn
         self._writes = writes
         self._guard = guard
@@ -69,7 +69,7 @@ class Failure:
         except ApiError as second:
             state, sequel = "left", f"It could not be taken back: {second.message}"
             hint = f"take it back with `{undo_command(entry)}`"
-        hints = filter(None, (getattr(error, "hint", ""), hint))
+        hints = filter(None, (hint, getattr(error, "hint", "")))
         return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, details)
 
     def _diagnosis(self, ref: ObjectRef | None) -> list[str]:
@@ -90,8 +90,8 @@ class Failure:
 
     def _decide(self, failed: ObjectRef | None, entry: str) -> tuple[State, str, str]:
         record = self._turn.record
-        changes = going_back.entry_changes(self._http, entry)
-        if changes == [] or (changes is None and record.stage == "preparing"):
+        changes = [] if record.stage == "preparing" else going_back.entry_changes(self._http, entry)
+        if changes == []:
             record.stage = "preparing"
             return "unchanged", "Nothing was changed.", _CORRECT
         record.stage = "failed"
@@ -113,9 +113,10 @@ class Failure:
         self._turn.save()
         self._guard()
         self._options.say("taking the release back")
+        restarted = list(self._restarted_readers())
         missing = self._go_back(entry, changes)
         record.stage = "preparing"
-        missing += self._faults_after_going_back()
+        missing += self._faults_after_going_back(restarted=restarted)
         kept = [key for each in self._writes if is_new(each) and going_back.is_kept(key := going_back.key_of(each))]
         stays = f" What may hold data stays: {format_names(map(str, kept))}." if kept else ""
         if missing:
@@ -169,6 +170,13 @@ class Failure:
                 for volume in writable_volumes(pod, containers, record.claims):
                     yield f"the new version of {self._change.title(ref)} has run on {volume}"
 
+    def _restarted_readers(self) -> Iterator[Object]:
+        """They are restarted once more when their configuration goes back."""
+        for write in readers(self._writes, are_restarted=True):
+            rollout = read_rollout(self._http, ref_of_write(write))
+            if rollout and write.before and not _is_unchanged(write.before, rollout.workload):
+                yield rollout.workload
+
     def _go_back(self, entry: str, changes: Sequence[Edit] | None) -> list[str]:
         checks = self._checks()
         if changes is None:
@@ -186,7 +194,7 @@ class Failure:
         refs = set(map(ref_of, workloads))
         started = (each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started)
         staying = [each.after for each in started if ref_of_write(each) not in refs]
-        routes = [each for each in self._writes if is_routing(each.after or each.before or {"kind": ""})]
+        routes = [each for each in self._writes if is_routing(each.after or each.before or {})]
         leaving = [each for each in routes if not any(selects(each.after, workload) for workload in staying)]
         leaving += [each for each in self._writes if ref_of_write(each) in refs]
         left_out = set(map(Key.of_change, changes)) - set(map(going_back.key_of, leaving))
@@ -207,19 +215,22 @@ class Failure:
             return None
         return probes
 
-    def _faults_after_going_back(self, only: Collection[ObjectRef] = ()) -> list[str]:
+    def _faults_after_going_back(self, only: Collection[ObjectRef] = (), restarted: Sequence[Object] = ()) -> list[str]:
         items = []
         for write in self._writes:
             with suppress(NotFound):
                 items.append(finish(self._http.get(write.resource, write.name, write.namespace)))
         switching = Switching(self._http, replace(self._options, say=lambda _: None), self._change.title, self._guard)
+        switching.newcomers = set(map(ref_of, items))  # A pod that the release has made crash may still be backing off.
         lasting = (ref_of(each) for each in items if runs_now(each) and each["kind"] not in ("Job", "Pod"))
         try:
+            switching.await_restarts(restarted)
             switching.wait_for(only or [each for each in lasting if str(each) in self._turn.record.working])
         except Fault as fault:
             return [str(fault)]
         probes = self._probes(items)
-        return [each.text for each in probes.verify(Clock(time.monotonic, switching.sleep)).failures] if probes else []
+        clock = Clock(sleep=switching.sleep)
+        return [each.text for each in probes.verify(clock, is_strict=False).failures] if probes else []
 
 
 def _is_same(known: ObjectRef, given: ObjectRef) -> bool:

@@ -20,10 +20,12 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef
+from knarr.diagnosis.data_table import data_table
 from knarr.kits.objects import Object, name_of, namespace_of
 from knarr.planning.writes import Write
 from knarr.releasing.change import Change, Switch
-from knarr.releasing.errors import Fault
+from knarr.releasing.errors import Fault, ReleaseFailed
+from knarr.releasing.preparing import located
 from knarr.releasing.writes import (
     has_new_template,
     is_changed,
@@ -95,7 +97,17 @@ class ManifestChange(Change):
             self._writes[ref] = Write(manifest.resource, ref.namespace, ref.name, before, self._tried(manifest, before))
         self._removals = list(self.stale([each.before for each in self._writes.values() if each.before]))
         removals = [Write(each.resource, *each.ref[2:], each.item, None) for each in self._removals]
+        self._check_successors()
         return [*self._writes.values(), *removals]
+
+    def _check_successors(self) -> None:
+        """Removals come last, so a renamed workload would run beside its predecessor on the same data."""
+        leaving = {claim: each.ref for each in self._removals for claim in _claims(each.item)}
+        for ref, write in self._writes.items():
+            for claim in (_claims(write.after) - _claims(write.before)) & leaving.keys():
+                problem = f"{ref} would write to the volume {claim[1]} while {leaving[claim]} still does"
+                hint = f"nothing was changed; first scale {leaving[claim]} to 0, or keep its name"
+                raise ReleaseFailed(located(self, ref, problem), hint)
 
     def _tried(self, manifest: Manifest, before: Object | None) -> Object:
         try:
@@ -120,7 +132,7 @@ class ManifestChange(Change):
 
     def start(self, switch: Switch) -> None:
         self._unwritten = list(self._manifests)
-        self._write_where(switch, _goes_first)
+        self._write_where(switch, self._goes_first)
         switch.wait(self._write_where(switch, _is_stopping_first), lambda: self._follow_new_pods(switch))
         self._write_where(switch, lambda write: write.resource == resources.JOBS)
         switch.wait([each.item for each in self._manifests if each.resource == resources.JOBS])
@@ -132,6 +144,17 @@ class ManifestChange(Change):
 
     def remove(self, switch: Switch) -> None:
         self.delete(self._http, self._removals, is_trial=False)
+
+    def _goes_first(self, write: Write) -> bool:
+        """A new workload disturbs nothing, unless it gets the requests of a present Service."""
+        assert write.after is not None
+        if is_routing(write.after):
+            return only_opens(write)
+        if not runs_now(write.after):
+            return True
+        services = (each.before for each in self._writes.values() if each.resource == resources.SERVICES)
+        is_unseen = write.before is None and not any(selects(each, write.after) for each in services)
+        return is_unseen and write.resource != resources.JOBS
 
     def _follow_new_pods(self, switch: Switch) -> None:
         """The old pods go as the new ones come, so their Service cannot wait for the end."""
@@ -169,11 +192,10 @@ def _rank(manifest: Manifest) -> int:
     return _PREREQUISITES.index(kind) if kind in _PREREQUISITES else len(_PREREQUISITES) + runs_now(manifest.item)
 
 
-def _goes_first(write: Write) -> bool:
-    assert write.after is not None
-    if is_routing(write.after):
-        return only_opens(write)
-    return not runs_now(write.after) or (write.before is None and write.resource != resources.JOBS)
+def _claims(item: Object | None) -> set[tuple[str, str]]:
+    """The namespace and name of each claim that its pods can write to."""
+    rows = data_table([item] if item and runs_now(item) else []).items()
+    return {(path.workload.namespace, row.claim) for path, row in rows if row.claim and not row.is_read_only}
 
 
 def _is_stopping_first(write: Write) -> bool:

@@ -54,7 +54,7 @@ def cautions(report: PlanReport) -> list[Harm | Unknown]:
 
 def _routes_with_replaced_address(writes: Sequence[Write]) -> set[tuple[str, str, str]]:
     """A host or path that goes while another one comes may be a typo, and only its user can tell."""
-    routes = [each for each in writes if is_routing(each.after or each.before or {"kind": ""})]
+    routes = [each for each in writes if is_routing(each.after or each.before or {})]
     earlier = {address for each in routes for address in _addresses(each.before)}
     later = {address for each in routes for address in _addresses(each.after)}
     if later <= earlier:

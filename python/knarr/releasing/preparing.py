@@ -14,6 +14,7 @@ from knarr.client.resources import SERVICES
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.kits.objects import Object, at, name_of, namespace_of
+from knarr.kits.text.quantity import quantity
 from knarr.kits.text.wording import format_names
 from knarr.planning.child import Child
 from knarr.planning.errors import PlanError
@@ -27,9 +28,10 @@ from knarr.releasing.images import Waiting, prepare_images
 from knarr.releasing.obstacles import cautions, obstacles
 from knarr.releasing.switching import Switching
 from knarr.releasing.trial_pods import try_commands
-from knarr.releasing.writes import has_new_template, is_new, ref_of_write, selects, stops_first
+from knarr.releasing.writes import has_new_template, is_new, pod_spec_of, ref_of_write, selects, stops_first
 
 _POLL_SECONDS: Final = 0.1
+_HOPELESS_BYTES: Final = 1 << 20  # such as 512m, which is half a byte
 
 
 class _Result(NamedTuple):
@@ -62,7 +64,7 @@ class Preparation:
 
     def run(self, *others: Callable[[], object]) -> list[str]:
         """Returns what could not be checked. others: more work to do meanwhile. Raises ReleaseFailed, ApiError."""
-        checks = [self._plan, self._images, self._ports, *others]
+        checks = [self._limits, self._plan, self._images, self._ports, *others]
         results: SimpleQueue[object] = SimpleQueue()
 
         def work(check: Callable[[], object]) -> None:
@@ -148,6 +150,16 @@ class Preparation:
             names = format_names(map(self._change.title, untried))
             unchecked.append(f"whether the image of {names} has its command, before the old pods stopped")
         return self._stopped_by(problems) if problems else _Result(unchecked=unchecked)
+
+    def _limits(self) -> _Result:
+        problems = [
+            (write.after, f"the memory limit {limit} of {write.name} is too low for any container", "check its unit")
+            for write in self._writes
+            if write.after and has_new_template(write)
+            for container in pod_spec_of(write.after)["containers"]
+            if (limit := at(container, "resources", "limits", "memory")) and 0 < quantity(limit) < _HOPELESS_BYTES
+        ]
+        return self._stopped_by(problems)
 
     def _ports(self) -> _Result:
         leaving = [each.before for each in self._writes if each.before and each.after is None]

@@ -29,6 +29,8 @@ OTHER_ANSWER: Final = "if it is meant to answer differently now, use --accept en
 _OUTAGE_SECONDS: Final = 30.0
 #: If no container of a new pod has started for this long, `why` decides whether that is a fault or only slow.
 _STALL_SECONDS: Final = 15.0
+#: A restart on change begins about seven seconds after the change, and never on Kubernetes.
+_RESTART_SECONDS: Final = 20.0
 
 
 class Switching:
@@ -39,6 +41,7 @@ class Switching:
     ) -> None:
         """guard: raises if this command must not go on."""
         self.followed: set[ObjectRef] = set()
+        self.newcomers: set[ObjectRef] = set()  # Nothing that worked before depends on these.
         self.gates: dict[ObjectRef, tuple[Object, list[Check]]] = {}  # each with its template, as the server stores it
         self.rollouts: dict[ObjectRef, Rollout] = {}  # as last seen
         self.is_patient = True  # Whether a new pod may exit a few times, because it may wait for another one.
@@ -79,14 +82,14 @@ class Switching:
                 self._old_ports[ref_of(rollout.workload)] = {each.port for each in facts[uid_of(pod)].listeners or ()}
 
     def check(self, workloads: Sequence[Object]) -> None:
-        self._look(self._refs(workloads))
+        self.look(self._refs(workloads))
 
     def wait(self, workloads: Sequence[Object], meanwhile: Callable[[], object] = lambda: None) -> None:
         self.wait_for(self._refs(workloads), meanwhile)
 
     def wait_for(self, refs: Collection[ObjectRef], meanwhile: Callable[[], object] = lambda: None) -> None:
         while refs:
-            if self._look(refs):
+            if self.look(refs):
                 meanwhile()
                 unfinished = [each for each in sorted(refs) if not self.rollouts[each].is_done]
                 if not unfinished:
@@ -94,6 +97,23 @@ class Switching:
                 if self.seconds_left <= 0:
                     raise self._timeout(unfinished[0])
             self.sleep(POLL_SECONDS)
+
+    def await_restarts(self, workloads: Sequence[Object]) -> None:
+        """Wait until a controller has restarted these for their new configuration. workloads: as they were before."""
+        end = time.monotonic() + _RESTART_SECONDS
+        for workload in workloads:
+            ref = ref_of(workload)
+            while time.monotonic() < end and (rollout := read_rollout(self._http, ref)):
+                if rollout.workload["spec"]["template"] != workload["spec"]["template"]:
+                    self._done.discard(ref)
+                    self.followed.add(ref)
+                    break
+                self.sleep(POLL_SECONDS)
+        self.wait(workloads)
+
+    def are_done(self, refs: Collection[ObjectRef]) -> bool:
+        """As last seen."""
+        return all(self.rollouts[each].is_done for each in refs)
 
     def has_ready_pod(self, workload: Object) -> bool:
         rollout = self.rollouts.get(ref_of(workload))
@@ -109,8 +129,8 @@ class Switching:
         names = {(each["kind"], namespace_of(each), name_of(each)) for each in workloads if runs_now(each)}
         return [ref for ref in self.followed if ref[1:] in names or (ref.kind, "", ref.name) in names]
 
-    def _look(self, refs: Collection[ObjectRef]) -> bool:
-        """Returns False if the server is away."""
+    def look(self, refs: Collection[ObjectRef]) -> bool:
+        """Fail if the new pods of these workloads clearly cannot work. Returns False if the server is away."""
         self._guard()
         try:
             for ref in sorted(refs):
@@ -135,8 +155,8 @@ class Switching:
             if ref not in self._done:
                 self._options.say(f"{self._title(ref)} {'is complete' if ref.kind == 'Job' else 'is ready'}")
             self._done.add(ref)
-            return
-        restarts_max = 0 if ref in self._done else RESTARTS_MAX if self.is_patient else 1
+        has_served = ref in self._done and ref not in self.newcomers
+        restarts_max = 0 if has_served else RESTARTS_MAX if self.is_patient else 1
         now = time.monotonic()
         found = list(symptoms(rollout, restarts_max, self._old_ports.get(ref, ())))
         present = {(ref, each.key) for each in found}
@@ -145,7 +165,9 @@ class Switching:
             if now - self._since.setdefault((ref, each.key), now) >= each.seconds:
                 raise Fault(f"{self._title(ref)} {each.text}", rollout.workload, OTHER_ANSWER * each.is_answer)
         self._ask_about_stalled_pod(ref, rollout)
-        if ref.kind == "StatefulSet" and not all(map(is_ready, rollout.old_pods)):
+        # While a new pod is unready, the new template must not reach the data of another one.
+        is_stuck = all(map(is_ready, rollout.new_pods)) and not all(map(is_ready, rollout.old_pods))
+        if ref.kind == "StatefulSet" and is_stuck:
             with suppress(Forbidden):
                 finish(delete_stuck_pods(self._http, rollout.workload))
 
@@ -174,4 +196,5 @@ class Switching:
 
 def _is_being_created(pod: Object) -> bool:
     is_placed = is_active(pod) and at(pod, "spec", "nodeName")
-    return bool(is_placed) and all(at(each, "state", "waiting") for each in container_statuses(pod))
+    statuses = container_statuses(pod)
+    return bool(is_placed) and all(at(each, "state", "waiting") and not each.get("lastState") for each in statuses)

@@ -26,18 +26,20 @@ class Symptom(NamedTuple):
     key: str
     text: str
     seconds: float = 0.0
-    is_answer: bool = False  # It is the gate that holds the pod.
+    is_answer: bool = False  # The gate holds the pod for an answer that its user may have meant.
 
 
 def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) -> Iterator[Symptom]:
     """restarts_max: after this many restarts, the next exit counts. old_ports: those on which old pods listened."""
     workload = rollout.workload
     yield from _of_workload(workload)
+    failed = [pod for pod in rollout.new_pods if at(pod, "status", "phase") == "Failed"]
+    failures_max = 1 if workload["kind"] == "Pod" else RESTARTS_MAX
+    if len(failed) >= failures_max and workload["kind"] != "Job" and not rollout.is_done:
+        yield Symptom("failed", f"has failed ({at(failed[-1], 'status', 'reason') or 'its pod has ended'})")
     for pod in rollout.new_pods:
         if is_terminating(pod):
             continue
-        if workload["kind"] == "Pod" and at(pod, "status", "phase") == "Failed":
-            yield Symptom("failed", "has failed")
         for status in container_statuses(pod):
             yield from _of_container(pod, status, RESTARTS_MAX if workload["kind"] == "Job" else restarts_max)
         scheduled = condition(pod, "PodScheduled", "False")
@@ -46,7 +48,12 @@ def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) ->
             yield Symptom(f"{uid_of(pod)} node", f"fits on no node: {scheduled.get('message')}", _PATIENCE_SECONDS)
         if (hold := hold_of(pod)) and _is_wrong_answer(hold, old_ports):
             seconds = _PATIENCE_SECONDS if rollout.is_served_by_old_pods else _BRIEF_SECONDS
-            yield Symptom(f"{uid_of(pod)} {hold.reason}", f"does not answer: {hold}", seconds, is_answer=True)
+            yield Symptom(
+                f"{uid_of(pod)} {hold.reason}",
+                f"does not answer: {hold}",
+                seconds,
+                is_answer=hold.reason is not HoldReason.LOOPBACK_ONLY,
+            )
 
 
 def _of_workload(workload: Object) -> Iterator[Symptom]:
@@ -67,6 +74,7 @@ def _of_workload(workload: Object) -> Iterator[Symptom]:
 def _of_container(pod: Object, status: Object, restarts_max: int) -> Iterator[Symptom]:
     key = f"{uid_of(pod)} {status['name']}"
     state = status.get("state") or {}
+    restarts = status.get("restartCount", 0)
     waiting = state.get("waiting") or {}
     if waiting.get("reason") in _NO_IMAGE:
         yield Symptom(key, f"cannot get its image: {reason_and_message(waiting)}")
@@ -79,8 +87,12 @@ def _of_container(pod: Object, status: Object, restarts_max: int) -> Iterator[Sy
         yield Symptom(key, "runs out of memory")
     elif ended.get("reason") == "StartError":
         yield Symptom(key, f"cannot start: {ended.get('message')}")
-    elif status.get("restartCount", 0) >= restarts_max and (ended["exitCode"] or _must_keep_running(pod, status)):
-        yield Symptom(key, f"{'keeps exiting,' if restarts_max else 'has exited'} with code {ended['exitCode']}")
+    elif ended["exitCode"] and restarts >= restarts_max:
+        yield Symptom(
+            key, f"{'keeps exiting' if restarts else 'exited after its start'}, with code {ended['exitCode']}"
+        )
+    elif restarts >= RESTARTS_MAX and _must_keep_running(pod, status):
+        yield Symptom(key, "keeps exiting, with code 0")
 
 
 def _must_keep_running(pod: Object, status: Object) -> bool:

@@ -18,36 +18,34 @@ from knarr.client.command_headers import entry_of, new_session, one_command
 from knarr.client.errors import Forbidden, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
-from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.conventions.rollouts import RESTART_ON_CHANGE, is_on
-from knarr.kits.objects import Object, annotations_of, at, namespaced_name
+from knarr.conventions.faults import ObjectRef
+from knarr.kits.objects import Object, at, namespaced_name, uid_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.writes import Write
 from knarr.releasing import going_back
 from knarr.releasing.change import Change, Options
-from knarr.releasing.crashes import CrashWatch
-from knarr.releasing.errors import Fault, ReleaseFailed, Superseded
+from knarr.releasing.errors import ReleaseFailed, Superseded
 from knarr.releasing.failure import Failure, again_hint
-from knarr.releasing.preparing import Preparation, located
+from knarr.releasing.preparing import Preparation
 from knarr.releasing.probes import Probes
-from knarr.releasing.problems import Clock
+from knarr.releasing.readers import readers, with_other_readers
 from knarr.releasing.records import Record, Turn
 from knarr.releasing.rollouts import Rollout, read_rollout
-from knarr.releasing.switching import OTHER_ANSWER, Switching
+from knarr.releasing.switching import Switching
+from knarr.releasing.verifying import Verifying
 from knarr.releasing.writes import (
     has_new_template,
     has_rollouts,
     is_changed,
     is_for_operator,
     is_new,
+    is_routing,
     ref_of_write,
     runs_now,
 )
 
 #: A release that was cut off while it only watched has proved itself after this time.
 _PROVEN_SECONDS: Final = 3600.0
-_WATCH_POLL_SECONDS: Final = 0.5
-_RETRY_ENTRANCES_SECONDS: Final = 3.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +70,6 @@ class _Transaction:
         self._user = _user_name(http)
         self._turn = Turn(http, change.scope(), Record(user=self._user, session=new_session()))
         self._switching = Switching(http, options, change.title, self._guard)
-        self._clock = Clock(sleep=self._switching.sleep)
         self._writes: Sequence[Write] = ()
         self._unchecked: list[str] = []
         self._awaited = ""
@@ -89,7 +86,7 @@ class _Transaction:
         turn = self._turn
         try:
             self._take_turn()
-            self._writes = self._change.writes()
+            self._writes = with_other_readers(self._http, self._change.writes())
             return self._release(self._read_workloads())
         except Superseded:
             message = "another release of these objects has taken over, because this one was silent for too long"
@@ -154,7 +151,8 @@ class _Transaction:
         leaving = [each.before for each in self._writes if each.before and not each.after]
         probes = Probes(self._http, items, leaving)
         failure = Failure(self._http, self._change, self._options, self._turn, self._writes, self._guard)
-        starting = [each for each in self._writes if self._gets_new_pods(each, present.get(ref_of_write(each)))]
+        verifying = Verifying(self._http, self._change, self._options, switching, probes)
+        starting = self._starting(present)
         is_needed = record.stage != "preparing" or bool(starting) or any(map(is_changed, self._writes))
         if is_needed:
             if record.started and not record.hold:
@@ -167,25 +165,30 @@ class _Transaction:
                 self._change.start(switching)
                 self._change.route(switching)
                 if is_needed:
-                    self._verify_remove_and_watch(probes, present)
+                    self._verify(verifying, present)
                 else:
                     probes.try_before()
-                    self._verify(probes, is_last=True)
+                    verifying.try_entrances()
                     self._change.remove(switching)
         except Superseded:
             raise
         except Exception as error:
             raise failure.handle(error, self._entry) from error
         record.stage = "preparing"
+        self._unchecked += verifying.conclude()
         self._report(present)
         return Outcome(self._entry, is_needed, tuple(self._unchecked))
 
-    def _gets_new_pods(self, write: Write, rollout: Rollout | None) -> bool:
-        if write.after is None or not runs_now(write.after):
-            return False
-        if is_new(write) or has_new_template(write) or str(ref_of_write(write)) in self._turn.record.started:
-            return True
-        return rollout is not None and has_rollouts(write.after) and rollout.is_under_way
+    def _starting(self, present: dict[ObjectRef, Rollout]) -> list[Write]:
+        """The workloads whose new pods must work. Another command's rollout counts only if there is nothing else."""
+        workloads = [each for each in self._writes if each.after and runs_now(each.after)]
+        started = self._turn.record.started
+        own = [
+            each for each in workloads if is_new(each) or has_new_template(each) or str(ref_of_write(each)) in started
+        ]
+        if own or any(map(is_changed, self._writes)):
+            return own
+        return [each for each in workloads if _is_under_way(each, present)]
 
     def _prepare(self, probes: Probes, present: dict[ObjectRef, Rollout], starting: Sequence[Write]) -> None:
         record, switching = self._turn.record, self._switching
@@ -215,10 +218,13 @@ class _Transaction:
         )
         switching.followed = {*refs, *(each for each in others if str(each) in record.working)}
         switching.is_patient = len(refs) != 1 or str(refs[0]) not in record.working
-        for write in starting:
-            if write.before and write.after and has_rollouts(write.after):
+        for write in self._writes:
+            ref = ref_of_write(write)
+            if write.after and uid_of(write.after) and has_rollouts(write.after):
                 checks = [] if self._options.accepts_other_answers else probes.gate_for(write.after)
-                switching.gates[ref_of_write(write)] = write.after["spec"]["template"], checks
+                if (ref in refs and (write.before or checks)) or _is_under_way(write, present):
+                    switching.gates[ref] = write.after["spec"]["template"], checks
+        switching.newcomers = {each for each in refs if str(each) not in record.working and each not in switching.gates}
 
     def _list_claims(self) -> list[str] | None:
         try:
@@ -230,61 +236,36 @@ class _Transaction:
         except Forbidden:
             return None
 
-    def _verify_remove_and_watch(self, probes: Probes, present: dict[ObjectRef, Rollout]) -> None:
+    def _verify(self, verifying: Verifying, present: dict[ObjectRef, Rollout]) -> None:
         switching = self._switching
         jobs = (each for each in self._writes if each.after and each.resource == resources.JOBS)
         unawaited = {ref_of_write(each) for each in jobs if each.after and not self._change.must_complete(each.after)}
         switching.wait_for(switching.followed - unawaited)
-        crashes = CrashWatch(self._http, self._watched(present))
-        crashes.begin(self._clock)
-        end = time.monotonic() + self._options.watch_seconds
-        self._verify(probes, is_last=False)
-        switching.sleep(0)
-        self._change.remove(switching)
-        self._turn.record.stage = "watching"
-        self._turn.save()
-        if self._options.watch_seconds:
-            self._options.say(f"watching for {self._options.watch_seconds:g} s")
-        while True:
-            switching.wait_for(self._restarted(present))
-            verify_at = min(end, time.monotonic() + _RETRY_ENTRANCES_SECONDS)
-            while True:
-                if problem := crashes.look():
-                    raise Fault(problem.text, problem.item, problem.hint)
-                if (left := verify_at - time.monotonic()) <= 0:
-                    break
-                switching.sleep(min(left, _WATCH_POLL_SECONDS))
-            is_last = time.monotonic() >= end
-            self._verify(probes, is_last=is_last)
-            if is_last:
-                return switching.wait_for(self._restarted(present))
+        restarted = [each for each in readers(self._writes, are_restarted=True) if self._has_worked(each)]
+        switching.await_restarts([each.before for each in restarted if each.before])
+        watched = self._watched(present)
+        has_effects = watched or any(is_routing(each.after or each.before or {}) for each in self._writes)
+        seconds = self._options.watch_seconds if has_effects else 0.0
+
+        def remove() -> None:
+            switching.sleep(0)
+            self._change.remove(switching)
+            self._turn.record.stage = "watching"
+            self._turn.save()
+            if seconds:
+                self._options.say(f"watching for {seconds:g} s")
+
+        verifying.watch(watched, switching.followed - unawaited, seconds, remove)
+        verifying.check_still_in_place(self._writes)
+
+    def _has_worked(self, write: Write) -> bool:
+        return str(ref_of_write(write)) in self._turn.record.working
 
     def _watched(self, present: dict[ObjectRef, Rollout]) -> list[Object]:
         """Another workload's change or a new ConfigMap can also break one that keeps its pods."""
         steady = {ref for ref, rollout in present.items() if rollout.is_steady}
         watched = self._switching.followed | steady
         return [each.after for each in self._writes if each.after and ref_of_write(each) in watched]
-
-    def _restarted(self, present: dict[ObjectRef, Rollout]) -> list[ObjectRef]:
-        """The workloads that a controller restarts, because the release has changed their configuration."""
-        found = []
-        for write in self._writes:
-            ref = ref_of_write(write)
-            if write.after and is_on(annotations_of(write.after), RESTART_ON_CHANGE) and ref in present:
-                rollout = read_rollout(self._http, ref)
-                if rollout and rollout.is_under_way and str(ref) in self._turn.record.working:
-                    found.append(ref)
-        return found
-
-    def _verify(self, probes: Probes, *, is_last: bool) -> None:
-        result = probes.verify(self._clock)
-        if result.failures and not self._options.accepts_other_answers:
-            first = result.failures[0]
-            raise Fault("\n  ".join(each.text for each in result.failures), first.item, first.hint or OTHER_ANSWER)
-        if is_last:
-            for each in (*result.failures, *result.warnings):
-                self._options.warn(located(self._change, ref_of(each.item), each.text))
-            self._unchecked += result.untried
 
     def _report(self, present: dict[ObjectRef, Rollout]) -> None:
         switching, title = self._switching, self._change.title
@@ -296,6 +277,8 @@ class _Transaction:
             self._unchecked.append(f"{format_names(names)}: the new version starts only after a further command")
         if names := list(map(title, switching.ungated())):
             self._unchecked.append(f"the new pods of {format_names(names)} got requests before they were tried")
+        if names := [title(ref_of_write(each)) for each in readers(self._writes, are_restarted=False)]:
+            self._unchecked.append(f"whether {format_names(names)} can start with the new configuration")
         changed = [each for each in self._writes if each.after and is_changed(each)]
         if names := [title(ref_of_write(each)) for each in changed if is_for_operator(each)]:
             self._unchecked.append(f"what an operator does with {format_names(names)}")
@@ -303,6 +286,11 @@ class _Transaction:
             self._unchecked.append(f"the next run of {format_names(names)}")
         for text in self._unchecked:
             self._options.warn(f"not checked: {text}")
+
+
+def _is_under_way(write: Write, present: dict[ObjectRef, Rollout]) -> bool:
+    rollout = present.get(ref_of_write(write))
+    return rollout is not None and has_rollouts(rollout.workload) and rollout.is_under_way
 
 
 def _user_name(http: HttpClient) -> str:

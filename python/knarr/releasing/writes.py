@@ -43,12 +43,12 @@ def has_rollouts(item: Object) -> bool:
 
 
 def is_routing(item: Object) -> bool:
-    return item["kind"] in _ROUTING_KINDS and GROUPS[item["kind"]] == item["apiVersion"].rpartition("/")[0]
+    return item.get("kind") in _ROUTING_KINDS and GROUPS[item["kind"]] == item["apiVersion"].rpartition("/")[0]
 
 
 def is_for_operator(write: Write) -> bool:
     """Whether it is of a custom kind whose effect a release cannot see."""
-    return write.resource.group not in BUILT_IN_GROUPS and not is_routing(write.after or write.before or {"kind": ""})
+    return write.resource.group not in BUILT_IN_GROUPS and not is_routing(write.after or write.before or {})
 
 
 def pod_spec_of(workload: Object) -> Object:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import copy
+import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 from knarr.client.http import HttpClient
 from knarr.conventions.faults import ObjectRef
@@ -38,7 +40,8 @@ def apply_atomically(
         raise UsageError(f"--accept: {error}") from None
 
     def say(text: str) -> None:
-        session.warn("\n".join(map(escape_unprintable, text.split("\n"))))
+        with _despite_closed_output():
+            session.warn(_printable(text))
 
     options = Options(
         timeout_seconds=flags.timeout or TIMEOUT_SECONDS,
@@ -55,11 +58,27 @@ def apply_atomically(
         for text in failure.details:
             say(f"\n{text}\n")
         session.hints[:] = [failure.hint]
-        raise CommandError("\n".join(map(escape_unprintable, failure.message.split("\n")))) from None
+        raise CommandError(_printable(failure.message)) from None
     if outcome.is_changed:
-        sys.stdout.flush()
         say("The release works" + (", as far as it was checked." if outcome.unchecked else "."))
     return [change.results[ref] for ref in change.sources]
+
+
+def _printable(text: str) -> str:
+    return "\n".join(map(escape_unprintable, text.split("\n")))
+
+
+@contextmanager
+def _despite_closed_output() -> Iterator[None]:
+    """A reader that has gone, as in `| head`, must neither fail the release nor stop its way back."""
+    try:
+        yield
+    except OSError:
+        for stream in (sys.stdout, sys.stderr):
+            try:
+                stream.flush()
+            except OSError:
+                os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
 class _Files(ManifestChange):
@@ -92,9 +111,14 @@ class _Files(ManifestChange):
         if is_trial:
             return self._apply(self._trial_session(http), item, self._params)[0]
         result, operation = self._apply(self._session, item, self._params)
-        if self._session.flags.output in ("", "name"):
-            result_printer(self._session, operation)(result)
+        self._show(operation, result)
         return result
+
+    def _show(self, operation: str, item: Object) -> None:
+        if self._session.flags.output in ("", "name"):
+            with _despite_closed_output():
+                result_printer(self._session, operation)(item)
+                sys.stdout.flush()
 
     def stale(self, live: Sequence[Object]) -> list[Manifest]:
         self._stale = self._find_stale(set(map(uid_of, live)))
@@ -108,8 +132,8 @@ class _Files(ManifestChange):
         deleted = []
         for item in self._stale:
             deleted.append((item.place, delete_object(session, item.place, how)))
-            if not is_trial and session.flags.output in ("", "name"):
-                result_printer(session, "pruned")(item.object)
+            if not is_trial:
+                self._show("pruned", item.object)
         if session.flags.wait and not is_trial:
             wait_for_deletions(session, deleted, session.flags.timeout or TIMEOUT_SECONDS)
 

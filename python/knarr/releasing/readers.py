@@ -1,0 +1,53 @@
+"""The workloads that read a ConfigMap or Secret which a release changes. They need not be among its objects."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from knarr.client.http import HttpClient
+from knarr.client.workload_resources import workload_resources
+from knarr.conventions.pod_needs import pod_needs
+from knarr.conventions.rollouts import RESTART_ON_CHANGE, is_on
+from knarr.conventions.workload_kinds import ROLLOUT_KINDS
+from knarr.kits.objects import annotations_of, name_of
+from knarr.planning.writes import Write
+from knarr.releasing.survey import list_all
+from knarr.releasing.writes import has_new_template, has_rollouts, is_new, pod_spec_of, ref_of_write
+
+
+def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]:
+    """These writes, and one that changes nothing for each other reader, so that it is watched too. Raises ApiError."""
+    changed = _changed_configuration(writes)
+    own = {ref_of_write(each) for each in writes}
+    others = [
+        Write(resource, namespace, name_of(item), item, item)
+        for namespace in sorted({namespace for _, namespace, _ in changed})
+        for resource in workload_resources(ROLLOUT_KINDS)
+        for item in list_all(http, resource, namespace) or ()
+    ]
+    return [*writes, *(each for each in others if ref_of_write(each) not in own and _reads(each, changed))]
+
+
+def readers(writes: Sequence[Write], *, are_restarted: bool) -> list[Write]:
+    """Those to which the release itself gives no new pods. are_restarted: whether a controller does."""
+    changed = _changed_configuration(writes)
+    found = (each for each in writes if not is_new(each) and not has_new_template(each) and _reads(each, changed))
+    return [each for each in found if is_on(annotations_of(each.after), RESTART_ON_CHANGE) == are_restarted]
+
+
+def _changed_configuration(writes: Sequence[Write]) -> set[tuple[str, str, str]]:
+    return {
+        (each.resource.kind, each.namespace, each.name)
+        for each in writes
+        if each.resource.kind in ("ConfigMap", "Secret")
+        and each.before
+        and each.after
+        and any(each.before.get(field) != each.after.get(field) for field in ("data", "binaryData"))
+    }
+
+
+def _reads(write: Write, configuration: set[tuple[str, str, str]]) -> bool:
+    if not (configuration and write.after and has_rollouts(write.after)) or write.after["spec"].get("replicas") == 0:
+        return False
+    needs = (each for each in pod_needs(pod_spec_of(write.after)) if not each.is_for_pulls)
+    return any((each.kind, write.namespace, each.name) in configuration for each in needs)

@@ -1,0 +1,110 @@
+"""The last part of a release: tries its entrances, and watches its pods."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from knarr.client.http import HttpClient
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.kits.objects import Object
+from knarr.planning.writes import Write
+from knarr.releasing.change import Change, Options
+from knarr.releasing.crashes import CrashWatch
+from knarr.releasing.errors import Fault
+from knarr.releasing.preparing import located
+from knarr.releasing.probes import Probes, Verification
+from knarr.releasing.problems import Clock
+from knarr.releasing.switching import OTHER_ANSWER, Switching
+from knarr.releasing.symptoms import RESTARTS_MAX
+from knarr.releasing.writes import has_new_template, pod_spec_of, ref_of_write
+
+_POLL_SECONDS: Final = 0.5
+_ENTRANCES_SECONDS: Final = 3.0  # between two trials of the entrances
+
+
+class Verifying:
+    """Its methods raise Fault and ApiError."""
+
+    def __init__(
+        self, http: HttpClient, change: Change, options: Options, switching: Switching, probes: Probes
+    ) -> None:
+        self._http = http
+        self._change = change
+        self._options = options
+        self._switching = switching
+        self._probes = probes
+        self._last = Verification()
+
+    def try_entrances(self) -> None:
+        switching = self._switching
+
+        def sleep(seconds: float) -> None:
+            switching.sleep(seconds)
+            switching.look(switching.followed)
+
+        self._last = result = self._probes.verify(
+            Clock(sleep=sleep),
+            is_strict=self._change.is_strict,
+            seconds_max=switching.seconds_left,
+            say=self._options.say,
+        )
+        if result.failures and not self._options.accepts_other_answers:
+            first = result.failures[0]
+            raise Fault("\n  ".join(each.text for each in result.failures), first.item, first.hint or OTHER_ANSWER)
+
+    def watch(
+        self, workloads: Sequence[Object], awaited: set[ObjectRef], seconds: float, remove: Callable[[], object]
+    ) -> None:
+        """remove: is called once, when the entrances have answered.
+
+        A new workload may exit while another one is still starting. The watch then begins again when it is back.
+        """
+        switching = self._switching
+        crashes = self._begin(workloads)
+        self.try_entrances()
+        remove()
+        retries = RESTARTS_MAX if len(switching.followed) > 1 else 0
+        end = time.monotonic() + seconds
+        entrances_at = min(end, time.monotonic() + _ENTRANCES_SECONDS)
+        while True:
+            now = time.monotonic()
+            switching.look(switching.followed)  # It also sees a crash just before `begin`.
+            problem = crashes.look()
+            if problem and not (retries and ref_of(problem.item) in switching.newcomers):
+                raise Fault(problem.text, problem.item, problem.hint)
+            if problem or not switching.are_done(awaited):
+                retries -= bool(problem)
+                switching.sleep(_POLL_SECONDS)
+                switching.wait_for(awaited)
+                crashes = self._begin(workloads)
+                end = time.monotonic() + seconds
+                continue
+            if now >= min(entrances_at, end):
+                self.try_entrances()
+                entrances_at = time.monotonic() + _ENTRANCES_SECONDS
+            if now >= end:
+                return
+            switching.sleep(max(0.0, min(end - time.monotonic(), _POLL_SECONDS)))
+
+    def _begin(self, workloads: Sequence[Object]) -> CrashWatch:
+        crashes = CrashWatch(self._http, workloads)
+        crashes.begin()
+        return crashes
+
+    def check_still_in_place(self, writes: Sequence[Write]) -> None:
+        """Otherwise it would be the earlier version that has passed the checks."""
+        for write in filter(has_new_template, writes):
+            assert write.before is not None
+            assert write.after is not None
+            live = finish(self._http.get(write.resource, write.name, write.namespace))
+            if pod_spec_of(live) == pod_spec_of(write.before) != pod_spec_of(write.after):
+                raise Fault(f"something else has changed {self._change.title(ref_of_write(write))} back", live)
+
+    def conclude(self) -> list[str]:
+        """Warn of what the last trial has found, and return what it could not try."""
+        for each in (*self._last.failures, *self._last.warnings):
+            self._options.warn(located(self._change, ref_of(each.item), each.text))
+        return self._last.untried
