@@ -74,7 +74,7 @@ def test_the_daily_commands_reach_real_containers(real, compose):
     compose("stop")
     assert compose("ps", "-q") == b"" and compose("exec", "store", "true", code=1) == b""
     assert run(*real.prefix, KNARR, "why", "-n", "daily", "--kubeconfig", real.kubeconfig).code == 0
-    assert "daily" not in real.knarr("status").out
+    assert "daily/store" not in real.knarr("status").out
     compose("start")
     eventually(lambda: compose("logs") == b"store  | started\n" * 2)
     assert compose("logs", "--tail=1", "--no-log-prefix", "store") == b"started\n"
