@@ -61,7 +61,7 @@ class Project:
 
 def test_stop_and_start_keep_the_order_and_the_number_of_replicas(cluster, tmp_path):
     shop = Project(cluster, tmp_path, SHOP)
-    shop.ok("--profile tools up")
+    shop.ok("--profile tools up --watch 0")
     assert shop.knarr("scale deployment/web --replicas=3").code == 0
     assert shop.steps("stop web") == shop.steps("stop web") == ["web stopped"]
     assert shop.running() == ["my_db", "proxy"]
@@ -72,26 +72,26 @@ def test_stop_and_start_keep_the_order_and_the_number_of_replicas(cluster, tmp_p
     assert shop.running() == ["my_db", "web", "web", "web"]
     assert "restore started" not in shop.steps("start")
     shop.ok(f"-p {shop.name} stop my_db proxy")
-    shop.ok("up")
+    shop.ok("up --watch 0")
     assert shop.running() == ["my_db", "proxy", "web", "web"]
     assert "stopped-replicas" not in shop.knarr("get deployments -o json").out
 
 
 def test_restart_replaces_a_service_and_those_that_ask_to_follow_it(cluster, tmp_path):
     shop = Project(cluster, tmp_path, SHOP)
-    shop.ok("up")
+    shop.ok("up --watch 0")
     before = {each["Name"] for each in shop.containers()}
     assert shop.steps("restart -t 0 web") == ["web restarted", "proxy restarted"]
     assert [each["Service"] for each in shop.containers() if each["Name"] in before] == ["my_db"]
     assert shop.steps("restart --no-deps web") == ["web restarted"]
     names = shop.ok("ps -q").out
-    shop.ok("up")
+    shop.ok("up --watch 0")
     assert shop.ok("ps -q").out == names
 
 
 def test_a_server_without_restarts_is_stopped_and_started_too(cluster, tmp_path):
     shop = Project(cluster, tmp_path, {"db": SERVER | {"restart": "no"}, "none": SERVER | {"scale": 0}})
-    shop.ok("up")
+    shop.ok("up --watch 0")
     shop.ok("stop")
     assert shop.running() == [] and shop.knarr("why").code == 0
     assert shop.steps("start") == ["db started"] and shop.running() == ["db"]
@@ -104,7 +104,7 @@ def test_down_with_a_profile_leaves_the_services_and_volumes_of_other_profiles(c
 
     services = {"web": idle("shared"), "a": idle("own", profiles=["a"]), "b": idle("shared", profiles=["b"])}
     shop = Project(cluster, tmp_path, services, volumes={"shared": None, "own": None})
-    shop.ok("--profile * up")
+    shop.ok("--profile * up --watch 0")
     done = shop.ok("--profile a down -v --yes")
     assert done.out == f"{shop.name} is down, except for b; its volumes stay: shared\n"
     left = shop.knarr("get deployments,services,networkpolicies -o name").out.split()
@@ -115,7 +115,7 @@ def test_down_with_a_profile_leaves_the_services_and_volumes_of_other_profiles(c
 def test_what_cannot_work_is_refused_with_the_projects_own_names(cluster, tmp_path):
     shop = Project(cluster, tmp_path, {"web": SERVER, "tool": SERVER | {"profiles": ["tools"]}})
     assert "has no services" in shop.attempt("start").err
-    shop.ok("up")
+    shop.ok("up --watch 0")
     for line, code, message in (
         ("stop wbe", 1, "no such service: wbe\nhint: the project has tool, web"),
         ("start tool", 1, "tool does not exist"),

@@ -13,11 +13,14 @@ from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say, wait_until
 from knarr.compose.deployed import Deployed, container_status, dependencies_of, dependents_first, is_running
+from knarr.compose.image_records import recorded_image
+from knarr.compose.mounts import TEMPORARY_PATH
 from knarr.compose.names import reference_to
 from knarr.compose.progress import RESTARTS_MAX, current_replica_set, owned_by
 from knarr.compose.restarts import COMPLETED, HEALTHY
 from knarr.compose.stored import STOPPED_REPLICAS
 from knarr.compose.waiting import Show
+from knarr.diagnosis.data_table import mounts_of
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import (
     Object,
@@ -30,6 +33,7 @@ from knarr.kits.objects import (
     is_terminating,
     name_of,
 )
+from knarr.releasing.images import ImageFinder
 
 _RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
 #: The server adds these to a Job's template. They name that one Job.
@@ -71,7 +75,7 @@ class Lifecycle:
 
     def stop(self, workloads: Sequence[Object]) -> None:
         """Each stops before those that it depends on."""
-        self._check_grace(workloads)
+        self._check_may_stop(workloads)
         for group in dependents_first(workloads):
             for each in group:
                 self._ask_to_stop(each)
@@ -89,7 +93,7 @@ class Lifecycle:
         self._bring_up(wanted, replaces=False, until_healthy=False, also_waiting=dependent)
 
     def restart(self, workloads: Sequence[Object]) -> None:
-        self._check_grace(workloads)
+        self._check_may_stop(workloads)
         self._bring_up(workloads, replaces=True, until_healthy=False)
 
     def require_replicas(self, workloads: Sequence[Object]) -> None:
@@ -100,12 +104,30 @@ class Lifecycle:
     def _title(self, workload: Object) -> str:
         return self._deployed.title(name_of(workload))
 
-    def _check_grace(self, workloads: Sequence[Object]) -> None:
+    def _check_may_stop(self, workloads: Sequence[Object]) -> None:
         for each in workloads:
             allowed = each["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
             if (self._grace_seconds or 0) > allowed:
                 problem = f"--timeout can only shorten the {allowed} seconds that {self._title(each)} has to stop"
                 raise Refusal(problem, "set `stop_grace_period` in the file, and run `knarr compose up`")
+            if recorded_image(each) is None:
+                self._check_image_volumes(each)
+
+    def _check_image_volumes(self, workload: Object) -> None:
+        """Release 0.5 gave an image's VOLUME no claim, so those files would go with the container."""
+        title = self._title(workload)
+        for pod in filter(is_running, self._deployed.pods([name_of(workload)])):
+            container = pod["spec"]["containers"][0]
+            wanted = {"image": container_status(pod).get("imageID") or container["image"]}
+            finder = ImageFinder(self._stored.client, pod, pods=[pod])
+            config = finder.find(wanted, looks_only=True)[container["name"]].config
+            if config is None:
+                self._say(f"warning: cannot read the image of {title}. Files in a VOLUME without `volumes` are lost")
+                return
+            mounted = mounts_of(container)
+            if paths := [each for each in config.volumes if each not in mounted and not TEMPORARY_PATH.fullmatch(each)]:
+                problem = f"{title} would lose the files in its image's VOLUME {', '.join(paths)}"
+                raise Refusal(problem, "first run `knarr compose up`, which gives that path a volume")
 
     def _ask_to_stop(self, workload: Object) -> None:
         if is_stopped(workload):

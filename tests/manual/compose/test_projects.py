@@ -80,7 +80,7 @@ class Knarr:
         return done
 
     def up(self, directory: Path, *flags: str) -> Done:
-        return self.compose(directory, *flags, "up")
+        return self.compose(directory, *flags, "up", "--watch=1")
 
 
 @pytest.fixture(scope="module")

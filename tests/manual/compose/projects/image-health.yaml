@@ -17,7 +17,7 @@
           restart: always
           depends_on: {plain: {condition: service_healthy}, timed: {condition: service_healthy}}
 - up: works
-- {in: plain, run: cat /tmp/checked, prints: image}
+- {in: plain, run: cat /tmp/checked, prints: image, lasting: true}
 - {in: timed, run: cat /tmp/checked, prints: image}
 - {in: own, run: "rm /tmp/checked; sleep 8; head -n 3 /tmp/checked | xargs", prints: file file file}
 - {in: none, run: ls /tmp, prints: "", once: true}

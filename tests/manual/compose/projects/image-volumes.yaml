@@ -32,3 +32,5 @@
 - down: [--volumes]
 - up: works
 - {in: db, run: "ls /alone /outer/inner | xargs", prints: "/alone: seed starts /outer/inner:"}
+- {in: db, run: "echo kept | tee /alone/file /outer/inner/file", prints: kept, once: true}
+- {in: db, run: cat /alone/file /outer/inner/file, prints: "kept\nkept", lasting: true}
