@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
@@ -11,6 +11,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.compose import bind_directories, checks, handover, identity
 from knarr.compose.component import Component
 from knarr.compose.hidden_data import Release, find_hidden_data
+from knarr.compose.image_data import Move
 from knarr.compose.names import object_name, reference_to
 from knarr.compose.placement.decision import place
 from knarr.compose.preparation import Prepared
@@ -60,7 +61,7 @@ class Differences:
         self.stranded = dict(self._find_stranded())
         if self.has_namespace:
             self.accepted = self.check_accepted(stored)
-        self.hidden_data = self._find_hidden_data(live)
+        self.hidden_data = self._find_hidden_data(live, prepared.moves)
 
     def present_of(self, item: Object) -> Object | None:
         return self.present.get(reference_to(item))
@@ -168,10 +169,11 @@ class Differences:
             if not any(status.get(key) for key in ("readyReplicas", "ready", "succeeded")):
                 yield component.title, obstacle
 
-    def _find_hidden_data(self, live: list[Object]) -> list[tuple[Object, str]]:
+    def _find_hidden_data(self, live: list[Object], moves: Sequence[Move]) -> list[tuple[Object, str]]:
         """Each workload or claim, with its warning."""
         names = {each.name for each in self.components} | set(map(service_of, self.leaving))
-        workloads = [each for each in live if each["kind"] in WORKLOADS]
+        moved = {reference_to(each.workload): each.moved_workload() for each in moves}
+        workloads = [moved.get(reference_to(each), each) for each in live if each["kind"] in WORKLOADS]
         release = Release(
             components=self.components,
             replaced=[each for each in workloads if service_of(each) in names],

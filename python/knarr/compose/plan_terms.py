@@ -27,10 +27,12 @@ class ProjectChange:
     before: Sequence[Object] = ()
     after: Sequence[Object] = ()
     hidden_data: Sequence[tuple[Object, str]] = ()  # what `up` warns of
+    moved: Sequence[str] = ()  # the workloads that first get a claim for a VOLUME, which only `hidden_data` knows
 
     def complete(self, report: PlanReport) -> PlanReport:
         """The report with one harm for each cause."""
-        harms = [*self._without_name_services(report.harms), *self._further_hidden_data(report.harms)]
+        found = [each for each in report.harms if each.type != "data-hidden" or each.name not in self.moved]
+        harms = [*self._without_name_services(found), *self._further_hidden_data(found)]
         return replace(report, harms=tuple(sorted(harms)))
 
     def _further_hidden_data(self, harms: Sequence[Harm]) -> Iterator[Harm]:

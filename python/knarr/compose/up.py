@@ -60,6 +60,7 @@ class Up(Change):
             self._output.warn(text)
         self._project.before = list(found.present.values())
         self._project.hidden_data = found.hidden_data
+        self._project.moved = [each.component.name for each in self._prepared.moves]
         return found
 
     def scope(self) -> list[ObjectRef]:

@@ -58,7 +58,7 @@ def test_files_in_an_images_volume_outlast_the_upgrade_a_newer_image_and_its_und
     inside("echo written >/db/data/rows")
     eventually(lambda: "has data in its image's VOLUME /db/data" in knarr("why", "-n", "kept").out)
     planned = knarr("plan", "compose", "-f", directory / "compose.yaml", "up")
-    assert "db restarts once" in planned.err and "deleted with its pod" not in planned.out, planned.out + planned.err
+    assert "db restarts once" in planned.err and "harm (data" not in planned.out, planned.out + planned.err
 
     compose("up", "--watch=0")
     assert inside("ls /checked; head -n 2 /db/data/rows") == ["/checked", "written", "stopped"]
