@@ -14,6 +14,7 @@ from knarr.compose.stored import DATA, ROUTES, WORKLOADS, Stored, service_of
 from knarr.compose.versions import unused_versions
 from knarr.compose.waiting import Follower, PartOfSwitch
 from knarr.kits.objects import Object, at, is_terminating
+from knarr.releasing.errors import Fault
 from knarr.releasing.problems import Clock
 
 
@@ -75,10 +76,28 @@ class Steps:
             action = "running again"
         if not is_replaced:  # The cause may be gone, and the node would try again only after minutes.
             stored.delete(pod for pod in stored.pods() if service_of(pod) == component.name and is_backing_off(pod))
-        if at(present, "status", "readyReplicas"):
-            self._follower.require_running(component.title)
+        self._set_expectations(component, present)
         self._output.show(component.title, action if present else "creating")
         return True
+
+    def _set_expectations(self, component: Component, present: Object | None) -> None:
+        """A service that was broken before must not take back the release of others that do not need it."""
+        differences, title = self._differences, component.title
+        status = at(present, "status") or {}
+        if status.get("readyReplicas"):
+            self._follower.require_running(title)
+        if title in differences.replaced:
+            return
+        if status.get("ready"):
+            self._follower.count_as_settled(title)
+        is_needed = title in dependencies_of(differences.components, differences.replaced)
+        was_meant_to_run = at(present, "spec", "replicas") != 0
+        if differences.replaced and was_meant_to_run and not is_needed and not status.get("availableReplicas"):
+            self._follower.tolerate(title)
+
+    @property
+    def earlier_faults(self) -> list[Fault]:
+        return self._follower.tolerated_faults
 
     def _finish_service(self, component: Component) -> None:
         """A name that moves to it from another service must do so before its dependents start."""

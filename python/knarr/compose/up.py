@@ -22,13 +22,14 @@ from knarr.compose.removal import CLAIM
 from knarr.compose.request import Output, Request, dependencies_of
 from knarr.compose.steps import Steps
 from knarr.compose.stored import RESOURCES, ROUTES, WORKLOADS, Stored, service_of
-from knarr.conventions.faults import ObjectRef
+from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.kits.objects import Object, at, name_of, uid_of
 from knarr.planning.errors import CommandStuck
 from knarr.planning.report import PlanReport
 from knarr.planning.writes import Write
 from knarr.releasing.change import Change, Switch
 from knarr.releasing.errors import Fault
+from knarr.releasing.preparing import located
 from knarr.releasing.problems import Clock
 from knarr.releasing.writes import is_changed
 
@@ -41,6 +42,7 @@ _IDLE_SLEEP_SECONDS: Final = 5.0  # What a sleep lasts while a plan's copy is at
 class Up(Change):
     keeps_first_release = True
     has_images = True
+    shows_progress = True
 
     def __init__(self, stored: Stored, prepared: Prepared, request: Request, output: Output) -> None:
         self.command = " ".join(["compose up", *request.services])
@@ -130,6 +132,12 @@ class Up(Change):
         self._steps.remove()
         self._warn_of_unused_claims()
 
+    @property
+    def earlier_faults(self) -> list[str]:
+        """After a release that has worked: the unchanged services that still do not."""
+        faults = self._steps.earlier_faults
+        return [located(self, ref_of(each.item) if each.item else None, str(each)) for each in faults]
+
     def _warn_of_unused_claims(self) -> None:
         """A renamed volume starts empty, and its user should learn where the data is."""
         application = self.differences.application
@@ -155,8 +163,9 @@ class Up(Change):
             return ""
         differences = self.differences
         before = [each for each in differences.present.values() if service_of(each) == component.name]
-        after = [differences.accepted.get(reference_to(each), each) for each in (component.workload, *component.routes)]
-        keys = changed_keys(before, [*after, *component.names]) if before and not component.restarts.is_job else []
+        own = (component.workload, *component.names, *component.routes)
+        after = [differences.accepted.get(reference_to(each), each) for each in own]
+        keys = changed_keys(before, after) if before and not component.restarts.is_job else []
         if ref.kind in ("Service", "Ingress") and len(keys) != 1:
             keys = changed_keys([], [each for each in component.routes if (each["kind"], name_of(each)) == ref[1::2]])
         path = keys[0].split()[0].split(".") if len(keys) == 1 else []

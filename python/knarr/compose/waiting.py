@@ -56,6 +56,9 @@ class Follower:
         self._first_seen: dict[str, float] = {}  # by the id of a running container
         self._skipped: set[str] = set()
         self._required: set[str] = set()
+        self._tolerated: set[str] = set()
+        self._settled: set[str] = set()
+        self.tolerated_faults: list[Fault] = []
 
     def skip(self, title: str) -> None:
         """Let nothing wait for this service."""
@@ -65,6 +68,14 @@ class Follower:
     def require_running(self, title: str) -> None:
         """It has run until now, so it is no one-off task, and the exit code 0 is a failure too."""
         self._required.add(title)
+
+    def tolerate(self, title: str) -> None:
+        """If this service fails, only record that."""
+        self._tolerated.add(title)
+
+    def count_as_settled(self, title: str) -> None:
+        """This Job has been running since an earlier `up`, so it needs no watching."""
+        self._settled.add(title)
 
     def is_done(self, title: str) -> bool:
         return title in self._states and self._states[title].is_done
@@ -126,18 +137,28 @@ class Follower:
             if state.text not in (earlier, progress.STARTING) and (earlier or not state.is_done):
                 self._show(component.title, state.text)
             self._states[component.title] = state
-            self._check(component, state)
-            if state.has_exited:
+            try:
+                self._check(component, state)
+            except Fault as fault:
+                if component.title not in self._tolerated:
+                    raise
+                self.tolerated_faults.append(fault)
+                self.skip(component.title)
+            if state.has_exited and component.title not in self._skipped:
                 self._stop(component)
         self._switch.check([each.workload for each in components if self._must_work(each)])
 
     def _must_work(self, component: Component) -> bool:
         """A task's own result is known here, with its exit code. A new service without `restart` may be a task too."""
         restarts = component.restarts
-        return not restarts.is_job and (restarts.is_stated or component.title in self._required)
+        is_server = not restarts.is_job and (restarts.is_stated or component.title in self._required)
+        return is_server and component.title not in self._tolerated
 
     def _of_job(self, component: Component, job: Object, pods: Sequence[Object]) -> Progress:
         """A task that nothing waits for may be a worker that never ends."""
+        if component.title in self._settled:
+            running = progress.of_job(component, job, pods, frozenset()).running
+            return progress.of_job(component, job, pods, running)
         seconds = SETTLE_SECONDS if component.restarts.serves else TASK_SECONDS
         settled = frozenset(each for each in self._first_seen if self._age(each) >= seconds)
         state = progress.of_job(component, job, pods, settled)

@@ -8,13 +8,15 @@ from knarr import Cluster
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
-from knarr.compose import removal, waiting
+from knarr.compose import progress, removal, waiting
 from knarr.compose.convert import convert
 from knarr.compose.names import PART_OF, reference_to
 from knarr.compose.preparation import Prepared, check_project
+from knarr.compose.progress import Progress
 from knarr.compose.request import Output, Request, selected_part
 from knarr.compose.stored import RESOURCES, WORKLOADS, Stored
 from knarr.compose.up import Up
+from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import name_of
 from knarr.planning.errors import PlanError
 from knarr.releasing import preparing
@@ -230,6 +232,17 @@ def test_a_failure_names_the_file_and_the_line(session, tmp_path):
         session.up(failing_last("web:2"), files=[file])
 
 
+def test_the_line_is_that_of_the_changed_key_in_the_last_file_that_sets_it(session, tmp_path):
+    main, override = tmp_path / "compose.yaml", tmp_path / "prod.yaml"
+    main.write_text("services:\n  web:\n    image: web:1\n")
+    override.write_text("services:\n  web:\n    init: false\n    image: web:2\n")
+    web = ObjectRef("apps/v1", "Deployment", session.stored.namespace, "web")
+    session.up({"web": SERVER}, files=[main, override])
+    assert session.change.position(web) == f"{main}, line 2"
+    session.up({"web": SERVER | {"image": "web:2"}}, files=[main, override])
+    assert session.change.position(web) == f"{override}, line 4"
+
+
 def test_named_services_bring_their_dependencies_and_leave_the_others_alone(session):
     def services(image):
         server = SERVER | {"image": image}
@@ -241,6 +254,38 @@ def test_named_services_bring_their_dependencies_and_leave_the_others_alone(sess
     assert session.up(services("web:2"), ["web"], with_dependencies=False) == ["web updating"]
     assert session.up(services("web:3"), ["web"]) == ["db updating", "web updating", "proxy updating"]
     assert session.images() == {"db": "web:3", "web": "web:3", "proxy": "web:3", "other": "web:1", "gone": "web:1"}
+
+
+def test_a_service_that_was_broken_before_takes_back_only_the_release_of_its_dependents(session, monkeypatch):
+    def services(image, **keys):
+        return {"worker": SERVER, "web": SERVER | {"image": image} | keys}
+
+    def broken_worker(component, *rest):
+        return Progress("keeps exiting", has_failed=True) if component.title == "worker" else judge(component, *rest)
+
+    session.up(services("web:1"))
+    judge, own = progress.of_deployment, session.stored.own
+    monkeypatch.setattr(progress, "of_deployment", broken_worker)
+    monkeypatch.setattr(
+        session.stored,
+        "own",
+        lambda *kinds: [each | {"status": {}} if name_of(each) == "worker" else each for each in own(*kinds)],
+    )
+    session.up(services("web:2"))
+    assert session.change.earlier_faults == ["worker keeps exiting"]
+    with pytest.raises(ReleaseFailed, match="worker keeps exiting"):
+        session.up(services("web:3", **after("service_healthy", "worker")))
+    assert session.images()["web"] == "web:2"
+
+
+def test_a_running_task_that_is_unchanged_is_not_watched_again(session, monkeypatch):
+    services = {"worker": {"restart": "on-failure", "annotations": {"knarr.dev/exit-after": "3600"}}}
+    monkeypatch.setattr(waiting, "TASK_SECONDS", 0)
+    session.up(services)
+    eventually(lambda: session.stored.find("Job", "worker")["status"].get("ready"))
+    session.warnings.clear()
+    monkeypatch.setattr(waiting, "TASK_SECONDS", 3600)
+    assert session.up(services) == ["worker unchanged"] and not session.warnings
 
 
 def test_a_named_task_runs_again(session):

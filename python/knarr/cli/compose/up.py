@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
     from knarr.releasing.change import Rollback
 
 #: The same as for any release. Importing that would slow down `--help`.
-_WATCH_SECONDS: Final = 10
+_WATCH: Final = "10s"
 
 
 class _Result(NamedTuple):
@@ -28,6 +29,16 @@ class _Result(NamedTuple):
     addresses: dict[str, list[str]]
     down: list[str]
     has_published_ports: bool
+
+
+def _parse_watch(context: click.Context, option: click.Parameter, text: str) -> float:
+    """A plain number means seconds, as for --timeout."""
+    from knarr.values import duration_seconds
+
+    with suppress(ValueError):
+        if (seconds := int(text) if text.isdecimal() else duration_seconds(text)) >= 0:
+            return seconds
+    raise click.BadParameter(f"{text!r} is no duration, such as 30s or 2m")
 
 
 def _split_accepted(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> list[str]:
@@ -45,9 +56,9 @@ def _split_accepted(context: click.Context, option: click.Parameter, values: tup
 @click.option("--pull", type=click.Choice(["always", "missing", "never"]), help="Instead of each pull_policy.")
 @click.option(
     "--watch",
-    type=click.IntRange(0),
-    default=_WATCH_SECONDS,
-    metavar="SECONDS",
+    default=_WATCH,
+    callback=_parse_watch,
+    metavar="DURATION",
     show_default=True,
     help="How long the new version must keep working.",
 )
@@ -91,7 +102,7 @@ def bring_up(
     *,
     no_deps: bool = False,
     pull: str | None = None,
-    watch: int = 0,
+    watch: float = 0,
     rollback: Rollback = "safe",
     accept: Collection[str] = (),
     remove_orphans: bool = False,
@@ -131,6 +142,10 @@ def bring_up(
             for text in failure.details:
                 say(f"\n{text}\n")
             raise Refusal(failure.message, failure.hint) from None
+        if change.earlier_faults:
+            outcome = "That was so before, and the rest of the release is in place."
+            hint = f"`knarr why -n {stored.namespace}` shows the cause"
+            raise Refusal("\n".join([*change.earlier_faults, outcome]), hint)
         components = prepared.application.components
         addresses = Addresses(stored, warn, Clock())
         return _Result(
