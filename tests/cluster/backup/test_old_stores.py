@@ -137,7 +137,9 @@ def test_a_snapshot_file_is_restored_whole(release: str, tmp_path: Path) -> None
     unpack(release, tmp_path, "snapshot")
     master = master_in(tmp_path / "data")
     flags = ("--node-name", master.node, "--node-ip", ADDRESS, "--port", str(master.port), "--runtime", "hollow")
-    done = run(KNARR, "snapshot", "restore", tmp_path / "snapshot", "--data-dir", master.data_dir, *flags)
+    done = run(
+        KNARR, "snapshot", "restore", "--take-over", tmp_path / "snapshot", "--data-dir", master.data_dir, *flags
+    )
     assert done.code == 0, done.err
     authority = (master.data_dir / "pki/ca.crt").read_bytes()
     assert cluster_id(load(str(master.data_dir))) == key_hash(authority).removeprefix("sha256:")[:10]

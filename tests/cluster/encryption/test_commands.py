@@ -73,7 +73,7 @@ def test_an_old_cluster_is_encrypted_as_documented(tmp_path: Path) -> None:
 
     restored = master_in(tmp_path / "restored")
     flags = ("--node-name", restored.node, "--node-ip", ADDRESS, "--port", str(restored.port), "--runtime", "hollow")
-    done = run(KNARR, "snapshot", "restore", snapshot, "--data-dir", restored.data_dir, *flags)
+    done = run(KNARR, "snapshot", "restore", "--take-over", snapshot, "--data-dir", restored.data_dir, *flags)
     assert done.code == 0, done.err
     with serving(KNARR, restored):
         assert get(restored, LOGIN)["data"] == {"word": WORD.decode()}
