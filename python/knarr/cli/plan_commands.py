@@ -99,7 +99,9 @@ def _command_of(action: str) -> Command:
     else:
         command = _LOSE if action == "lose" else import_module(f"knarr.kubectl.commands.{action}").COMMAND
     flags = [replace(each, unsupported=_REJECTED.get(each.name, each.unsupported)) for each in command.flags]
-    return replace(command, flags=(_OUTPUT, _ACCEPT, *(each for each in flags if each.name != _OUTPUT.name)))
+    return replace(
+        command, flags=(_OUTPUT, _ACCEPT, *(each for each in flags if each.name not in (_OUTPUT.name, _ACCEPT.name)))
+    )
 
 
 def _parse(arguments: list[str]) -> tuple[str, Command, Line]:

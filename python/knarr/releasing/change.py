@@ -82,6 +82,8 @@ class Change(ABC):
     has_images: bool = False
     #: Whether an entrance must answer even if it did not before the release.
     is_strict: bool = False
+    #: Whether its steps tell the user when a workload is ready.
+    shows_progress: bool = False
 
     @abstractmethod
     def scope(self) -> Collection[ObjectRef]:

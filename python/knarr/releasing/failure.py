@@ -91,6 +91,8 @@ class Failure:
     def _decide(self, failed: ObjectRef | None, entry: str) -> tuple[State, str, str]:
         record = self._turn.record
         changes = [] if record.stage == "preparing" else going_back.entry_changes(self._http, entry)
+        if changes == [] and record.stage != "preparing" and any(map(self._is_written, self._writes)):
+            changes = None  # The history has a gap.
         if changes == []:
             record.stage = "preparing"
             return "unchanged", "Nothing was changed.", _CORRECT
@@ -115,25 +117,35 @@ class Failure:
         self._options.say("taking the release back")
         restarted = list(self._restarted_readers())
         missing = self._go_back(entry, changes)
-        record.stage = "preparing"
+        hint = f"`knarr why -n {self._change.namespace}` shows what does not work"
+        if missing:
+            hint += f"; {undo} takes back the rest, or says what is in the way" * bool(changes)
+        else:
+            record.stage = "preparing"
         missing += self._faults_after_going_back(restarted=restarted)
         kept = [key for each in self._writes if is_new(each) and going_back.is_kept(key := going_back.key_of(each))]
         stays = f" What may hold data stays: {format_names(map(str, kept))}." if kept else ""
         if missing:
             sequel = "\n  ".join([f"It was taken back only in part:{stays}", *missing])
-            return "left", sequel, f"`knarr why -n {self._change.namespace}` shows what does not work"
-        done = (
-            "Its objects were removed again." if is_first else "It was taken back, and what worked before works again."
-        )
-        return "taken-back", done + stays, _CORRECT
+            return "left", sequel, hint
+        done = "It was taken back" + ", and what worked before works again" * bool(record.working)
+        return "taken-back", f"{done}.{stays}", _CORRECT
+
+    def _is_written(self, write: Write) -> bool:
+        try:
+            live = finish(self._http.get(write.resource, write.name, write.namespace))
+        except NotFound:
+            live = None
+        return is_changed(write) and is_changed(write._replace(after=live))
 
     def _is_first(self, changes: Sequence[Edit] | None) -> bool:
-        """Whether it has only created objects, also in its earlier runs."""
+        """Whether it has only created objects, also in its earlier runs. It may have deleted their stuck pods."""
         if changes is None:
             return (
                 all(each.before is None for each in self._writes if is_changed(each)) and not self._turn.record.working
             )
-        first = {Key.of_change(each): each.operation for each in changes}
+        edits = (each for each in changes if not (each.resource == "pods" and each.verb == "delete"))
+        first = {Key.of_change(each): each.operation for each in edits}
         return all(each == "create" for each in first.values()) and not self._turn.record.working
 
     def earlier_hold(self, entry: str) -> str:

@@ -69,7 +69,8 @@ class _Transaction:
         self._options = options
         self._user = _user_name(http)
         self._turn = Turn(http, change.scope(), Record(user=self._user, session=new_session()))
-        self._switching = Switching(http, options, change.title, self._guard)
+        quiet = replace(options, say=lambda text: None)
+        self._switching = Switching(http, quiet if change.shows_progress else options, change.title, self._guard)
         self._writes: Sequence[Write] = ()
         self._unchecked: list[str] = []
         self._awaited = ""

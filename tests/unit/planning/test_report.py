@@ -109,7 +109,7 @@ def test_the_keys_of_the_json_are_those_of_the_manual():
     assert {*found} == released | {"verdict", "accepted", "unknowns"}
     named = {"kind", "namespace", "name"}
     assert {*found["objects"][0]} == named | {"action", "fields"}
-    assert {*found["harms"][0]} == named | {"type", "message", "impact"}
+    assert {*found["harms"][0]} == named | {"type", "message", "impact", "isRemoval"}
     assert {*found["unread"][0]} == {"resource", "namespace", "consequence"}
     counts = {"readyBefore", "readyLowest", "readyAfter", "start", "restart", "move", "stop", "pending", "reasons"}
     assert {*found["workloads"][0]} == named | counts

@@ -247,8 +247,18 @@ def test_an_administrator_of_one_namespace_can_release(cluster: Cluster, client:
     assert client.history().entries[0].command.startswith("knarr undo")
 
 
-def test_without_a_history_it_goes_back_from_memory(client: SyncClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.client.history.HISTORY_PATH", "/knarr/v1/absent")
+@pytest.mark.parametrize(
+    "lack",
+    [
+        ("knarr.client.history.HISTORY_PATH", "/knarr/v1/absent"),
+        ("knarr.releasing.transaction.entry_of", lambda *_: "0" * 10),
+    ],
+    ids=["no history", "no entry"],
+)
+def test_without_a_history_it_goes_back_from_memory(
+    client: SyncClient, monkeypatch: pytest.MonkeyPatch, lack: Any
+) -> None:
+    monkeypatch.setattr(*lack)
     release(client, web(1), settings(1))
     assert crash(client, exiting(web(2), after=1), settings(2), service("web")).state == "taken-back"
     assert (image_of(client), client.get("configmap/settings").data.version) == ("app:1", "1")

@@ -71,6 +71,8 @@ def _run(session: Session, line: Line) -> None:
     flags = line.flags
     require_only_files(line)
     _validate_flags(flags)
+    if not session.is_rehearsal:  # A plan has its own --accept, and shows the same change with or without --atomic.
+        _validate_atomic_flags(flags)
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
     apply = _apply_server_side if flags.server_side else _apply_client_side
     errors: list[Exception] = []
@@ -78,7 +80,7 @@ def _run(session: Session, line: Line) -> None:
     if not items and not errors:
         raise CommandError("no objects passed to apply")
     params = mutation_params(flags) | {"fieldManager": field_manager_name(flags)}
-    if flags.atomic:
+    if flags.atomic and not session.is_rehearsal:
         _run_atomically(session, items, errors, params, kinds)
         return
     results: list[Object] = []
@@ -110,8 +112,6 @@ def _run_atomically(
     from knarr.kubectl.apply.atomic import apply_atomically
 
     raise_all(errors)
-    if session.is_rehearsal:
-        raise CommandError("--atomic makes its own plan; leave it out to see what the change would do")
     places = set()
     for item in items:
         if not item.place.name:
@@ -147,7 +147,6 @@ def _validate_flags(flags: Flags) -> None:
         raise CommandError("--prune is in alpha and doesn't currently work on objects created by server-side apply")
     if flags.subresource and not flags.server_side:
         raise CommandError("--subresource can only be specified for --server-side")
-    _validate_atomic_flags(flags)
 
 
 def _validate_atomic_flags(flags: Flags) -> None:
