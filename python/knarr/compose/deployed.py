@@ -47,7 +47,8 @@ class Deployed:
         self.stored = stored
         self._services: Mapping[str, Any] = (project.config.get("services") or {}) if project else {}
         self._inactive = set(map(object_name, project.inactive if project else ()))
-        self._titles = {object_name(each): each for each in (*self._services, *(project.inactive if project else ()))}
+        titles = (*self._services, *(project.inactive if project else ()))
+        self._titles: dict[str, str] = {object_name(each): each for each in titles}
         self.workloads = {name_of(each): each for each in stored.own(*WORKLOADS) if not is_terminating(each)}
 
     def title(self, name: str) -> str:

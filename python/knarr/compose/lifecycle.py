@@ -184,7 +184,7 @@ class Lifecycle:
         elif is_stopped(workload):
             self._await_stop(workload)  # Two containers must not write to one volume.
             replicas = int(annotations_of(workload)[STOPPED_REPLICAS])
-            metadata = {"annotations": {STOPPED_REPLICAS: None}}
+            metadata: Object = {"annotations": {STOPPED_REPLICAS: None}}
             self._stored.patch(workload, {"metadata": metadata, "spec": {"replicas": replicas}})
         else:
             metadata = {"annotations": {_RESTARTED_AT: datetime.now(UTC).isoformat()}}

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 @rejected("-u", "--user", way="a command runs as its container's user. `knarr compose run` takes this flag")
 @rejected("-d", "--detach", way="use `knarr compose run -d`", is_flag=True)
 @click.pass_obj
-def exec_(given: tuple[Selection, str], service: str, words: tuple[str, ...], index: int, **flags: Any) -> None:
+def exec_(given: tuple[Selection, str], /, service: str, words: tuple[str, ...], index: int, **flags: Any) -> None:
     """Run a command in a service's container. Its exit code becomes that of this command.
 
     -e needs the program `env` in the image, and -w needs `sh`."""

@@ -33,7 +33,7 @@ def _parse_tail(_context: click.Context, _option: click.Parameter, text: str) ->
 @click.option("--no-log-prefix", is_flag=True, help="Leave out the service's name.")
 @always("--no-color")
 @click.pass_obj
-def logs(given: tuple[Selection, str], services: tuple[str, ...], **flags: Any) -> None:
+def logs(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: Any) -> None:
     """Print the output of services, also of containers that were replaced or stopped."""
     import asyncio
 

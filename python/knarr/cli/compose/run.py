@@ -50,7 +50,7 @@ def _split(_context: click.Context, _option: click.Parameter, text: str | None) 
 @rejected("-p", "--publish", way="use `run -d`, and then `knarr port-forward`")
 @rejected("-P", "--service-ports", way="use `run -d`, and then `knarr port-forward`", is_flag=True)
 @click.pass_obj
-def run(given: tuple[Selection, str], service: str, words: tuple[str, ...], **flags: Any) -> None:
+def run(given: tuple[Selection, str], /, service: str, words: tuple[str, ...], **flags: Any) -> None:
     """Run a command in a new container of a service. Its exit code becomes that of this command.
 
     The container has the service's volumes and variables, gets no traffic, and is removed afterwards."""

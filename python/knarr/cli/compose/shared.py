@@ -47,7 +47,7 @@ def rejected(*flags: str, way: str, is_flag: bool = False) -> Callable[[Decorate
         if value not in (None, False) and not context.resilient_parsing:
             raise click.UsageError(f"{flags[-1]} is not supported: {way}", context)
 
-    return click.option(*flags, is_flag=is_flag, hidden=True, expose_value=False, callback=reject)
+    return click.option(*flags, is_flag=is_flag, expose_value=False, callback=reject, help=f"Not supported: {way}.")
 
 
 def stream_flags(function: Decorated) -> Decorated:
@@ -55,8 +55,8 @@ def stream_flags(function: Decorated) -> Decorated:
     for option in (
         click.option("-w", "--workdir", metavar="DIR", help="The directory to run the command in."),
         click.option("-e", "--env", "variables", metavar="NAME[=VALUE]", multiple=True, help="May be repeated."),
-        click.option("-t", "--tty", is_flag=True, expose_value=False, hidden=True),
-        click.option("-i", "--interactive", is_flag=True, expose_value=False, hidden=True),
+        click.option("-t", "--tty", is_flag=True, expose_value=False, help="Accepted; the default in a terminal."),
+        always("-i", "--interactive"),
         click.option("-T", "--no-tty", "--no-TTY", "no_tty", is_flag=True, help="Use no terminal."),
     ):
         function = option(function)
