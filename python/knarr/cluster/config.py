@@ -129,10 +129,16 @@ def with_defaults(config: Config, fields: Sequence[str]) -> Config:
     return dataclasses.replace(config, **defaults)
 
 
+def sticky_fields(joined: bool) -> list[str]:
+    """The fields that survive removal from the file. On a joined host, they include the cluster-wide ones."""
+    scopes = ("synced", "cluster") if joined else ("synced",)
+    return [each.field for each in declarations.HOST if each.sticky or each.scope in scopes]
+
+
 def drop_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:
     """Drop the saved values that the configuration file had or has now, so that a removed key gets its default."""
     saved.pop("overridden", None)
-    kept = declarations.sticky_fields(joined=bool(saved.get("join")))
+    kept = sticky_fields(joined=bool(saved.get("join")))
     for name in (*saved.pop("file_fields", ()), *file_fields):
         if name == "node_ip":
             saved.update(node_ip_detected=True, ipv6_node_ip="")

@@ -18,7 +18,16 @@ from typing import Any
 
 from knarr.cluster import address
 from knarr.cluster.api import masters
-from knarr.cluster.config import DEFAULTS, Config, is_given, load, resolve_config, resolve_data_dir, saved_settings
+from knarr.cluster.config import (
+    DEFAULTS,
+    Config,
+    is_given,
+    load,
+    resolve_config,
+    resolve_data_dir,
+    saved_settings,
+    sticky_fields,
+)
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import (
     audit,
@@ -181,7 +190,7 @@ def configure(request: RequestedSettings, say: Say) -> Config:
 
 def report_removed_keys(config: Config, before: Config, request: RequestedSettings, say: Say) -> None:
     """Name each setting that came from the file at the last start, and does not now."""
-    sticky = declarations.sticky_fields(joined=bool(before.join))
+    sticky = sticky_fields(joined=bool(before.join))
     for name in (each.field for each in declarations.HOST if each.field in before.file_fields):
         if name in (*config.file_fields, *request.values):
             continue

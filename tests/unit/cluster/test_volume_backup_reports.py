@@ -193,6 +193,10 @@ def test_a_user_who_cannot_read_volumes_gets_the_events(knarr_cluster, client):
         explained(user, "good", "pvc/data", "", "note: claim data: backed up 20d ago", status="healthy")
         record("BackupFailed", 0, "the hook failed")
         explained(user, "good", "pvc/data", "BackupFailing", "the hook failed", "backed up 20d ago")
+        record("BackupIntervalNotMet", 0, 'knarr.dev/backup-every "often" is not a duration; to fix: use one')
+        for every, is_reported in (("often", True), ("1h", False), (None, False)):
+            client.patch("pvc/data", {"metadata": {"annotations": {"knarr.dev/backup-every": every}}}, namespace="good")
+            assert ("is not a duration" in str(user.why("pvc/data", namespace="good"))) == is_reported
 
 
 async def test_the_dashboard_has_a_column_a_card_and_the_problems(knarr_cluster, client):

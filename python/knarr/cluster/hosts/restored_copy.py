@@ -25,6 +25,12 @@ ORIGINALS_FIELDS: Final = ("api_address", "load_balancer_pool", "control_plane_e
 # A snapshot lacks these, but the original's configuration file has them. A copy would write to its bucket, report to
 # its receivers, and keep its heartbeat alive.
 FILE_FIELDS: Final = ("snapshot_dir", "notify_url", "notify_command", "heartbeat_url")
+# These name the original's masters. The copy's own master writes them anew.
+MASTER_LISTS: Final = (
+    ("", "endpoints", "default", "kubernetes"),
+    ("discovery.k8s.io", "endpointslices", "default", "kubernetes"),
+    ("", "configmaps", "kube-system", "knarr-volume-backups"),
+)
 
 
 def separate_settings(config: Config, saved: Mapping[str, Any], given: Mapping[str, Any], say: Say) -> Config:
@@ -58,6 +64,9 @@ def separate_objects(objects: Local, say: Say) -> None:
             objects.request("patch", "", "v1", "nodes", "", name, body=no_finalizers, content_type=merge)
         with suppress(NotFound):  # A Node that was being deleted is gone with its finalizers.
             objects.request("delete", "", "v1", "nodes", "", name)
+    for group, resource, namespace, name in MASTER_LISTS:
+        with suppress(NotFound):
+            objects.request("delete", group, "v1", resource, namespace, name)
     stored = objects.get(IngressSettings().to_config_map())
     with suppress(Refusal):  # ACME does not run with damaged settings.
         if stored and (settings := IngressSettings.parse(stored)).acme_email:

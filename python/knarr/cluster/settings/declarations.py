@@ -595,9 +595,3 @@ def as_config(values: Mapping[str, Any]) -> Config:
     """Saved or given values by field, unchecked, for reading them by name. Missing ones are empty or the defaults."""
     required: dict[str, Any] = {"data_dir": "", "node_name": "", "node_ip": ""}
     return Config(**required | {name: value for name, value in values.items() if name in DEFAULTS})
-
-
-def sticky_fields(joined: bool) -> list[str]:
-    """The fields that survive removal from the file. On a joined host, they include the cluster-wide ones."""
-    scopes = ("synced", "cluster") if joined else ("synced",)
-    return [each.field for each in HOST if each.sticky or each.scope in scopes]

@@ -24,7 +24,7 @@ PASSWORD_BESIDE_BACKUPS: Final = FaultType("PasswordBesideBackups", "warning")
 PASSWORD_NOT_SAVED: Final = FaultType("BackupPasswordNotSaved")
 SAVE_SECONDS_MAX: Final = 86400
 TARGET_SECONDS_MAX: Final = 5
-_SHOWN: Final = ("BackupsOnSameHost", "BackupIntervalNotMet", PASSWORD_BESIDE_BACKUPS.code)
+_SHOWN: Final = ("BackupsOnSameHost", PASSWORD_BESIDE_BACKUPS.code, "BackupIntervalNotMet")
 _SHOWN_MAX: Final = 10
 
 
@@ -82,6 +82,8 @@ def _password_findings(config: Config, location: str) -> Iterator[Finding]:
 
 
 def check(config: Config, _host: Host) -> Iterator[Result]:
+    if not config.volume_backup_dir:
+        return
     from knarr.cluster.volumes.location import SAME_HOST_HINT, holder_of
 
     if holder_of(config) == config.node_ip:
@@ -92,9 +94,15 @@ def check(config: Config, _host: Host) -> Iterator[Result]:
     yield from map(from_finding, exposed_password(config))
 
 
+def _describe(finding: Finding) -> str:
+    text = f"in {finding.object.namespace}, {finding.evidence[0]}" if finding.evidence else finding.message
+    return f"{text}; {finding.hint}"
+
+
 def lines(findings: Sequence[Finding]) -> list[str]:
     shown = [each for each in findings if each.reason in _SHOWN]
-    texts = [f"{each.evidence[0] if each.evidence else each.message}; {each.hint}" for each in shown[:_SHOWN_MAX]]
+    shown.sort(key=lambda each: _SHOWN.index(each.reason))  # Tenants' many intervals must not hide the others.
+    texts = list(map(_describe, shown[:_SHOWN_MAX]))
     if len(shown) > _SHOWN_MAX:
         texts.append(f"{len(shown) - _SHOWN_MAX} more about backups: see `knarr status --all`")
     return [f"warning     {each}" for each in texts]

@@ -174,7 +174,7 @@ SOURCES: Final = (
         "the backups of volumes",
         _HOST | Scope.CHECK,
         lambda survey: backup_risks.exposed_password(survey.config),
-        checks=lambda config: {"volume-backups": backup_risks.check} if config.volume_backup_dir else {},
+        checks=lambda _: {"volume-backups": backup_risks.check},
     ),
     Source("the history", _HOST, _history),
     Source("the notifications", _HOST, lambda survey: delivery_status.delivery_findings(survey.config)),

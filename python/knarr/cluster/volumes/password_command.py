@@ -39,7 +39,11 @@ def confirm(config: Config, copy: str) -> str:
         raise Refusal(f"this master reads the password from {config.volume_backup_password_file}", hint)
     if beside is None and note.secret and not config.volume_backup_password_file:  # This cluster may lack the Secret.
         target = Target(location, "", storage, copy, "your input")
-        if not asyncio.run(_opens_a_repository(config, target)):
+        try:
+            is_proven = asyncio.run(_opens_a_repository(config, target))
+        except Refusal as refusal:
+            raise Refusal(refusal.message, "check your copy, and enter it again") from None
+        if not is_proven:
             _require_equal(copy, show(config))
     else:
         _require_equal(copy, show(config))

@@ -93,7 +93,8 @@ def test_each_file_that_cannot_be_read_is_reported(machine, failures, error):
 
 
 @pytest.mark.parametrize("failure", [IO_ERROR, subprocess.TimeoutExpired("it", 1), EXIT_CODE], ids=repr)
-def test_each_failed_program_is_reported(machine, failures, failure):
+def test_each_failed_program_is_reported(machine, failures, failure, monkeypatch):
+    monkeypatch.setattr("knarr.cluster.volumes.location.holder_of", lambda _: "")  # as on a mount of another machine
     machine.results({"volume_backup_dir": str(machine.root)})
     failures.intercept(subprocess, "run", failure)
     failures.assert_each_is_reported(4)

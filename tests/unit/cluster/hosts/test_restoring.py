@@ -212,7 +212,11 @@ def test_a_copy_has_nothing_that_leads_to_the_original(snapshot, world, said, or
     nodes = [{"name": "plain"}, {"name": "held", "finalizers": ["x"]}]
     nodes.append({"name": "going", "finalizers": ["x"], "deletionTimestamp": "now"})
     ingress = IngressSettings(acme_email="me@example.org").to_config_map()
-    snapshot.objects = Objects(nodes=[{"metadata": each} for each in nodes], configmaps=[ingress])
+    snapshot.objects = Objects(
+        nodes=[{"metadata": each} for each in nodes],
+        configmaps=[ingress],
+        endpoints=[{"metadata": {"name": "kubernetes"}}],
+    )
     if original_works:
         world.add_peer(B)
     given = {"api_address": "192.0.2.200", "control_plane_endpoint": "api.example:443"}
@@ -226,7 +230,7 @@ def test_a_copy_has_nothing_that_leads_to_the_original(snapshot, world, said, or
         ("node_name",),
     )
     assert config.overridden == ('control_plane_endpoint="api.example:443"',)
-    assert not snapshot.objects.list("", "v1", "nodes")
+    assert not snapshot.objects.list("", "v1", "nodes") and not snapshot.objects.list("", "v1", "endpoints")
     assert not IngressSettings.parse(snapshot.objects.get(ingress)).acme_email
     for part in (
         "orders no certificates",
