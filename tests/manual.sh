@@ -10,7 +10,7 @@
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
 #   accidents, authorization, clients, conformance, dra, drill, fuzz, histories, instructions, kubelet, packages, plan, record,
-#   scheduler, services, mutants, mutations, soak, suites, upgrade, verdicts NAME --help lists the arguments
+#   releases, scheduler, services, mutants, mutations, soak, suites, upgrade, verdicts NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
 # ROUNDS=N, SEED=N: databases makes this many backups, and chooses its kills by this seed.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
@@ -295,11 +295,20 @@ test_user_namespaces() {
         sh tests/manual/csi/isolate.sh shared $PYTEST -x "$@"
 }
 
-test_verdicts() {
+use_verdicts_site() {
     use_traefik
     install_packages cc=gcc
     compose=$(program_path docker-compose)
     PATH=$(dirname "$compose"):$PATH
+}
+
+test_releases() {
+    use_verdicts_site
+    offline python -m tests.chaos.releases "$@"
+}
+
+test_verdicts() {
+    use_verdicts_site
     offline python -m tests.chaos.verdicts "$@"
 }
 

@@ -44,6 +44,7 @@ PARTS = {
     "verdict": "bench.verdict:measure",
     "plan": "bench.plan:measure",
     "undo": "bench.undo:measure",
+    "good-release": "bench.good_release:measure",
     "scheduler": "bench.scheduler:measure",
     "rules": "bench.rules:measure",
     "devices": "bench.devices:measure",

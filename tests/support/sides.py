@@ -210,10 +210,10 @@ def local_images() -> Path:
     return IMAGES
 
 
-def load_images(data_dir: Path, kubeconfig: Path, node: str, address: str) -> None:
-    """Import the local images into the containerd of a data directory."""
+def load_images(data_dir: Path, kubeconfig: Path, node: str, address: str, archive: Path | None = None) -> None:
+    """Import an archive, by default that of the local images, into the containerd of a data directory."""
     from knarr.agent import AgentConfig
     from knarr.agent.daemons.containerd import Containerd, import_images
 
     config = AgentConfig(kubeconfig=kubeconfig, node_name=node, node_ip=address, data_dir=data_dir)
-    import_images(Containerd(config).endpoint, local_images())
+    import_images(Containerd(config).endpoint, archive or local_images())

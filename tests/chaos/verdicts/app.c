@@ -4,9 +4,19 @@
  *   relay   passes these requests to $UPSTREAM, which is HOST:PORT. It needs the file $PAGE_FILE, if that is set.
  *   work    asks $UPSTREAM every few seconds, and has no port.
  *   check   exits with 0 if the program at $PORT answers its probe.
+ *   migrate writes one record to $UPSTREAM, and exits with 0 if that has worked.
  *
  * A server listens on $PORT, and answers /healthz whatever else fails. A relay sends $PASSWORD, and a store compares it
- * if it has one. After SIGTERM, a server goes on for $LINGER seconds.
+ * if it has one. After SIGTERM, a server goes on for $LINGER seconds. GET /release returns $RELEASE.
+ *
+ * Optional settings:
+ *
+ *   HOME_PAGE       GET / goes all the way to the records, but returns none.
+ *   ADDRESS         where a server listens.
+ *   REQUIRED        the name of a variable without which the program exits.
+ *   HEAP_MIB        how much memory it fills at its start.
+ *   START_SECONDS   how long it waits before it listens.
+ *   CRASH_SECONDS   when it exits with an error.
  *
  * The first line of a response is evidence for the judge: "ok|failed POD_ADDRESS STEP SUBJECT".
  * So is the port, which a server logs.
@@ -82,8 +92,13 @@ static void store(int client, const char *path, const char *headers) {
     int is_put = !strncmp(path, "/put/", strlen("/put/"));
     int has_failed = file < 0 || (is_put && dprintf(file, "%s\n", path + strlen("/put/")) < 0);
     respond(client, has_failed ? 500 : 200, "data", setting("DATA_DIR"));
-    if (!has_failed && !is_put) copy(file, client);
+    if (!has_failed && !strcmp(path, "/list")) copy(file, client);
     close(file);
+}
+
+static int is_for_store(const char *path) {
+    if (!strcmp(path, "/")) return *setting("HOME_PAGE");
+    return !strncmp(path, "/put/", strlen("/put/")) || !strcmp(path, "/list");
 }
 
 static void *handle(void *argument) {
@@ -93,7 +108,8 @@ static void *handle(void *argument) {
     while (!strstr(text, "\r\n\r\n") && (count = read(client, text + size, sizeof text - 1 - size)) > 0) size += count;
     if (sscanf(text, "GET %511s", path) == 1) {
         if (!strcmp(path, "/healthz")) respond(client, 200, "probe", "passed");
-        else if (strncmp(path, "/put/", strlen("/put/")) && strcmp(path, "/list")) respond(client, 404, "path", path);
+        else if (!strcmp(path, "/release")) respond(client, 200, "release", setting("RELEASE"));
+        else if (!is_for_store(path)) respond(client, 404, "path", path);
         else if (is_store) store(client, path, text);
         else relay(client, path);
     }
@@ -103,6 +119,7 @@ static void *handle(void *argument) {
 
 static int serve(void) {
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(atoi(setting("PORT")))};
+    inet_pton(AF_INET, setting("ADDRESS"), &address.sin_addr);
     int listener = socket(AF_INET, SOCK_STREAM, 0), on = 1;
     setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     if (!address.sin_port || bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 64)) return 1;
@@ -114,9 +131,9 @@ static int serve(void) {
     }
 }
 
-static int ask(const char *target) {
+static int ask(const char *target, const char *path) {
     char response[BUFFER_BYTES] = "";
-    int server = request(target, "/healthz");
+    int server = request(target, path);
     int is_ok = server >= 0 && read(server, response, sizeof response - 1) > 0 && strstr(response, " 200 ");
     close(server);
     return is_ok;
@@ -129,6 +146,26 @@ static void stop(int number) {
     alarm(linger_seconds);
 }
 
+static void *crash(void *unused) {
+    (void)unused;
+    sleep(atoi(setting("CRASH_SECONDS")));
+    dprintf(STDERR_FILENO, "fatal: an unexpected error\n");
+    _exit(3);
+}
+
+static void start(void) {
+    if (*setting("REQUIRED") && !*setting(setting("REQUIRED"))) {
+        dprintf(STDERR_FILENO, "fatal: %s is not set\n", setting("REQUIRED"));
+        _exit(4);
+    }
+    size_t heap_bytes = (size_t)atoi(setting("HEAP_MIB")) << 20;
+    memset(malloc(heap_bytes), 1, heap_bytes);
+    pthread_t thread;
+    if (!strcmp(setting("CRASH_SECONDS"), "0")) crash(NULL);
+    if (*setting("CRASH_SECONDS")) pthread_create(&thread, NULL, crash, NULL);
+    sleep(atoi(setting("START_SECONDS")));
+}
+
 int main(int count, char **arguments) {
     const char *role = count == 2 ? arguments[1] : "";
     linger_seconds = atoi(setting("LINGER"));
@@ -136,12 +173,14 @@ int main(int count, char **arguments) {
     signal(SIGTERM, stop);
     signal(SIGALRM, stop);
     is_store = !strcmp(role, "store");
-    if (is_store || !strcmp(role, "relay")) return serve();
     if (!strcmp(role, "check")) {
         char target[LINE_BYTES];
         snprintf(target, sizeof target, "127.0.0.1:%s", setting("PORT"));
-        return !ask(target);
+        return !ask(target, "/healthz");
     }
-    for (; !strcmp(role, "work"); sleep(WORK_SECONDS)) ask(setting("UPSTREAM"));
+    start();
+    if (is_store || !strcmp(role, "relay")) return serve();
+    if (!strcmp(role, "migrate")) return !ask(setting("UPSTREAM"), "/put/migration");
+    for (; !strcmp(role, "work"); sleep(WORK_SECONDS)) ask(setting("UPSTREAM"), "/healthz");
     return 2;
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import tarfile
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from string import Template
@@ -69,7 +70,13 @@ class Copy:
 
 def build_images(folder: Path) -> Path:
     """An archive with two good releases of app.c."""
-    program, path = folder / "app", folder / "app.tar"
+    configs = {name: {"Env": ["DATA_DIR=/data", "LINGER=8", f"RELEASE={name}"]} for name in (IMAGE, NEXT_IMAGE)}
+    return build_archive(folder / "app.tar", configs)
+
+
+def build_archive(path: Path, configs: Mapping[str, Object], shell: Path | None = None) -> Path:
+    """Images of app.c. configs: by the name of each image. shell: a static program to add as /bin/sh."""
+    program = path.with_suffix("")
     # The linker warns that a static program resolves only by files and DNS.
     subprocess.run(["cc", "-static", "-s", "-pthread", "-o", program, HERE / "app.c"], check=True, capture_output=True)
 
@@ -77,10 +84,13 @@ def build_images(folder: Path) -> Path:
         add_file(tar, "app", program.read_bytes())
         for name in ("data", "srv", "srv/notes"):
             add_directory(tar, name, 0o777)
+        if shell:
+            add_directory(tar, "bin")
+            add_file(tar, "bin/sh", shell.read_bytes())
 
     archive = Archive()
     layer = archive.layer(fill)
-    for name in (IMAGE, NEXT_IMAGE):
-        archive.image(name, [layer], Entrypoint=["/app"], Env=["DATA_DIR=/data", "LINGER=8", f"RELEASE={name}"])
+    for name, config in configs.items():
+        archive.image(name, [layer], Entrypoint=["/app"], **config)
     archive.write(path)
     return path

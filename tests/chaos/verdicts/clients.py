@@ -11,8 +11,9 @@ import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from typing import Protocol
 
-from tests.chaos.verdicts.applications import Copy, Entrance
+from tests.chaos.verdicts.applications import Entrance
 from tests.chaos.verdicts.judge import Observation, Response
 
 PAUSE_SECONDS = 0.2
@@ -30,6 +31,7 @@ def clock() -> str:
 
 def get(entrance: Entrance, address: str, path: str) -> Response:
     url = f"{entrance.host or address}:{entrance.port}{path} at {address}, sent at {clock()}"
+    sent_at = time.monotonic()
     with closing(http.client.HTTPConnection(entrance.host or address, entrance.port)) as connection:
         try:
             connection.sock = socket.create_connection((address, entrance.port), TIMEOUT_SECONDS)
@@ -37,13 +39,22 @@ def get(entrance: Entrance, address: str, path: str) -> Response:
                 connection.sock = TLS.wrap_socket(connection.sock, server_hostname=entrance.host)
             connection.request("GET", path)
             with connection.getresponse() as response:
-                return Response(url, response.status, response.read().decode(errors="replace"))
+                status, body = response.status, response.read().decode(errors="replace")
         except (OSError, http.client.HTTPException) as error:
-            return Response(url, 0, repr(error))
+            status, body = 0, repr(error)
+    return Response(url, status, body, sent_at, time.monotonic())
+
+
+class Served(Protocol):
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def entrances(self) -> list[Entrance]: ...
 
 
 class Clients:
-    def __init__(self, copy: Copy, addresses: Sequence[str]) -> None:
+    def __init__(self, copy: Served, addresses: Sequence[str]) -> None:
         self._copy = copy
         self._addresses = addresses
         self._numbers = itertools.count(1)
@@ -66,12 +77,12 @@ class Clients:
         return seen
 
     @contextmanager
-    def polling(self, seen: Observation) -> Iterator[None]:
+    def polling(self, seen: Observation, pause_seconds: float = PAUSE_SECONDS) -> Iterator[None]:
         has_ended = threading.Event()
 
         def poll(entrance: Entrance) -> None:
             addresses = itertools.cycle(self._addresses)
-            while not has_ended.wait(PAUSE_SECONDS):
+            while not has_ended.wait(pause_seconds):
                 self._write(entrance, next(addresses), seen)
 
         with ThreadPoolExecutor() as pool:

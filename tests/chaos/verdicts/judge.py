@@ -12,11 +12,14 @@ VERDICTS = {NO_HARM: "no harm", ERROR: "error", HARM: "harm", CANNOT_TELL: "cann
 
 @dataclass(frozen=True)
 class Response:
-    """status: 0 if there was none. body: then the error. Its first line may be the evidence that app.c describes."""
+    """status: 0 if there was none. body: then the error. Its first line may be the evidence that app.c describes.
+    sent_at, ended_at: by the monotonic clock."""
 
     url: str
     status: int
     body: str
+    sent_at: float = 0.0
+    ended_at: float = 0.0
 
     @property
     def is_ok(self) -> bool:

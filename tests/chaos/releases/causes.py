@@ -1,0 +1,125 @@
+"""Twenty common causes of bad releases, some in several forms, and what a user may expect of each."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+
+from tests.chaos.releases.application import NEXT, Version
+
+TEBIBYTE_MIB = 1 << 20
+INGRESS_PORT = 80
+
+
+class Expected(Enum):
+    """No record is ever lost. Unless it is said here, the command exits with 1, and the earlier version is back."""
+
+    UNNOTICED = "no request fails, and the database keeps running"
+    BACK_SOON = "only time shows the fault, and requests fail for at most 15 s; the database keeps running"
+    DATABASE_BACK_SOON = "only a start of the database shows the fault, and requests fail for at most 15 s"
+    DATABASE_UNDONE = "the new database may have written, so the release stays until the printed `knarr undo`"
+    RELEASED = "it is no fault: the command exits with 0, the new version serves, and no request fails"
+
+
+@dataclass(frozen=True)
+class Cause:
+    """name: CAUSE or CAUSE/FORM. has_check, has_migration: describe the earlier version too."""
+
+    name: str
+    change: Callable[[Version], object]
+    expected: Expected = Expected.UNNOTICED
+    has_check: bool = True
+    has_migration: bool = False
+    watch_seconds: int | None = None
+    timeout_seconds: int | None = None
+
+
+def _web(**fields: object) -> Callable[[Version], None]:
+    return lambda version: vars(version.web).update(fields)
+
+
+def _db(**fields: object) -> Callable[[Version], None]:
+    return lambda version: vars(version.db).update(fields)
+
+
+def _with_new_database(change: Callable[[Version], object]) -> Callable[[Version], None]:
+    """The release also has a good change to the database, which must not begin."""
+
+    def both(version: Version) -> None:
+        version.db.tag = NEXT
+        change(version)
+
+    return both
+
+
+def _failing_migration(version: Version) -> None:
+    assert version.migrate
+    version.web.tag = NEXT
+    version.migrate.tag = "crashing"
+
+
+def _wrong_password(version: Version) -> None:
+    for service in filter(None, (version.web, version.migrate)):
+        service.tag = NEXT
+        service.env["PASSWORD"] = "seasame"
+
+
+def _program_on_other_port(version: Version) -> None:
+    version.web.env["PORT"] = "8001"
+    version.web.check = 8001
+
+
+def _forgotten_file(version: Version) -> None:
+    version.web.tag = NEXT
+    version.forgets_file = True
+
+
+def _taken_port(version: Version) -> None:
+    version.web.published.append(INGRESS_PORT)
+
+
+def _mistyped_host(version: Version) -> None:
+    version.web.host = version.web.host.replace("www", "wwww")
+
+
+#: The slow ones come first, so that the others run meanwhile.
+CAUSES = (
+    Cause("late-crash", _web(tag="crashing-later"), Expected.BACK_SOON, watch_seconds=120),
+    Cause("wrong-check", _web(tag=NEXT, check=8001), timeout_seconds=60),
+    Cause("slow-start", _web(tag="slow"), Expected.RELEASED, has_check=False),
+    Cause("crash", _web(tag="crashing")),
+    Cause("crash/no-check", _web(tag="crashing"), has_check=False),
+    Cause("missing-variable", _web(tag="needs-key")),
+    Cause("pages-500", _web(tag="broken-pages")),
+    Cause("failed-migration", _failing_migration, has_migration=True),
+    Cause("wrong-password", _wrong_password),
+    Cause("wrong-password/migration", _wrong_password, has_migration=True),
+    Cause("wrong-port", _web(port=8001)),
+    Cause("wrong-port/program", _program_on_other_port),
+    Cause("loopback", _web(tag="loopback")),
+    Cause("memory-limit", _web(memory_limit_mib=16)),
+    Cause("memory-limit/db", _db(memory_limit_mib=16), Expected.DATABASE_BACK_SOON),
+    Cause("wrong-command", _web(program="/ap")),
+    Cause("wrong-command/db", _db(program="/ap")),
+    Cause("wrong-tag", _with_new_database(_web(tag="lastest"))),
+    Cause("wrong-tag/db", _db(tag="lastest")),
+    Cause("unwritable-volume", _db(is_read_only=True), Expected.DATABASE_BACK_SOON),
+    Cause("unwritable-volume/user", _db(user=1000), Expected.DATABASE_UNDONE),
+    Cause("data-off-volume", _db(mount_path="/var/lib/data")),
+    Cause("data-off-volume/image", _db(tag="new-layout")),
+    Cause("renamed-volume", _db(volume="db-data")),
+    Cause("forgotten-file", _forgotten_file),
+    Cause("taken-port", _with_new_database(_taken_port)),
+    Cause("mistyped-host", _with_new_database(_mistyped_host)),
+    Cause("no-room", _with_new_database(_web(memory_request_mib=TEBIBYTE_MIB))),
+    Cause("no-room/db", _db(memory_request_mib=TEBIBYTE_MIB)),
+)
+
+
+def select(names: list[str]) -> list[Cause]:
+    """A cause's name selects all its forms. Raises KeyError."""
+    known = {name for each in CAUSES for name in (each.name, each.name.partition("/")[0])}
+    for name in set(names) - known:
+        raise KeyError(name)
+    return [each for each in CAUSES if not names or {each.name, each.name.partition("/")[0]} & set(names)]
