@@ -25,6 +25,7 @@ from knarr.releasing.change import Change, Options
 from knarr.releasing.errors import ReleaseFailed
 from knarr.releasing.free_ports import taken_ports
 from knarr.releasing.images import Waiting, prepare_images
+from knarr.releasing.moved_data import MovedData
 from knarr.releasing.obstacles import cautions, obstacles
 from knarr.releasing.switching import Switching
 from knarr.releasing.trial_pods import try_commands
@@ -137,6 +138,8 @@ class Preparation:
 
     def _images(self) -> _Result:
         unchecked: list[str] = []
+        is_accepted = {"data-hidden", "data"} & set(self._options.accept)
+        moved_data = MovedData(self._http, () if is_accepted else self._writes)
         if not self._change.has_images:
             workloads = [each.after for each in self._writes if each.after and (is_new(each) or has_new_template(each))]
             waiting = Waiting(self._switching.deadline, lambda name: self._options.say(f"pulling {name}"), self._ended)
@@ -144,6 +147,8 @@ class Preparation:
             if images.problems:
                 return self._stopped_by(images.problems)
             unchecked += images.unchecked
+        if problems := moved_data.problems():
+            return self._stopped_by(problems)
         fragile = [each for each in self._writes if has_new_template(each) and each.after and stops_first(each.after)]
         problems, untried = try_commands(self._http, fragile, self._ended)
         if untried:

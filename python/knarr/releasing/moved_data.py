@@ -1,0 +1,80 @@
+"""Finds a new image that keeps its data at another path than its predecessor, as PostgreSQL 18 does.
+
+The manifest does not change there, so no plan sees it. The new program would start empty, and seem to work.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterator, Mapping, Sequence
+
+from knarr.client.http import HttpClient
+from knarr.conventions.scratch_space import is_scratch_path
+from knarr.diagnosis.data_table import DataRow, data_table
+from knarr.kits.objects import Object, name_of
+from knarr.planning.writes import Write
+from knarr.releasing.images import ImageFinder
+from knarr.releasing.problems import Problem
+from knarr.releasing.writes import has_new_template
+
+Declared = Mapping[str, Sequence[str]]
+"""The paths of each container's VOLUME instructions. A container whose image cannot be read is missing."""
+
+_HINT = "move the data as the image's manual says. If you mean this, accept it with --accept data-hidden"
+
+
+class MovedData:
+    """Create it before the pull, which may replace a tag. The client must be a blocking one. Raises ApiError."""
+
+    def __init__(self, http: HttpClient, writes: Sequence[Write]) -> None:
+        self._http = http
+        self._updates = [
+            (each.before, each.after, self._declared(each.before))
+            for each in writes
+            if each.before and each.after and has_new_template(each) and _lasting_paths(each.before)
+        ]
+
+    def problems(self) -> list[Problem]:
+        """Call it after the pull."""
+        return [
+            Problem(after, text, _HINT)
+            for before, after, earlier in self._updates
+            for text in hidden_paths(before, after, earlier, self._declared(after))
+        ]
+
+    def _declared(self, workload: Object) -> Declared:
+        images = ImageFinder(self._http, workload).find(looks_only=True)
+        return {name: each.config.volumes for name, each in images.items() if each.config is not None}
+
+
+def hidden_paths(before: Object, after: Object, earlier: Declared, later: Declared) -> Iterator[str]:
+    """A sentence for each path with data that a new VOLUME replaces or covers. Pure."""
+    present = _lasting_paths(after)
+    former = _lasting_paths(before)
+    for (container, path), row in former.items():
+        if container not in earlier or container not in later:
+            continue
+        is_given_up = path in earlier[container] and path not in later[container]
+        for added in (each for each in later[container] if each not in earlier[container]):
+            part = posixpath.relpath(added, path)
+            is_inside = not part.startswith("..")
+            is_covering = is_inside and part != "." and not is_scratch_path(part)
+            found = present.get((container, added))
+            has_data = (container, added) in former or (found is not None and _is_same_volume(found, row))
+            if not has_data and (is_covering or (is_given_up and not is_scratch_path(added))):
+                place = f"the volume {row.claim}" if row.claim else f"the directory {row.directory}"
+                yield (
+                    f"the new image of {name_of(after)} keeps its data in {added}, which starts empty."
+                    f" The earlier data is in {place} at {path}"
+                )
+                break
+
+
+def _lasting_paths(workload: Object) -> dict[tuple[str, str], DataRow]:
+    """What its containers write to, by container and path."""
+    rows = data_table([workload]).items()
+    return {(key.container, key.path): row for key, row in rows if row.is_lasting and not row.is_read_only}
+
+
+def _is_same_volume(first: DataRow, second: DataRow) -> bool:
+    return first.claim == second.claim if first.claim or second.claim else first.directory.startswith(second.directory)
