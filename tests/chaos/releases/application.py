@@ -17,7 +17,7 @@ from tests.chaos.verdicts.applications import Entrance, build_archive
 
 COMPOSE, APPLY = "compose", "apply"
 WAYS = (COMPOSE, APPLY)
-REPOSITORY = "registry.test/shop"
+REPOSITORY, DATABASE_REPOSITORY = "registry.test/shop", "registry.test/database"
 FIRST, NEXT = "1", "2"
 PART_LABEL = "example.com/part-of"
 FIRST_PORT = 21000
@@ -59,7 +59,7 @@ class Service:
 
     @property
     def image(self) -> str:
-        return f"{REPOSITORY}:{self.tag}"
+        return f"{DATABASE_REPOSITORY if self.role == 'store' else REPOSITORY}:{self.tag}"
 
 
 @dataclass
@@ -119,13 +119,12 @@ class Shop:
 
 
 def build_images(folder: Path) -> Path:
-    """They have a shell, as the usual images of databases do."""
+    """As usual for a database, its images have a shell, and declare the directory of their data as a VOLUME."""
     configs: dict[str, Object] = {}
     for tag, changed in _IMAGES.items():
         variables = {"PATH": "/bin", "DATA_DIR": "/data", "HOME_PAGE": "1", "HEAP_MIB": "24", "RELEASE": tag} | changed
         config = configs[f"{REPOSITORY}:{tag}"] = {"Env": [f"{name}={value}" for name, value in variables.items()]}
-        if "DATA_DIR" in changed:
-            config["Volumes"] = {changed["DATA_DIR"]: {}}
+        configs[f"{DATABASE_REPOSITORY}:{tag}"] = config | {"Volumes": {variables["DATA_DIR"]: {}}}
     shell = find_busybox()
     assert shell, "the images need a static busybox"
     return build_archive(folder / "shop.tar", configs, Path(shell))

@@ -24,9 +24,11 @@ class Expected(Enum):
 
 @dataclass(frozen=True)
 class Cause:
-    """name: CAUSE or CAUSE/FORM. has_check, has_migration: describe the earlier version too."""
+    """name: CAUSE or CAUSE/FORM. clue: a pattern in the command's output, so that no other fault passes for this one.
+    has_check, has_migration: describe the earlier version too."""
 
     name: str
+    clue: str
     change: Callable[[Version], object]
     expected: Expected = Expected.UNNOTICED
     has_check: bool = True
@@ -85,35 +87,36 @@ def _mistyped_host(version: Version) -> None:
 
 #: The slow ones come first, so that the others run meanwhile.
 CAUSES = (
-    Cause("late-crash", _web(tag="crashing-later"), Expected.BACK_SOON, watch_seconds=120),
-    Cause("wrong-check", _web(tag=NEXT, check=8001), timeout_seconds=60),
-    Cause("slow-start", _web(tag="slow"), Expected.RELEASED, has_check=False),
-    Cause("crash", _web(tag="crashing")),
-    Cause("crash/no-check", _web(tag="crashing"), has_check=False),
-    Cause("missing-variable", _web(tag="needs-key")),
-    Cause("pages-500", _web(tag="broken-pages")),
-    Cause("failed-migration", _failing_migration, has_migration=True),
-    Cause("wrong-password", _wrong_password),
-    Cause("wrong-password/migration", _wrong_password, has_migration=True),
-    Cause("wrong-port", _web(port=8001)),
-    Cause("wrong-port/program", _program_on_other_port),
-    Cause("loopback", _web(tag="loopback")),
-    Cause("memory-limit", _web(memory_limit_mib=16)),
-    Cause("memory-limit/db", _db(memory_limit_mib=16), Expected.DATABASE_BACK_SOON),
-    Cause("wrong-command", _web(program="/ap")),
-    Cause("wrong-command/db", _db(program="/ap")),
-    Cause("wrong-tag", _with_new_database(_web(tag="lastest"))),
-    Cause("wrong-tag/db", _db(tag="lastest")),
-    Cause("unwritable-volume", _db(is_read_only=True), Expected.DATABASE_BACK_SOON),
-    Cause("unwritable-volume/user", _db(user=1000), Expected.DATABASE_UNDONE),
-    Cause("data-off-volume", _db(mount_path="/var/lib/data")),
-    Cause("data-off-volume/image", _db(tag="new-layout")),
-    Cause("renamed-volume", _db(volume="db-data")),
-    Cause("forgotten-file", _forgotten_file),
-    Cause("taken-port", _with_new_database(_taken_port)),
-    Cause("mistyped-host", _with_new_database(_mistyped_host)),
-    Cause("no-room", _with_new_database(_web(memory_request_mib=TEBIBYTE_MIB))),
-    Cause("no-room/db", _db(memory_request_mib=TEBIBYTE_MIB)),
+    Cause("late-crash", "after its start", _web(tag="crashing-later"), Expected.BACK_SOON, watch_seconds=120),
+    Cause("wrong-check", "fails its readiness probe", _web(tag=NEXT, check=8001), timeout_seconds=90),
+    Cause("loopback", "127.0.0.1:8000", _web(tag="loopback"), timeout_seconds=90),
+    Cause("loopback/no-check", "127.0.0.1:8000", _web(tag="loopback"), has_check=False),
+    Cause("slow-start", "web is ready", _web(tag="slow"), Expected.RELEASED, has_check=False),
+    Cause("crash", "with code 3", _web(tag="crashing")),
+    Cause("crash/no-check", "with code 3", _web(tag="crashing"), has_check=False),
+    Cause("missing-variable", "API_KEY is not set", _web(tag="needs-key")),
+    Cause("pages-500", "status 500", _web(tag="broken-pages")),
+    Cause("failed-migration", "with code 3", _failing_migration, has_migration=True),
+    Cause("wrong-password", "status 500", _wrong_password),
+    Cause("wrong-password/migration", "with code 1", _wrong_password, has_migration=True),
+    Cause("wrong-port", "port 8001", _web(port=8001)),
+    Cause("wrong-port/program", "nothing listens on port 8000", _program_on_other_port),
+    Cause("memory-limit", "out of memory|code 137", _web(memory_limit_mib=16)),
+    Cause("memory-limit/db", "out of memory|code 137", _db(memory_limit_mib=16), Expected.DATABASE_BACK_SOON),
+    Cause("wrong-command", r"/ap\b", _web(program="/ap")),
+    Cause("wrong-command/db", "no command /ap", _db(program="/ap")),
+    Cause("wrong-tag", "cannot pull .*lastest", _with_new_database(_web(tag="lastest"))),
+    Cause("wrong-tag/db", "cannot pull .*lastest", _db(tag="lastest")),
+    Cause("unwritable-volume", "no longer write", _db(is_read_only=True)),
+    Cause("unwritable-volume/user", "status 500", _db(user=1000), Expected.DATABASE_UNDONE),
+    Cause("data-off-volume", "no longer has the volume data", _db(mount_path="/var/lib/data")),
+    Cause("data-off-volume/image", "/srv/notes, which starts empty", _db(tag="new-layout")),
+    Cause("renamed-volume", "no longer has the volume data", _db(volume="db-data")),
+    Cause("forgotten-file", "also read .*production.yaml|claim .*data is deleted", _forgotten_file),
+    Cause("taken-port", "port 80 is taken", _with_new_database(_taken_port)),
+    Cause("mistyped-host", "no longer has this host", _with_new_database(_mistyped_host)),
+    Cause("no-room", "Insufficient memory", _with_new_database(_web(memory_request_mib=TEBIBYTE_MIB))),
+    Cause("no-room/db", "Insufficient memory", _db(memory_request_mib=TEBIBYTE_MIB)),
 )
 
 

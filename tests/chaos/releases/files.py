@@ -8,7 +8,7 @@ from pathlib import Path
 import yaml
 
 from tests.chaos.accidents.api import Object
-from tests.chaos.releases.application import COMPOSE, PART_LABEL, Service, Shop, Version
+from tests.chaos.releases.application import COMPOSE, FIRST, PART_LABEL, Service, Shop, Version
 
 CHECK_SECONDS = 3
 CHECK_TIMEOUT_SECONDS = 20  # A busy host must not fail it.
@@ -73,7 +73,8 @@ def _objects_of(name: str, service: Service) -> Iterator[Object]:
     template = _template(name, service)
     if service.role == "migrate":
         template["spec"]["restartPolicy"] = "Never"
-        yield _object("batch/v1", "Job", f"{name}-{service.tag}", template=template, backoffLimit=0)
+        retry_count = 6 if service.tag == FIRST else 1  # The first one starts together with its database.
+        yield _object("batch/v1", "Job", f"{name}-{service.tag}", template=template, backoffLimit=retry_count)
         return
     workload = {"replicas": service.replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
     if service.volume:
@@ -100,7 +101,7 @@ def _template(name: str, service: Service) -> Object:
         "timeoutSeconds": CHECK_TIMEOUT_SECONDS,
     }
     memory = {"limits": service.memory_limit_mib, "requests": service.memory_request_mib}
-    mount = {"name": "data", "mountPath": service.mount_path, "readOnly": service.is_read_only}
+    mount = _given({"name": "data", "mountPath": service.mount_path, "readOnly": service.is_read_only})
     container = {
         "name": "main",
         "image": service.image,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
@@ -23,6 +24,8 @@ class Result:
     name: str
     way: str
     expected: Expected
+    clue: str = ""
+    output: str = ""
     code: int | None = None
     seconds: float = 0.0
     during: Observation = field(default_factory=Observation)
@@ -49,6 +52,8 @@ class Result:
         is_good = self.expected is Expected.RELEASED
         if self.code != (0 if is_good else 1):
             yield f"the command exited with {self.code}"
+        if not re.search(self.clue, self.output):
+            yield f"the command did not say `{self.clue}`"
         if self.changed and not is_good:
             yield f"not taken back: {', '.join(self.changed)}"
         if self.needed_undo and self.expected is not Expected.DATABASE_UNDONE:

@@ -59,7 +59,7 @@ def _run_cause(cause: Cause, idle: SimpleQueue[RunningShop], new: Callable[[], R
     cause.change(version)
     is_good = cause.expected is Expected.RELEASED
     wanted = version if is_good else first_version()
-    result = Result(cause.name, running.shop.way, cause.expected, wanted=wanted.web.tag)
+    result = Result(cause.name, running.shop.way, cause.expected, cause.clue, wanted=wanted.web.tag)
     try:
         if not used:
             running.deploy(first_version())

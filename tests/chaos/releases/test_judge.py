@@ -24,6 +24,7 @@ def failing_at(*times: float) -> Observation:
         ({}, []),
         ({"code": 0}, ["the command exited with 0"]),
         ({"expected": Expected.RELEASED}, ["the command exited with 1"]),
+        ({"clue": "code 3", "output": "invalid file"}, ["the command did not say `code 3`"]),
         ({"during": Observation()}, ["no request was sent"]),
         ({"during": failing_at(3)}, ["1 requests failed"]),
         ({"expected": Expected.BACK_SOON, "during": failing_at(3, 17)}, []),

@@ -89,7 +89,7 @@ class RunningShop:
         with self.observed(result):
             began = time.monotonic()
             done = self.run(words, result)
-            result.code = done.code
+            result.code, result.output = done
             result.seconds = time.monotonic() - began
             if result.expected is not Expected.RELEASED and changed() and (hint := _PRINTED_UNDO.search(done.output)):
                 result.needed_undo = True
