@@ -22,12 +22,20 @@ class Steps:
     """The same on the cluster and on a plan's copy. The methods raise Fault, Refusal and ApiError."""
 
     def __init__(
-        self, stored: Stored, differences: Differences, output: Output, switch: PartOfSwitch, clock: Clock
+        self,
+        stored: Stored,
+        differences: Differences,
+        output: Output,
+        switch: PartOfSwitch,
+        clock: Clock,
+        *,
+        is_copy: bool = False,
     ) -> None:
         self._stored = stored
         self._differences = differences
         self._output = output
         self._switch = switch
+        self._is_copy = is_copy
         self._follower = Follower(stored, output.show, output.warn, switch, clock)
         self._leaving = list(differences.leaving)
         self._stopping: set[str] = set()  # the titles of the Jobs whose earlier run is being deleted
@@ -88,6 +96,9 @@ class Steps:
             self._follower.require_running(title)
         if title in differences.replaced:
             return
+        is_unready = status.get("unavailableReplicas") or status.get("active", 0) > status.get("ready", 0)
+        if is_unready and self._is_copy:  # Only the real container can tell whether it gets ready.
+            self._follower.skip(title)
         if status.get("ready"):
             self._follower.count_as_settled(title)
         is_needed = title in dependencies_of(differences.components, differences.replaced)

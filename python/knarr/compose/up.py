@@ -105,7 +105,7 @@ class Up(Change):
         rehearsal.mirror.awaits_deletion = lambda resource: resource.kind in WORKLOADS
         copy = Stored(rehearsal.client, self.namespace, differences.application.labels)
         switch = _CopySwitch(rehearsal)
-        steps = Steps(copy, differences, Output(), switch, Clock(lambda: switch.seconds, switch.sleep))
+        steps = Steps(copy, differences, Output(), switch, Clock(lambda: switch.seconds, switch.sleep), is_copy=True)
         try:
             steps.start()
             steps.route()

@@ -89,7 +89,7 @@ class Follower:
         while True:
             for each in components:
                 if each.title not in self._states and self._may_start(each, components) and start(each):
-                    self._states[each.title] = Progress("")
+                    self._states.setdefault(each.title, Progress(""))
                     self._active_at[each.title] = self._clock.now()
             unfinished = [each for each in components if not self.is_done(each.title)]
             self._observe([each for each in components if each.title in self._states.keys() - self._skipped])

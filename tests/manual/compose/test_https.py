@@ -1,8 +1,7 @@
-"""Goal: `x-knarr` serves a verified HTTPS name, a release loses no request, and the printed command undoes a bad one.
+"""Goal: `x-knarr` serves a verified HTTPS name, a release loses no request, and a bad one is taken back.
 Method: one host with Traefik, and pebble in place of Let's Encrypt."""
 
 import os
-import re
 import subprocess
 from unittest.mock import patch
 
@@ -49,10 +48,8 @@ def test_a_site_is_served_through_good_and_bad_releases(tmp_path, images):
             try:
                 assert up("2").code == 0
                 done = up("bad")
-                assert done.code == 1 and "error: web keeps exiting, with code 1" in done.err, done.err
-                (command,) = re.findall(r"^  knarr (rollout undo .*)", done.err, re.M)
-                host.ok(*command.split())
-                host.ok("rollout", "status", "deployment/web", "-n", "shop")
+                assert done.code == 1 and "web keeps exiting, with code 1" in done.err, done.err
+                assert "It was taken back" in done.err
                 assert "web  unchanged" in up("2").err
             finally:
                 (tmp_path / "stop").touch()

@@ -19,6 +19,7 @@ from knarr.compose.up import Up
 from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import name_of
 from knarr.planning.errors import PlanError
+from knarr.planning.rehearsal import rehearse
 from knarr.releasing import preparing
 from knarr.releasing.change import Options
 from knarr.releasing.errors import ReleaseFailed
@@ -479,3 +480,20 @@ def test_a_silent_node_holds_up_only_the_services_that_need_it(monkeypatch):
 def test_a_service_that_another_depends_on_starts_first_unless_it_has_data(keys, strategy):
     api, worker = application({"api": keys, "worker": after("service_started", "api")}).components
     assert [each.workload["spec"]["strategy"]["type"] for each in (api, worker)] == [strategy, "Recreate"]
+
+
+def test_a_plan_does_not_wait_for_a_pod_that_is_still_starting(planning_session):
+    """As when an interrupted `up` runs again."""
+    session = planning_session
+    services = {"web": SERVER}
+    session.up(services)
+    (pod,) = session.stored.pods()
+    unready = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+    finish(
+        session.stored.client.patch(
+            resources.PODS, name_of(pod), unready, session.stored.namespace, subresource="status"
+        )
+    )
+    eventually(lambda: session.stored.find("Deployment", "web")["status"].get("unavailableReplicas"))
+    change = Up(session.stored, Prepared(application(services)), Request(project=project(services)), Output())
+    assert rehearse(session.stored.client, change.namespace, change.command, change.rehearse).harms == ()
