@@ -59,6 +59,7 @@ def test_a_copy_has_its_own_id_and_neither_the_nodes_nor_acme(original: Host, tm
     assert copy.has("precious") and copy.ok("get", "nodes", "-o", "name") == "node/spare\n"
     assert IngressSettings.parse(copy.json("get", "configmap", SETTINGS, "-n", NAMESPACE)).acme_email == ""
     assert f"cluster id  {copy_id}" in eventually(lambda: copy.do("status"))
+    assert original.address not in copy.ok("get", "endpoints,endpointslices", "-o", "json")
     assert original.json("get", "node", "m1") and not copy.group["founded"]
 
     names = [Path(each.do("snapshot", "save").partition(": ")[0]) for each in (original, copy)]
