@@ -19,7 +19,7 @@ from knarr.compose.removal import CLAIM, DEPENDS_ON
 from knarr.compose.request import Request, dependencies_of
 from knarr.compose.stored import DATA, ROUTES, WORKLOADS, Stored, service_of
 from knarr.compose.versions import choose_versions
-from knarr.kits.objects import Object, annotations_of, at, is_terminating, name_of
+from knarr.kits.objects import Object, annotations_of, at, is_condition_true, is_terminating, name_of
 from knarr.kits.system.paths import short_id
 
 RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
@@ -169,6 +169,14 @@ class Differences:
             if not any(status.get(key) for key in ("readyReplicas", "ready", "succeeded")):
                 yield component.title, obstacle
 
+    def _has_filled_volumes(self, workload: Object) -> bool:
+        """Whether it is a finished task whose volumes go to a server of its name. Its own paths do not count then."""
+        spec = workload["spec"]["template"]["spec"]
+        server = next((each for each in self.components if each.name == name_of(workload)), None)
+        is_task = is_condition_true(workload, "Complete") and not {"ports", "readinessProbe"} & {*spec["containers"][0]}
+        claims = {at(each, "persistentVolumeClaim", "claimName") for each in spec.get("volumes") or ()} - {None}
+        return bool(is_task and claims and server and not server.restarts.is_job and claims <= set(server.claims))
+
     def _find_hidden_data(self, live: list[Object], moves: Sequence[Move]) -> list[tuple[Object, str]]:
         """Each workload or claim, with its warning."""
         names = {each.name for each in self.components} | set(map(service_of, self.leaving))
@@ -176,7 +184,7 @@ class Differences:
         workloads = [moved.get(reference_to(each), each) for each in live if each["kind"] in WORKLOADS]
         release = Release(
             components=self.components,
-            replaced=[each for each in workloads if service_of(each) in names],
+            replaced=[each for each in workloads if service_of(each) in names and not self._has_filled_volumes(each)],
             untouched=[each for each in workloads if service_of(each) not in names],
             claims=self._stored.own(CLAIM),
             new_claims=self.new_claims(),

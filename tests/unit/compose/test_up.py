@@ -181,6 +181,13 @@ def test_a_volume_that_is_renamed_after_down_stops_the_release_unless_that_is_ac
     assert session.up(renamed, accept=["data-hidden"]) == ["db creating"]
 
 
+def test_a_volume_that_a_task_has_filled_may_get_another_path_in_its_server(planning_session):
+    """The manual copies data from Docker in this way."""
+    planning_session.up({"db": task() | {"volumes": [volume("data", "/new")]}})
+    planning_session.up({"db": {"scale": 0, "volumes": [volume("data", "/var/db")]}})
+    assert planning_session.hidden_data() == []
+
+
 def test_an_inactive_profile_hides_no_renamed_volume_and_its_own_volume_is_left_out(session):
     kept = {"kept": {"scale": 0}}
     tool = {"scale": 0, "volumes": [volume("data"), volume("tools", "/tools")]}
