@@ -20,23 +20,21 @@ class Release(NamedTuple):
 
 
 def find_hidden_data(release: Release) -> list[tuple[Object, str]]:
-    """Each workload or claim, with its warning."""
+    """Each workload or claim, with a warning that follows its name."""
     before = _as_running(release.replaced)
     after = _as_running([each.workload for each in release.components])
-    titles = {each.name: each.title for each in release.components}
+    names = {each.name for each in release.components}
     present = {name_of(each): each for each in release.replaced}
     lost_paths = [
-        (present[name], titles[name] + loss.text.removeprefix("it"))
-        for loss in data_losses(before, after)
-        if (name := loss.path.workload.name) in titles
+        (present[name], loss.text) for loss in data_losses(before, after) if (name := loss.path.workload.name) in names
     ]
     if lost_paths or not release.new_claims:
         return lost_paths
     # After `down`, or for a renamed service, only the claims show that a volume may have been renamed.
     of_other_profiles = _claims(_as_running(release.untouched)) - _claims(before)
     used = _claims(after) | of_other_profiles
-    text = f"the volume {release.new_claims[0]} starts empty, and nothing is copied from the volume"
-    return [(each, f"{text} {name_of(each)}") for each in release.claims if name_of(each) not in used]
+    text = f"no service uses it, and nothing is copied to the volume {release.new_claims[0]}, which starts empty"
+    return [(each, text) for each in release.claims if name_of(each) not in used]
 
 
 def _claims(workloads: Sequence[Object]) -> set[str]:

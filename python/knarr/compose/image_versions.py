@@ -54,8 +54,12 @@ class Images:
         self._warn = warn
         self._http = real or stored.client
         self._built = {each.container["image"] for each in components if each.build}
-        self._workloads = {service_of(each): each for each in stored.own(*WORKLOADS)}
-        self._pods = stored.pods()
+        self.read_cluster()
+
+    def read_cluster(self) -> None:
+        """Call it again when the project's workloads or pods may have changed."""
+        self._workloads = {service_of(each): each for each in self._stored.own(*WORKLOADS)}
+        self._pods = self._stored.pods()
 
     def prepare(
         self, pull: str | None = None, seconds: float = float("inf"), titles: Collection[str] | None = None

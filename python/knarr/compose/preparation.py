@@ -10,7 +10,7 @@ from typing import NamedTuple
 from knarr.client.http import HttpClient
 from knarr.compose import checks, identity, images
 from knarr.compose.convert import Application, convert
-from knarr.compose.image_data import Move, carry_over, find_moves
+from knarr.compose.image_data import Move, find_moves
 from knarr.compose.image_versions import Images
 from knarr.compose.names import object_name
 from knarr.compose.placement.decision import place
@@ -21,7 +21,7 @@ from knarr.kits.objects import name_of
 
 
 class Prepared(NamedTuple):
-    """application: the selected services, with their final images. moves: those that a plan has left to `up`."""
+    """application: the selected services, with their final images. moves: those that must precede the release."""
 
     application: Application
     images: Images | None = None
@@ -57,13 +57,11 @@ def prepare(
     application = selected_part(convert(project, replace(target, images=known)), request, running)
     for warning in application.warnings:
         output.warn(warning)
-    if real:
-        moves = find_moves(stored, application, real)
-        for move in moves:
-            output.warn(str(move))
-        return Prepared(application, versions, moves)
-    carry_over(stored, application, output.show, seconds)
-    return Prepared(application, Images(stored, built, output.show, output.warn))
+    moves = find_moves(stored, application, real)
+    for move in moves if real else ():
+        output.warn(str(move))
+    versions.read_cluster()
+    return Prepared(application, versions, moves)
 
 
 def check_project(stored: Stored, request: Request, application: Application) -> None:

@@ -18,6 +18,10 @@ from knarr.releasing.errors import Fault
 from knarr.releasing.problems import Clock
 
 
+def _about_it(title: str, text: str) -> str:
+    return "it" + text.removeprefix(title) if text.startswith(f"{title} ") else text
+
+
 class Steps:
     """The same on the cluster and on a plan's copy. The methods raise Fault, Refusal and ApiError."""
 
@@ -53,8 +57,8 @@ class Steps:
         for item in (item for each in differences.components for item in each.names):
             if not self._moves(item):
                 stored.write(item)
-        for title, obstacle in differences.stranded.items():
-            self._output.warn(f"{title} is down, and the release goes on without it: {obstacle}")
+        for title in differences.stranded:
+            self._output.show(title, "down")
             self._follower.skip(title)
         self._follower.run(differences.components, self._start_service, self._finish_service)
 
@@ -108,7 +112,14 @@ class Steps:
 
     @property
     def earlier_faults(self) -> list[Fault]:
-        return self._follower.tolerated_faults
+        """Why each unchanged service that the release has gone on without does not work."""
+        stranded = self._differences.stranded
+        down = (
+            Fault(f"{each.title} is down, because {_about_it(each.title, stranded[each.title])}", each.workload)
+            for each in self._differences.components
+            if each.title in stranded
+        )
+        return [*down, *self._follower.tolerated_faults]
 
     def _finish_service(self, component: Component) -> None:
         """A name that moves to it from another service must do so before its dependents start."""

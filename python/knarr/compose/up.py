@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import math
 from collections.abc import Sequence
 from functools import cached_property
@@ -14,6 +15,7 @@ from knarr.compose import deleted_volumes
 from knarr.compose.changed_keys import changed_keys
 from knarr.compose.component import Component
 from knarr.compose.differences import Differences
+from knarr.compose.image_data import carry_over
 from knarr.compose.names import reference_to
 from knarr.compose.plan_terms import ProjectChange
 from knarr.compose.positions import position_of
@@ -27,16 +29,33 @@ from knarr.kits.objects import Object, at, name_of, uid_of
 from knarr.planning.errors import CommandStuck
 from knarr.planning.report import PlanReport
 from knarr.planning.writes import Write
-from knarr.releasing.change import Change, Switch
+from knarr.releasing.change import Change, Options, Switch
 from knarr.releasing.errors import Fault
 from knarr.releasing.preparing import located
 from knarr.releasing.problems import Clock
+from knarr.releasing.transaction import check, release
 from knarr.releasing.writes import is_changed
 
 if TYPE_CHECKING:
     from knarr.planning.rehearsal import Rehearsal
 
 _IDLE_SLEEP_SECONDS: Final = 5.0  # What a sleep lasts while a plan's copy is at rest. Its steps take no time.
+
+
+def release_project(stored: Stored, prepared: Prepared, request: Request, output: Output, options: Options) -> Up:
+    """Raises ReleaseFailed, Refusal, ApiError.
+
+    A move of an image's VOLUME restarts its service, so the release must first pass its checks as if that were done."""
+    if prepared.moves:
+        draft = prepared._replace(application=copy.deepcopy(prepared.application))  # `Up` changes its objects.
+        check(stored.client, Up(stored, draft, request, Output()), options)
+        carry_over(stored, prepared.application, output.show, options.timeout_seconds)
+        prepared = prepared._replace(moves=())
+        if prepared.images:
+            prepared.images.read_cluster()
+    change = Up(stored, prepared, request, output)
+    release(stored.client, change, options)
+    return change
 
 
 class Up(Change):
@@ -103,9 +122,9 @@ class Up(Change):
         rehearsal.kept_paths |= {(uid_of(each.pod), path) for each in self._prepared.moves for path in each.claims}
         rehearsal.complete_jobs(self.namespace, ending)
         rehearsal.mirror.awaits_deletion = lambda resource: resource.kind in WORKLOADS
-        copy = Stored(rehearsal.client, self.namespace, differences.application.labels)
+        copied = Stored(rehearsal.client, self.namespace, differences.application.labels)
         switch = _CopySwitch(rehearsal)
-        steps = Steps(copy, differences, Output(), switch, Clock(lambda: switch.seconds, switch.sleep), is_copy=True)
+        steps = Steps(copied, differences, Output(), switch, Clock(lambda: switch.seconds, switch.sleep), is_copy=True)
         try:
             steps.start()
             steps.route()
@@ -113,7 +132,7 @@ class Up(Change):
         except Fault as fault:
             raise CommandStuck(str(fault)) from None
         finally:
-            self._project.after = copy.own(*WORKLOADS, *ROUTES)
+            self._project.after = copied.own(*WORKLOADS, *ROUTES)
 
     def review(self, report: PlanReport) -> PlanReport:
         return self._project.complete(report)

@@ -62,6 +62,13 @@ def release(http: HttpClient, change: Change, options: Options) -> Outcome:
     return _Transaction(http, change, options).run()
 
 
+def check(http: HttpClient, change: Change, options: Options) -> None:
+    """Raise what `release` would raise before its first write. It changes nothing, and leaves warnings to `release`."""
+    options = replace(options, warn=lambda text: None)
+    switching = Switching(http, options, change.title, lambda: None)
+    Preparation(http, change, with_other_readers(http, change.writes()), options, switching).run()
+
+
 class _Transaction:
     def __init__(self, http: HttpClient, change: Change, options: Options) -> None:
         self._http = http

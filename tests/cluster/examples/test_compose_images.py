@@ -60,6 +60,16 @@ def test_files_in_an_images_volume_outlast_the_upgrade_a_newer_image_and_its_und
     planned = knarr("plan", "compose", "-f", directory / "compose.yaml", "up")
     assert "db restarts once" in planned.err and "harm (data" not in planned.out, planned.out + planned.err
 
+    def state():
+        return cluster.ok("get", "pods,pvc,replicasets", "-n", "kept", "-o", "name")
+
+    before = state()
+    write_files(directory, {"compose.yaml": PROJECT.replace("outer", "renamed")})
+    refused = knarr_compose(directory, "up", *place, prefix=cluster.prefix)
+    assert refused.code == 1 and "db: it no longer has the volume outer" in refused.err, refused.err
+    assert state() == before and inside("cat /db/data/rows") == ["written"]
+    write_files(directory, {"compose.yaml": PROJECT})
+
     compose("up", "--watch=0")
     assert inside("ls /checked; head -n 2 /db/data/rows") == ["/checked", "written", "stopped"]
     load(2)

@@ -15,7 +15,7 @@ from knarr.compose.preparation import Prepared, check_project
 from knarr.compose.progress import Progress
 from knarr.compose.request import Output, Request, selected_part
 from knarr.compose.stored import RESOURCES, WORKLOADS, Stored
-from knarr.compose.up import Up
+from knarr.compose.up import Up, release_project
 from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import name_of
 from knarr.planning.errors import PlanError
@@ -23,7 +23,6 @@ from knarr.planning.rehearsal import rehearse
 from knarr.releasing import preparing
 from knarr.releasing.change import Options
 from knarr.releasing.errors import ReleaseFailed
-from knarr.releasing.transaction import release
 
 from tests.support.polling import eventually
 from tests.unit.compose.projects import ON_A_NODE, after, application, port, project, volume
@@ -61,8 +60,9 @@ class Session:
         request = Request(project=whole, services=named, directory=directory, with_dependencies=with_dependencies)
         selected = selected_part(convert(whole, ON_A_NODE), request, set(map(name_of, self.stored.own(*WORKLOADS))))
         check_project(self.stored, request, selected)
-        self.change = Up(self.stored, Prepared(selected), request, Output(self.show, self.warnings.append))
-        release(self.stored.client, self.change, Options(timeout_seconds=120, watch_seconds=0, accept=accept))
+        options = Options(timeout_seconds=120, watch_seconds=0, accept=accept, warn=self.warnings.append)
+        output = Output(self.show, self.warnings.append)
+        self.change = release_project(self.stored, Prepared(selected), request, output, options)
         actions = ("creating", "updating", "unchanged", "running again", "removed")
         return [line for line in self.lines if line.endswith(actions)]
 
@@ -145,7 +145,8 @@ def test_a_task_that_came_back_suspended_runs_again(session):
     assert session.up(shop()) == ["db unchanged", "migrate running again", "web unchanged"]
 
 
-GONE = "db no longer has the volume data at /var/db, so it does not find its earlier data there"
+GONE = "it no longer has the volume data at /var/db, so it does not find its earlier data there"
+UNUSED = "no service uses it, and nothing is copied to the volume renamed, which starts empty"
 NOT_KEPT = ". What it writes to /var/db is not kept"
 
 
@@ -175,10 +176,16 @@ def test_a_volume_that_is_renamed_after_down_stops_the_release_unless_that_is_ac
     session.up({"db": {"scale": 0, "volumes": [volume("data")]}})
     removal.down(session.stored, None, session.show, 120)
     renamed = {"db": {"scale": 0, "volumes": [volume("renamed")]}}
-    with pytest.raises(ReleaseFailed, match="renamed starts empty, and nothing is copied from the volume data"):
+    with pytest.raises(ReleaseFailed, match=f"^the volume data: {UNUSED}\n"):
         session.up(renamed)
     assert session.objects() == ["persistentvolumeclaim/data"]
     assert session.up(renamed, accept=["data-hidden"]) == ["db creating"]
+
+
+def test_a_refusal_for_hidden_data_names_the_service_once(planning_session):
+    planning_session.up({"db": {"scale": 0, "volumes": [volume("data", "/var/db")]}})
+    with pytest.raises(ReleaseFailed, match=f"^db: {GONE}"):
+        planning_session.up({"db": {"scale": 0, "volumes": [volume("renamed", "/var/db")]}})
 
 
 def test_a_volume_that_a_task_has_filled_may_get_another_path_in_its_server(planning_session):
@@ -193,7 +200,7 @@ def test_an_inactive_profile_hides_no_renamed_volume_and_its_own_volume_is_left_
     tool = {"scale": 0, "volumes": [volume("data"), volume("tools", "/tools")]}
     session.up(kept | {"db": {"scale": 0, "volumes": [volume("data")]}, "tool": tool})
     session.up(kept | {"store": {"scale": 0, "volumes": [volume("renamed")]}}, inactive=["tool"])
-    assert session.hidden_data() == ["the volume renamed starts empty, and nothing is copied from the volume data"]
+    assert session.hidden_data() == [UNUSED]
 
 
 def failing_last(image, **keys):
@@ -471,7 +478,8 @@ def test_a_silent_node_holds_up_only_the_services_that_need_it(monkeypatch):
         session.up({"worker": SERVER | {"image": "web:2"}, "idle": SERVER, "local": local})
         nodes = {name_of(each).partition("-")[0]: each["spec"]["nodeName"] for each in session.stored.pods()}
         assert nodes == {"worker": other, "idle": other, "local": lost}
-        assert session.warnings[-1].startswith("local is down, and the release goes on without it")
+        (fault,) = session.change.earlier_faults
+        assert fault.startswith(f"local is down, because it can run only on the node {lost}, which ")
         with pytest.raises(Refusal, match=f"local can run only on the node {lost}"):
             session.up({"worker": SERVER, "idle": SERVER, "local": local | {"image": "web:2"}})
 

@@ -22,12 +22,11 @@ _WATCH: Final = "10s"
 
 
 class _Result(NamedTuple):
-    """addresses: by the services' titles. down: the services that could not run, and that the release left alone."""
+    """addresses: by the services' titles."""
 
     project: str
     namespace: str
     addresses: dict[str, list[str]]
-    down: list[str]
     has_published_ports: bool
 
 
@@ -84,8 +83,7 @@ def up(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: Any)
     result = bring_up(*given, services, **flags)
     subject = f"{', '.join(services)} of {result.project}" if services else result.project
     verb = "are" if len(services) > 1 else "is"
-    exception = f", except for {', '.join(result.down)}" if result.down else ""
-    click.echo(f"{subject} {verb} up{exception}, in the namespace {result.namespace}")
+    click.echo(f"{subject} {verb} up, in the namespace {result.namespace}")
     width = max(map(len, result.addresses))
     for title, own in result.addresses.items():
         for address in own:
@@ -113,11 +111,10 @@ def bring_up(
     from knarr.compose.reader import read_project
     from knarr.compose.request import Output, Request
     from knarr.compose.target import data_directory
-    from knarr.compose.up import Up
+    from knarr.compose.up import release_project
     from knarr.releasing.change import Options
     from knarr.releasing.errors import ReleaseFailed
     from knarr.releasing.problems import Clock
-    from knarr.releasing.transaction import release
 
     project = read_project(selection, services)
     request = Request(
@@ -135,9 +132,8 @@ def bring_up(
     )
     with project_in_cluster(project.name, namespace) as stored:
         prepared = prepare(stored, request, data_directory(open_session().kubeconfigs), output, seconds=timeout)
-        change = Up(stored, prepared, request, output)
         try:
-            release(stored.client, change, options)
+            change = release_project(stored, prepared, request, output, options)
         except ReleaseFailed as failure:
             for text in failure.details:
                 say(f"\n{text}\n")
@@ -152,7 +148,6 @@ def bring_up(
             project=project.name,
             namespace=stored.namespace,
             addresses={each.title: addresses.of(each) for each in components},
-            down=list(change.differences.stranded),
             has_published_ports=any(
                 item["spec"].get("type") == "LoadBalancer" for each in components for item in each.routes
             ),
