@@ -91,7 +91,7 @@ CAUSES = (
     Cause("wrong-check", "fails its readiness probe", _web(tag=NEXT, check=8001), timeout_seconds=90),
     Cause("loopback", "127.0.0.1:8000", _web(tag="loopback"), timeout_seconds=90),
     Cause("loopback/no-check", "127.0.0.1:8000", _web(tag="loopback"), has_check=False),
-    Cause("slow-start", "web is ready", _web(tag="slow"), Expected.RELEASED, has_check=False),
+    Cause("slow-start", "is up|release works", _web(tag="slow"), Expected.RELEASED, has_check=False),
     Cause("crash", "with code 3", _web(tag="crashing")),
     Cause("crash/no-check", "with code 3", _web(tag="crashing"), has_check=False),
     Cause("missing-variable", "API_KEY is not set", _web(tag="needs-key")),
