@@ -85,6 +85,7 @@ jobs:
           - monitoring
           - odd
           - plan
+          - releases
           - scheduler
           - services
           - soak
