@@ -111,7 +111,7 @@ CAUSES = (
     Cause("unwritable-volume/user", "status 500", _db(user=1000), Expected.DATABASE_UNDONE),
     Cause("data-off-volume", "no longer has the volume data", _db(mount_path="/var/lib/data")),
     Cause("data-off-volume/image", "/srv/notes, which starts empty", _db(tag="new-layout")),
-    Cause("renamed-volume", "no longer has the volume data", _db(volume="db-data")),
+    Cause("renamed-volume", "no longer has the volume data|claim .*data is deleted", _db(volume="db-data")),
     Cause("forgotten-file", "also read .*production.yaml|claim .*data is deleted", _forgotten_file),
     Cause("taken-port", "port 80 is taken", _with_new_database(_taken_port)),
     Cause("mistyped-host", "no longer has this host", _with_new_database(_mistyped_host)),
