@@ -7,9 +7,10 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.compose.names import object_name
+from knarr.compose.proxies import resolves_once
 from knarr.compose.reader import Project
 from knarr.compose.stored import ONE_OFF, WORKLOADS, Stored, service_of
-from knarr.kits.objects import Object, annotations_of, has_ended, is_terminating, labels_of, name_of
+from knarr.kits.objects import Object, annotations_of, at, has_ended, is_terminating, labels_of, name_of
 
 #: On a workload: the names of those that it depends on. So the order is known without the file.
 DEPENDS_ON: Final = "knarr.dev/depends-on"
@@ -17,6 +18,10 @@ DEPENDS_ON: Final = "knarr.dev/depends-on"
 
 def dependencies_of(workload: Object) -> list[str]:
     return annotations_of(workload).get(DEPENDS_ON, "").split()
+
+
+def _is_proxy_of(workload: Object, name: str) -> bool:
+    return name in dependencies_of(workload) and resolves_once(workload) and at(workload, "spec", "replicas") != 0
 
 
 def dependents_first(workloads: Sequence[Object]) -> Iterator[list[Object]]:
@@ -76,11 +81,12 @@ class Deployed:
         return [self.workloads[name] for name in names]
 
     def with_restarting_dependents(self, workloads: Sequence[Object]) -> list[Object]:
-        """Adds the services that depend on these with `restart: true`."""
+        """Adds the services that depend on these with `restart: true`, or as a proxy that resolves once."""
         names = [name_of(each) for each in workloads]
         for name in names:  # It grows.
             following = [other for other, terms in self.terms_of_dependents(name).items() if terms.get("restart")]
-            names += [each for each in following if each in self.workloads.keys() - names]
+            following += [other for other, each in self.workloads.items() if _is_proxy_of(each, name)]
+            names += [each for each in dict.fromkeys(following) if each in self.workloads.keys() - names]
         return [self.workloads[name] for name in names]
 
     def terms_of_dependents(self, name: str) -> dict[str, Mapping[str, Any]]:

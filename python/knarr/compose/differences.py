@@ -15,14 +15,15 @@ from knarr.compose.image_data import Move
 from knarr.compose.names import object_name, reference_to
 from knarr.compose.placement.decision import place
 from knarr.compose.preparation import Prepared
+from knarr.compose.proxies import resolves_once
 from knarr.compose.removal import CLAIM, DEPENDS_ON
 from knarr.compose.request import Request, dependencies_of
 from knarr.compose.stored import DATA, ROUTES, WORKLOADS, Stored, service_of
 from knarr.compose.versions import choose_versions
 from knarr.kits.objects import Object, annotations_of, at, is_condition_true, is_terminating, name_of
 from knarr.kits.system.paths import short_id
+from knarr.releasing.writes import RESTARTED_AT
 
-RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
 #: On a Job: a digest of the spec that it was created from. The server adds labels, so specs cannot be compared.
 JOB_DIGEST: Final = "knarr.dev/spec-digest"
 
@@ -103,11 +104,17 @@ class Differences:
             return False
         return is_terminating(item) or reference_to(item) not in set(map(reference_to, self.objects()))
 
+    def followed_by(self, component: Component) -> set[str]:
+        """The titles of the services with which it restarts."""
+        is_proxy = resolves_once(component.workload) and not self.placements.of[component.title].obstacle
+        servers = {each.title for each in self.components if each.restarts.serves or not each.restarts.is_job}
+        return {each.title for each in component.dependencies if each.restart or (is_proxy and each.title in servers)}
+
     def _find_replaced(self) -> None:
         for component in self.components:
             present = self.present_of(component.workload)
             must_restart = bind_directories.have_changed(component.workload, present)
-            must_restart |= any(each.restart and each.title in self.replaced for each in component.dependencies)
+            must_restart |= not self.replaced.isdisjoint(self.followed_by(component))
             earlier = self._earlier_form(component) if present and not must_restart else None
             if present and earlier and not self._differs(earlier, present, must_restart):
                 component.workload = earlier.workload

@@ -35,6 +35,7 @@ class KnownImage(NamedTuple):
         fields: Object = {"name": self.name, "reference": self.reference} | ({"id": self.id} if self.id else {})
         if self.config is not None:
             kept = {"Volumes": self.config.volumes, "Healthcheck": self.config.health_check}
+            kept |= {"Entrypoint": self.config.entrypoint, "Cmd": self.config.command}
             fields["config"] = {key: value for key, value in kept.items() if value}
         return json.dumps(fields, sort_keys=True)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from knarr.client.rollouts import REVISION, standing_rollback
@@ -125,11 +125,13 @@ def of_deployment(
     if progress.has_failed or progress.has_exited:
         return progress
     older = [pod for each in owned_by(deployment, replica_sets) if each is not current for pod in owned_by(each, pods)]
+    if any(map(_gets_requests, older)):  # A dependent that starts now would find an old container under its name.
+        progress = replace(progress, met=frozenset())
     ready = [pod for pod in own if is_active(pod) and _container(pod).get("ready")]
     if len(ready) < wanted or (current.get("status") or {}).get("availableReplicas", 0) < wanted:
         return progress
     if any(map(_gets_requests, older)) or len(ready) > wanted:
-        return Progress("stopping its old containers", met=frozenset([STARTED]))
+        return Progress("stopping its old containers")
     text = "healthy" if component.health_seconds_max else "running"
     return Progress(text if wanted else "has no replicas", met=frozenset([STARTED, HEALTHY]), is_done=True)
 

@@ -14,18 +14,20 @@ from knarr.client.wire import finish
 from knarr.compose import deleted_volumes
 from knarr.compose.changed_keys import changed_keys
 from knarr.compose.component import Component
+from knarr.compose.deployed import DEPENDS_ON, is_running
 from knarr.compose.differences import Differences
 from knarr.compose.image_data import carry_over
-from knarr.compose.names import reference_to
+from knarr.compose.names import object_name, reference_to
 from knarr.compose.plan_terms import ProjectChange
 from knarr.compose.positions import position_of
 from knarr.compose.preparation import Prepared
+from knarr.compose.proxies import resolves_once
 from knarr.compose.removal import CLAIM
 from knarr.compose.request import Output, Request, dependencies_of
 from knarr.compose.steps import Steps
 from knarr.compose.stored import RESOURCES, ROUTES, WORKLOADS, Stored, service_of
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.kits.objects import Object, at, name_of, uid_of
+from knarr.kits.objects import Object, annotations_of, at, name_of, uid_of
 from knarr.planning.errors import CommandStuck
 from knarr.planning.report import PlanReport
 from knarr.planning.writes import Write
@@ -153,9 +155,10 @@ class Up(Change):
 
     @property
     def earlier_faults(self) -> list[str]:
-        """After a release that has worked: the unchanged services that still do not."""
+        """After a release that has worked: the unchanged services and the addresses that still do not."""
         faults = self._steps.earlier_faults
-        return [located(self, ref_of(each.item) if each.item else None, str(each)) for each in faults]
+        texts = [located(self, ref_of(each.item) if each.item else None, str(each)) for each in faults]
+        return [*texts, *self.bad_gateways]
 
     def _warn_of_unused_claims(self) -> None:
         """A renamed volume starts empty, and its user should learn where the data is."""
@@ -208,6 +211,26 @@ class Up(Change):
             return False
         deciding = self._replaced_dependents(component) if component.restarts.is_job else [component]
         return bool(deciding) and all(self._failure_action(each) == "rollback" for each in deciding)
+
+    def clients(self) -> list[Object]:
+        running = {service_of(each) for each in self._stored.pods() if is_running(each)}
+        stranded = set(map(object_name, self.differences.stranded))
+        deployments = (each for each in self._stored.own("Deployment") if each["spec"]["replicas"])
+        return [each for each in deployments if name_of(each) in running - stranded]
+
+    def must_follow(self, client: Object, replaced: Sequence[Object]) -> bool:
+        """A proxy does so even if `up` has not selected it."""
+        names = {name_of(each) for each in replaced if each["kind"] != "Job" or not self.is_migration(each)}
+        if component := self._components.get(name_of(client)):
+            return not names.isdisjoint(map(object_name, self.differences.followed_by(component)))
+        return resolves_once(client) and not names.isdisjoint(annotations_of(client).get(DEPENDS_ON, "").split())
+
+    def restart_warning(self, client: Object) -> str:
+        title = self._project.titles.get(name_of(client), name_of(client))
+        return (
+            f"{title} has stopped answering, and is restarted: it may have kept the address of a replaced container."
+            " To avoid that gap, list the services that it calls in its `depends_on`, with `restart: true`"
+        )
 
     def must_stay(self, workload: Object) -> bool:
         component = self._components.get(name_of(workload))

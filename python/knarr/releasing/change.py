@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from threading import Event
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
-from knarr.conventions.faults import ObjectRef
+from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.kits.objects import Object
 from knarr.planning.report import PlanReport
 from knarr.planning.writes import Write
@@ -84,6 +84,8 @@ class Change(ABC):
     is_strict: bool = False
     #: Whether its steps tell the user when a workload is ready.
     shows_progress: bool = False
+    #: Set by a release that has worked: the entrances that gave 502 or 504 before it, and still do.
+    bad_gateways: Sequence[str] = ()
 
     @abstractmethod
     def scope(self) -> Collection[ObjectRef]:
@@ -132,6 +134,18 @@ class Change(ABC):
     def must_complete(self, job: Object) -> bool:
         """Whether the release works only when this Job is complete."""
         return True
+
+    def clients(self) -> list[Object]:
+        """The running workloads that may be restarted if they keep the address of a replaced pod."""
+        return []
+
+    def must_follow(self, client: Object, replaced: Sequence[Object]) -> bool:
+        """Whether a workload is known to keep the address of one of these."""
+        return False
+
+    def restart_warning(self, client: Object) -> str:
+        """For one of `clients` that has stopped answering."""
+        return f"{self.title(ref_of(client))} is restarted, because it may have kept the address of a replaced pod"
 
     def must_stay(self, workload: Object) -> bool:
         """Whether the user has asked to leave a failed release of this workload in place."""

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from knarr.client.field_diff import field_changes
-from knarr.kits.objects import Object, at, is_active, namespace_of
+from knarr.kits.objects import Object, annotations_of, at, is_active, namespace_of
 from knarr.planning.writes import Write
 from knarr.releasing.rollouts import container_statuses
-from knarr.releasing.writes import has_new_template, is_changed, pod_spec_of
+from knarr.releasing.writes import RESTARTED_AT, has_new_template, is_changed, pod_spec_of
 
 #: With other values in these fields, a container is still the same program with the same settings.
 _OUTER_FIELDS: Final = ("resources", "livenessProbe", "readinessProbe", "startupProbe")
@@ -28,7 +28,7 @@ def runs_same_program(write: Write, writes: Sequence[Write]) -> bool:
 def _program(workload: Object) -> Object:
     spec = pod_spec_of(workload)
     containers = [{key: each[key] for key in each.keys() - _OUTER_FIELDS} for each in spec["containers"]]
-    annotations = at(workload, "spec", "template", "metadata", "annotations")
+    annotations = annotations_of(workload["spec"]["template"]) | {RESTARTED_AT: ""}
     return {"spec": spec | {"containers": containers}, "annotations": annotations}
 
 

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from knarr.client.command_headers import one_command
 from knarr.client.errors import ApiError, ConnectionFailed, NotFound
 from knarr.client.history import Change as Edit
 from knarr.client.http import HttpClient
@@ -14,7 +15,7 @@ from knarr.client.resources import SECRETS
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.diagnosis import diagnose
-from knarr.kits.objects import Object, at, uid_of
+from knarr.kits.objects import Object, at, is_ready, uid_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.writes import Write
 from knarr.releasing import going_back
@@ -22,13 +23,23 @@ from knarr.releasing.change import TIMEOUT_SECONDS, Change, Options
 from knarr.releasing.data_at_stake import runs_same_program, started_containers, writable_volumes
 from knarr.releasing.errors import Fault, ReleaseFailed, State
 from knarr.releasing.preparing import located
-from knarr.releasing.probes import Probes
+from knarr.releasing.probes import RETRY_SECONDS, Probes
 from knarr.releasing.problems import Clock
 from knarr.releasing.readers import readers
 from knarr.releasing.records import Turn
 from knarr.releasing.rollouts import read_rollout
+from knarr.releasing.stale_addresses import StaleAddresses
 from knarr.releasing.switching import Switching
-from knarr.releasing.writes import has_new_template, is_changed, is_new, is_routing, ref_of_write, runs_now, selects
+from knarr.releasing.writes import (
+    has_new_template,
+    has_rollouts,
+    is_changed,
+    is_new,
+    is_routing,
+    ref_of_write,
+    runs_now,
+    selects,
+)
 from knarr.undo.objects import Key
 from knarr.undo.plan import undo_command
 
@@ -116,13 +127,14 @@ class Failure:
         self._guard()
         self._options.say("taking the release back")
         restarted = list(self._restarted_readers())
+        switched = list(self._switched())
         missing = self._go_back(entry, changes)
         hint = f"`knarr why -n {self._change.namespace}` shows what does not work"
         if missing:
             hint += f"; {undo} takes back the rest, or says what is in the way" * bool(changes)
         else:
             record.stage = "preparing"
-        missing += self._faults_after_going_back(restarted=restarted)
+        missing += self._faults_after_going_back(switched, restarted=restarted)
         kept = [key for each in self._writes if is_new(each) and going_back.is_kept(key := going_back.key_of(each))]
         stays = f" What may hold data stays: {format_names(map(str, kept))}." if kept else ""
         if missing:
@@ -189,6 +201,16 @@ class Failure:
             if rollout and write.before and not _is_unchanged(write.before, rollout.workload):
                 yield rollout.workload
 
+    def _switched(self) -> Iterator[Object]:
+        """The workloads whose addresses change if they go back. Until a new pod is ready, the old ones stay."""
+        for write in self._writes:
+            if write.before and runs_now(write.before) and str(ref_of_write(write)) in self._turn.record.started:
+                rollout = read_rollout(self._http, ref_of_write(write))
+                if rollout is None or _is_unchanged(write.before, rollout.workload):
+                    continue
+                if any(map(is_ready, rollout.new_pods)) or not rollout.is_served_by_old_pods:
+                    yield write.before
+
     def _go_back(self, entry: str, changes: Sequence[Edit] | None) -> list[str]:
         checks = self._checks()
         if changes is None:
@@ -209,9 +231,10 @@ class Failure:
         routes = [each for each in self._writes if is_routing(each.after or each.before or {})]
         leaving = [each for each in routes if not any(selects(each.after, workload) for workload in staying)]
         leaving += [each for each in self._writes if ref_of_write(each) in refs]
+        switched = [each for each in self._switched() if ref_of(each) in refs]
         left_out = set(map(Key.of_change, changes)) - set(map(going_back.key_of, leaving))
         missing = going_back.undo_entry(self._http, entry, self._options.timeout_seconds, self._checks(), left_out)
-        missing += self._faults_after_going_back(refs)
+        missing += self._faults_after_going_back(switched, refs)
         names = format_names(sorted(map(self._change.title, refs)))
         return [f"Only {names} went back, as you have asked.", *(f"  {each}" for each in missing)]
 
@@ -227,7 +250,9 @@ class Failure:
             return None
         return probes
 
-    def _faults_after_going_back(self, only: Collection[ObjectRef] = (), restarted: Sequence[Object] = ()) -> list[str]:
+    def _faults_after_going_back(
+        self, switched: Sequence[Object], only: Collection[ObjectRef] = (), restarted: Sequence[Object] = ()
+    ) -> list[str]:
         items = []
         for write in self._writes:
             with suppress(NotFound):
@@ -235,14 +260,31 @@ class Failure:
         switching = Switching(self._http, replace(self._options, say=lambda _: None), self._change.title, self._guard)
         switching.newcomers = set(map(ref_of, items))  # A pod that the release has made crash may still be backing off.
         lasting = (ref_of(each) for each in items if runs_now(each) and each["kind"] not in ("Job", "Pod"))
+        awaited = set(only or (each for each in lasting if str(each) in self._turn.record.working))
+        # These go back together with what they follow, so they may have found the address of the failed version.
+        followers = {ref_of(each) for each in filter(has_rollouts, items) if self._change.must_follow(each, switched)}
+        probes = self._probes(items) or Probes(self._http, [])
+        stale_addresses = StaleAddresses(self._http, self._change, self._options, switching, probes)
         try:
             switching.await_restarts(restarted)
-            switching.wait_for(only or [each for each in lasting if str(each) in self._turn.record.working])
+            switching.wait_for(awaited - followers)
+            with one_command(f"{self._change.command} (restart after going back)", is_separate=True):
+                stale_addresses.begin(switched)
+                switching.wait_for(awaited & followers)
+                return _bad_entrances(probes, stale_addresses, switching)
         except Fault as fault:
             return [str(fault)]
-        probes = self._probes(items)
-        clock = Clock(sleep=switching.sleep)
-        return [each.text for each in probes.verify(clock, is_strict=False).failures] if probes else []
+
+
+def _bad_entrances(probes: Probes, stale_addresses: StaleAddresses, switching: Switching) -> list[str]:
+    while True:
+        is_last_trial = not stale_addresses.may_be_hidden
+        result = probes.verify(Clock(sleep=switching.sleep), is_strict=False)
+        if result.failures and stale_addresses.repair(result.worse, only_gateways=False):
+            continue
+        if result.failures or is_last_trial:
+            return [each.text for each in result.failures]
+        switching.sleep(RETRY_SECONDS)
 
 
 def _is_same(known: ObjectRef, given: ObjectRef) -> bool:

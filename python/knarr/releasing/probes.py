@@ -37,11 +37,15 @@ _SOURCES: Final = ("Service", "Ingress", "HTTPRoute")
 
 @dataclass(slots=True)
 class Verification:
-    """untried: a sentence for each reason why entrances were not tried in full."""
+    """untried: a sentence for each reason why entrances were not tried in full.
+    worse: each entrance that answers worse than before, also if that does not count yet.
+    bad_gateways: the public entrances whose proxy found no server before the release, and still finds none."""
 
     failures: list[Problem] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
     untried: list[str] = field(default_factory=list)
+    worse: list[Trial] = field(default_factory=list)
+    bad_gateways: list[Problem] = field(default_factory=list)
 
 
 class Probes:
@@ -80,6 +84,18 @@ class Probes:
     def gate_for(self, workload: Object) -> list[Check]:
         """For each entrance that answered before and will lead to this workload, the check at its new pods."""
         return self._gates.checks_for(workload)
+
+    def reaches(self, trial: Trial, workload: Object) -> bool:
+        is_selected = any(leads_to(each, workload) for each in self._gates.services_of(trial))
+        return is_selected or any(self._gates.ports_of(trial, workload))
+
+    def trials_before(self, workload: Object) -> list[Trial]:
+        """Those that reached a port of its pods."""
+        return [each for each in self._before.values() if each.check and each.is_open and self.reaches(each, workload)]
+
+    def forget_faults(self) -> None:
+        """After a repair, each fault gets its whole time again."""
+        self._faulty_since = {}
 
     def verify(
         self,
@@ -149,6 +165,13 @@ class Probes:
         for each in first.values():
             item = self._items.get(each.trial.source) or survey.items[each.trial.source]
             (result.failures if each.is_failure else result.warnings).append(Problem(item, each.text))
+        for key in sorted(after.keys() & self._before.keys(), key=str):
+            old, new = self._before[key], after[key]
+            if judging.regression(old, new):
+                result.worse.append(new)
+            elif key.kind != "service" and _is_bad_gateway(old) and _is_bad_gateway(new):
+                text = f"{key} gives the status {new.outside.status or new.inside.status}"
+                result.bad_gateways.append(Problem(self._items.get(new.source) or survey.items[new.source], text))
         untried = defaultdict(list)
         for key, trial in after.items():
             if trial.target and trial.is_open and (reason := judging.why_untried(trial)):
@@ -192,6 +215,11 @@ class Probes:
             return False
         workloads = self._workloads_behind(trial)
         return bool(workloads) and all(map(_may_have_no_pod, workloads))
+
+
+def _is_bad_gateway(trial: Trial) -> bool:
+    """503 may be a page that announces maintenance."""
+    return (trial.outside.status or trial.inside.status) in (502, 504)
 
 
 def _may_have_no_pod(workload: Object) -> bool:

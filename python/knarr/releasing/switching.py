@@ -105,11 +105,15 @@ class Switching:
             ref = ref_of(workload)
             while time.monotonic() < end and (rollout := read_rollout(self._http, ref)):
                 if rollout.workload["spec"]["template"] != workload["spec"]["template"]:
-                    self._done.discard(ref)
-                    self.followed.add(ref)
+                    self.follow(ref)
                     break
                 self.sleep(POLL_SECONDS)
         self.wait(workloads)
+
+    def follow(self, ref: ObjectRef) -> None:
+        """This workload has got another template."""
+        self._done.discard(ref)
+        self.followed.add(ref)
 
     def are_done(self, refs: Collection[ObjectRef]) -> bool:
         """As last seen."""

@@ -31,6 +31,7 @@ from knarr.releasing.probes import Probes
 from knarr.releasing.readers import readers, with_other_readers
 from knarr.releasing.records import Record, Turn
 from knarr.releasing.rollouts import Rollout, read_rollout
+from knarr.releasing.stale_addresses import without_paths
 from knarr.releasing.switching import Switching
 from knarr.releasing.verifying import Verifying
 from knarr.releasing.writes import (
@@ -38,6 +39,7 @@ from knarr.releasing.writes import (
     has_rollouts,
     is_changed,
     is_for_operator,
+    is_mere_restart,
     is_new,
     is_routing,
     ref_of_write,
@@ -230,6 +232,7 @@ class _Transaction:
             ref = ref_of_write(write)
             if write.after and uid_of(write.after) and has_rollouts(write.after):
                 checks = [] if self._options.accepts_other_answers else probes.gate_for(write.after)
+                checks = without_paths(checks) if is_mere_restart(write) else checks
                 if (ref in refs and (write.before or checks)) or _is_under_way(write, present):
                     switching.gates[ref] = write.after["spec"]["template"], checks
         switching.newcomers = {each for each in refs if str(each) not in record.working and each not in switching.gates}
@@ -251,6 +254,9 @@ class _Transaction:
         switching.wait_for(switching.followed - unawaited)
         restarted = [each for each in readers(self._writes, are_restarted=True) if self._has_worked(each)]
         switching.await_restarts([each.before for each in restarted if each.before])
+        started = [each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started]
+        replaced = [each.after for each in started if each.before and each.after]
+        verifying.stale_addresses.begin(replaced, fresh=map(ref_of_write, started))
         watched = self._watched(present)
         has_effects = watched or any(is_routing(each.after or each.before or {}) for each in self._writes)
         seconds = self._options.watch_seconds if has_effects else 0.0

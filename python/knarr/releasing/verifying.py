@@ -17,6 +17,7 @@ from knarr.releasing.errors import Fault
 from knarr.releasing.preparing import located
 from knarr.releasing.probes import Probes, Verification
 from knarr.releasing.problems import Clock
+from knarr.releasing.stale_addresses import StaleAddresses
 from knarr.releasing.switching import OTHER_ANSWER, Switching
 from knarr.releasing.symptoms import RESTARTS_MAX
 from knarr.releasing.writes import has_new_template, pod_spec_of, ref_of_write
@@ -37,6 +38,7 @@ class Verifying:
         self._switching = switching
         self._probes = probes
         self._last = Verification()
+        self.stale_addresses = StaleAddresses(http, change, options, switching, probes)
 
     def try_entrances(self) -> None:
         switching = self._switching
@@ -51,7 +53,9 @@ class Verifying:
             seconds_max=switching.seconds_left,
             say=self._options.say,
         )
-        if result.failures and not self._options.accepts_other_answers:
+        if result.failures and self.stale_addresses.repair(result.worse, only_gateways=True):
+            self.try_entrances()
+        elif result.failures and not self._options.accepts_other_answers:
             first = result.failures[0]
             raise Fault("\n  ".join(each.text for each in result.failures), first.item, first.hint or OTHER_ANSWER)
 
@@ -82,6 +86,8 @@ class Verifying:
                 crashes = self._begin(workloads)
                 end = time.monotonic() + seconds
                 continue
+            if now >= end and self.stale_addresses.may_be_hidden:
+                end = now + _ENTRANCES_SECONDS
             if now >= min(entrances_at, end):
                 self.try_entrances()
                 entrances_at = time.monotonic() + _ENTRANCES_SECONDS
@@ -107,4 +113,6 @@ class Verifying:
         """Warn of what the last trial has found, and return what it could not try."""
         for each in (*self._last.failures, *self._last.warnings):
             self._options.warn(located(self._change, ref_of(each.item), each.text))
+        gateways = self._last.bad_gateways
+        self._change.bad_gateways = [located(self._change, ref_of(each.item), each.text) for each in gateways]
         return self._last.untried

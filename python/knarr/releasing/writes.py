@@ -9,9 +9,10 @@ from knarr.client.field_diff import field_changes
 from knarr.conventions.faults import ObjectRef
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS, ROLLOUT_KINDS, workload_kind
 from knarr.diagnosis.entrances.objects import GROUPS, ROUTE_KINDS
-from knarr.kits.objects import Object, at, uid_of
+from knarr.kits.objects import Object, annotations_of, at, uid_of
 from knarr.planning.writes import Write
 
+RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
 _ROUTING_KINDS: Final = ("Service", "Ingress", "NetworkPolicy", "Gateway", "ListenerSet", *ROUTE_KINDS)
 #: In these lists, another item lets less through.
 _NARROWING_LISTS: Final = ("except", "matchExpressions", "policyTypes")
@@ -60,6 +61,15 @@ def has_new_template(write: Write) -> bool:
     if write.before is None or write.after is None or is_new(write) or not has_rollouts(write.after):
         return False
     return bool(write.before["spec"]["template"] != write.after["spec"]["template"])
+
+
+def is_mere_restart(write: Write) -> bool:
+    """Whether its new template differs only in the time of its restart."""
+    if not (write.before and write.after and has_new_template(write)):
+        return False
+    old, new = (each["spec"]["template"] for each in (write.before, write.after))
+    times = {RESTARTED_AT: annotations_of(new).get(RESTARTED_AT)}
+    return bool(old | {"metadata": old["metadata"] | {"annotations": annotations_of(old) | times}} == new)
 
 
 def stops_first(workload: Object) -> bool:

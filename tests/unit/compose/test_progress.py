@@ -65,6 +65,14 @@ def test_a_deployment_is_judged_by_the_pods_of_its_latest_revision(pods, availab
     assert ("service_healthy" in state.met) == state.is_done
 
 
+@pytest.mark.parametrize("new", [RUNNING, UNREADY])
+def test_dependents_do_not_start_while_the_name_leads_to_an_old_container(new):
+    def met(*older):
+        return progress.of_deployment(component({}), deployment(), replica_sets(), [pod("set-2", new), *older]).met
+
+    assert "service_started" in met() and not met(pod("set-1", RUNNING))
+
+
 def test_a_status_from_before_the_change_does_not_count():
     state = progress.of_deployment(component({}), deployment(observed=0), replica_sets(), [pod("set-2", RUNNING)])
     assert not state.is_done and not state.met

@@ -17,7 +17,7 @@ from knarr.compose.request import Output, Request, selected_part
 from knarr.compose.stored import RESOURCES, WORKLOADS, Stored
 from knarr.compose.up import Up, release_project
 from knarr.conventions.faults import ObjectRef
-from knarr.kits.objects import name_of
+from knarr.kits.objects import annotations_of, name_of
 from knarr.planning.errors import PlanError
 from knarr.planning.rehearsal import rehearse
 from knarr.releasing import preparing
@@ -60,7 +60,7 @@ class Session:
         request = Request(project=whole, services=named, directory=directory, with_dependencies=with_dependencies)
         selected = selected_part(convert(whole, ON_A_NODE), request, set(map(name_of, self.stored.own(*WORKLOADS))))
         check_project(self.stored, request, selected)
-        options = Options(timeout_seconds=120, watch_seconds=0, accept=accept, warn=self.warnings.append)
+        options = Options(timeout_seconds=120, watch_seconds=0, accept=accept)
         output = Output(self.show, self.warnings.append)
         self.change = release_project(self.stored, Prepared(selected), request, output, options)
         actions = ("creating", "updating", "unchanged", "running again", "removed")
@@ -345,6 +345,31 @@ def test_a_service_restarts_with_its_dependency_only_if_it_asks_for_that(session
     session.up(services("db:1"))
     assert set(session.up(services("db:2"))) == {"db updating", "asks updating", "other unchanged"}
     assert set(session.up(services("db:2"))) == {"db unchanged", "asks unchanged", "other unchanged"}
+
+
+def test_a_known_proxy_restarts_with_its_server_also_if_it_is_not_named_or_the_release_goes_back(session):
+    def services(image):
+        proxy = SERVER | after("service_started", "web") | {"command": ["nginx", "-g", "daemon off;"]}
+        return {"web": SERVER | {"image": image}, "proxy": proxy}
+
+    def last_restart():
+        return restarted_at(session.stored.find("Deployment", "proxy")["spec"]["template"])
+
+    session.up(services("web:1"))
+    assert session.up(services("web:2")) == ["web updating", "proxy updating"]
+    earlier = last_restart()
+    session.up(services("web:3"), ["web"], with_dependencies=False)
+    assert last_restart() > earlier
+    assert session.up(services("web:3")) == ["web unchanged", "proxy unchanged"]
+    with pytest.raises(ReleaseFailed, match="It was taken back, and"):
+        session.up(services("web:4") | {"last": task(1) | after("service_healthy", "proxy") | {"expose": ["80"]}})
+    sets = [each for each in session.stored.replica_sets() if name_of(each).startswith("proxy")]
+    assert len(sets) == 5
+    assert last_restart() == max(restarted_at(each["spec"]["template"]) for each in sets)
+
+
+def restarted_at(template):
+    return annotations_of(template).get("kubectl.kubernetes.io/restartedAt", "")
 
 
 def test_a_service_that_left_the_file_goes_last_and_one_of_another_profile_stays(session):

@@ -141,6 +141,8 @@ def bring_up(
         if change.earlier_faults:
             outcome = "That was so before, and the rest of the release is in place."
             hint = f"`knarr why -n {stored.namespace}` shows the cause"
+            if change.bad_gateways:
+                hint += "; if a proxy has kept an earlier container's address, run `knarr compose restart PROXY`"
             raise Refusal("\n".join([*change.earlier_faults, outcome]), hint)
         components = prepared.application.components
         addresses = Addresses(stored, warn, Clock())

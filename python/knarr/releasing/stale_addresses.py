@@ -1,0 +1,124 @@
+"""Restarts the programs that keep the address of a pod that a release, or its way back, has replaced.
+
+The name of a Compose service leads to its pods' own addresses, and a proxy such as nginx resolves it only at its start.
+That shows only when the old pod has stopped, which may be half a minute after the switch.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+from knarr.client.http import HttpClient
+from knarr.client.wire import finish
+from knarr.conventions.faults import ObjectRef, ref_of
+from knarr.conventions.release_gate import DRAIN_SECONDS_MAX, Check, gate_annotation
+from knarr.kits.objects import Object, annotations_of, at, is_active
+from knarr.releasing.change import Change, Options
+from knarr.releasing.probes import Probes
+from knarr.releasing.rollouts import container_statuses, read_rollout, resource_of
+from knarr.releasing.switching import Switching
+from knarr.releasing.trials import Trial
+from knarr.releasing.writes import RESTARTED_AT
+
+_SLACK_SECONDS: Final = 15.0
+_NO_UPSTREAM: Final = (0, 502, 503, 504)  # 0: the proxy still waits for the old address.
+
+
+def _status(trial: Trial) -> int:
+    return trial.inside.status or trial.outside.status
+
+
+def without_paths(checks: Iterable[Check]) -> list[Check]:
+    """For the gate of a mere restart. To hold such a pod for its status would only keep one with a dead address."""
+    return list(dict.fromkeys(Check(each.port) for each in checks))
+
+
+class StaleAddresses:
+    """A suspect is restarted at most once. The methods raise Fault and ApiError."""
+
+    def __init__(
+        self, http: HttpClient, change: Change, options: Options, switching: Switching, probes: Probes
+    ) -> None:
+        self._http = http
+        self._change = change
+        self._options = options
+        self._switching = switching
+        self._probes = probes
+        self._replaced: list[Object] = []
+        self._clients: list[Object] = []
+        self._suspects: list[Object] = []
+        self._since = 0.0
+
+    def begin(self, replaced: Sequence[Object], fresh: Iterable[ObjectRef] = ()) -> None:
+        """Restart those that are known to need it. Call it when the `replaced` workloads have their new pods.
+
+        fresh: the workloads that have been started in the right order."""
+        self._clients = self._change.clients() if replaced else []
+        left_out = set(fresh)
+        stale = [each for each in self._clients if ref_of(each) not in left_out]
+        self._suspects = [each for each in stale if self._is_suspect(each, replaced)]
+        self._follow(replaced, stale)
+
+    def _is_suspect(self, client: Object, replaced: Sequence[Object]) -> bool:
+        """Only a server of HTTP would show its fault to a trial."""
+        servers = (each for each in replaced if ref_of(each) != ref_of(client) and self._probes.trials_before(each))
+        return any(map(_status, self._probes.trials_before(client))) and any(servers)
+
+    def _follow(self, replaced: Sequence[Object], clients: Sequence[Object]) -> None:
+        """A restart changes an address too, so a proxy in front of another one comes after it."""
+        self._since = time.monotonic()
+        self._replaced += [each for each in replaced if self._probes.trials_before(each)]
+        known = [each for each in clients if self._change.must_follow(each, replaced)]
+        if not known:
+            return
+        first = [each for each in known if not self._change.must_follow(each, known)] or known
+        for each in first:
+            self._options.say(f"restarting {self._change.title(ref_of(each))}, so that it finds the new containers")
+        self._restart(first)
+        self._follow([*replaced, *first], [each for each in clients if each not in first])
+
+    @property
+    def may_be_hidden(self) -> bool:
+        """Whether an entrance may answer only because an old pod still runs."""
+        for workload in self._replaced if self._suspects else ():
+            rollout = read_rollout(self._http, ref_of(workload))
+            for pod in (each for each in (rollout.old_pods if rollout else ()) if not is_active(each)):
+                seconds = DRAIN_SECONDS_MAX + pod["spec"].get("terminationGracePeriodSeconds", 0) + _SLACK_SECONDS
+                is_overdue = time.monotonic() - self._since > seconds  # Its node may be down.
+                if not is_overdue and any(at(each, "state", "running") for each in container_statuses(pod)):
+                    return True
+        return False
+
+    def repair(self, trials: Sequence[Trial], *, only_gateways: bool) -> bool:
+        """Restart the suspects behind these bad entrances. Returns whether there was any.
+
+        only_gateways: leave those that answer with an error of their own, which a new version may have caused."""
+        trials = [each for each in trials if each.is_open and (_status(each) in _NO_UPSTREAM or not only_gateways)]
+        found = [each for each in self._suspects if any(self._probes.reaches(x, each) for x in trials)]
+        if not found:
+            return False
+        for each in found:
+            self._options.warn(self._change.restart_warning(each))
+        self._restart(found)
+        self._follow(found, [each for each in self._clients if each not in found])
+        self._probes.forget_faults()
+        return True
+
+    def _restart(self, workloads: Sequence[Object]) -> None:
+        self._suspects = [each for each in self._suspects if each not in workloads]
+        for workload in workloads:
+            ref = ref_of(workload)
+            resource = resource_of(ref)
+            template = finish(self._http.get(resource, ref.name, ref.namespace))["spec"]["template"]
+            template["metadata"]["annotations"] = annotations_of(template) | {
+                RESTARTED_AT: datetime.now(UTC).isoformat()
+            }
+            gate = gate_annotation(template, without_paths(self._probes.gate_for(workload)))
+            patch = {"metadata": {"annotations": gate}, "spec": {"template": {"metadata": template["metadata"]}}}
+            self._switching.sleep(0)
+            finish(self._http.patch(resource, ref.name, patch, ref.namespace))
+            self._switching.follow(ref)
+        self._switching.wait_for(list(map(ref_of, workloads)))
