@@ -90,7 +90,7 @@ def restore(
     """Make this host the first master of the saved cluster. Start it with `knarr up`, then join other hosts.
 
     On a host outside the cluster, give --as-copy or --take-over. Without them, the command asks on a terminal. A
-    script goes on only if this host has the address of a saved master.
+    script goes on only if this host has the name and the address of the master that saved the snapshot.
     """
     if as_copy and take_over:
         raise click.UsageError("give either --as-copy or --take-over")

@@ -101,7 +101,7 @@ def restore_snapshot(
         is_copy = as_copy or any(each.ready for each in responding)
         if not (is_copy or in_place or take_over):
             if wants_copy is None:
-                require_saved_address(config, contents)
+                require_saving_host(config, contents)
             else:
                 is_copy = wants_copy()
         record = group_record.read(before or config)
@@ -156,10 +156,11 @@ def is_same_cluster(host: Config, contents: SnapshotContents) -> bool:
     return is_same_group or identity.cluster_id(host) in ("", contents.cluster_id)
 
 
-def require_saved_address(config: Config, contents: SnapshotContents) -> None:
-    """Without a flag, only a host that has replaced a saved master takes over. A cluster that does not respond may
-    merely be off or out of reach."""
-    if masters.own_address(config) not in contents.about.get("masters", []):
+def require_saving_host(config: Config, contents: SnapshotContents) -> None:
+    """Without a flag, only the host that saved the snapshot takes over, known by its name and its address. An
+    address alone is no proof, because a spare host in another network may have the same."""
+    about = contents.about
+    if config.node_name != about.get("by") or masters.own_address(config) not in about.get("masters", []):
         message = f"this host is not a master of cluster {contents.cluster_id}, which may still be in use"
         hint = (
             "to try the backup, add --as-copy. Only if that cluster's masters are lost, add --take-over: this host then"

@@ -103,17 +103,19 @@ def test_a_new_host_becomes_the_only_master(snapshot, said, monkeypatch):
     os.close(try_lock(config))
 
 
-def test_a_host_outside_the_cluster_does_not_take_it_over_by_default(snapshot):
+@pytest.mark.parametrize(("name", "address"), [("b", B), ("a", B), ("b", A)])
+def test_only_the_host_that_saved_the_snapshot_takes_over_by_default(snapshot, name, address):
+    snapshot.about |= {"by": name, "masters": [address]}
     with refused("may still be in use", "--as-copy"):
         snapshot.restore()
     assert not snapshot.directory.exists()
-    snapshot.about["masters"] = [A]
+    snapshot.about |= {"by": "a", "masters": [A]}
     assert snapshot.restore().cluster_id == ID
 
 
 @pytest.mark.parametrize("wants_copy", [False, True])
 def test_the_user_is_asked_even_at_a_saved_address(snapshot, wants_copy):
-    snapshot.about["masters"] = [A]
+    snapshot.about |= {"by": "a", "masters": [A]}
     assert (snapshot.restore(wants_copy=lambda: wants_copy).cluster_id != ID) == wants_copy
 
 
@@ -183,7 +185,7 @@ def test_a_running_master_is_not_restored(snapshot, monkeypatch, sign):
 
 @pytest.mark.parametrize("message", ["still works", "not verified", "changed while", "is not a directory"])
 def test_a_refused_restore_on_a_new_host_leaves_no_directory(snapshot, world, monkeypatch, message):
-    snapshot.about["masters"] = [A, B]
+    snapshot.about |= {"by": "a", "masters": [A, B]}
     given = {}
     if message == "still works":
         snapshot.about["settings"]["api_address"] = "192.0.2.100"
