@@ -76,13 +76,15 @@ def cut_power(host: HostCluster) -> None:
 
 
 @pytest.fixture
-def site(tmp_path: Path, images: Path) -> Iterator[Site]:
+def site(tmp_path: Path, images: Path, password: str) -> Iterator[Site]:
     """The first master leads, makes the backups, and gets the database before the others join."""
     (folder := tmp_path / "s3").mkdir()
-    (password := tmp_path / "password").write_text("not beside the backups")
     with hosts(3) as [(namespace, address), *places], ExitStack() as stack:
         server = stack.enter_context(s3_server(folder, f"{address.rpartition('.')[0]}.1"))
-        flags = [f"--volume-backup-dir=s3://{BUCKET}/volumes", f"--volume-backup-password-file={password}"]
+        flags = [f"--volume-backup-dir=s3://{BUCKET}/volumes"]
+        if password == "in a file":
+            (tmp_path / "password").write_text("not beside the backups")
+            flags.append(f"--volume-backup-password-file={tmp_path}/password")
         flags += [f"--{name.replace('_', '-')}={value}" for name, value in server.settings.items()]
         own = (*flags, "--volume-backup-retention=99")
         first = HostCluster(tmp_path / "node-1", address, 6443, "cri", own, namespace=namespace, hostname="node-1")
@@ -115,12 +117,21 @@ def join_and_rescue(master: HostCluster, host: HostCluster, *role: str) -> list[
     return [row.number for row in rows_in((directory_of(master, f"{DATA}-old") / "rows").read_text())]
 
 
-def test_one_command_brings_the_site_back_and_the_lost_rows_can_be_had(site: Site) -> None:
+def save_password(master: HostCluster) -> None:
+    copy = volume_command(master, "password")
+    done = run(*master.prefix, KNARR, "volume", "password", "--saved", "--data-dir", master.data_dir, stdin=copy)
+    assert done.code == 0, done.err
+
+
+@pytest.mark.parametrize("password", ["beside the backups", "saved", "in a file"])
+def test_one_command_brings_the_site_back_and_the_lost_rows_can_be_had(site: Site, password: str) -> None:
     lost, survivor, other, flags = site
     command = ("host", "remove", lost.node, "--restore")
     old = directory_of(survivor, DATA) / "rows"
     eventually(lambda: visit(other))
     assert "frozen" in volume_command(lost, "backup", DATA)
+    if password == "saved":
+        save_password(lost)
     assert "its agent answers" in survivor.knarr(*command, *flags).err
     servers = [each.pid("server") for each in (survivor, other)]
     backed_up = len(visit(other))
@@ -151,6 +162,7 @@ def test_one_command_brings_the_site_back_and_the_lost_rows_can_be_had(site: Sit
 
     assert f"{survivor.node} makes the backups" in done.out and "volume-backup-retention: 99" in done.out
     assert "frozen" in volume_command(other, "backup", LOG)
+    assert ("volume password --saved" in survivor.knarr("status").out) == (password == "beside the backups")
     assert other.status()["volumeBackups"]["masters"] == [survivor.node]
     pod = running_pod(survivor, "shop", "db-0")["metadata"]["uid"]
     assert "restoring" not in succeeds(survivor, *command, *flags).out

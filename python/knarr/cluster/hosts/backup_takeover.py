@@ -80,7 +80,7 @@ def no_backups_error(config: Config, lost: str, entries: Mapping[str, str]) -> R
         cure = f"add --volume-backup-dir {location} --snapshot-s3-credentials FILE, and its other --snapshot-s3- flags"
     else:
         cure = "mount that disk or a copy of it here, and add --volume-backup-dir DIR"
-    hint = f"{cure}. If the password is not beside the backups, also add --volume-backup-password-file FILE"
+    hint = f"{cure}. If {lost} had a --volume-backup-password-file, add that flag too, with your copy"
     return Refusal(f"{lost} made the backups of volumes, in {location}, and this master does not have them", hint)
 
 
