@@ -158,8 +158,8 @@ def _image_volume_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: Obj
     evidence = f"pod {pod.name} has written {trouble.detail}; no backup has it, and any restart loses it"
     hint = (
         "for a Compose service, `knarr compose up` moves the files into a claim. Otherwise first copy them out with "
-        f"`knarr cp`. Then mount a claim at exactly {trouble.path} and copy them back; or mount an emptyDir there if "
-        "they may be lost"
+        "`knarr cp`. Then mount a claim at exactly that path and copy them back; or mount an emptyDir there if they "
+        "may be lost"
     )
     return inquiry.cause("warning", "DataInImageVolume", text, where, evidence, hint=hint)
 

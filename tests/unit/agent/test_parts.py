@@ -184,7 +184,7 @@ async def test_the_server_closes_first_then_the_tasks_and_then_what_they_use(hos
     await host.build(proxy_kubeconfig=host.directory / "proxy.conf")
     await host.stack.aclose()
     assert [name for name in closed if name != "AsyncMock"] == [
-        *("NodeApi", "LogSearches", "agent", "BinReclaimer", "SpaceRequests", "ObjectCache"),
+        *("NodeApi", "EarlyPulls", "LogSearches", "agent", "BinReclaimer", "SpaceRequests", "ObjectCache"),
         *(
             "VolumeWatch",
             "VolumeSizes",

@@ -149,6 +149,8 @@ def test_only_the_time_of_all_masters_counts_and_any_of_them_can_finish(single: 
             upgrade.finish(first.store, local)
         assert days_left(first.store, local) == 2
 
+        # The member with the longest log gets the leadership. Without a write, that could be the one that has stopped.
+        local.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "written"}})
         first.store.step_down()
         eventually(lambda: second.store.standing()["leads"] and first.store.standing()["serves"])
         third.start()
