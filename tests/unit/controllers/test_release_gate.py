@@ -29,7 +29,7 @@ def http():
 
 
 class Workload:
-    """Has two pods."""
+    """Begins with two pods."""
 
     def __init__(self, http, resource):
         self._http = http
@@ -43,8 +43,8 @@ class Workload:
         finish(http.create(resource, {"metadata": {"name": self._name}, "spec": spec}, "default"))
         self.await_version("v1")
 
-    def change(self, version, port=None):
-        body = {"spec": {"template": {"spec": pod_spec(version)}}}
+    def change(self, version, port=None, **spec):
+        body = {"spec": {"template": {"spec": pod_spec(version)}, **spec}}
         if port:
             path = self._resource.path("default", self._name)
             stored = finish(self._http.call("PATCH", path, {"dryRun": "All"}, body, "application/merge-patch+json"))
@@ -67,11 +67,12 @@ class Workload:
                 body = {"status": {"phase": "Running", "conditions": conditions}}
                 finish(self._http.patch(PODS, name_of(pod), body, "default", subresource="status"))
 
-    def await_version(self, version):
+    def await_version(self, version, count=2):
         def is_done():
             self._play_agents()
             pods = self.pods()
-            return len(pods) == 2 and pods == self.pods(version) and all(is_condition_true(p, "Ready") for p in pods)
+            are_ready = all(is_condition_true(pod, "Ready") for pod in pods)
+            return len(pods) == count and pods == self.pods(version) and are_ready
 
         eventually(is_done)
         eventually(lambda: GATE not in annotations_of(finish(self._http.get(self._resource, self._name, "default"))))
@@ -97,6 +98,17 @@ def test_a_held_release_goes_on_when_its_gate_is_corrected(web):
     web.await_version("v2")
     assert all(map(has_answered, web.pods()))
     assert [DRAIN in annotations_of(pod) for pod in web.stopped] == [True, True]
+
+
+@pytest.mark.parametrize("count", [1, 4])
+@pytest.mark.parametrize("resource", [DEPLOYMENTS, STATEFUL_SETS], ids=lambda each: each.kind)
+def test_a_release_that_also_scales_starts_no_old_pod_and_drains_the_surplus(http, resource, count):
+    web = Workload(http, resource)
+    web.change("v2", 8000, replicas=count)
+    web.await_version("v2", count)
+    assert all(map(has_answered, web.pods()))
+    is_last_pod_drained = count > 1 or resource is DEPLOYMENTS  # A StatefulSet's only pod has no successor yet.
+    assert [DRAIN in annotations_of(pod) for pod in web.stopped] == [True, is_last_pod_drained]
 
 
 @pytest.mark.parametrize("version", ["v1", "v3"])

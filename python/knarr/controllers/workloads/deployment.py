@@ -153,8 +153,13 @@ def _label_completed_sets(state: _ReconcileState) -> None:
 
 
 def _was_resized(state: _ReconcileState) -> bool:
-    """Whether the number of replicas has changed since the active sets were sized."""
-    return any(_has_stale_size(state.deployment, row) for row in state.sets)
+    """Whether the number of replicas has changed since the active sets were sized.
+
+    A number that comes with a release is reached by its rollout. Scaling the old sets first would start pods without a
+    gate, or stop them without a drain.
+    """
+    sets = state.sets if state.deployment.gate is None else filter(None, [state.new])
+    return any(_has_stale_size(state.deployment, row) for row in sets)
 
 
 def _has_stale_size(deployment: Deployment, row: ReplicaSet) -> bool:

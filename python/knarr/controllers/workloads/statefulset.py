@@ -314,7 +314,7 @@ def _scale_down(state: _ReconcileState) -> bool:
         ):
             if claims.are_deleted_on_scale_down(found):
                 claims.confirm_unchanged(state.views, found)
-            state.delete(member)
+            state.delete(member, drains=found.gate is not None and found.replicas > 0)
         elif found.ordered:
             state.plan.report.append(f"waiting for {member.name}")
         if found.ordered:
