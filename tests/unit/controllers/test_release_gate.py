@@ -111,6 +111,17 @@ def test_a_release_that_also_scales_starts_no_old_pod_and_drains_the_surplus(htt
     assert [DRAIN in annotations_of(pod) for pod in web.stopped] == [True, is_last_pod_drained]
 
 
+@pytest.mark.parametrize("resource", [DEPLOYMENTS, STATEFUL_SETS], ids=lambda each: each.kind)
+def test_a_release_that_only_scales_gates_new_pods_and_drains_the_surplus(http, resource):
+    web = Workload(http, resource)
+    web.change("v1", 8000, replicas=3)
+    web.await_version("v1", 3)
+    assert sorted(map(has_answered, web.pods())) == [False, False, True]
+    web.change("v1", 8000, replicas=1)
+    web.await_version("v1", 1)
+    assert [DRAIN in annotations_of(pod) for pod in web.stopped] == [True, True]
+
+
 @pytest.mark.parametrize("version", ["v1", "v3"])
 def test_a_plain_apply_replaces_a_held_release_without_gate_or_drain(web, version):
     web.change("v2", CLOSED)

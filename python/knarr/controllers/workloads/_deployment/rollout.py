@@ -177,7 +177,8 @@ def annotation_changes(
     for key, value in (deployment.annotations or {}).items():
         if key not in _NOT_COPIED and current.get(key) != value:
             change[key] = value
-    for key, wanted in ((GATE, deployment.gate), (DRAIN, None)):
+    drains = "true" if deployment.gate and deployment.replicas else None  # for a release that lowers the replicas
+    for key, wanted in ((GATE, deployment.gate), (DRAIN, drains)):
         if current.get(key) != wanted:
             change[key] = wanted
     old = current.get(REVISION, "")
