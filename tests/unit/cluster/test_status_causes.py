@@ -8,6 +8,8 @@ import datetime
 import json
 import os
 import shutil
+import socket
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -20,9 +22,10 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.config import Config
 from knarr.cluster.pki import credentials, host_certificates, kubeconfig, renewal
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import address_status, master_status
+from knarr.cluster.status import address_status, host_faults, master_status
 from knarr.cluster.supervision import failures
 from knarr.kits.crypto.certificates import is_issued_by, key_hash, pem_of
+from knarr.kits.system.paths import short_socket_path
 from knarr.kits.system.process import Process
 from knarr.network.virtual.record import ANNOTATION, API_PREFIX, Record
 
@@ -236,3 +239,26 @@ def test_after_renumbering_kubectl_works_and_the_hints_name_the_flags(master: Co
     assert unheld is not None
     for hint in (unheld.hint, list(network.check_virtual_addresses(config, Host()))[-1].fix):
         assert "--api-address and --load-balancer-pool" in hint
+
+
+def test_controllers_that_run_but_do_not_respond_are_a_fault(master: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    roles = {"supervisor": {"running": True}, "controllers": {"running": True, "pid": 42}}
+    survey = SimpleNamespace(config=master, roles=roles, host=None, why_not_ready="")
+    master.paths.run.mkdir(exist_ok=True)
+    assert list(host_faults.processes(survey)) == []  # They bind the socket anew for new settings.
+    with socket.socket(socket.AF_UNIX) as listener, short_socket_path(master.paths.controllers_metrics) as path:
+        listener.bind(path)
+        listener.listen(0)
+
+        def respond() -> None:
+            with listener.accept()[0] as connection:
+                connection.recv(1024)
+                connection.sendall(b"HTTP/1.1 200 OK")
+
+        (responder := threading.Thread(target=respond)).start()
+        assert list(host_faults.processes(survey)) == []
+        responder.join()
+        monkeypatch.setattr(host_faults, "CONTROLLERS_SECONDS_MAX", 0.01)
+        for _ in range(2):  # The first connection fills the queue.
+            (finding,) = host_faults.processes(survey)
+            assert (finding.reason, finding.severity) == ("ControllersStuck", "error") and "kill -9 42" in finding.hint

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.cluster import address, encryption, startup, store_guard
 from knarr.cluster.api import admin_client
@@ -17,8 +18,13 @@ from knarr.cluster.status.survey import Survey
 from knarr.cluster.supervision import failures
 from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.conventions.node_faults import CLOCK_DIFFERS
+from knarr.kits.system.paths import short_socket_path
+
+if TYPE_CHECKING:
+    from knarr.cluster.status.document import Role
 
 START_HINT: Final = "start it with `knarr up`"
+CONTROLLERS_SECONDS_MAX: Final = 15.0  # Busy controllers still respond between two reconciles.
 
 ADDRESS_LOST: Final = FaultType("AddressLost")
 CERTIFICATE_UNUSABLE: Final = FaultType("HostCertificateUnusable", explained_by=("ClockDiffers",))
@@ -43,6 +49,7 @@ CERTIFICATE_REJECTED: Final = FaultType("HostCertificateRejected", explained_by=
 NOT_RUNNING: Final = FaultType("NotRunning", explained_by=("AddressLost", "StartFailed", "HostCertificateRejected"))
 STOPPING: Final = FaultType("HostStopping", "progressing")
 STARTING: Final = FaultType("RoleStarting", "progressing", explained_by=(*_NO_START, "HostCertificateRejected"))
+CONTROLLERS_STUCK: Final = FaultType("ControllersStuck")
 ETCD_UNHEALTHY: Final = FaultType("EtcdUnhealthy")
 MASTER_REMOVED: Final = FaultType("MasterRemoved")
 NO_MAJORITY: Final = FaultType("NoMajority")
@@ -122,6 +129,26 @@ def processes(survey: Survey) -> Iterator[Finding]:
     for name, role in roles.items():
         if "starting" in role:  # The Node may still be Ready from an earlier run.
             yield STARTING.finding(host, f"{name} is starting: {role['starting']}", f"wait, or see {logs}/{name}.log")
+    yield from stuck_controllers(survey.config, roles.get("controllers"))
+
+
+def stuck_controllers(config: Config, role: Role | None) -> Iterator[Finding]:
+    """A process that runs may still do no work. One that starts or has ended has no socket, and is reported as such."""
+    if role is None or not role["running"] or "starting" in role:
+        return
+    try:
+        with socket.socket(socket.AF_UNIX) as connection, short_socket_path(config.paths.controllers_metrics) as path:
+            connection.settimeout(CONTROLLERS_SECONDS_MAX)
+            connection.connect(path)
+            connection.sendall(b"GET /healthz HTTP/1.0\r\n\r\n")
+            connection.recv(1024)
+    except (TimeoutError, BlockingIOError):  # The second means that the queue of connections is full.
+        message = "the controllers on this master do not respond, so rollouts and backups of volumes may stand still"
+        log = config.paths.log("controllers")
+        hint = f"see {log}, and this host's load. If it lasts, run `kill -9 {role['pid']}`; knarr starts them again"
+        yield CONTROLLERS_STUCK.finding(host_ref(config.node_name), message, hint)
+    except OSError:
+        return
 
 
 def api(survey: Survey) -> Iterator[Finding]:

@@ -12,6 +12,7 @@ from knarr.kits.text.human_time import duration
 
 FROZEN_FRACTION_MAX: Final = 0.01
 SECONDS_MAX: Final = 365 * 86400
+TEXT_LENGTH_MAX: Final = 64  # A tenant writes it, and the controllers' process parses it at every step.
 
 
 class Interval(NamedTuple):
@@ -33,7 +34,7 @@ def choose_interval(text: str | None, floor: int, result: BackupResult) -> Inter
     if not floor:
         hint = "an administrator must set volume-backup-schedule-cron"
         return Interval(notice=f"{request} has no effect, because scheduled backups are off", hint=hint)
-    asked = duration_seconds(text.strip())
+    asked = duration_seconds(text.strip()) if len(text) <= TEXT_LENGTH_MAX else None
     if not asked or asked > SECONDS_MAX:
         notice = f"{request} is not a duration of up to 365d, so the cluster's schedule applies"
         return Interval(notice=notice, hint="use one such as 15m, 6h or 7d")

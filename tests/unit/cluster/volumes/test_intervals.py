@@ -18,6 +18,7 @@ from knarr.conventions.volume_backups import (
     BackupResult,
     verdict,
 )
+from knarr.kits.text.human_time import days_as_hours
 from knarr.kits.text.timestamps import format_time
 
 from tests.support.jumping_clock import EPOCH, on_jumping_clock
@@ -124,3 +125,15 @@ async def test_many_due_backups_of_one_namespace_do_not_hold_up_another(world, n
 def test_the_floor_is_at_least_five_minutes(text):
     with pytest.raises(Refusal, match="5m or more"):
         parse_interval_min(text)
+
+
+@pytest.mark.parametrize("text", ["1" * 250_000 + "m", "0d" * 100_000 + "5m"], ids=["digits", "parts"])
+def test_a_huge_annotation_is_no_duration(text):
+    interval = choose_interval(text, 300, BackupResult())
+    assert interval.seconds == 0 and "is not a duration" in interval.notice and len(interval.notice) < 200
+
+
+def test_days_are_found_in_linear_time():
+    """In quadratic time, this would take days."""
+    digits = "1" * 5_000_000
+    assert days_as_hours(f"{digits}.{digits}m1.5d") == f"{digits}.{digits}m36.000000h"
