@@ -10,7 +10,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
-from knarr.cluster.backup import backup_locations, backups, snapshots
+from knarr.cluster.backup import backup_locations, backups, saved_directories, snapshots
 from knarr.cluster.backup.snapshot_file import read_identities
 from knarr.cluster.config import is_given, load, saved_settings
 from knarr.cluster.hosts.restore import restore_snapshot
@@ -67,6 +67,9 @@ def save(data_dir: str | None, file: str | None, **given: Any) -> None:
         what = f"{file}: {about['bytes']} bytes of data"
         if about.get("noLeader"):
             lifecycle.say_on_stderr("warning: this master has no leader, so the snapshot may lack recent writes")
+    for each in saved_directories.collect(config):
+        for warning in saved_directories.describe_omitted(each, str(config.paths.data_dir / each.path)):
+            lifecycle.say_on_stderr(warning)
     click.echo(f"{what}, with the cluster's private keys{', encrypted' if config.snapshot_recipients else ''}")
 
 

@@ -22,6 +22,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import admission
 from knarr.files import admission_manifests
 from knarr.files.kube_file import KubeFileError
+from knarr.kits.text.wording import printable
 
 INDEX: Final = "directories.json"
 
@@ -45,6 +46,8 @@ def read_directory(path: str, is_admission: bool) -> Directory:
         except KubeFileError as error:
             found.omitted["."] = str(error)
         return found
+    if not os.path.exists(path):
+        found.omitted["."] = "it does not exist"
     for name in manifests.scan(Path(path)):
         try:
             found.files[name] = manifests.read_file(Path(path), name)
@@ -59,6 +62,12 @@ def collect(config: Config) -> list[Directory]:
         found.append(read_directory(config.manifests_dir, False))
         found[-1].path = config.manifests_dir.removeprefix(f"{config.data_dir}/")
     return found
+
+
+def describe_omitted(directory: Directory, root: str) -> list[str]:
+    """A warning for each file that could not be saved."""
+    omitted = directory.omitted.items()
+    return [printable(f"warning: the snapshot lacks {Path(root, name)}: {why}") for name, why in omitted]
 
 
 def to_members(directories: list[Directory]) -> dict[str, bytes]:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.agent.local_volumes import LocalVolumes, Record
-from knarr.cluster import encryption, identity, startup
+from knarr.cluster import address, encryption, identity, startup
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.group_record import Group
 from knarr.cluster.backup import backup_state, saved_directories, snapshot_file
@@ -101,7 +101,7 @@ def restore_snapshot(
         is_copy = as_copy or any(each.ready for each in responding)
         if not (is_copy or in_place or take_over):
             if wants_copy is None:
-                require_saving_host(config, contents)
+                require_saving_host(config, contents, responding)
             else:
                 is_copy = wants_copy()
         record = group_record.read(before or config)
@@ -122,6 +122,8 @@ def restore_snapshot(
                 backup_state.move(paths.data_dir, aside)
         for name, content in files.items():
             write_private(paths.data_dir / name, content)
+            if name not in KEYS:
+                say(f"--{Path(name).stem} is now {paths.data_dir / name}, with what the snapshot has")
         if ENCRYPTION_KEYS in contents.files:
             encryption.restore_keys(config, contents.files[ENCRYPTION_KEYS])
         store_replacement.move_entries(scratch / "store", paths.store)
@@ -156,17 +158,25 @@ def is_same_cluster(host: Config, contents: SnapshotContents) -> bool:
     return is_same_group or identity.cluster_id(host) in ("", contents.cluster_id)
 
 
-def require_saving_host(config: Config, contents: SnapshotContents) -> None:
+def require_saving_host(config: Config, contents: SnapshotContents, responding: Sequence[peers.Peer]) -> None:
     """Without a flag, only the host that saved the snapshot takes over, known by its name and its address. An
     address alone is no proof, because a spare host in another network may have the same."""
-    about = contents.about
-    if config.node_name != about.get("by") or masters.own_address(config) not in about.get("masters", []):
+    if config.node_name != contents.about.get("by") or not replaces_saved_master(config, contents, responding):
         message = f"this host is not a master of cluster {contents.cluster_id}, which may still be in use"
         hint = (
             "to try the backup, add --as-copy. Only if that cluster's masters are lost, add --take-over: this host then"
             " gets its nodes, addresses and backups, and the old masters stop"
         )
         raise Refusal(message, hint)
+    master_status.refuse_unverified(config, [masters.own_address(config)], responding)
+
+
+def replaces_saved_master(config: Config, contents: SnapshotContents, responding: Sequence[peers.Peer]) -> bool:
+    """Whether this host has a saved master's address, and that master is gone from there. The settings alone do not
+    tell: they may be a copy of its file, or that master may run here, in another data directory."""
+    own = masters.own_address(config)
+    is_free = all(each.address != own for each in responding)
+    return own in contents.about.get("masters", []) and address.is_local(config.node_ip) and is_free
 
 
 def require_stopped_masters(
@@ -175,12 +185,12 @@ def require_stopped_masters(
     """Returns the masters that respond. Raises Refusal if healthy ones know this host, because the restore would stop
     them. A restore on an unknown host only makes a separate copy of the cluster."""
     own, saved = masters.own_address(config), contents.about.get("masters", [])
-    others = [each for each in saved if each not in (own, *peer_addresses)]
+    others = [each for each in saved if each not in peer_addresses]
     if api_address := contents.about["settings"].get("api_address"):  # The masters may have moved since.
         others += sorted({f"{api_address}:{each.rpartition(':')[2]}" for each in saved})
     own_peers = peers.probe(config, peer_addresses)
     responding = [*own_peers, *peers.probe(config, others, contents.files["pki/ca.crt"])]
-    is_known = is_successor or own in saved
+    is_known = is_successor or replaces_saved_master(config, contents, responding)
     if working := ", ".join(each.address for each in responding if each.ready):
         if is_known or any(each.ready for each in own_peers):
             hint = "to go back to the snapshot, first stop all masters with `knarr down`. Otherwise see `knarr status`"

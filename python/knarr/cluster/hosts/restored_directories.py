@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from knarr.cluster.backup.saved_directories import Directory, read_directory
+from knarr.cluster.backup.saved_directories import Directory, describe_omitted, read_directory
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import os_error_refusal
 from knarr.cluster.waiting import Say
 from knarr.kits.system.paths import make_directory, short_id, write_atomic
-from knarr.kits.text.wording import format_count, format_names, printable
+from knarr.kits.text.wording import format_count, format_names
 
 
 def put_back(config: Config, directories: Sequence[Directory], is_copy: bool, say: Say) -> Config:
@@ -24,8 +24,8 @@ def put_back(config: Config, directories: Sequence[Directory], is_copy: bool, sa
                 config = replace(config, manifests_dir=os.path.join(config.data_dir, path))
                 say(f"this master now applies the manifests in {config.manifests_dir}, as the saved one did")
             path = config.manifests_dir or ""
-        for name, why in saved.omitted.items():
-            say(printable(f"warning: the snapshot lacks {Path(path, name)}: {why}"))
+        for warning in describe_omitted(saved, path):
+            say(warning)
         try:
             _put_back(config, saved, Path(path), is_copy, say)
         except OSError as cause:
@@ -54,10 +54,15 @@ def _put_back(config: Config, saved: Directory, root: Path, is_copy: bool, say: 
         aside = config.paths.replaced / f"snapshot-files-{short_id(str(root), repr(saved.files))[:8]}"
         for name in differing:
             write_private(aside / name, saved.files[name])
+        names = format_names([name + " (a link to nothing)" * _is_broken_link(root / name) for name in differing])
         say(
-            f"warning: these files in {root} differ from the snapshot, and stay as they are: {format_names(differing)}."
+            f"warning: these files in {root} differ from the snapshot, and stay as they are: {names}."
             f" To go back to the snapshot's, copy them from {aside} before the start"
         )
+
+
+def _is_broken_link(path: Path) -> bool:
+    return os.path.islink(path) and not os.path.exists(path)
 
 
 def _make_directories(path: Path) -> None:

@@ -60,3 +60,14 @@ def test_a_snapshot_without_directories_changes_nothing_and_a_wrong_index_is_ref
     assert to_members([]) == {} and from_members({}) == []
     with refused("is invalid"):
         from_members(to_members([Directory("/m", False, {"../outside.yaml": b""})]))
+
+
+def test_a_missing_directory_and_a_link_to_nothing_are_named(tmp_path, said):
+    root = tmp_path / "manifests"
+    config = replace(new_master(tmp_path / "data"), manifests_dir=str(root))
+    put_back(config, from_members(to_members(saved_directories.collect(config))), False, said)
+    assert said.text.strip() == f"warning: the snapshot lacks {root}: it does not exist"
+    root.mkdir(0o755)
+    (root / "a.yaml").symlink_to(tmp_path / "gone")
+    put_back(config, [Directory(str(root), False, FILES)], False, said)
+    assert "a.yaml (a link to nothing)" in said.text and not (tmp_path / "gone").exists()

@@ -4,6 +4,7 @@ original alone. Method: a fake snapshot and fake objects, among fake masters."""
 from __future__ import annotations
 
 import dataclasses
+import json
 import os
 import shutil
 from contextlib import nullcontext
@@ -111,6 +112,40 @@ def test_only_the_host_that_saved_the_snapshot_takes_over_by_default(snapshot, n
     assert not snapshot.directory.exists()
     snapshot.about |= {"by": "a", "masters": [A]}
     assert snapshot.restore().cluster_id == ID
+
+
+@pytest.mark.parametrize("original", ["elsewhere", "starting", "slow"])
+def test_the_saved_masters_settings_alone_do_not_take_over(snapshot, world, original):
+    snapshot.about |= {"by": "a", "masters": [A]}
+    if original == "elsewhere":
+        world.addresses.remove(OWN_IP)
+    elif original == "starting":
+        world.add_peer(A, ready=False)
+    else:
+        world.unverified.add(A)
+    with refused("not verified" if original == "slow" else "may still be in use"):
+        snapshot.restore()
+    assert not snapshot.directory.exists()
+
+
+@pytest.mark.parametrize("is_same_host", [False, True])
+def test_a_master_that_works_at_the_given_address_gets_only_a_copy(snapshot, world, said, is_same_host):
+    snapshot.about |= {"by": "a", "masters": [A, B]}
+    world.add_peer(A)
+    world.add_peer(B)
+    if not is_same_host:
+        world.addresses.remove(OWN_IP)
+    with refused(f"still works, on the masters at {A}"):
+        snapshot.restore(take_over=True)
+    assert snapshot.restore().cluster_id != ID and f"still works at {A}" in said.text
+
+
+def test_the_file_that_has_a_saved_security_setting_is_named(snapshot, said):
+    content = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration", "plugins": []}
+    saved = {"admission-control-config-file": json.dumps(content)}
+    snapshot.files[snapshot_file.SECURITY_SETTINGS] = json.dumps(saved).encode()
+    config = snapshot.restore(take_over=True)
+    assert f"--admission-control-config-file is now {config.admission_control_config_file}," in said.text
 
 
 @pytest.mark.parametrize("wants_copy", [False, True])
