@@ -139,6 +139,15 @@ def test_a_taint_shuts_out_the_workloads_whose_volumes_are_there(client):
     assert found(report, "cannot-start").keys() - {"files"} == {"db"}
 
 
+def test_the_deletion_of_the_password_of_backups_is_a_harm(client):
+    name = "knarr-volume-password-0123abcd"
+    for each in (name, "other"):
+        client.apply(plans.core("Secret", each, stringData={"password": "x"}), namespace="kube-system")
+    report = client.plan_delete(f"secret/{name}", namespace="kube-system")
+    assert "knarr volume password --saved" in found(report, "backups")[name]
+    assert not client.plan_delete("secret/other", namespace="kube-system").harms
+
+
 def test_a_lost_node_is_judged_with_its_volumes_and_backups(client):
     node = client.get("pod/db-0").spec.nodeName
     listing = plans.core("ConfigMap", "knarr-volume-backups", data={node: '{"location": "/backups"}'})

@@ -23,6 +23,7 @@ DUE_ANNOTATION: Final = "knarr.dev/backup-due"
 INTERVAL_ANNOTATION: Final = "knarr.dev/backup-interval"
 EVERY_ANNOTATION: Final = "knarr.dev/backup-every"  # on a claim
 INTERVAL_NOT_MET: Final = FaultType("BackupIntervalNotMet", "warning")  # also the reason of an Event on a claim
+PASSWORD_SECRET_PREFIX: Final = "knarr-volume-password-"  # in kube-system; see cluster/volumes/password.py
 EXCLUDED: Final = "excluded"
 PROVISIONED_BY: Final = ("pv.kubernetes.io/provisioned-by", "knarr.dev/local-path")
 OVERDUE_SECONDS: Final = 3600

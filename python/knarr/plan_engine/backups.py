@@ -1,14 +1,15 @@
-"""What a lost node does for the backups of volumes. Pure."""
+"""What a lost node or a deleted password does for the backups of volumes. Pure."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.conventions.volume_backups import BackupResult, is_local_path
+from knarr.conventions.volume_backups import PASSWORD_SECRET_PREFIX, BackupResult, is_local_path
+from knarr.kits.objects import at, name_of
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import format_names
@@ -25,6 +26,21 @@ def describe_backup(volume: Object, now: float) -> str:
         return "knarr has no backup of it"
     made = seconds_or_zero(BackupResult.of(volume).time)
     return f"its newest backup is {duration(max(now - made, 0))} old" if made else "it has no backup"
+
+
+def passwords_in(secrets: Iterable[Object]) -> dict[str, object]:
+    """The masked passwords of backups, by the name of their Secret."""
+    own = (each for each in secrets if name_of(each).startswith(PASSWORD_SECRET_PREFIX))
+    return {name_of(each): at(each, "data", "password") for each in own}
+
+
+def password_harms(before: Mapping[str, object], after: Mapping[str, object]) -> Iterator[Harm]:
+    for name in sorted(name for name, password in before.items() if after.get(name) != password):
+        text = (
+            "it has the password of the backups of volumes. None can be made or restored until you enter your copy"
+            " with `knarr volume password --saved`"
+        )
+        yield harm("backups", Ref("Secret", BACKUP_MASTERS[0], name), text)
 
 
 def backup_harms(listing: Object | None, lost: Collection[str], working: Collection[str]) -> Iterator[Harm | Unknown]:

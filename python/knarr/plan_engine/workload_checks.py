@@ -48,6 +48,7 @@ class WorkloadChecks:
         self._images = NodeImages(inventory)
         self._starts = NextStarts(inventory, coverage, self._before, self._images)
         self._selectors: dict[str, Selectors] = {}  # Those of the Services before the change, by namespace.
+        self._passwords = self._read_passwords()
 
     def before_request(self, method: str, path: str) -> None:
         if method != "GET" and (target := parse_path(path)):
@@ -120,7 +121,11 @@ class WorkloadChecks:
                     yield unknown("missing-image", ref, f"{text}, and {missing.why}")
                     break
 
+    def _read_passwords(self) -> dict[str, object]:
+        return backups.passwords_in(self._inventory.objects(resources.SECRETS, backups.BACKUP_MASTERS[0]))
+
     def _backups(self, before: Moment, after: Moment) -> Iterator[Harm | Unknown]:
+        yield from backups.password_harms(self._passwords, self._read_passwords())
         if lost := {name for _, name in lost_nodes(before.state, after.state)}:
             listing = self._inventory.get(resources.CONFIG_MAPS, backups.BACKUP_MASTERS)
             working = {name for (_, name), node in after.state.nodes.items() if node.state == "True"}

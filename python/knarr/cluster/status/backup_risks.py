@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from knarr.client.resources import CONFIG_MAPS
@@ -14,14 +15,19 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, from_finding, ok, warning
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.status.reads import find
 from knarr.conventions.faults import FaultType, Finding, host_ref
+from knarr.conventions.volume_backups import BackupResult
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.cluster.status.survey import Survey
 
 PASSWORD_BESIDE_BACKUPS: Final = FaultType("PasswordBesideBackups", "warning")
 PASSWORD_NOT_SAVED: Final = FaultType("BackupPasswordNotSaved")
+PASSWORD_UNKNOWN: Final = FaultType("BackupPasswordUnknown")
+BACKUPS_GONE: Final = FaultType("BackupsGone")
 SAVE_SECONDS_MAX: Final = 86400
 TARGET_SECONDS_MAX: Final = 5
 _SHOWN: Final = ("BackupsOnSameHost", PASSWORD_BESIDE_BACKUPS.code, "BackupIntervalNotMet")
@@ -38,13 +44,47 @@ def same_host(survey: Survey) -> list[Finding]:
     return masters.same_host_warnings(listing.get("data") or {}, survey.volumes.nodes, survey.volumes.volumes)
 
 
+def unusable_backups(survey: Survey) -> list[Finding]:
+    """What keeps the recorded backups from being restored, and would show only at the next backup.
+    Raises ApiError, Refusal."""
+    if not survey.is_ready_master or not survey.config.volume_backup_dir:
+        return []
+    return _look_into_target(survey.config, partial(_unusable_findings, volumes=survey.volumes.volumes))
+
+
+def _unusable_findings(config: Config, location: str, volumes: Sequence[Object]) -> Iterator[Finding]:
+    from knarr.cluster.volumes import password, target
+    from knarr.cluster.volumes.storage import open_storage, read_or_none
+
+    host = host_ref(config.node_name)
+    storage = open_storage(config, location, TARGET_SECONDS_MAX)
+    if read_or_none(storage, target.ID_FILE):
+        try:
+            password.read_password(config, location, storage)
+        except password.PasswordUnknown as error:
+            message = f"no backup of a volume can be made or restored: {error.message}"
+            yield PASSWORD_UNKNOWN.finding(host, message, error.hint)
+    elif is_url(location):  # The scheduler watches only a directory.
+        known = target.known_id(config)
+        if known and any(BackupResult.of(each).target == known for each in volumes):
+            hint = (
+                "create the bucket if it is missing. If it keeps earlier versions, bring those back. Otherwise start"
+                " again with `knarr volume backup`"
+            )
+            yield BACKUPS_GONE.finding(host, f"the backups of volumes are gone from {location}", hint)
+
+
 def exposed_password(config: Config) -> list[Finding]:
+    return _look_into_target(config, _password_findings)
+
+
+def _look_into_target(config: Config, find_in: Callable[[Config, str], Iterator[Finding]]) -> list[Finding]:
     """A target that cannot be read gives nothing, because its backups then fail. A thread looks: a mount may hang."""
     found: list[Finding] = []
 
     def look() -> None:
         with suppress(Refusal):
-            found.extend(_password_findings(config, config.volume_backup_dir or ""))
+            found.extend(find_in(config, config.volume_backup_dir or ""))
 
     if config.master and config.volume_backup_dir:
         thread = threading.Thread(target=look, daemon=True)

@@ -168,8 +168,11 @@ class _GroupBackup:
         if await repository.exists():
             await repository.remove_stale_locks()
         else:
-            if (earlier := BackupResult.of(self._volumes[claim])).target == target.id and earlier.id:
-                self._context.say(f"warning: the earlier backups of {claim} are gone from {repository.location}")
+            earlier = BackupResult.of(self._volumes[claim])
+            if earlier.id and await asyncio.to_thread(target.has_held, earlier.target):
+                gone = f"are gone from {repository.location}"
+                self._context.say(f"warning: the earlier backups of {claim} {gone}")
+                await self._context.record_event(claim, "Warning", "BackupsGone", f"The earlier backups {gone}")
             await repository.create()
             self._new_repositories.add(claim)
         return repository

@@ -18,7 +18,8 @@ import os
 import re
 import secrets
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -30,12 +31,18 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.volume_backup_settings import parse_password, read_password_file
 from knarr.cluster.volumes.storage import Storage, read_or_none
+from knarr.conventions.volume_backups import PASSWORD_SECRET_PREFIX
+from knarr.kits.objects import name_of
 
 PASSWORD_FILE: Final = "restic.password"
 NOTE_FILE: Final = "password.json"
 PASSWORD_FLAG: Final = "--volume-backup-password-file"
 NAMESPACE: Final = "kube-system"
-_SECRET_PREFIX: Final = "knarr-volume-password-"
+_LABEL: Final = "knarr.dev/volume-password"
+
+
+class PasswordUnknown(Refusal):
+    """The password is missing from its place, as opposed to a place that cannot be read."""
 
 
 class Note(NamedTuple):
@@ -47,7 +54,7 @@ class Note(NamedTuple):
 def read_note(storage: Storage) -> Note:
     with suppress(ValueError, TypeError, KeyError, OverflowError):
         saved = json.loads(read_or_none(storage, NOTE_FILE) or b"")
-        secret = saved["secret"] if re.fullmatch(f"{_SECRET_PREFIX}[0-9a-f]+", saved["secret"]) else ""
+        secret = saved["secret"] if _is_own(saved["secret"]) else ""
         return Note(int(saved["created"]), str(saved["cluster"]), secret)
     return Note()
 
@@ -57,27 +64,52 @@ def _write_note(storage: Storage, note: Note) -> None:
 
 
 def create_password(config: Config, storage: Storage) -> None:
-    if not read_note(storage).secret:  # It can move before the first backup.
+    """A new or emptied target gets the password that the owner has saved, if there is one, so the copy stays valid."""
+    if read_note(storage).secret:  # It can move before the first backup.
+        return
+    if not (secret := _newest_secret(config)):
         storage.create(PASSWORD_FILE, f"{secrets.token_urlsafe(32)}\n".encode())
-        _write_note(storage, Note(int(time.time()), identity.cluster_id(config)))
+    _write_note(storage, Note(int(time.time()), identity.cluster_id(config), secret))
+
+
+def _newest_secret(config: Config) -> str:
+    with translate_api_errors("cannot look for a saved password"):
+        listed = call(config, "GET", f"{SECRETS.path(NAMESPACE)}?labelSelector={_LABEL}", seconds=SECONDS_MAX)["items"]
+    saved = [(each["metadata"]["creationTimestamp"], name_of(each)) for each in listed if _is_own(name_of(each))]
+    return max(saved, default=("", ""))[1]
+
+
+def _is_own(secret: str) -> bool:
+    return bool(re.fullmatch(f"{PASSWORD_SECRET_PREFIX}[0-9a-f]+", secret))
 
 
 def read_password(config: Config, location: str, storage: Storage) -> tuple[str, str]:
     """The password, and where it is from."""
     if path := config.volume_backup_password_file:
-        return read_password_file(path), path
+        with _as_unknown():
+            return read_password_file(path), path
     source = f"{location.rstrip('/')}/{PASSWORD_FILE}"
     if (text := read_or_none(storage, PASSWORD_FILE)) is not None:
-        return parse_password(text, source), source
+        with _as_unknown():
+            return parse_password(text, source), source
     if not (name := read_note(storage).secret):
         hint = f"check that volume-backup-dir is the directory of the backups itself, or set {PASSWORD_FLAG}"
-        raise Refusal(f"the password of the backups is unknown, because there is no {source}", hint)
+        raise PasswordUnknown(f"the password of the backups is unknown, because there is no {source}", hint)
     source = f"the Secret {NAMESPACE}/{name}"
     with translate_api_errors(f"cannot read {source}"), suppress(NotFound):
         data = call(config, "GET", SECRETS.path(NAMESPACE, name), seconds=SECONDS_MAX).get("data") or {}
         return parse_password(base64.b64decode(data.get("password", "")), source), source
     hint = f"enter your copy with `knarr volume password --saved` on {config.node_name}, or set {PASSWORD_FLAG}"
-    raise Refusal(f"the password of the backups in {location} is unknown, because this cluster lacks {source}", hint)
+    message = f"the password of the backups in {location} is unknown, because this cluster lacks {source}"
+    raise PasswordUnknown(message, hint)
+
+
+@contextmanager
+def _as_unknown() -> Iterator[None]:
+    try:
+        yield
+    except Refusal as refusal:
+        raise PasswordUnknown(refusal.message, refusal.hint) from None
 
 
 def is_file_beside_backups(config: Config) -> bool:
@@ -89,13 +121,18 @@ def is_file_beside_backups(config: Config) -> bool:
 def move_to_secret(config: Config, storage: Storage, password: str) -> None:
     """The caller has checked the password. The file goes last, so an interruption loses nothing."""
     note = read_note(storage)
-    name = note.secret or _SECRET_PREFIX + secrets.token_hex(4)
-    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"password": password}}
+    name = note.secret or PASSWORD_SECRET_PREFIX + secrets.token_hex(4)
+    data = {"password": base64.b64encode(password.encode()).decode()}
+    metadata = {"name": name, "labels": {_LABEL: "true"}}
+    # Nothing but the next backup would notice an edit, so the API refuses it.
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data, "immutable": True}
     with translate_api_errors("cannot store the password"):
         try:
             call(config, "POST", SECRETS.path(NAMESPACE), secret, seconds=SECONDS_MAX)
         except AlreadyExists:
-            call(config, "PUT", SECRETS.path(NAMESPACE, name), secret, seconds=SECONDS_MAX)
+            if call(config, "GET", SECRETS.path(NAMESPACE, name), seconds=SECONDS_MAX).get("data") != data:
+                call(config, "DELETE", SECRETS.path(NAMESPACE, name), seconds=SECONDS_MAX)
+                call(config, "POST", SECRETS.path(NAMESPACE), secret, seconds=SECONDS_MAX)
     if not note.secret:
         _write_note(storage, note._replace(secret=name))
     if read_or_none(storage, PASSWORD_FILE) is not None:

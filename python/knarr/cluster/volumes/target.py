@@ -1,6 +1,7 @@
 """The target of the backups of volumes, which `volume-backup-dir` names.
 
     knarr.id            a random id. It tells the target from an empty mount point, and from another target
+    replaced.id         the id that this place had before it was emptied
     restic.password, password.json    see password.py
     NAMESPACE/CLAIM/    a repository of restic
 
@@ -25,6 +26,7 @@ from knarr.cluster.volumes.storage import Storage, open_storage, read_or_none
 from knarr.kits.system.paths import read_if_present
 
 ID_FILE: Final = "knarr.id"
+REPLACED_FILE: Final = "replaced.id"
 TURN_ON: Final = (
     "on a master, set volume-backup-dir to a directory or to s3://BUCKET/PREFIX, and restart that master;"
     " see docs/guides/volume-backups.md"
@@ -43,6 +45,10 @@ class Target:
         """The claims that may have a repository."""
         return _claims_in(self.storage)
 
+    def has_held(self, target_id: str) -> bool:
+        """Whether backups that were made in the target with this id were made in this place."""
+        return target_id == self.id or target_id.encode() == read_or_none(self.storage, REPLACED_FILE)
+
 
 def open_target(config: Config, create: bool) -> Target | None:
     """Open this master's target. Returns None if it has never been used, and is not to be created."""
@@ -51,7 +57,7 @@ def open_target(config: Config, create: bool) -> Target | None:
     storage = open_storage(config, location)
     storage.directories("")  # A missing bucket or a wrong key must not look like a missing file.
     found = read_or_none(storage, ID_FILE)
-    if found is None and not is_url(location) and _known_location(config) == location:
+    if found is None and not is_url(location) and known_id(config):
         marker = shlex.quote(f"{location}/{ID_FILE}")
         hint = f"mount it on {config.node_name}. If it is a new disk, create that directory and run `touch {marker}`"
         raise Refusal(f"the disk of {location} (volume-backup-dir) is not mounted, or was replaced", hint)
@@ -70,8 +76,10 @@ def open_target(config: Config, create: bool) -> Target | None:
     return Target(location, target_id, storage, password, source)
 
 
-def _known_location(config: Config) -> str:
-    return read_if_present(config.paths.volume_backup_target).decode(errors="replace").partition(" ")[2]
+def known_id(config: Config) -> str:
+    """The id that this master has last seen in its `volume-backup-dir`; "" if it has never opened that."""
+    target_id, _, location = read_if_present(config.paths.volume_backup_target).decode(errors="replace").partition(" ")
+    return target_id if location == config.volume_backup_dir else ""
 
 
 def _initialize(config: Config, location: str, storage: Storage, is_new: bool) -> bytes:
@@ -85,6 +93,8 @@ def _initialize(config: Config, location: str, storage: Storage, is_new: bool) -
         raise os_error_refusal(cause, location) from None
     if is_new and not config.volume_backup_password_file:
         create_password(config, storage)
+    if replaced := known_id(config):
+        storage.write(REPLACED_FILE, replaced.encode())
     storage.write(ID_FILE, f"{secrets.token_hex(8)}\n".encode())
     return storage.read(ID_FILE)
 

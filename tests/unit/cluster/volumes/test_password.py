@@ -1,39 +1,22 @@
 """Goal: the password leaves the backups only once its owner has a copy, and can always be given back.
 Method: a real target directory, and a dictionary in place of the API."""
 
-import base64
 import json
+import shutil
 import time
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
-from knarr.client.errors import AlreadyExists, NotFound
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.status import backup_risks
-from knarr.cluster.volumes import password, password_command
+from knarr.cluster.volumes import password, password_command, storage, target
 from knarr.cluster.volumes.password_command import confirm, show
 
+from tests.support.jumping_clock import on_jumping_clock
 from tests.unit.cluster.volumes.world import CLAIM
 
 LISTING = "/api/v1/namespaces/kube-system/configmaps/knarr-volume-backups"
-
-
-@pytest.fixture(autouse=True)
-def stored(monkeypatch):
-    objects = {}
-
-    def call(_config, method, path, body=None, **_):
-        if method == "POST" and (path := f"{path}/{body['metadata']['name']}") in objects:
-            raise AlreadyExists(409, "AlreadyExists", "")
-        if body:
-            objects[path] = {"data": {"password": base64.b64encode(body["stringData"]["password"].encode())}}
-        if path not in objects:
-            raise NotFound(404, "NotFound", "")
-        return objects[path]
-
-    monkeypatch.setattr(password, "call", call)
-    monkeypatch.setattr(password_command, "call", call)
-    return objects
 
 
 def faults(config):
@@ -97,3 +80,55 @@ def test_the_file_stays_while_somebody_needs_it(world, stored, reader):
     with pytest.raises(Refusal, match=reader):
         confirm(config, copy)
     assert is_in_target(world, copy)
+
+
+def unusable(config, volumes=()):
+    survey = SimpleNamespace(config=config, is_ready_master=True, volumes=SimpleNamespace(volumes=volumes))
+    return [(each.severity, each.reason) for each in backup_risks.unusable_backups(survey)]
+
+
+@pytest.mark.parametrize("place", ["Secret", "beside", "own file"])
+def test_a_password_that_is_gone_is_a_fault_at_once(world, stored, place):
+    config, file = world.config, world.root / "backups" / password.PASSWORD_FILE
+    if place == "own file":
+        (file := world.root / "password").write_text("the administrator's")
+        config = replace(config, volume_backup_password_file=str(file))
+    assert unusable(config) == []
+    copy = show(config)
+    if place == "Secret":
+        confirm(config, copy)
+    assert unusable(config) == []
+    stored.clear()
+    file.unlink(missing_ok=True)
+    assert unusable(config) == [("error", "BackupPasswordUnknown")]
+
+
+def test_the_secret_cannot_be_edited_and_a_wrong_one_is_replaced(world, stored):
+    confirm(world.config, copy := show(world.config))
+    (world.root / "backups" / CLAIM).mkdir(parents=True)
+    (world.root / "backups" / CLAIM / "config").touch()
+    (secret,) = stored.values()
+    assert secret["immutable"]
+    secret["data"] = {"password": "b3RoZXI="}
+    confirm(world.config, copy)
+    assert show(world.config) == copy
+
+
+@on_jumping_clock
+async def test_an_emptied_bucket_is_reported_and_keeps_the_saved_password(world, monkeypatch):
+    bucket = world.root / "backups"
+    bucket.mkdir()
+    for module in (storage, target, password_command):
+        monkeypatch.setattr(module, "open_storage", lambda *_: storage.DirectoryStorage(bucket, world.root))
+    for module in (target, backup_risks):
+        monkeypatch.setattr(module, "is_url", lambda _: True)
+    world.add_claim()
+    password.move_to_secret(world.config, target.open_target(world.config, True).storage, copy := show(world.config))
+    await world.back_up()
+    assert unusable(world.config, [world.volume()]) == []
+    shutil.rmtree(bucket)
+    bucket.mkdir()
+    assert unusable(world.config, [world.volume()]) == [("error", "BackupsGone")] and unusable(world.config) == []
+    assert (await world.back_up()).messages[0].startswith(f"warning: the earlier backups of {CLAIM} are gone")
+    assert len((await world.back_up()).messages) == 1 and world.events.count(("Warning", "BackupsGone")) == 1
+    assert (show(world.config), faults(world.config), unusable(world.config, [world.volume()])) == (copy, [], [])
