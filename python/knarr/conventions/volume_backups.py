@@ -28,6 +28,7 @@ EXCLUDED: Final = "excluded"
 PROVISIONED_BY: Final = ("pv.kubernetes.io/provisioned-by", "knarr.dev/local-path")
 OVERDUE_SECONDS: Final = 3600
 DAMAGED: Final = "RepositoryDamaged"  # the reason of a result whose repository has lost data
+NODE_ABSENT: Final = "NodeAbsent"  # the reason of a result whose node was not ready, or had left
 
 Consistency = Literal["unchanged", "frozen", "hook", "live"]
 """How a backup was made: nothing changed while it was read, its pods were frozen, or a hook ran first. `live` means
@@ -46,7 +47,7 @@ class BackupResult:
     failed: str = ""
     error: str = ""
     hint: str = ""
-    reason: str = ""  # DAMAGED, or "" for any other error
+    reason: str = ""  # DAMAGED, NODE_ABSENT, or "" for any other error
     as_of: str = ""  # It has every write before this instant, such as that of its freeze, by the node's clock.
     frozen: str = ""  # for how many seconds its pods were frozen
     checked: str = ""  # when a scheduled backup last checked and thinned its repository

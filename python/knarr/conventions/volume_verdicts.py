@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple
 
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
-from knarr.conventions.volume_backups import host_of, is_local_path
+from knarr.conventions.volume_backups import BackupResult, host_of, is_local_path
 from knarr.conventions.volume_directories import DirectoryReport, directory_reports, left_behind
 from knarr.conventions.volume_reports import listed_volumes, unconfirmed_volumes
 from knarr.conventions.volume_tasks import TaskSummary, failed_restores, unresolved_restores
@@ -149,7 +149,10 @@ def _node_missing(claim: ObjectRef, volume: Object, facts: VolumeFacts) -> Findi
     nodes = format_names(missing)
     text = f"the data of PersistentVolume {name_of(volume)} is on node {nodes}, which is not in the cluster"
     hint = "join that host again under the same name"
-    if is_local_path(volume):
+    if is_local_path(volume) and not BackupResult.of(volume).time:
+        hint += ". No backup of it is recorded; if `knarr volume list --backups` shows one all the same, run"
+        hint += f" {_removal_command(host_of(volume))} on a master"
+    elif is_local_path(volume):
         hint += f", or restore its volumes from their backups: run {_removal_command(host_of(volume))} on a master"
     hint += ". Only if the data is lost for good, create the claim again, which is then empty"
     evidence = [f"no pod that uses the claim {_full_name(claim)} can be scheduled"]

@@ -69,6 +69,8 @@ def remove_and_restore(config: Config, removal: Removal, say: Say, confirm: Call
     require_master(config)
     try:
         asyncio.run(run())
+    except KeyboardInterrupt:
+        raise Refusal("interrupted, so claims may not be restored yet", _AGAIN) from None
     except ResticError as error:
         raise Refusal(str(error), error.hint) from None
     except ApiError as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -15,14 +16,17 @@ from knarr.cluster.status import host_faults
 from knarr.cluster.status.survey import Survey
 from knarr.conventions.faults import Finding
 from knarr.conventions.node_faults import BEYOND_SHARE, disk_facts
+from knarr.conventions.volume_verdicts import NODE_MISSING, NODE_NOT_READY
 from knarr.diagnosis.report import Diagnosis
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.objects import condition
 from knarr.kits.text.timestamps import format_time
+from knarr.kits.text.wording import format_names
 
 if TYPE_CHECKING:
     from knarr.cluster.status.document import Node, OptionalKeys, Problem, Status, StatusWithVerdict
 
+_STRANDED: Final = (NODE_MISSING.code, NODE_NOT_READY.code)
 _PRESSURES: Final = ("DiskPressure", "MemoryPressure", "PIDPressure")
 
 
@@ -80,13 +84,22 @@ def with_verdict(report: Status, verdict: Diagnosis) -> StatusWithVerdict:
 
 def problem(verdict: Diagnosis) -> Refusal | None:
     """The error of `knarr status`, with a line for each fault, the most basic first. Warnings do not fail it."""
-    errors = [(_with_evidence(each), each.hint) for each in verdict.findings if each.severity != "warning"]
+    groups: dict[object, list[Finding]] = {}
+    for index, each in enumerate(verdict.findings):
+        if each.severity != "warning":  # The volumes of one absent node have the same cure, and get one line.
+            groups.setdefault((each.reason, each.hint) if each.reason in _STRANDED else index, []).append(each)
+    errors = [(_describe_group(group), group[0].hint) for group in groups.values()]
     if not errors:
         errors = [(f"could not check {each}", "try again") for each in verdict.unchecked]
     if not errors:
         return None
     messages, hints = zip(*errors, strict=True)
     return Refusal("\n".join(messages), "\n".join(hints))
+
+
+def _describe_group(findings: Sequence[Finding]) -> str:
+    others = [each.fields["claim"] for each in findings[1:]]
+    return _with_evidence(findings[0]) + (f" (and so for {format_names(others)})" if others else "")
 
 
 def _with_evidence(finding: Finding) -> str:

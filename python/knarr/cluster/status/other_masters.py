@@ -33,7 +33,8 @@ def faults(survey: Survey) -> Iterator[Finding]:
         except NotFound:
             survey.unchecked.append(printable(f"master {name}, which has an earlier release; run `knarr status` there"))
         except (ApiError, Refusal, ValueError) as error:
-            if absences := list(master_status.faults([master_status.probe(survey.config, others[name])])):
+            probed = master_status.probe(survey.config, others[name])
+            if absences := list(master_status.faults([probed], survey.volumes.has_volumes)):
                 yield from absences  # It has stopped since the survey's probe.
             else:
                 survey.record_unchecked(f"master {name}", error)

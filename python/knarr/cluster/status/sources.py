@@ -150,7 +150,9 @@ SOURCES: Final = (
         checks=lambda _: {"node": check_running_node},
         covered_by=(_objects,),
     ),
-    Source("the other masters", _CLUSTER, lambda survey: master_status.faults(survey.masters)),
+    Source(
+        "the other masters", _CLUSTER, lambda survey: master_status.faults(survey.masters, survey.volumes.has_volumes)
+    ),
     Source("the other masters", _HOST, lambda survey: master_status.silent_members(survey.group)),
     Source("the number of masters", Scope.ALL, _too_few_masters),
     Source("the virtual addresses", _CLUSTER, lambda survey: address_status.faults(survey.virtual_addresses)),

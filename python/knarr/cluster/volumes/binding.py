@@ -8,7 +8,7 @@ from dataclasses import asdict, replace
 from typing import Any, Final
 
 from knarr.agent.local_volumes import Record
-from knarr.client.errors import AlreadyExists, Conflict, NotFound
+from knarr.client.errors import AlreadyExists, Conflict, Forbidden, NotFound
 from knarr.client.protocol import Client, Object, Preconditions
 from knarr.client.resources import NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.cluster.refusal import Refusal
@@ -49,13 +49,21 @@ async def ensure_claim(client: Client, claim: str, source: Source, volume_name: 
                 if await objects.find(client, NAMESPACES, namespace) is None:
                     await client.create(NAMESPACES, _object("Namespace", {"name": namespace}))
                 body = _object("PersistentVolumeClaim", {"name": name}, _claim_spec(source, volume_name))
-                return await client.create(PERSISTENT_VOLUME_CLAIMS, body, namespace)
+                return await _create_claim(client, body, namespace)
             await require_restorable(client, existing)
             if existing["spec"].get("volumeName"):
                 return existing
             unchanged = {"resourceVersion": existing["metadata"]["resourceVersion"]}
             patch = {"metadata": unchanged, "spec": {"volumeName": volume_name}}
             return await client.patch(PERSISTENT_VOLUME_CLAIMS, name, patch, namespace)
+
+
+async def _create_claim(client: Client, body: Object, namespace: str) -> Object:
+    try:
+        return await client.create(PERSISTENT_VOLUME_CLAIMS, body, namespace)
+    except Forbidden as error:
+        hint = f"change that quota or policy of the namespace {namespace}, or use another one with --as NAMESPACE/NAME"
+        raise Refusal(f"the claim cannot be created: {error.message}", hint) from None
 
 
 def _claim_spec(source: Source, volume_name: str) -> Object:

@@ -18,6 +18,7 @@ from knarr.cluster.volumes.tasks import Request, Task
 POLL_SECONDS: Final = 0.2
 LOG_SECONDS: Final = 5.0  # Without a terminal, progress gets a line this often.
 UNTAKEN_SECONDS: Final = 10.0
+OVERDUE_SECONDS: Final = 45.0  # A busy master needs less to start a task's process.
 
 
 class _Progress:
@@ -71,8 +72,10 @@ async def follow(client: Client, task: Task) -> Task:
             await asyncio.sleep(POLL_SECONDS)
             try:
                 task = Task.parse(await client.get(CONFIG_MAPS, task.name, tasks.NAMESPACE)) or task
-                is_untaken = task.state.phase == "waiting" and time.monotonic() - began > UNTAKEN_SECONDS
-                progress.show(await _why_waiting(client, task) if is_untaken else task.state.progress)
+                waited = time.monotonic() - began
+                is_untaken = task.state.phase == "waiting" and waited > UNTAKEN_SECONDS
+                text = await _why_waiting(client, task, waited) if is_untaken else task.state.progress
+                progress.show(_naming_claim(task.request, text))
             except NotFound:
                 raise Refusal(
                     f"the outcome of the {task.request} is no longer known", "see `knarr volume list`"
@@ -88,6 +91,12 @@ async def follow(client: Client, task: Task) -> Task:
         progress.show("")
 
 
+def _naming_claim(request: Request, text: str) -> str:
+    """The restores of a lost host run side by side."""
+    is_one_of_many = request.options.get("lost_host") and text and not text.startswith(request.claims[0])
+    return f"{request.claims[0]}: {text}" if is_one_of_many else text
+
+
 def _advice_after_interrupt(request: Request) -> str:
     cancel = f", and `knarr volume cancel {request.claims[0]}` ends it" if request.claims else ""
     if request.operation != "restore":
@@ -98,10 +107,12 @@ def _advice_after_interrupt(request: Request) -> str:
     )
 
 
-async def _why_waiting(client: Client, task: Task) -> str:
+async def _why_waiting(client: Client, task: Task, seconds: float) -> str:
     for other in await tasks.list_tasks(client):
         if other.state.phase == "running" and set(other.request.claims) & set(task.request.claims):
             return f"waiting for the {other.request}: {other.state.progress}"
+    if seconds < OVERDUE_SECONDS:
+        return "waiting to begin"
     return "waiting for a master to begin; `knarr status` shows whether they work, and their versions"
 
 

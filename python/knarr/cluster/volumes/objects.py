@@ -11,8 +11,8 @@ from knarr.client.protocol import Client, Object, Resource
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.pod_claims import claim_names
+from knarr.conventions.volume_backups import BackupResult, is_local_path
 from knarr.conventions.volume_backups import host_of as host_of
-from knarr.conventions.volume_backups import is_local_path
 from knarr.kits.objects import annotations_of, has_ended, is_ready, name_of
 from knarr.kits.text.wording import command
 
@@ -20,6 +20,10 @@ HOSTNAME: Final = "kubernetes.io/hostname"
 CREATED: Final = "knarr.dev/directory-created"
 BACKUP: Final = "knarr.dev/backup"
 LOST_HOST: Final = "knarr.dev/lost-host"  # on a volume whose host was removed; see hosts/lost_host.py
+
+
+class NodeAbsent(Refusal):
+    """A volume's node is not ready, or has left."""
 
 
 def split_claim(claim: str) -> tuple[str, str]:
@@ -107,8 +111,9 @@ def lost_node_error(volume: Object, node: Object | None, claim: str) -> Refusal:
     state, cure = ("is not ready", "start it") if node else ("has left the cluster", "let it join again under its name")
     remove = command("knarr host remove {} --restore", name_of(node) if node else host_of(volume))
     alone = f"knarr volume restore {claim} --node NAME --stop-pods"
-    hint = f"{cure}. If it is lost for good, run `{remove}` on a master, or for this claim alone `{alone}`"
-    return Refusal(f"node {host_of(volume)}, which has the volume of {claim}, {state}", hint)
+    condition = "" if BackupResult.of(volume).time else " and the claim has a backup (none is recorded)"
+    hint = f"{cure}. If it is lost for good{condition}, run `{remove}` on a master, or for this claim alone `{alone}`"
+    return NodeAbsent(f"node {host_of(volume)}, which has the volume of {claim}, {state}", hint)
 
 
 async def require_ready_node(client: Client, name: str) -> Object:

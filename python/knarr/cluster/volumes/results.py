@@ -12,7 +12,8 @@ from knarr.client.errors import NotFound
 from knarr.client.protocol import Client
 from knarr.client.resources import PERSISTENT_VOLUMES
 from knarr.cluster.refusal import Refusal
-from knarr.conventions.volume_backups import DAMAGED, RESULT_ANNOTATION, BackupResult
+from knarr.cluster.volumes.objects import NodeAbsent
+from knarr.conventions.volume_backups import DAMAGED, NODE_ABSENT, RESULT_ANNOTATION, BackupResult
 from knarr.kits.text.timestamps import format_time
 
 LOOKUP_ANNOTATION: Final = "knarr.dev/backup-lookup"  # see backup_lookup.py
@@ -25,7 +26,7 @@ class RepositoryDamaged(Refusal):
 async def record_result(client: Client, volume: str, result: BackupResult, failure: Refusal | None = None) -> None:
     """A volume that is gone is skipped. Raises ApiError."""
     if failure is not None:
-        reason = DAMAGED if isinstance(failure, RepositoryDamaged) else ""
+        reason = {RepositoryDamaged: DAMAGED, NodeAbsent: NODE_ABSENT}.get(type(failure), "")
         result = replace(
             result, failed=format_time(time.time()), error=failure.message, hint=failure.hint, reason=reason
         )

@@ -32,11 +32,12 @@ from knarr.conventions.volume_backups import (
     EVERY_ANNOTATION,
     INTERVAL_ANNOTATION,
     INTERVAL_NOT_MET,
+    NODE_ABSENT,
     RESULT_ANNOTATION,
     BackupResult,
     is_local_path,
 )
-from knarr.kits.objects import annotations_of, name_of
+from knarr.kits.objects import annotations_of, is_ready, name_of
 from knarr.kits.restic import remove_other_caches
 from knarr.kits.system.paths import read_if_present, short_id
 
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
 
 PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that each of its rounds checks
 PRESENCE_WAIT_SECONDS: Final = 1.0
+RETURN_SECONDS: Final = 10.0  # how often it looks whether an absent node is back
 NOTICE_SECONDS: Final = 1800.0  # An Event lasts an hour, and a tenant can read nothing else about a volume.
 
 
@@ -80,8 +82,13 @@ class Scheduler:
         if self._schedule is None:
             return None, math.inf
         starts = {claim: schedule.start_time(volume, self._after, now) for claim, volume in volumes.items()}
-        due = schedule.by_turn(starts, self._turns, now)
         hosts = {claim: objects.host_of(volume) for claim, volume in volumes.items()}
+        retried = (claim for claim, start in starts.items() if now < start < math.inf)
+        stranded = [claim for claim in retried if BackupResult.of(volumes[claim]).reason == NODE_ABSENT]
+        returned = await self._ready_hosts({hosts[claim] for claim in stranded})
+        for claim in stranded:
+            starts[claim] = now if hosts[claim] in returned else min(starts[claim], now + RETURN_SECONDS)
+        due = schedule.by_turn(starts, self._turns, now)
         if not (free := schedule.select_startable(due, hosts, known, now)):
             return None, schedule.SETTLE_SECONDS if due else min(starts.values(), default=math.inf) - now
         candidates = {claim for claim, start in starts.items() if start < math.inf}
@@ -90,6 +97,10 @@ class Scheduler:
         self._turns = {namespace: turn for namespace, turn in self._turns.items() if namespace in namespaces}
         self._turns[objects.split_claim(free[0])[0]] = max(self._turns.values(), default=0) + 1
         return await tasks.create_task(self._client, Request("backup", group, {"scheduled": True})), 0.0
+
+    async def _ready_hosts(self, hosts: set[str]) -> set[str]:
+        nodes = {host: await objects.node_with_host_name(self._client, host) for host in hosts}
+        return {host for host, node in nodes.items() if node is not None and is_ready(node)}
 
     async def remove_stale_caches(self) -> None:
         """Remove this master's caches of the repositories of deleted claims."""

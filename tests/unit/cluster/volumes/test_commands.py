@@ -139,7 +139,8 @@ async def test_a_follower_says_what_it_waits_for(world, capsys):
     with pytest.raises(Refusal, match="the outcome of the move of shop/data is no longer known"):
         async with running(follow.follow(world.api, task)):
             assert await shown(9) == []
-            assert await shown(7) == [
+            assert await shown(7) == ["waiting to begin"]
+            assert await shown(35) == [
                 "waiting for a master to begin; `knarr status` shows whether they work, and their versions"
             ]
             set_state(world, backup, "running", "reading")
@@ -373,3 +374,12 @@ async def test_the_readable_backups_are_listed_beside_a_damaged_repository(world
     monkeypatch.setattr(short_tasks, "LISTED_BACKUPS_MAX", 0)
     with pytest.raises(Refusal, match="too many to list at once"):
         await claims_of(CLAIM, "")
+
+
+@on_jumping_clock
+async def test_the_progress_of_a_lost_hosts_restore_names_its_claim(world, capsys):
+    task = await tasks.create_task(world.api, Request("restore", [CLAIM], {"lost_host": "a"}))
+    set_state(world, task, "running", "looking for its data")
+    async with running(follow.follow(world.api, task)):
+        await asyncio.sleep(6)
+        assert capsys.readouterr().err == f"{CLAIM}: looking for its data\n"

@@ -6,17 +6,21 @@ import asyncio
 import shutil
 import time
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+from knarr.client.errors import Forbidden
 from knarr.client.resources import LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PODS
 from knarr.cluster.config import load
-from knarr.cluster.hosts import backup_takeover, lost_host, membership
+from knarr.cluster.hosts import backup_takeover, host_restore, lost_host, membership
 from knarr.cluster.hosts.host_restore import HostRestore, Removal
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import master_status
+from knarr.cluster.status import host_status
+from knarr.cluster.status.sources import SOURCES
 from knarr.cluster.status.volume_survey import VolumeSurvey
 from knarr.cluster.supervision import host_watch
-from knarr.cluster.volumes import masters, objects, runner, service
+from knarr.cluster.volumes import binding, masters, objects, runner, service
+from knarr.conventions.volume_verdicts import VolumeFacts, claim_ref, judge_claim
 from knarr.kits.system.programs import Ended
 from knarr.kits.text.timestamps import format_micro_time
 
@@ -384,8 +388,47 @@ def test_the_supervisor_keeps_the_taken_backups_when_the_address_changes(world):
 
 def test_the_hint_for_a_master_that_is_down_restores_only_if_it_has_volumes(world):
     world.add_claim()
-    survey = VolumeSurvey(world.config)
-    vars(survey).update(volumes=[world.volume()], nodes=world.api.all(NODES))
+    volumes = VolumeSurvey(world.config)
+    vars(volumes).update(volumes=[world.volume()], nodes=world.api.all(NODES))
     down = [{"name": name, "address": "", "problem": "no response"} for name in "ab"]
-    first, second = master_status.faults(down, survey.has_volumes)
+    source = next(each for each in SOURCES if each.subject == "the other masters")
+    first, second = source.find(SimpleNamespace(masters=down, volumes=volumes))
     assert "`knarr host remove a --restore`" in first.hint and "`knarr host remove b`" in second.hint
+
+
+@on_jumping_clock
+async def test_status_has_one_error_for_the_claims_with_the_same_cure(world, new_scene):
+    def errors():
+        facts = VolumeFacts(world.api.all(NODES), [])
+        verdicts = (judge_claim(claim_ref(each), world.volume(each), facts, 0) for each in (CLAIM, LOGS, OTHER))
+        return host_status.problem(SimpleNamespace(findings=[each.findings[0] for each in verdicts])).split()
+
+    await new_scene().lose()
+    world.add_claim(OTHER)
+    world.set_ready("a", False)
+    (error,) = errors()
+    assert all(each in error.message for each in (CLAIM, LOGS, OTHER))
+    world.api.remove(NODES, "a")
+    saved, unsaved = errors()
+    assert LOGS in saved.message and "restore its volumes from their backups" in saved.hint
+    assert OTHER in unsaved.message and "No backup of it is recorded" in unsaved.hint
+
+
+def test_an_interrupted_command_says_that_it_must_run_again(world, monkeypatch):
+    def interrupt(_config):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(host_restore, "admin_connection", interrupt)
+    with pytest.raises(Refusal, match="interrupted") as raised:
+        host_restore.remove_and_restore(world.config, Removal("a"), print, print)
+    assert raised.value.hint == "run the same command again, which continues"
+
+
+@on_jumping_clock
+async def test_a_claim_that_exceeds_a_quota_gets_a_hint_that_can_help(world):
+    world.add_claim()
+    details = dict.fromkeys(("access_modes", "size", "storage_class"), "")
+    world.api.errors["create persistentvolumeclaims"] = [Forbidden(403, "Forbidden", "exceeded quota")]
+    with pytest.raises(Refusal, match="exceeded quota") as raised:
+        await binding.ensure_claim(world.api, OTHER, SimpleNamespace(details=details, used=0), "pvc-1")
+    assert "quota" in raised.value.hint and "--as NAMESPACE/NAME" in raised.value.hint

@@ -294,3 +294,17 @@ def test_scheduled_backups_take_turns_by_node(monkeypatch):
     assert startable(task("a/1", phase="done", ended=90)) == list(hosts)
     monkeypatch.setattr(schedule, "BACKUPS_MAX", 1)
     assert startable(task("a/1")) == []
+
+
+@on_jumping_clock
+async def test_a_backup_that_lacked_its_node_is_repeated_when_that_is_back(world, runners):
+    world.add_claim()
+    world.set_ready("a", False)
+    await world.back_up()
+    assert "is not ready" in world.result().error
+    async with serving(world):
+        await asyncio.sleep(65)
+        assert runners.started == []
+        world.set_ready("a", True)
+        await asyncio.sleep(20)
+        assert (len(runners.started), world.result().error, len(world.snapshots())) == (1, "", 1)
