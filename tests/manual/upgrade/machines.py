@@ -37,13 +37,13 @@ class Machine:
     def raft_address(self) -> str:
         return f"{self.address}:{RAFT_PORT}"
 
-    def attempt(self, *arguments: str | Path) -> Done:
+    def attempt(self, *arguments: str | Path, stdin: str | None = None) -> Done:
         enter = ("nsenter", f"--net=/run/netns/{self.namespace}")
-        return run(*enter, self.program, *arguments, "--data-dir", self.data_dir, timeout=WAIT_SECONDS)
+        return run(*enter, self.program, *arguments, "--data-dir", self.data_dir, stdin=stdin, timeout=WAIT_SECONDS)
 
-    def knarr(self, *arguments: str | Path) -> str:
+    def knarr(self, *arguments: str | Path, stdin: str | None = None) -> str:
         """The output of a command that must succeed."""
-        done = self.attempt(*arguments)
+        done = self.attempt(*arguments, stdin=stdin)
         assert done.code == 0, f"{self.name}: knarr {' '.join(map(str, arguments))}: {done.err}"
         return done.out
 

@@ -14,6 +14,7 @@ from tests.support.local_volumes import stateful_set
 
 Step = Callable[[str], None]
 HISTORY_SECONDS = 120  # for a master to copy what it has missed
+CLAIM = "shop/data-db-0"
 
 
 def apply_flags(master: Machine, mode: str) -> None:
@@ -102,7 +103,7 @@ def start_cluster(masters: list[Machine], nodes: list[Machine], images: Path, ba
         machine.wait_until_healthy()
     first.knarr("image", "load", images)
     start_database(first, "shop", "backed up by the old release")
-    first.knarr("volume", "backup", "shop/data-db-0")
+    first.knarr("volume", "backup", CLAIM)
     apply_flags(first, "before the upgrade")
 
 
@@ -111,12 +112,18 @@ def use_new_release(masters: list[Machine], snapshot: Path) -> str:
     first, last = masters[0], masters[-1]
     assert "nothing is held back" in last.knarr("upgrade", "finish")
     first.stop()
-    first.start(KNARR, "--notify-command=/bin/true")  # The old release does not know this setting.
+    (manifests := snapshot.with_name("manifests")).mkdir(0o755)
+    (manifests / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: from-a-file}}")
+    unknown_to_old = ("--notify-command=/bin/true", "--volume-backup-interval-min=60m")
+    first.start(KNARR, f"--manifests-dir={manifests}", *unknown_to_old)
+    first.knarr("volume", "password", "--saved", stdin=first.knarr("volume", "password"))
+    first.client("annotate", "-n", "shop", "pvc/data-db-0", "knarr.dev/backup-every=60m")
+    eventually(lambda: "every 60m" in first.client("why", "-n", "shop", "pvc/data-db-0"), WAIT_SECONDS, 1)
 
-    first.knarr("volume", "restore", "shop/data-db-0", "--stop-pods")
+    first.knarr("volume", "restore", CLAIM, "--stop-pods")
     assert read_rows(first, "shop") == "backed up by the old release"
     write_rows(first, "shop", "backed up by the new release")
-    first.knarr("volume", "backup", "shop/data-db-0")
+    first.knarr("volume", "backup", CLAIM)
     write_rows(first, "shop", "written by the new release")
 
     for namespace in ("wiki", "blog"):
@@ -133,6 +140,17 @@ def use_new_release(masters: list[Machine], snapshot: Path) -> str:
     return deletion_of(last, "blog")
 
 
+def give_password(master: Machine, password: Path) -> None:
+    """The old release says that it lacks a saved password, and how to give it. It deletes no backup meanwhile."""
+    hint = "--volume-backup-password-file"
+    assert hint in master.attempt("volume", "backup", CLAIM).err
+    status = master.attempt("status")
+    assert status.code == 1 and hint in status.err, status
+    master.stop()
+    master.knarr("up", "--detach", f"{hint}={password}")
+    assert len(json.loads(master.knarr("volume", "list", "--backups", CLAIM, "-o", "json"))) == 2
+
+
 def use_old_release(masters: list[Machine], snapshot: Path, deletion: str) -> None:
     """The old release works with what the new one has left."""
     first, last = masters[0], masters[-1]
@@ -146,9 +164,9 @@ def use_old_release(masters: list[Machine], snapshot: Path, deletion: str) -> No
 
     first.client("undo", deletion, "--yes")
     assert read_rows(first, "blog") == "the rows of blog"
-    first.knarr("volume", "restore", "shop/data-db-0", "--stop-pods")
+    first.knarr("volume", "restore", CLAIM, "--stop-pods")
     assert read_rows(first, "shop") == "backed up by the new release"
-    first.knarr("volume", "backup", "shop/data-db-0")
+    first.knarr("volume", "backup", CLAIM)
 
     for file in (snapshot, *(first.data_dir / "backups").glob("knarr*")):
         first.knarr("snapshot", "verify", file)
@@ -182,6 +200,7 @@ def go_there_and_back(masters: list[Machine], nodes: list[Machine], images: Path
         switch_all(machines, KNARR, writers, step)
     step("using the new release")
     deletion = use_new_release(masters, snapshot)
+    (password := directory / "password").write_text(first.knarr("volume", "password"))
     check_history(masters, writers, before)
     before = edits(first)
 
@@ -191,6 +210,7 @@ def go_there_and_back(masters: list[Machine], nodes: list[Machine], images: Path
     writers.check()
     check_history(masters, writers, before)
     step("the old release undoes, and restores from the bin and the backups")
+    give_password(first, password)
     use_old_release(masters, snapshot, deletion)
     before = edits(first)
 
