@@ -98,7 +98,8 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     site = ports.read_site(service, declared)
     open_ports = [*published, *([site.port] if site else [])]
     names = ports.port_names(published, site)
-    restarts = read_restarts(service, awaited, serves=bool(declared or site or (health and health.is_stated)))
+    serves = bool(declared or site or (health and health.is_stated))
+    restarts = read_restarts(service, awaited, serves=serves, is_public=bool(open_ports))
     if health and not health.is_stated and restarts.is_job and not restarts.serves and HEALTHY not in awaited:
         health = None  # A task may share its image with a server.
     is_exclusive = mounts.has_writable_data or has_host_network or any(port.address for port in published)

@@ -28,8 +28,9 @@ class Restarts(NamedTuple):
         return {"restartPolicy": "OnFailure" if self.retries_max is None else "Never"} if self.is_job else {}
 
 
-def read_restarts(service: Service, awaited: set[str], serves: bool) -> Restarts:
-    """awaited: the conditions for which other services wait. serves: whether it has ports or a health check."""
+def read_restarts(service: Service, awaited: set[str], serves: bool, is_public: bool) -> Restarts:
+    """awaited: the conditions for which other services wait. serves: whether it has ports or a health check.
+    is_public: whether it has a published port or a host name."""
     keys = service.keys
     policy, _, count = str(keys.get("restart", "")).partition(":")
     section = keys.section("deploy").section("restart_policy")
@@ -45,7 +46,9 @@ def read_restarts(service: Service, awaited: set[str], serves: bool) -> Restarts
     is_server = COMPLETED not in awaited and (serves or HEALTHY in awaited)
     if policy == "no" or (not policy and COMPLETED in awaited):
         return Restarts(is_job=True, is_stated=True, retries_max=0, serves=is_server)
-    if policy == "on-failure" and (int(count or 0) or not serves):
+    if policy == "on-failure" and int(count or 0) and is_public and is_server:  # A Job must stop before its successor.
+        keys.warn("restart", "a service with a public address is restarted without a limit, as with `always`")
+    elif policy == "on-failure" and (int(count or 0) or not serves):
         return Restarts(is_job=True, is_stated=True, retries_max=int(count or 0) or None, serves=is_server)
     if COMPLETED in awaited:
         if policy != "on-failure":

@@ -32,7 +32,7 @@ from knarr.planning.errors import CommandStuck
 from knarr.planning.report import PlanReport
 from knarr.planning.writes import Write
 from knarr.releasing.change import Change, Options, Switch
-from knarr.releasing.errors import Fault
+from knarr.releasing.errors import Fault, ReleaseUnverified
 from knarr.releasing.preparing import located
 from knarr.releasing.problems import Clock
 from knarr.releasing.transaction import check, release
@@ -56,7 +56,7 @@ def release_project(stored: Stored, prepared: Prepared, request: Request, output
         if prepared.images:
             prepared.images.read_cluster()
     change = Up(stored, prepared, request, output)
-    release(stored.client, change, options)
+    change.doubt = release(stored.client, change, options).doubt()
     return change
 
 
@@ -64,6 +64,8 @@ class Up(Change):
     keeps_first_release = True
     has_images = True
     shows_progress = True
+    #: Set after a release whose outcome could not be seen in full.
+    doubt: ReleaseUnverified | None = None
 
     def __init__(self, stored: Stored, prepared: Prepared, request: Request, output: Output) -> None:
         self.command = " ".join(["compose up", *request.services])

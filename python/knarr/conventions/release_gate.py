@@ -18,6 +18,7 @@ import re
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import Any, Final, NamedTuple, TypeVar
+from urllib.parse import urljoin, urlsplit
 
 from knarr.kits.objects import Object, condition
 
@@ -27,6 +28,9 @@ ANSWERING: Final = "knarr.dev/Answering"
 CHECKS_MAX: Final = 16
 LISTENERS_MAX: Final = 5
 DRAIN_SECONDS_MAX: Final = 30  # The pod's grace period begins afterwards.
+#: Stands for a redirect to the very URL that was asked for. HTTP does not use this number.
+LOOP_STATUS: Final = 490
+REDIRECTS: Final = (301, 302, 303, 307, 308)
 _TEXT_MAX: Final = 16 << 10  # characters
 _HOST: Final = re.compile(r"[\w.:\[\]-]{0,260}", re.ASCII)
 _PATH: Final = re.compile(r"(/[!-~]{0,255})?")
@@ -92,7 +96,7 @@ class Hold(NamedTuple):
             case HoldReason.NO_RESPONSE:
                 return f"{request} gets no response: {self.detail}"
             case HoldReason.BAD_STATUS:
-                return f"{request} gets the status {self.status}"
+                return f"{request} gets {describe_status(self.status)}"
 
     @property
     def message(self) -> str:
@@ -105,7 +109,27 @@ _Record = TypeVar("_Record", Check, Hold)
 
 def is_bad_status(status: int, status_max: int) -> bool:
     """A login or a rate limit may be just what a release adds. 400 is Django's answer to an unknown host."""
-    return status > status_max and (status >= 500 or status in (400, 404, 410, 421))
+    return status > status_max and (status >= 500 or status in (400, 404, 410, 421, LOOP_STATUS))
+
+
+def status_of(check: Check, status: int, location: str) -> int:
+    """The status of the response to a check, or LOOP_STATUS. location: its header of that name."""
+    asked = f"{'https' if check.is_tls or check.is_behind_tls else 'http'}://{check.host or 'localhost'}{check.path}"
+    try:
+        is_loop = status in REDIRECTS and location and _place(urljoin(asked, location)) == _place(asked)
+    except ValueError:
+        return status
+    return LOOP_STATUS if is_loop else status
+
+
+def _place(url: str) -> tuple[object, ...]:
+    parts = urlsplit(url)
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    return parts.scheme, parts.hostname, port, parts.path or "/", parts.query
+
+
+def describe_status(status: int) -> str:
+    return "a redirect to itself" if status == LOOP_STATUS else f"the status {status}"
 
 
 def template_digest(template: Mapping[str, Any] | None) -> str:

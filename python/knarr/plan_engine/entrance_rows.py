@@ -143,15 +143,30 @@ class Comparison:
             return
         servers = {client_of(each.replicas) for each in new.way.targets}
         lost = self._before.table.clients(old) - self._now.table.clients(new) - servers - {OUTSIDE}
-        by_cause: defaultdict[tuple[Ref, str], set[Client]] = defaultdict(set)
+        own = {each.namespace for each in servers}
+        is_unpublished = bool(lost) and self._is_unpublished(old)
+        by_cause: defaultdict[tuple[Ref, str, str], set[Client]] = defaultdict(set)
         for client in (each for each in lost if each.namespace not in _SYSTEM_NAMESPACES):
             if end := self._now.table.policies.refusal(client, new.way.targets):
-                by_cause[_policy_of(end), describe(end)].add(client)
-        for (policy, cause), clients in by_cause.items():
+                code = "Removed" if is_unpublished and client.namespace not in own else ""
+                by_cause[_policy_of(end), describe(end), code].add(client)
+        for (policy, cause, code), clients in by_cause.items():
             if _address_blocks(self._now.state.routing.get(policy)):
                 yield Failure(DOUBTED, policy, "it lets addresses pass, and those of pods are not known")
             else:
-                yield Failure(CLOSED, policy, cause, clients=frozenset(clients))
+                yield Failure(CLOSED, policy, cause, code, clients=frozenset(clients))
+
+    def _is_unpublished(self, old: Entrance) -> bool:
+        """Whether its port was open to everybody and public, and is no longer public. Other namespaces then lose it
+        together with the outside."""
+        before, now = self._public_ports
+        return _ports_behind(old) <= before - now and OUTSIDE in self._before.table.clients(old)
+
+    @cached_property
+    def _public_ports(self) -> list[set[tuple[Client, str, int]]]:
+        """Before the change, and now."""
+        sides = ((row for row in each.rows.values() if row.key.kind != "service") for each in (self._before, self._now))
+        return [{port for row in rows for port in _ports_behind(row)} for rows in sides]
 
     def _strangers(self, old: Entrance, new: Entrance) -> Failure | None:
         """A workload that is new, and has an image of the same name, is taken for a new version."""
@@ -230,6 +245,10 @@ class Comparison:
             if has_moved or (target.protocol, target.port) not in used:
                 return port_text(target.port, target.protocol)
         return ""
+
+
+def _ports_behind(row: Entrance) -> set[tuple[Client, str, int]]:
+    return {(client_of(each.replicas), each.protocol, each.port) for each in row.way.targets}
 
 
 def _named_ports(target: Target) -> tuple[Set[int], Set[int]]:

@@ -9,6 +9,6 @@ Knows: objects, and the standard API. Does not know: Compose, flags, or how an o
 Start reading at transaction.py. manifests.py has the steps for plain manifests.
 """
 
-from knarr.releasing.errors import ReleaseFailed
+from knarr.releasing.errors import ReleaseFailed, ReleaseUnverified
 
-__all__ = ["ReleaseFailed"]
+__all__ = ["ReleaseFailed", "ReleaseUnverified"]

@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple
 from knarr.client.containers.forward import Forwarder, listen
 from knarr.client.http import HttpClient
 from knarr.client.resources import PODS
-from knarr.conventions.release_gate import Check
+from knarr.conventions.release_gate import REDIRECTS, Check, describe_status, status_of
 from knarr.kits.crypto.tls import unverified_context
 
 CONNECT_SECONDS: Final = 1.5
@@ -20,10 +20,13 @@ RESPONSE_SECONDS: Final = 10.0
 USER_AGENT: Final = "knarr-release"
 NOT_HTTP: Final = "the reply is not HTTP"
 _HEAD_BYTES_MAX: Final = 1024
+_HEADERS_BYTES_MAX: Final = 16 << 10
 #: A small body is read, so that the server logs no broken connection. A stream is not waited for.
 _BODY_BYTES_MAX: Final = 256 << 10
 _BODY_SECONDS: Final = 0.05
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})\b")
+_HEADERS_END: Final = re.compile(rb"\n\r?\n")
+_LOCATION: Final = re.compile(rb"^location:(.*)", re.IGNORECASE | re.MULTILINE)
 
 
 class Answer(NamedTuple):
@@ -35,7 +38,7 @@ class Answer(NamedTuple):
     detail: str = ""
 
     def __str__(self) -> str:
-        return f"the status {self.status}" if self.status else f"no answer ({self.detail})"
+        return describe_status(self.status) if self.status else f"no answer ({self.detail})"
 
 
 def try_address(address: str, check: Check) -> Answer:
@@ -101,8 +104,20 @@ def _exchange(connection: socket.socket, check: Check) -> Answer:
         head += data
     if not (found := _STATUS_LINE.match(head)):
         return Answer("open", detail=NOT_HTTP if head else "the connection was closed")
+    status = int(found[1])
+    location = _read_location(connection, head) if status in REDIRECTS else ""
     _discard_rest(connection)
-    return Answer("open", int(found[1]))
+    return Answer("open", status_of(check, status, location))
+
+
+def _read_location(connection: socket.socket, head: bytes) -> str:
+    """head: what has been read of the response."""
+    while not _HEADERS_END.search(head) and len(head) < _HEADERS_BYTES_MAX:
+        if not (data := connection.recv(_HEAD_BYTES_MAX)):
+            break
+        head += data
+    found = _LOCATION.search(_HEADERS_END.split(head)[0])
+    return found[1].decode(errors="replace").strip() if found else ""
 
 
 def _discard_rest(connection: socket.socket) -> None:

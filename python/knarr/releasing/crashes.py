@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from knarr.client.http import HttpClient
-from knarr.client.resources import PODS
-from knarr.client.workloads import container_named, selector_of
+from knarr.client.resources import EVENTS, PODS
+from knarr.client.workloads import selector_of
+from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.conventions.workload_kinds import workload_kind
-from knarr.kits.objects import Object, at, is_ready, is_terminating, name_of, namespace_of, uid_of
+from knarr.kits.objects import Object, at, condition, is_ready, is_terminating, name_of, namespace_of, uid_of
+from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.releasing.problems import Problem
 from knarr.releasing.survey import list_all
+from knarr.releasing.symptoms import must_not_exit
 
 
 class CrashWatch:
     """workloads: those to watch. A Job may complete, and a worker may exit with 0.
+    servers: those of them that an entrance leads to, even if they declare no port.
 
     The client must be a blocking one, and all methods raise ApiError."""
 
-    def __init__(self, http: HttpClient, workloads: Sequence[Object]) -> None:
+    def __init__(self, http: HttpClient, workloads: Sequence[Object], servers: Collection[ObjectRef] = ()) -> None:
+        self._servers = servers
         self._http = http
         kinds = ((each, workload_kind(each["apiVersion"], each["kind"])) for each in workloads)
         self._workloads = [each for each, kind in kinds if kind and kind.has_selector]
@@ -39,16 +44,31 @@ class CrashWatch:
     def look(self) -> Problem | None:
         """The first crash since `begin`."""
         for workload, pod in self._pods():
-            if text := self._crash_of(pod):
+            if text := self._crash_of(pod, is_server=ref_of(workload) in self._servers):
                 return Problem(workload, f"{name_of(workload)} {text}")
         return None
+
+    def seconds_until_kill(self, refs: Collection[ObjectRef]) -> float:
+        """How long a liveness probe may take to end a container of these workloads; 0 unless one has failed since its
+        pod became ready. With the default settings, that is longer than a release watches."""
+        probed = [pod for workload, pod in self._pods() if ref_of(workload) in refs and _liveness_seconds(pod)]
+        ready = {uid_of(each): each for each in probed if is_ready(each)}
+        seconds = [0.0]
+        for namespace in set(map(namespace_of, ready.values())):
+            for event in list_all(self._http, EVENTS, namespace) or ():
+                pod = ready.get(at(event, "involvedObject", "uid"))
+                if pod and event.get("message", "").startswith("Liveness probe failed"):
+                    ready_at = seconds_or_zero(condition(pod, "Ready").get("lastTransitionTime"))
+                    if seconds_or_zero(event.get("lastTimestamp")) >= ready_at:
+                        seconds.append(_liveness_seconds(pod) + pod["spec"].get("terminationGracePeriodSeconds", 0))
+        return max(seconds)
 
     def _pods(self) -> Iterator[tuple[Object, Object]]:
         for workload in self._workloads:
             pods = list_all(self._http, PODS, namespace_of(workload), label_selector=_selector(workload))
             yield from ((workload, each) for each in pods or () if not is_terminating(each))
 
-    def _crash_of(self, pod: Object) -> str:
+    def _crash_of(self, pod: Object, *, is_server: bool) -> str:
         uid = uid_of(pod)
         if uid in self._earlier and uid not in self._ready:  # It is left over, such as an evicted pod.
             return ""
@@ -59,7 +79,7 @@ class CrashWatch:
             if ended := at(status, "state", "terminated") or last:
                 if ended.get("reason") == "OOMKilled":
                     return "ran out of memory after its start"
-                if ended["exitCode"] or _serves(pod, status["name"]):
+                if ended["exitCode"] or must_not_exit(pod, status["name"], is_server=is_server):
                     return f"exited after its start, with code {ended['exitCode']}"
             elif uid in self._ready and is_running and not status.get("ready"):
                 return "became unhealthy after its start"
@@ -73,11 +93,9 @@ def _selector(workload: Object) -> str:
     return f"job-name={name_of(workload)}" if workload["kind"] == "Job" else selector_of(workload)
 
 
-def _serves(pod: Object, name: str) -> bool:
-    container = container_named(pod, name) or {}
-    return pod["spec"].get("restartPolicy") == "Always" and bool(
-        container.get("ports") or container.get("readinessProbe")
-    )
+def _liveness_seconds(pod: Object) -> float:
+    probes = filter(None, (each.get("livenessProbe") for each in pod["spec"]["containers"]))
+    return max((each["failureThreshold"] * each["periodSeconds"] for each in probes), default=0)
 
 
 def _statuses(pod: Object) -> list[Object]:

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from knarr.kits.objects import Object
+
+if TYPE_CHECKING:
+    from knarr.planning.report import Unknown
+
+#: As for `knarr plan`.
+CANNOT_TELL_CODE: Final = 3
 
 State = Literal["unchanged", "taken-back", "left"]
 
@@ -46,3 +52,25 @@ class ReleaseFailed(Exception):
 
     def __str__(self) -> str:
         return "\n\n".join([self.message + (f"\nhint: {self.hint}" if self.hint else ""), *self.details])
+
+
+class ReleaseUnverified(Exception):
+    """A release is in place and nothing has failed, but the outcome of a part could not be seen.
+
+    unknowns: each with a `type` that `accept` takes, and a `message`.
+    entry: the release's id in the history, for `undo`; empty if it has changed nothing.
+    objects: as they were written.
+    """
+
+    def __init__(self, unknowns: Sequence[Unknown], entry: str = "", objects: Sequence[Any] = ()) -> None:
+        super().__init__(unknowns, entry)
+        self.unknowns = tuple(unknowns)
+        self.entry = entry
+        self.objects = list(objects)
+
+    def __str__(self) -> str:
+        types = ",".join(sorted({each.type for each in self.unknowns}))
+        lines = [f"cannot tell ({each.type}): {each.message}" for each in self.unknowns]
+        back = f"; `knarr undo {self.entry}` takes it back" if self.entry else ""
+        hint = f"hint: check it yourself{back}. With --accept {types}, this does not count"
+        return "\n".join([*lines, "The release is in place, but it is not known to work.", hint])

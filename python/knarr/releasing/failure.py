@@ -14,7 +14,7 @@ from knarr.client.http import HttpClient
 from knarr.client.resources import SECRETS
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.diagnosis import diagnose
+from knarr.diagnosis import Diagnosis, diagnose
 from knarr.kits.objects import Object, at, is_ready, uid_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.writes import Write
@@ -31,6 +31,7 @@ from knarr.releasing.rollouts import read_rollout
 from knarr.releasing.stale_addresses import StaleAddresses
 from knarr.releasing.switching import Switching
 from knarr.releasing.writes import (
+    deletes_itself,
     has_new_template,
     has_rollouts,
     is_changed,
@@ -67,39 +68,43 @@ class Failure:
         self._writes = writes
         self._guard = guard
 
-    def handle(self, error: Exception, entry: str) -> ReleaseFailed:
-        """Go back if that is wanted and safe. Returns the report."""
+    def handle(self, error: Exception, entry: str, seen: Collection[ObjectRef]) -> ReleaseFailed:
+        """Go back if that is wanted and safe. Returns the report. seen: the workloads that have existed."""
         ref = ref_of(error.item) if isinstance(error, Fault) and error.item else None
         ref = next((each for each in map(ref_of_write, self._writes) if ref and _is_same(each, ref)), ref)
         message = located(self._change, ref, error.message if isinstance(error, ApiError) else str(error))
         if isinstance(error, ConnectionFailed):
             return ReleaseFailed(f"the connection was lost: {error.message}", again_hint(entry), "left", entry)
-        details = self._diagnosis(ref)
+        found = self._diagnosis(ref)
+        details = [str(found)] if found else []
+        if probe := next((each for each in (found.findings if found else ()) if each.reason == "ProbeFailed"), None):
+            message += f"\n  {probe.message}"
         try:
-            state, sequel, hint = self._decide(ref, entry)
+            state, sequel, hint = self._decide(ref, entry, seen)
         except ApiError as second:
             state, sequel = "left", f"It could not be taken back: {second.message}"
             hint = f"take it back with `{undo_command(entry)}`"
         hints = filter(None, (hint, getattr(error, "hint", "")))
         return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, details)
 
-    def _diagnosis(self, ref: ObjectRef | None) -> list[str]:
-        """Without the ways back that `why` offers, which take back only one object or step."""
+    def _diagnosis(self, ref: ObjectRef | None) -> Diagnosis | None:
+        """Without the ways back that `why` offers, which take back only one object or step, and without its advice to
+        give the old pods the new configuration."""
         write = next((each for each in self._writes if ref_of_write(each) == ref), None)
         if write is None:
-            return []
+            return None
         try:
             found = finish(diagnose(self._http, write.resource, write.name, write.namespace))
         except ApiError:
-            return []
+            return None
         findings = [
             replace(each, last_edit=each.last_edit and replace(each.last_edit, undo="", undo_effects=()))
             for each in found.findings
-            if each.reason != "RolloutStuck"
+            if each.reason not in ("RolloutStuck", "StaleConfigMap", "StaleSecret")
         ]
-        return [str(replace(found, findings=tuple(findings)))] if findings else []
+        return replace(found, findings=tuple(findings)) if findings else None
 
-    def _decide(self, failed: ObjectRef | None, entry: str) -> tuple[State, str, str]:
+    def _decide(self, failed: ObjectRef | None, entry: str, seen: Collection[ObjectRef]) -> tuple[State, str, str]:
         record = self._turn.record
         changes = [] if record.stage == "preparing" else going_back.entry_changes(self._http, entry)
         if changes == [] and record.stage != "preparing" and any(map(self._is_written, self._writes)):
@@ -116,7 +121,7 @@ class Failure:
         is_safe_only = self._options.rollback == "safe"
         if self._options.rollback == "never" or (is_safe_only and any(map(self._change.must_stay, replaced))):
             return "left", "The release stays as it is.", f"{_CORRECT}, or go back with {undo}"
-        record.hold = "" if is_first else record.hold or next(self._holds(self._new_versions(), failed), "")
+        record.hold = "" if is_first else record.hold or next(self._holds(self._new_versions(), failed, seen), "")
         if record.hold and is_safe_only:
             sequel = f"It was not taken back, because {record.hold}, and the earlier version may not suit that data."
             if changes and (wished := list(filter(self._change.may_go_back, replaced))):
@@ -165,7 +170,7 @@ class Failure:
         changes = going_back.entry_changes(self._http, entry)
         edited = {Key.of_change(each) for each in changes or ()}
         writes = [each for each in self._writes if changes is None or going_back.key_of(each) in edited]
-        return next(self._holds(writes, None), "")
+        return next(self._holds(writes, None, set(map(ref_of_write, writes))), "")
 
     def _new_versions(self) -> Iterator[Write]:
         """Without those that the release has not come to, or that run the same program as before."""
@@ -177,7 +182,7 @@ class Failure:
             if not runs_same_program(write, self._writes):
                 yield write
 
-    def _holds(self, writes: Iterable[Write], failed: ObjectRef | None) -> Iterator[str]:
+    def _holds(self, writes: Iterable[Write], failed: ObjectRef | None, seen: Collection[ObjectRef]) -> Iterator[str]:
         record = self._turn.record
         for write in writes:
             ref = ref_of_write(write)
@@ -185,7 +190,7 @@ class Failure:
                 continue
             rollout = read_rollout(self._http, ref)
             is_migration = ref.kind == "Job" and self._change.is_migration(write.after)
-            if rollout and is_migration and at(rollout.workload, "status", "succeeded"):
+            if is_migration and (at(rollout.workload, "status", "succeeded") if rollout else _has_gone(write, seen)):
                 yield f"{self._change.title(ref)} has run"
             for pod in rollout.new_pods if rollout else ():
                 containers = started_containers(pod, with_starting=ref != failed)
@@ -285,6 +290,11 @@ def _bad_entrances(probes: Probes, stale_addresses: StaleAddresses, switching: S
         if result.failures or is_last_trial:
             return [each.text for each in result.failures]
         switching.sleep(RETRY_SECONDS)
+
+
+def _has_gone(job: Write, seen: Collection[ObjectRef]) -> bool:
+    """Whether a Job that does not exist has ended and deleted itself."""
+    return deletes_itself(job.after or {}) and ref_of_write(job) in seen
 
 
 def _is_same(known: ObjectRef, given: ObjectRef) -> bool:

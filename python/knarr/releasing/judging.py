@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from knarr.conventions.release_gate import is_bad_status
+from knarr.conventions.release_gate import LOOP_STATUS, describe_status, is_bad_status
 from knarr.diagnosis.entrances.rows import Key, Obstacle
 from knarr.releasing.attempts import Answer
 from knarr.releasing.trials import Trial
@@ -16,6 +16,8 @@ GATEWAY_SECONDS: Final = 7.0
 OTHER_PORT_SECONDS: Final = 60.0
 START_SECONDS: Final = 120.0
 UNUSED_PORT_SECONDS: Final = 10.0
+#: A try may take longer than all these times.
+TRIES_MIN: Final = 3
 _GATEWAY_STATUSES: Final = (502, 503, 504)
 #: The wait for the rollouts has judged the pods already. Their node may be down.
 _WITHOUT_PODS: Final = ("NoReadyPod", "NoEndpoints")
@@ -56,7 +58,7 @@ def regression(before: Trial, after: Trial) -> Complaint | None:
             seconds = GATEWAY_SECONDS if new.status in _GATEWAY_STATUSES else STATUS_SECONDS
             if not (new.status or after.is_seen):
                 seconds = START_SECONDS
-            earlier = f"gave {old.status}" if old.status else "answered"
+            earlier = f"gave {old.status}" if old.status not in (0, LOOP_STATUS) else "answered"
             return Complaint(after, f"{name} {earlier} before, and now gives {new}", seconds)
     return None
 
@@ -96,12 +98,24 @@ def of_new(
             else:
                 seconds = _patience(each, OTHER_PORT_SECONDS, start_seconds) if is_failure else UNUSED_PORT_SECONDS
             complaints.append(Complaint(each, text, seconds, is_failure))
-        elif (status := each.outside.status or each.inside.status) >= 500:
-            complaints.append(Complaint(each, f"{name} gives the status {status}", STATUS_SECONDS, is_failure=False))
+        elif (status := each.outside.status or each.inside.status) >= 500 or status == LOOP_STATUS:
+            # A proxy finds no server while the program behind it starts.
+            seconds = min(OTHER_PORT_SECONDS, start_seconds) if is_bad_gateway(each) else STATUS_SECONDS
+            complaints.append(Complaint(each, f"{name} gives {describe_status(status)}", seconds, is_failure=False))
         elif each.outside.status == 404 and 0 < each.inside.status < 400:
             text = f"{name} gives the status 404, although its pod gives {each.inside.status}"
             complaints.append(Complaint(each, text, STATUS_SECONDS, is_failure=False))
     return complaints
+
+
+def is_bad_gateway(trial: Trial) -> bool:
+    """503 may be a page that announces maintenance."""
+    return (trial.outside.status or trial.inside.status) in (502, 504)
+
+
+def is_erring(trial: Trial) -> bool:
+    """Whether hardly any application is meant to answer like this."""
+    return is_bad_gateway(trial) or (trial.outside.status or trial.inside.status) in (500, LOOP_STATUS)
 
 
 def why_untried(trial: Trial) -> str:

@@ -177,6 +177,7 @@ class ManifestChange(Change):
             gated = manifest._replace(item=switch.gated(manifest.item))
             try:
                 self.results[manifest.ref] = self.write(self._http, gated, is_trial=False)
+                switch.note_written(self.results[manifest.ref])
             except ConnectionFailed:
                 raise
             except ApiError as error:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import Object, at
 from knarr.planning.report import Harm, PlanReport, Unknown
 from knarr.planning.writes import Write
-from knarr.releasing.writes import is_routing
+from knarr.releasing.writes import is_routing, ref_of_write
 
 _UNFINISHED: Final = (
     "admission",
@@ -29,17 +30,15 @@ _INTENDED: Final = ("pod-lost", "stopped", *_DEAD_ENTRANCES)
 _LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")
 
 
-def obstacles(report: PlanReport, writes: Sequence[Write], idle_services: set[tuple[str, str]]) -> list[Harm]:
-    """idle_services: the namespace and name of each Service whose workload the release scales to zero."""
-    mistyped = _routes_with_replaced_address(writes)
+def obstacles(report: PlanReport, writes: Sequence[Write]) -> list[Harm]:
+    """An address may stop answering only if the release removes that very route or port."""
+    mistyped = _routes_with_replaced_address(writes) | {each[1:] for each in unpublished_services(writes)}
 
     def is_obstacle(harm: Harm) -> bool:
         if harm.impact != "lasting":
             return harm.impact == "data"
         if harm.type not in _DEAD_ENTRANCES:
             return harm.type in _UNFINISHED
-        if harm.kind == "Service" and (harm.namespace, harm.name) in idle_services:
-            return False
         return not harm.is_removal or (harm.kind, harm.namespace, harm.name) in mistyped
 
     return [each for each in report.harms if is_obstacle(each) and not report.accepts(each)]
@@ -50,6 +49,25 @@ def cautions(report: PlanReport) -> list[Harm | Unknown]:
     harms = [each for each in report.harms if each.impact != "brief" and each.type not in _INTENDED]
     doubts = [each for each in report.unknowns if each.type in _LASTING_DOUBTS and not report.accepts(each)]
     return [*harms, *doubts]
+
+
+def unpublished_services(writes: Sequence[Write]) -> set[ObjectRef]:
+    """Those that keep a port, but no longer offer it outside the cluster as they did."""
+    services = (each for each in writes if each.resource.kind == "Service" and each.before and each.after)
+    return {
+        ref_of_write(each)
+        for each in services
+        if _ways_in(each.before) - _ways_in(each.after) and _ports(each.before) & _ports(each.after)
+    }
+
+
+def _ways_in(service: Object | None) -> set[str]:
+    by_type = {"LoadBalancer": ("LoadBalancer", "NodePort"), "NodePort": ("NodePort",)}
+    return {*by_type.get(at(service, "spec", "type"), ()), *["externalIPs"] * bool(at(service, "spec", "externalIPs"))}
+
+
+def _ports(service: Object | None) -> set[int]:
+    return {each["port"] for each in at(service, "spec", "ports") or ()}
 
 
 def _routes_with_replaced_address(writes: Sequence[Write]) -> set[tuple[str, str, str]]:

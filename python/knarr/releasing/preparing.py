@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Final, NamedTuple
 
-from knarr.client.errors import ApiError, ConnectionFailed, Forbidden
+from knarr.client.errors import ApiError, ConnectionFailed
 from knarr.client.http import HttpClient
-from knarr.client.resources import SERVICES
-from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.kits.objects import Object, at, name_of, namespace_of
+from knarr.kits.objects import Object, at
 from knarr.kits.text.quantity import quantity
 from knarr.kits.text.wording import format_names
 from knarr.planning.child import Child
@@ -29,7 +27,7 @@ from knarr.releasing.moved_data import MovedData
 from knarr.releasing.obstacles import cautions, obstacles
 from knarr.releasing.switching import Switching
 from knarr.releasing.trial_pods import try_commands
-from knarr.releasing.writes import has_new_template, is_new, pod_spec_of, ref_of_write, selects, stops_first
+from knarr.releasing.writes import has_new_template, is_new, pod_spec_of, ref_of_write, stops_first
 
 _POLL_SECONDS: Final = 0.1
 _HOPELESS_BYTES: Final = 1 << 20  # such as 512m, which is half a byte
@@ -116,9 +114,11 @@ class Preparation:
         except (PlanError, ApiError) as error:  # The writes themselves have passed their dry runs.
             return _Result(unchecked=[f"no plan could be made: {getattr(error, 'message', error)}"])
         report = change.review(report).accepting(*self._options.accept)
-        found = obstacles(report, self._writes, set(self._idle_services()))
+        found = obstacles(report, self._writes)
         types = ",".join(sorted({each.type for each in found}))
         hint = f"if you mean this, accept it with --accept {types}"
+        if any(each.type == "data-hidden" for each in found):
+            hint = f"to keep using the data, mount its volume at that path under the earlier name; {hint}"
         return _Result(list(map(self._describe, found)), hint, list(map(self._describe, cautions(report))))
 
     def _describe(self, finding: Harm | Unknown) -> str:
@@ -127,14 +127,6 @@ class Preparation:
         subject = finding.kind, finding.namespace, finding.name
         ref = next((each for each in map(ref_of_write, self._writes) if each[1:] == subject), ObjectRef("", *subject))
         return located(self._change, ref, f"{self._change.title(ref)}: {finding.message}")
-
-    def _idle_services(self) -> Iterator[tuple[str, str]]:
-        idle = [each for each in self._items if at(each, "spec", "replicas") == 0]
-        for namespace in set(map(namespace_of, idle)):
-            with suppress(Forbidden):
-                for service in finish(self._http.list(SERVICES, namespace))["items"]:
-                    if any(selects(service, each) for each in idle):
-                        yield namespace, name_of(service)
 
     def _images(self) -> _Result:
         unchecked: list[str] = []

@@ -3,6 +3,7 @@
     probes = Probes(http, items)
     probes.try_before()
     probes.gate_for(workload)    what its new pods must answer before they get requests
+    probes.try_ahead(routes)     whether the pods answer to which these will lead
     probes.verify(clock)         when the routes have changed
 
 trials.py tries, and judging.py compares. The client must be a blocking one, and the methods raise ApiError.
@@ -10,14 +11,14 @@ trials.py tries, and judging.py compares. The client must be a blocking one, and
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from knarr.client.http import HttpClient
 from knarr.conventions.faults import ObjectRef, ref_of
-from knarr.conventions.release_gate import Check
+from knarr.conventions.release_gate import Check, describe_status
 from knarr.diagnosis.entrances.objects import ROUTE_KINDS, client_of
 from knarr.diagnosis.entrances.rows import Entrance, Key, obstacle
 from knarr.kits.objects import Object, at, namespace_of
@@ -39,21 +40,34 @@ _SOURCES: Final = ("Service", "Ingress", "HTTPRoute")
 class Verification:
     """untried: a sentence for each reason why entrances were not tried in full.
     worse: each entrance that answers worse than before, also if that does not count yet.
-    bad_gateways: the public entrances whose proxy found no server before the release, and still finds none."""
+    bad_gateways: the public entrances whose proxy found no server before the release, and still finds none.
+    erring, still_erring: the public entrances that give an error, and did not answer before, or gave one too.
+    removed: the entrances that answered before, and that the release has removed."""
 
     failures: list[Problem] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
     untried: list[str] = field(default_factory=list)
     worse: list[Trial] = field(default_factory=list)
     bad_gateways: list[Problem] = field(default_factory=list)
+    erring: list[Problem] = field(default_factory=list)
+    still_erring: list[Problem] = field(default_factory=list)
+    removed: list[Key] = field(default_factory=list)
 
 
 class Probes:
     """items: the objects of the release, each with its namespace. leaving: those that it removes.
 
-    An entrance that no longer exists is no failure here. The plan judges that."""
+    unpublished: the Services that keep their ports, but no longer publish them. Any other entrance that no longer
+    exists was removed on purpose, and is only named."""
 
-    def __init__(self, http: HttpClient, items: Sequence[Object], leaving: Sequence[Object] = ()) -> None:
+    def __init__(
+        self,
+        http: HttpClient,
+        items: Sequence[Object],
+        leaving: Sequence[Object] = (),
+        unpublished: Collection[ObjectRef] = (),
+    ) -> None:
+        self._unpublished = unpublished
         self._http = http
         self._items = {ref_of(each): each for each in items}
         self._leaving = set(map(ref_of, leaving))
@@ -62,6 +76,7 @@ class Probes:
         self._before: dict[Key, Trial] = {}
         self._gates = Gates([], [])
         self._faulty_since: dict[Key, float] = {}
+        self._bad_tries: Counter[Key] = Counter()  # in a row
 
     def try_before(self) -> None:
         survey = Survey(self._http, self._namespaces)
@@ -96,6 +111,32 @@ class Probes:
     def forget_faults(self) -> None:
         """After a repair, each fault gets its whole time again."""
         self._faulty_since = {}
+        self._bad_tries.clear()
+
+    def _due(self, complaints: Sequence[Complaint], now: float) -> list[Complaint]:
+        """Note the complaints of one round. Returns those that have lasted long enough to count."""
+        self._faulty_since = {each.trial.key: self._faulty_since.get(each.trial.key, now) for each in complaints}
+        self._bad_tries = Counter({key: self._bad_tries[key] + 1 for key in self._faulty_since})
+        lasting = (each for each in complaints if now - self._faulty_since[each.trial.key] >= each.seconds)
+        return [each for each in lasting if not each.is_failure or self._bad_tries[each.trial.key] >= judging.TRIES_MIN]
+
+    def try_ahead(self, routes: Sequence[Object], clock: Clock) -> list[Problem]:
+        """The entrances that would answer worse, because these routes lead to other pods or ports than the present
+        ones. Only the pods are judged: a controller has yet to see the routes."""
+        routes = [each for each in routes if each["kind"] in _SOURCES]
+        while routes and any(map(_was_served, self._before.values())):
+            present = Survey(self._http, self._namespaces)
+            survey = present.as_if(routes, [each for each in self._leaving if each.kind in _SOURCES])
+            targets = {each.key: _targets_of(each) for each in self._rows(present, without=())}
+            rows = (each for each in self._rows(survey, without=()) if each.key in self._before)
+            moved = [each for each in rows if not _targets_of(each) <= targets.get(each.key, set())]
+            trials = self._trials.run(survey, moved, only_inside=True)
+            judged = (each if each.end and each.end.link == "pod" else each._replace(end=None) for each in trials)
+            complaints = [found for each in judged if (found := judging.regression(self._before[each.key], each))]
+            if (due := self._due(complaints, clock.now())) or not complaints:
+                return self._result(survey, due, {}).failures
+            clock.sleep(RETRY_SECONDS)
+        return []
 
     def verify(
         self,
@@ -121,10 +162,11 @@ class Probes:
             }
             complaints = self._complaints(survey, after, is_strict, seconds_max)
             now = clock.now()
-            self._faulty_since = {each.trial.key: self._faulty_since.get(each.trial.key, now) for each in complaints}
-            due = [each for each in complaints if now - self._faulty_since[each.trial.key] >= each.seconds]
+            due = self._due(complaints, now)
             if len(due) == len(complaints) or any(each.is_failure for each in due):
-                return self._result(survey, due, after)
+                result = self._result(survey, due, after)
+                result.removed = self._removed(survey, after, {each.trial.key for each in complaints})
+                return result
             slow = (each for each in complaints if now - self._faulty_since[each.trial.key] >= _ANNOUNCE_SECONDS)
             if not is_announced and (first := next(slow, None)):
                 is_announced = True
@@ -135,7 +177,7 @@ class Probes:
     def _complaints(
         self, survey: Survey, after: dict[Key, Trial], is_strict: bool, start_seconds: float
     ) -> list[Complaint]:
-        trials = [each for each in after.values() if not self._is_resting(each)]
+        trials = [each for each in after.values() if not self._is_resting(each) or self._must_not_rest(each)]
         compared = (judging.regression(self._before[each.key], each) for each in trials if each.key in self._before)
         complaints = [each for each in compared if each]
         groups: defaultdict[tuple[ObjectRef, str], list[Trial]] = defaultdict(list)
@@ -144,7 +186,31 @@ class Probes:
                 groups[each.source, each.key.kind].append(each)
         for group in groups.values():
             complaints += judging.of_new(group, self._before, is_strict, start_seconds)
-        return [*complaints, *self._closed_ports(survey, after)]
+        return [*complaints, *self._closed_ports(survey, after), *self._unpublished_ports(after)]
+
+    def _must_not_rest(self, trial: Trial) -> bool:
+        """Whether its address stays and answered before, while its workloads are scaled to zero."""
+        earlier = self._before.get(trial.key)
+        is_scaled = all(map(_is_scaled_to_zero, self._workloads_behind(trial)))
+        return is_scaled and earlier is not None and _was_served(earlier) and not earlier.is_by_name
+
+    def _unpublished_ports(self, after: dict[Key, Trial]) -> Iterator[Complaint]:
+        for key, trial in self._before.items():
+            if key.kind == "published" and key not in after and trial.source in self._unpublished and trial.is_open:
+                text = f"{key} answered before, but its Service no longer publishes it"
+                yield Complaint(trial, text, judging.STATUS_SECONDS)
+
+    def _removed(self, survey: Survey, after: dict[Key, Trial], faulty: Collection[Key]) -> list[Key]:
+        """A public entrance stands for its Service's own. The ports behind a mere name come and go with its pods."""
+        lost = [each for key, each in self._before.items() if each.is_open and key not in after and key not in faulty]
+        stopped = {each.source for each in lost if any(map(_is_scaled_to_zero, self._workloads_behind(each)))}
+        kept = survey.items.keys() - self._leaving - stopped
+        public = {each.source for each in self._before.values() if each.key.kind != "service"}
+        return [
+            each.key
+            for each in lost
+            if each.key.kind != "service" or not (each.source in public or (each.is_by_name and each.source in kept))
+        ]
 
     def _closed_ports(self, survey: Survey, after: dict[Key, Trial]) -> Iterator[Complaint]:
         """A Service without ports has a row only while a pod listens, so a closed port leaves no row."""
@@ -169,9 +235,10 @@ class Probes:
             old, new = self._before[key], after[key]
             if judging.regression(old, new):
                 result.worse.append(new)
-            elif key.kind != "service" and _is_bad_gateway(old) and _is_bad_gateway(new):
+            elif key.kind != "service" and judging.is_bad_gateway(old) and judging.is_bad_gateway(new):
                 text = f"{key} gives the status {new.outside.status or new.inside.status}"
                 result.bad_gateways.append(Problem(self._items.get(new.source) or survey.items[new.source], text))
+        self._add_errors(result, survey, after)
         untried = defaultdict(list)
         for key, trial in after.items():
             if trial.target and trial.is_open and (reason := judging.why_untried(trial)):
@@ -182,6 +249,16 @@ class Probes:
         if others := sorted({ref.kind for ref in self._items if ref.kind in ROUTE_KINDS} - {*_SOURCES}):
             result.untried.append(f"routes of the kind {format_names(others)} were tried only at their Services")
         return result
+
+    def _add_errors(self, result: Verification, survey: Survey, after: dict[Key, Trial]) -> None:
+        for new in (each for each in after.values() if each.key.kind != "service" and judging.is_erring(each)):
+            text = f"{new.key} gives {describe_status(new.outside.status or new.inside.status)}"
+            problem = Problem(self._items.get(new.source) or survey.items[new.source], text)
+            old = self._before.get(new.key)
+            if old is None or not old.is_open:
+                result.erring.append(problem)
+            elif judging.is_erring(old):
+                result.still_erring.append(problem)
 
     def _rows(self, survey: Survey, without: Collection[ObjectRef]) -> list[Entrance]:
         """The entrances that the release can change."""
@@ -217,13 +294,21 @@ class Probes:
         return bool(workloads) and all(map(_may_have_no_pod, workloads))
 
 
-def _is_bad_gateway(trial: Trial) -> bool:
-    """503 may be a page that announces maintenance."""
-    return (trial.outside.status or trial.inside.status) in (502, 504)
+def _was_served(trial: Trial) -> bool:
+    """Whether a real container was behind it."""
+    return trial.is_open and bool(trial.target)
+
+
+def _targets_of(row: Entrance) -> set[tuple[str, int]]:
+    return {(pod.uid, each.port) for each in row.way.targets for pod in each.replicas.pods}
 
 
 def _may_have_no_pod(workload: Object) -> bool:
-    return workload["kind"] in ("Job", "CronJob") or workload["spec"].get("replicas") == 0
+    return workload["kind"] in ("Job", "CronJob") or _is_scaled_to_zero(workload)
+
+
+def _is_scaled_to_zero(workload: Object) -> bool:
+    return bool(workload["spec"].get("replicas") == 0)
 
 
 def _is_inner_node_port(survey: Survey, row: Entrance) -> bool:

@@ -7,7 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import Object
+from knarr.planning.report import Unknown
 
 
 class Problem(NamedTuple):
@@ -16,6 +18,11 @@ class Problem(NamedTuple):
     item: Object
     text: str
     hint: str = ""
+
+
+def unknown(kind: str, ref: ObjectRef, question: str) -> Unknown:
+    """kind: one of the plan's types of unknown. question: a clause that names the object."""
+    return Unknown(type=kind, kind=ref.kind, namespace=ref.namespace, name=ref.name, message=question)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from knarr.client import resources
-from knarr.client.errors import InputError, NotFound
+from knarr.client.errors import Expired, Forbidden, InputError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
 from knarr.client.rollouts import REVISION, RolloutFailed, rollout_status
@@ -26,6 +26,7 @@ from knarr.kits.objects import (
     is_outdated,
     is_ready,
     labels_of,
+    name_of,
     namespace_of,
     uid_of,
 )
@@ -36,6 +37,7 @@ from knarr.values import selector_text
 
 _TEMPLATE_HASH: Final = "pod-template-hash"
 _STEADY_SECONDS: Final = 600.0
+_REPLAY_SECONDS: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,8 @@ class Rollout:
     def waits_for_user(self) -> bool:
         """Whether its pods get a new template only after a further command."""
         spec = self.workload["spec"]
-        return bool(spec.get("paused") or spec.get("suspend") or at(spec, "updateStrategy", "type") == "OnDelete")
+        has_old_pods = _is_observed(self.workload) and any(map(is_active, self.old_pods))
+        return bool(spec.get("paused") or spec.get("suspend") or (_is_on_delete(self.workload) and has_old_pods))
 
     @property
     def is_done(self) -> bool:
@@ -65,6 +68,9 @@ class Rollout:
             return False
         if not has_rollouts(workload):
             return bool((at(workload, "status", "availableReplicas") or 0) >= workload["spec"]["replicas"])
+        if _is_on_delete(workload):
+            wanted = workload["spec"].get("replicas", at(workload, "status", "desiredNumberScheduled") or 0)
+            return bool(sum(map(is_ready, self.new_pods)) >= wanted)
         with suppress(RolloutFailed, InputError):
             return rollout_status(workload)[1]
         return False
@@ -121,6 +127,32 @@ def read_rollout(http: HttpClient, ref: ObjectRef) -> Rollout | None:
         return Rollout(workload, pods, [])
     new = {uid_of(each) for each in pods if _is_observed(workload) and labels_of(each).get(version[0]) == version[1]}
     return Rollout(workload, [each for each in pods if uid_of(each) in new], [x for x in pods if uid_of(x) not in new])
+
+
+def read_deleted_job(http: HttpClient, job: Object) -> Rollout | None:
+    """Its last state; None if the server no longer knows that. job: as it was seen earlier. Raises ApiError."""
+
+    async def read() -> Rollout | None:
+        events = http.watch(
+            resources.JOBS,
+            namespace_of(job),
+            resource_version=job["metadata"]["resourceVersion"],
+            field_selector=f"metadata.name={name_of(job)}",
+            timeout_seconds=_REPLAY_SECONDS,
+        )
+        async for event in events:
+            if event.type == "DELETED":
+                return Rollout(job | event.object, [], [])
+        return None
+
+    try:
+        return finish(read())
+    except (Expired, Forbidden):
+        return None
+
+
+def _is_on_delete(workload: Object) -> bool:
+    return bool(at(workload, "spec", "updateStrategy", "type") == "OnDelete")
 
 
 def _is_observed(workload: Object) -> bool:

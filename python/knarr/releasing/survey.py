@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import copy
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from knarr.client import resources
@@ -70,12 +71,24 @@ class Survey:
         }
         for namespace in parents - {None, *namespaces}:
             self._read(_GATEWAY_RESOURCES[1], namespace)
-        skipped = GROUPS.keys() - {each.kind for each in (*_READ, *_GATEWAY_RESOURCES)}
         self._nodes_down = {name_of(each) for each in self.of_kind("Node") if not is_ready(each)}
-        objects = Objects(
-            self.items.values(), listeners=self.listeners, unread=self.unread | skipped, namespaces=namespaces
+        self._namespaces = namespaces
+        self.table = self._make_table()
+
+    def _make_table(self) -> Entrances:
+        unread = self.unread | GROUPS.keys() - {each.kind for each in (*_READ, *_GATEWAY_RESOURCES)}
+        return Entrances(
+            Objects(self.items.values(), listeners=self.listeners, unread=unread, namespaces=self._namespaces)
         )
-        self.table = Entrances(objects)
+
+    def as_if(self, written: Sequence[Object], deleted: Collection[ObjectRef]) -> Survey:
+        """The same look after these writes. An object keeps the status that it has now."""
+        other = copy.copy(self)
+        other.items = {ref: each for ref, each in self.items.items() if ref not in deleted}
+        for item in written:
+            other.items[ref_of(item)] = item | {"status": self.items.get(ref_of(item), {}).get("status") or {}}
+        other.table = other._make_table()
+        return other
 
     def _read(self, resource: Resource, namespace: str) -> None:
         listed = list_all(self._http, resource, namespace)

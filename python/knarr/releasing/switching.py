@@ -15,12 +15,12 @@ from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.conventions.release_gate import Check, HoldReason, gate_annotation, has_answered, hold_of
 from knarr.diagnosis import diagnose
 from knarr.diagnosis.pod_facts import fetch_facts
-from knarr.kits.objects import Object, annotations_of, at, is_active, is_ready, name_of, namespace_of, uid_of
+from knarr.kits.objects import Object, annotations_of, at, condition, is_active, is_ready, name_of, namespace_of, uid_of
 from knarr.releasing.change import Options
 from knarr.releasing.errors import Fault
-from knarr.releasing.rollouts import Rollout, container_statuses, read_rollout
+from knarr.releasing.rollouts import Rollout, container_statuses, read_deleted_job, read_rollout
 from knarr.releasing.symptoms import RESTARTS_MAX, symptoms
-from knarr.releasing.writes import runs_now
+from knarr.releasing.writes import deletes_itself, runs_now
 from knarr.undo.stuck_pods import delete_stuck_pods
 
 POLL_SECONDS: Final = 0.2
@@ -72,6 +72,10 @@ class Switching:
                 annotations = annotations_of(item) | gate_annotation(template, checks)
                 return item | {"metadata": item["metadata"] | {"annotations": annotations}}
         return item
+
+    def note_written(self, item: Object) -> None:
+        if item.get("kind") == "Job":
+            self.rollouts[ref_of(item)] = Rollout(item, [], [])
 
     def note_old_ports(self, rollout: Rollout) -> None:
         """Call it before the first write. Only knarr's nodes tell."""
@@ -126,6 +130,7 @@ class Switching:
     def ungated(self) -> list[ObjectRef]:
         """The workloads whose new pods became ready without the checks of their gates."""
         gated = (ref for ref, (_, checks) in self.gates.items() if checks and ref in self.rollouts)
+        gated = (ref for ref in gated if not self.rollouts[ref].waits_for_user)
         return [ref for ref in gated if any(is_ready(x) and not has_answered(x) for x in self.rollouts[ref].new_pods)]
 
     def _refs(self, workloads: Sequence[Object]) -> list[ObjectRef]:
@@ -149,7 +154,7 @@ class Switching:
         return True
 
     def _judge(self, ref: ObjectRef) -> None:
-        rollout = read_rollout(self._http, ref)
+        rollout = read_rollout(self._http, ref) or self._ended_job(ref)
         if rollout is None:
             raise Fault(f"{self._title(ref)} was deleted meanwhile")
         self.rollouts[ref] = rollout
@@ -157,7 +162,8 @@ class Switching:
             return
         if rollout.is_done:
             if ref not in self._done:
-                self._options.say(f"{self._title(ref)} {'is complete' if ref.kind == 'Job' else 'is ready'}")
+                state = "stopped" if at(rollout.workload, "spec", "replicas") == 0 else "ready"
+                self._options.say(f"{self._title(ref)} is {'complete' if ref.kind == 'Job' else state}")
             self._done.add(ref)
         has_served = ref in self._done and ref not in self.newcomers
         restarts_max = 0 if has_served else RESTARTS_MAX if self.is_patient else 1
@@ -174,6 +180,13 @@ class Switching:
         if ref.kind == "StatefulSet" and is_stuck:
             with suppress(Forbidden):
                 finish(delete_stuck_pods(self._http, rollout.workload))
+
+    def _ended_job(self, ref: ObjectRef) -> Rollout | None:
+        """The last state of a Job that has ended, and is gone now."""
+        last = self.rollouts.get(ref) if ref.kind == "Job" else None
+        if last and not last.is_done and deletes_itself(last.workload):
+            last = read_deleted_job(self._http, last.workload)
+        return last if last and (last.is_done or condition(last.workload, "Failed", "True")) else None
 
     def _ask_about_stalled_pod(self, ref: ObjectRef, rollout: Rollout) -> None:
         """A volume that cannot be mounted shows only in Events."""

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
 from knarr.client.rollouts import RolloutFailed, rollout_status
+from knarr.client.workloads import container_named
 from knarr.conventions.release_gate import Hold, HoldReason, hold_of
 from knarr.kits.objects import Object, at, condition, is_outdated, is_terminating, reason_and_message, uid_of
 from knarr.releasing.rollouts import Rollout, container_statuses
@@ -87,16 +88,25 @@ def _of_container(pod: Object, status: Object, restarts_max: int) -> Iterator[Sy
         yield Symptom(key, "runs out of memory")
     elif ended.get("reason") == "StartError":
         yield Symptom(key, f"cannot start: {ended.get('message')}")
-    elif ended["exitCode"] and restarts >= restarts_max:
+    elif (ended["exitCode"] or must_not_exit(pod, status["name"])) and restarts >= restarts_max:
         yield Symptom(
             key, f"{'keeps exiting' if restarts else 'exited after its start'}, with code {ended['exitCode']}"
         )
-    elif restarts >= RESTARTS_MAX and _must_keep_running(pod, status):
+    elif restarts >= RESTARTS_MAX and _must_keep_running(pod, status["name"]):
         yield Symptom(key, "keeps exiting, with code 0")
 
 
-def _must_keep_running(pod: Object, status: Object) -> bool:
-    is_main = any(each["name"] == status["name"] for each in pod["spec"]["containers"])
+def must_not_exit(pod: Object, name: str, *, is_server: bool = False) -> bool:
+    """Whether even the code 0 is a crash. Many programs exit with it when a probe has them stopped.
+
+    is_server: whether an entrance leads to the pod. That says nothing about one of several containers."""
+    container = container_named(pod, name) or {}
+    has_signs = any(map(container.get, ("ports", "readinessProbe", "livenessProbe", "startupProbe")))
+    return _must_keep_running(pod, name) and (has_signs or (is_server and len(pod["spec"]["containers"]) == 1))
+
+
+def _must_keep_running(pod: Object, name: str) -> bool:
+    is_main = any(each["name"] == name for each in pod["spec"]["containers"])
     return is_main and pod["spec"].get("restartPolicy") == "Always"
 
 

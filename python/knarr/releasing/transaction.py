@@ -8,7 +8,7 @@ preparing --> switching --> watching --> done
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
@@ -21,13 +21,16 @@ from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import Object, at, namespaced_name, uid_of
 from knarr.kits.text.wording import format_names
+from knarr.planning.report import Unknown
 from knarr.planning.writes import Write
 from knarr.releasing import going_back
 from knarr.releasing.change import Change, Options
-from knarr.releasing.errors import ReleaseFailed, Superseded
+from knarr.releasing.errors import ReleaseFailed, ReleaseUnverified, Superseded
 from knarr.releasing.failure import Failure, again_hint
+from knarr.releasing.obstacles import unpublished_services
 from knarr.releasing.preparing import Preparation
 from knarr.releasing.probes import Probes
+from knarr.releasing.problems import unknown
 from knarr.releasing.readers import readers, with_other_readers
 from knarr.releasing.records import Record, Turn
 from knarr.releasing.rollouts import Rollout, read_rollout
@@ -52,11 +55,17 @@ _PROVEN_SECONDS: Final = 3600.0
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """entry: the id in the history. unchecked: sentences, which `Options.warn` has got too."""
+    """entry: the id in the history. unchecked: sentences, which `Options.warn` has got too.
+    unknowns: what it has changed without seeing the outcome, unless that is accepted. The caller must tell its user."""
 
     entry: str
     is_changed: bool
     unchecked: tuple[str, ...]
+    unknowns: tuple[Unknown, ...]
+
+    def doubt(self, objects: Sequence[Object] = ()) -> ReleaseUnverified | None:
+        entry = self.entry if self.is_changed else ""
+        return ReleaseUnverified(self.unknowns, entry, objects) if self.unknowns else None
 
 
 def release(http: HttpClient, change: Change, options: Options) -> Outcome:
@@ -159,7 +168,8 @@ class _Transaction:
         record, switching = self._turn.record, self._switching
         items = [each.after for each in self._writes if each.after]
         leaving = [each.before for each in self._writes if each.before and not each.after]
-        probes = Probes(self._http, items, leaving)
+        is_meant = "address-lost" in self._options.accept
+        probes = Probes(self._http, items, leaving, () if is_meant else unpublished_services(self._writes))
         failure = Failure(self._http, self._change, self._options, self._turn, self._writes, self._guard)
         verifying = Verifying(self._http, self._change, self._options, switching, probes)
         starting = self._starting(present)
@@ -173,6 +183,7 @@ class _Transaction:
         try:
             with one_command(self._change.command, is_separate=True, session=record.session):
                 self._change.start(switching)
+                verifying.try_ahead(self._writes)
                 self._change.route(switching)
                 if is_needed:
                     self._verify(verifying, present)
@@ -183,11 +194,14 @@ class _Transaction:
         except Superseded:
             raise
         except Exception as error:
-            raise failure.handle(error, self._entry) from error
+            raise failure.handle(error, self._entry, switching.rollouts) from error
         record.stage = "preparing"
         self._unchecked += verifying.conclude()
+        unknowns = [*verifying.unknowns(), *self._unknowns()]
+        self._unchecked += [each.message for each in unknowns if each.type in self._options.accept]
         self._report(present)
-        return Outcome(self._entry, is_needed, tuple(self._unchecked))
+        unaccepted = tuple(each for each in unknowns if each.type not in self._options.accept)
+        return Outcome(self._entry, is_needed, tuple(self._unchecked), unaccepted)
 
     def _starting(self, present: dict[ObjectRef, Rollout]) -> list[Write]:
         """The workloads whose new pods must work. Another command's rollout counts only if there is nothing else."""
@@ -281,21 +295,26 @@ class _Transaction:
         watched = self._switching.followed | steady
         return [each.after for each in self._writes if each.after and ref_of_write(each) in watched]
 
+    def _unknowns(self) -> Iterator[Unknown]:
+        title = self._change.title
+        for ref, rollout in self._switching.rollouts.items():
+            if rollout.waits_for_user and str(ref) in self._turn.record.started:
+                question = f"whether the new version of {title(ref)} works: it starts only after a further command"
+                yield unknown("not-judged", ref, question)
+        for ref in map(ref_of_write, readers(self._writes, are_restarted=False)):
+            yield unknown("ungated", ref, f"whether {title(ref)} can start with the new configuration")
+        for ref in (ref_of_write(x) for x in self._writes if x.after and is_changed(x) and is_for_operator(x)):
+            yield unknown("operator", ref, f"what an operator does with {title(ref)}")
+
     def _report(self, present: dict[ObjectRef, Rollout]) -> None:
         switching, title = self._switching, self._change.title
         kept = {ref_of_write(each) for each in self._writes if each.after}
         for ref, rollout in present.items():
             if ref in kept - switching.followed and not rollout.is_done and ref.kind != "Job":
                 self._options.warn(f"{title(ref)} was not ready before this release, which gives it no new pods")
-        if names := [title(ref) for ref, each in switching.rollouts.items() if each.waits_for_user]:
-            self._unchecked.append(f"{format_names(names)}: the new version starts only after a further command")
         if names := list(map(title, switching.ungated())):
             self._unchecked.append(f"the new pods of {format_names(names)} got requests before they were tried")
-        if names := [title(ref_of_write(each)) for each in readers(self._writes, are_restarted=False)]:
-            self._unchecked.append(f"whether {format_names(names)} can start with the new configuration")
         changed = [each for each in self._writes if each.after and is_changed(each)]
-        if names := [title(ref_of_write(each)) for each in changed if is_for_operator(each)]:
-            self._unchecked.append(f"what an operator does with {format_names(names)}")
         if names := [title(ref_of_write(each)) for each in changed if each.resource == resources.CRON_JOBS]:
             self._unchecked.append(f"the next run of {format_names(names)}")
         for text in self._unchecked:

@@ -30,7 +30,7 @@ from knarr.diagnosis.route_faults import parents_of
 from knarr.kits.objects import Object, at, name_of, namespace_of
 from knarr.releasing import attempts
 from knarr.releasing.attempts import Answer
-from knarr.releasing.protocols import COUNTS_CONNECTIONS, protocol_of
+from knarr.releasing.protocols import COUNTS_CONNECTIONS, Protocol, protocol_of
 from knarr.releasing.survey import Survey
 
 _THREADS: Final = 8
@@ -104,6 +104,7 @@ class Trials:
         self._http = http
         self._refusals: dict[str, str] = {}  # by namespace: why `portforward` cannot be used, or ""
         self._not_http: set[Key] = set()
+        self._protocols: dict[Key, Protocol] = {}  # of those that answered over HTTP before the release
         self._unreachable: set[Key] = set()
         self._connected: set[Key] = set()  # without HTTP, since the release. Their sockets tell the rest.
 
@@ -115,11 +116,13 @@ class Trials:
             was_asked = any(answer.state == "open" for answer in answers)
             if each.key.kind != "route" and was_asked and not any(answer.status for answer in answers):
                 self._not_http.add(each.key)
+            if each.check and any(answer.status for answer in answers):
+                self._protocols[each.key] = "https" if each.check.is_tls else "http"
             if each.outside.state == "closed":
                 self._unreachable.add(each.key)
 
-    def run(self, survey: Survey, rows: Sequence[Entrance]) -> list[Trial]:
-        """Raises ApiError."""
+    def run(self, survey: Survey, rows: Sequence[Entrance], *, only_inside: bool = False) -> list[Trial]:
+        """only_inside: the public addresses do not lead to these pods yet. Raises ApiError."""
         started: dict[tuple[str, Check], Future[Answer]] = {}
         with ThreadPoolExecutor(_THREADS) as pool:
 
@@ -128,7 +131,7 @@ class Trials:
                     started[place, check] = pool.submit(attempt, check)
                 return started[place, check]
 
-            pending = [self._start(survey, row, start) for row in rows]
+            pending = [self._start(survey, row, start, only_inside=only_inside) for row in rows]
         trials = [
             trial._replace(
                 inside=inside.result() if inside else trial.inside,
@@ -141,7 +144,12 @@ class Trials:
         return trials
 
     def _start(
-        self, survey: Survey, row: Entrance, start: Callable[[str, Check, Callable[[Check], Answer]], Future[Answer]]
+        self,
+        survey: Survey,
+        row: Entrance,
+        start: Callable[[str, Check, Callable[[Check], Answer]], Future[Answer]],
+        *,
+        only_inside: bool,
     ) -> _Attempts:
         trial = Trial(row.key, row.source, row.backends, _end_of(row))
         if not (found := _first_pod(survey, row)):
@@ -169,9 +177,11 @@ class Trials:
             trial = trial._replace(inside=Answer("untried", detail="it does not listen on its loopback address"))
         elif check.path:
             inside = start(pod.uid, check, partial(attempts.try_pod, self._http, pod.namespace, pod.name))
+        if only_inside:
+            return _Attempts(trial, inside)
         if row.key in self._unreachable:
             trial = trial._replace(outside=Answer("untried", detail="this machine cannot reach it"))
-        elif row.key in self._connected and trial.is_seen:
+        elif row.key in self._connected and trial.is_seen and not check.path:
             trial = trial._replace(outside=Answer("open"))
         elif address and check.port not in COUNTS_CONNECTIONS:
             is_tls = check.is_behind_tls if row.key.kind == "route" else check.is_tls
@@ -181,6 +191,8 @@ class Trials:
 
     def _check_for(self, survey: Survey, row: Entrance, target: Target, pod: Pod, public_host: str) -> Check:
         protocol = protocol_of(survey.whole(pod), target.port, _service_port(survey, row))
+        if protocol == "tcp":  # Its clients still speak HTTP, whatever number the container's port has now.
+            protocol = self._protocols.get(row.key, protocol)
         if row.key.kind == "route":
             url = urlsplit(row.key.name)
             if url.scheme not in _PORTS or row.key.match not in ("", "exact", "default"):

@@ -10,19 +10,22 @@ from knarr.client.http import HttpClient
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.kits.objects import Object
+from knarr.kits.text.wording import format_names
+from knarr.planning.report import Unknown
 from knarr.planning.writes import Write
 from knarr.releasing.change import Change, Options
 from knarr.releasing.crashes import CrashWatch
 from knarr.releasing.errors import Fault
 from knarr.releasing.preparing import located
 from knarr.releasing.probes import Probes, Verification
-from knarr.releasing.problems import Clock
+from knarr.releasing.problems import Clock, unknown
 from knarr.releasing.stale_addresses import StaleAddresses
 from knarr.releasing.switching import OTHER_ANSWER, Switching
 from knarr.releasing.symptoms import RESTARTS_MAX
-from knarr.releasing.writes import has_new_template, pod_spec_of, ref_of_write
+from knarr.releasing.writes import has_new_template, is_changed, pod_spec_of, ref_of_write
 
 _POLL_SECONDS: Final = 0.5
+_EXTENSION_SECONDS_MAX: Final = 300.0
 _ENTRANCES_SECONDS: Final = 3.0  # between two trials of the entrances
 
 
@@ -39,6 +42,15 @@ class Verifying:
         self._probes = probes
         self._last = Verification()
         self.stale_addresses = StaleAddresses(http, change, options, switching, probes)
+
+    def try_ahead(self, writes: Sequence[Write]) -> None:
+        """Call it before the routes change. No gate has tried a pod that was running already."""
+        if self._options.accepts_other_answers:
+            return
+        changed = [each.after for each in writes if each.after and is_changed(each)]
+        if problems := self._probes.try_ahead(changed, Clock(sleep=self._switching.sleep)):
+            lines = ["the pods that the new routes lead to answer worse:", *(each.text for each in problems)]
+            raise Fault("\n  ".join(lines), problems[0].item, OTHER_ANSWER)
 
     def try_entrances(self) -> None:
         switching = self._switching
@@ -73,6 +85,7 @@ class Verifying:
         retries = RESTARTS_MAX if len(switching.followed) > 1 else 0
         end = time.monotonic() + seconds
         entrances_at = min(end, time.monotonic() + _ENTRANCES_SECONDS)
+        may_extend, has_paused = seconds > 0, False
         while True:
             now = time.monotonic()
             switching.look(switching.followed)  # It also sees a crash just before `begin`.
@@ -84,8 +97,15 @@ class Verifying:
                 switching.sleep(_POLL_SECONDS)
                 switching.wait_for(awaited)
                 crashes = self._begin(workloads)
-                end = time.monotonic() + seconds
+                if problem or not has_paused:  # A worker that ends with 0 every few seconds never lasts a whole watch.
+                    end = time.monotonic() + seconds
+                has_paused = has_paused or not problem
                 continue
+            if now >= end and may_extend and (more := crashes.seconds_until_kill(switching.followed)):
+                may_extend = False
+                more = min(more, _EXTENSION_SECONDS_MAX)
+                self._options.say(f"a liveness probe has failed, so watching for {more:g} s more")
+                end = now + more
             if now >= end and self.stale_addresses.may_be_hidden:
                 end = now + _ENTRANCES_SECONDS
             if now >= min(entrances_at, end):
@@ -96,7 +116,7 @@ class Verifying:
             switching.sleep(max(0.0, min(end - time.monotonic(), _POLL_SECONDS)))
 
     def _begin(self, workloads: Sequence[Object]) -> CrashWatch:
-        crashes = CrashWatch(self._http, workloads)
+        crashes = CrashWatch(self._http, workloads, [ref_of(x) for x in workloads if self._probes.trials_before(x)])
         crashes.begin()
         return crashes
 
@@ -111,8 +131,19 @@ class Verifying:
 
     def conclude(self) -> list[str]:
         """Warn of what the last trial has found, and return what it could not try."""
+        said_later = {each.text for each in self._last.erring}
         for each in (*self._last.failures, *self._last.warnings):
-            self._options.warn(located(self._change, ref_of(each.item), each.text))
+            if each.text not in said_later:
+                self._options.warn(located(self._change, ref_of(each.item), each.text))
+        for each in () if self._change.is_strict else self._last.still_erring:
+            self._options.warn(located(self._change, ref_of(each.item), f"{each.text}, as it did before"))
+        if removed := list(map(str, self._last.removed)):
+            self._options.warn(f"this release has removed {format_names(removed)}, which answered before")
         gateways = self._last.bad_gateways
         self._change.bad_gateways = [located(self._change, ref_of(each.item), each.text) for each in gateways]
         return self._last.untried
+
+    def unknowns(self) -> list[Unknown]:
+        """An error is no failure without a better answer from before, because other paths may work."""
+        erring = [*self._last.erring, *(self._last.still_erring if self._change.is_strict else ())]
+        return [unknown("entrance", ref_of(each.item), f"whether it is meant that {each.text}") for each in erring]

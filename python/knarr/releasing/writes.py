@@ -43,6 +43,11 @@ def has_rollouts(item: Object) -> bool:
     return runs_now(item) and item["kind"] in ROLLOUT_KINDS
 
 
+def deletes_itself(item: Object) -> bool:
+    """Whether it is a Job that goes when it has ended."""
+    return at(item, "spec", "ttlSecondsAfterFinished") is not None
+
+
 def is_routing(item: Object) -> bool:
     return item.get("kind") in _ROUTING_KINDS and GROUPS[item["kind"]] == item["apiVersion"].rpartition("/")[0]
 

@@ -82,7 +82,7 @@ async def apply_atomically(
     wishes: Wishes,
 ) -> list[Any]:
     """Returns the objects as they were written. If it is cancelled, the release stops as at Ctrl-C."""
-    from knarr.releasing.transaction import release
+    from knarr.releasing.transaction import Outcome, release
 
     options = wishes.options()
     manifests = [await _manifest_of(kinds, each, items, namespace) for each in items]
@@ -95,19 +95,23 @@ async def apply_atomically(
     change.command = command
     change.namespace = next((each.namespace for each in refs if each.namespace), kinds.default_namespace)
     if is_blocking:
-        release(client, change, options)
+        outcome: Outcome | None = release(client, change, options)
     else:
         import asyncio
 
-        def run() -> None:
+        def run() -> Outcome | None:
             with suppress(KeyboardInterrupt):  # It would end the event loop.
-                release(client, change, options)
+                return release(client, change, options)
+            return None
 
         try:
-            await asyncio.to_thread(run)
+            outcome = await asyncio.to_thread(run)
         finally:
             options.stop.set()
-    return [change.results[each] for each in refs]
+    results = [change.results[each] for each in refs]
+    if outcome and (doubt := outcome.doubt(results)):
+        raise doubt
+    return results
 
 
 async def _manifest_of(kinds: Kinds, item: Object, items: Sequence[Object], namespace: str | None) -> Manifest:

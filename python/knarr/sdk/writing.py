@@ -96,7 +96,8 @@ class Writing:
         `replicas`; force=False raises Conflict instead.
 
         atomic: check first, wait until it works, and take it all back if it does not, as `knarr apply --atomic` does.
-        It raises knarr.releasing.ReleaseFailed. The other arguments are those of that command, with times in seconds.
+        It raises knarr.releasing.ReleaseFailed, or ReleaseUnverified if it cannot tell whether the release works.
+        The other arguments are those of that command, with times in seconds.
         """
         wishes = releases.Wishes(timeout, watch, accept, rollback)
         wishes.check(is_atomic=atomic, is_dry_run=bool(dry_run))

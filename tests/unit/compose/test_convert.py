@@ -180,6 +180,8 @@ def test_other_programs_extensions_and_switches_that_are_off_need_no_word():
         ({"restart": "no"}, False, ("Job", "Never", 0)),
         ({"restart": None}, True, ("Job", "Never", 0)),
         ({"restart": "on-failure:3"}, False, ("Job", "Never", 3)),
+        ({"restart": "on-failure:3", "ports": [port(80, 8080)]}, False, ("Deployment", None, None)),
+        ({"restart": "on-failure:3", "ports": [port(80, 8080)]}, True, ("Job", "Never", 3)),
         ({"restart": "on-failure"}, False, ("Job", "OnFailure", 2**31 - 1)),
         ({"restart": "on-failure", "expose": ["80"]}, False, ("Deployment", None, None)),
         ({"restart": "always"}, True, ("Job", "OnFailure", 2**31 - 1)),

@@ -266,3 +266,16 @@ def test_a_lost_node_takes_its_address_and_some_requests():
         "brief entrance-closed a: some requests to port 80 of the nodes, web.n:80 fail until it counts as down",
         "lasting address-lost web: it loses the address 192.0.2.1 with its node, and keeps 192.0.2.2",
     ]
+
+
+@pytest.mark.parametrize(
+    ("namespace", "stays_public", "is_removal"), [("other", False, True), ("n", False, False), ("other", True, False)]
+)
+def test_other_namespaces_lose_a_port_together_with_the_outside(namespace, stays_public, is_removal):
+    common = [*WEB, *API, pod("job-1", namespace=namespace)]
+    public = service("public", selector={"app": "web"}, addresses=BOTH)
+    course = Course(state_of([*common, public]))
+    course.observe(after := state_of([*common, policy("web", "Ingress", FROM_API), *[public] * stays_public]))
+    coverage = Coverage([], [each.group_resource for each in COPIED])
+    found = judge_entrances(course, after, Sockets(course.before, lambda *_: {}, ()), coverage)
+    assert [each.is_removal for each in found if f"from StatefulSet {namespace}/job" in each.message] == [is_removal]

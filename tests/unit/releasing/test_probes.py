@@ -11,7 +11,8 @@ import pytest
 from knarr import Cluster
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
-from knarr.conventions.release_gate import Check
+from knarr.conventions.faults import ref_of
+from knarr.conventions.release_gate import LOOP_STATUS, Check, status_of
 from knarr.diagnosis.pod_facts import Listener
 from knarr.releasing import attempts
 from knarr.releasing.probes import Probes
@@ -34,8 +35,8 @@ def simulated_clock():
     return Clock(now=lambda: sum(slept), sleep=slept.append)
 
 
-def response(status):
-    return f"HTTP/1.1 {status} Any\r\nContent-Length: 0\r\n\r\n".encode()
+def response(status, headers=""):
+    return f"HTTP/1.1 {status} Any\r\n{headers}Content-Length: 0\r\n\r\n".encode()
 
 
 class Server(socketserver.TCPServer):
@@ -71,9 +72,9 @@ class Site:
         metadata = {"name": "web", "namespace": self.namespace}
         return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}
 
-    def add_pod(self, port=8000):
+    def add_pod(self, port=8000, name="web"):
         template = self.workload(port)["spec"]["template"]
-        template["metadata"] = template["metadata"] | {"name": "web"}
+        template["metadata"] = {"name": name, "labels": {"app": name}}
         finish(self.http.create(resources.PODS, template, self.namespace))
         container = {"name": "web", "containerID": "containerd://1", "ready": True, "image": "web", "imageID": "1"}
         status = {
@@ -81,7 +82,7 @@ class Site:
             "conditions": [{"type": "Ready", "status": "True"}],
             "containerStatuses": [container | {"restartCount": 0}],
         }
-        self.set_status(resources.PODS, "web", status)
+        self.set_status(resources.PODS, name, status)
         self.listen(port or 8000)
 
     def listen(self, *ports, address="0.0.0.0"):
@@ -194,11 +195,96 @@ def test_a_new_program_gets_all_the_time_to_open_its_first_port(site):
     assert clock.now() == 500 and len(said) == 1
 
 
-def test_a_service_that_is_scaled_to_zero_need_not_answer(site):
+def test_an_address_whose_workload_is_scaled_to_zero_fails_only_if_it_answered_before(site):
     site.add_pod()
-    probes = site.begin(site.workload(replicas=0), site.publish())
+    items = [site.workload(replicas=0), site.publish()]
+    probes = site.begin(*items)
     finish(site.http.delete(resources.PODS, "web", site.namespace))
-    assert failures(probes) == []
+    assert failures(probes) == [f"127.0.0.1:{site.port} answered before, but now its Service selects no pod"]
+    assert failures(site.begin(*items)) == []
+
+
+def test_a_port_that_is_no_longer_published_fails_and_a_removed_one_is_named(site):
+    site.add_pod()
+    service = site.publish()
+    slip = Probes(site.http, [site.workload(), service], unpublished=[ref_of(service)])
+    slip.try_before()
+    removal = site.begin(site.workload(), leaving=[service])
+    finish(site.http.patch(resources.SERVICES, "web", {"spec": {"type": "ClusterIP"}}, site.namespace))
+    assert failures(slip) == [f"127.0.0.1:{site.port} answered before, but its Service no longer publishes it"]
+    result = removal.verify(simulated_clock())
+    assert (result.failures, list(map(str, result.removed))) == ([], [f"127.0.0.1:{site.port}"])
+
+
+def test_slow_tries_do_not_decide_sooner(site):
+    site.add_pod()
+    probes = site.begin(site.workload(), site.publish())
+    site.server.replies = [b"", b"", response(200)]
+    assert probes.verify(Clock(now=itertools.count(step=100).__next__, sleep=lambda _: None)).failures == []
+
+
+@pytest.mark.parametrize("status", [200, 500])
+def test_an_entrance_stays_http_when_the_containers_port_gets_an_unusual_number(site, status):
+    site.add_pod()
+    probes = site.begin(site.workload(4567), site.publish())
+    finish(site.http.delete(resources.PODS, "web", site.namespace))
+    site.add_pod(4567)
+    site.server.replies = [response(status)]
+    assert failures(probes) == [f"127.0.0.1:{site.port} gave 200 before, and now gives the status 500"] * (status > 200)
+
+
+def test_a_redirect_to_itself_fails_unless_it_was_there_before(site):
+    site.add_pod()
+    items = [site.workload(), site.publish()]
+    probes = site.begin(*items)
+    site.server.replies = [response(301, f"Padding: {'x' * 3000}\r\nlocation: /\r\n")]
+    assert failures(probes) == [f"127.0.0.1:{site.port} gave 200 before, and now gives a redirect to itself"]
+    assert failures(site.begin(*items)) == []
+
+
+@pytest.mark.parametrize(
+    ("location", "is_behind_tls", "is_loop"),
+    [
+        ("http://SHOP.test:80", False, True),
+        ("https://shop.test/", True, True),
+        ("https://shop.test/", False, False),
+        ("http://www.shop.test/", False, False),
+        ("/?lang=en", False, False),
+        ("http://[", False, False),
+        ("", False, False),
+    ],
+)
+def test_only_the_same_url_is_a_loop(location, is_behind_tls, is_loop):
+    check = Check(8000, "/", "shop.test", is_behind_tls=is_behind_tls)
+    assert status_of(check, 302, location) == (LOOP_STATUS if is_loop else 302)
+
+
+@pytest.mark.parametrize(("status", "is_erring"), [(500, True), (502, True), (503, False), (404, False)])
+def test_a_new_address_that_gives_an_error_is_no_failure_and_no_success(site, status, is_erring):
+    site.add_pod()
+    items = [site.workload(), site.publish()]
+    site.server.replies = [response(status)]
+    probes = Probes(site.http, items)
+    probes.restore([])
+    result = probes.verify(simulated_clock())
+    assert (result.failures, len(result.erring)) == ([], is_erring)
+    assert len(site.begin(*items).verify(simulated_clock()).still_erring) == is_erring
+
+
+@pytest.mark.parametrize("status", [200, 500])
+def test_running_pods_are_tried_before_a_route_leads_to_them(site, monkeypatch, status):
+    def answer(http, namespace, name, check):
+        return attempts.Answer("open", status if name == "green" else 200)
+
+    monkeypatch.setattr(attempts, "try_pod", answer)
+    monkeypatch.setattr("knarr.releasing.trials.Trials._refusal", lambda *_: "")
+    site.add_pod()
+    site.add_pod(name="green")
+    service = site.publish()
+    switched = service | {"spec": service["spec"] | {"selector": {"app": "green"}}}
+    problems = site.begin(switched).try_ahead([switched], simulated_clock())
+    text = f"127.0.0.1:{site.port} gave 200 before, and now gives the status 500"
+    assert [each.text for each in problems] == [text] * (status > 200)
 
 
 @pytest.mark.parametrize(("port", "received"), [(5432, [b"", b""]), (7777, [b"", b""]), (3306, [])])

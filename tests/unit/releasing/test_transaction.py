@@ -11,7 +11,8 @@ import pytest
 from knarr.client.errors import InputError, Invalid
 from knarr.codec import yaml_dump
 from knarr.kubectl.main import main
-from knarr.releasing import ReleaseFailed
+from knarr.releasing import ReleaseFailed, ReleaseUnverified
+from knarr.releasing.switching import Switching
 from knarr.sdk.client import Client
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
@@ -44,6 +45,13 @@ def failure_of(client: SyncClient, *objects: Object, **options: Any) -> ReleaseF
 def crash(client: SyncClient, *objects: Object, **options: Any) -> ReleaseFailed:
     """The watch ends at the crash."""
     return failure_of(client, *objects, watch=100, **options)
+
+
+def unknowns_of(client: SyncClient, *objects: Object) -> list[str]:
+    with pytest.raises(ReleaseUnverified) as caught:
+        release(client, *objects)
+    assert len(caught.value.objects) == len(objects)
+    return [f"{each.type}: {each.message}" for each in caught.value.unknowns]
 
 
 def names(client: SyncClient, kind: str) -> list[str]:
@@ -152,6 +160,7 @@ def test_a_foreseeable_failure_stops_before_the_first_write(client: SyncClient, 
     failure = failure_of(client, settings(2), change)
     assert failure.state == "unchanged"
     assert harm in failure.hint.partition("--accept ")[2].split(",")
+    assert ("to keep using the data" in failure.hint) == (harm == "data-hidden")
     assert (client.history().entries[0].id, names(client, "leases")) == (before, [])
 
 
@@ -168,7 +177,51 @@ def test_an_accepted_harm_and_a_plain_removal_go_through(client: SyncClient) -> 
     release(client, claim(client, "data"), claim(client, "other"), database(1), web(1), two_ports)
     release(client, database(1, claim="other"), accept=["data-hidden"])
     release(client, web(1), service("web", ports=[{"name": "a", "port": 80}]))
-    release(client, web(1, replicas=0), service("web"))
+    release(client, web(1, replicas=0), service("web"), accept=["no-endpoints"])
+
+
+@pytest.mark.parametrize(
+    ("change", "harm"), [(web(1, replicas=0), "no-endpoints"), (service("web"), "address-lost")], ids=["zero", "type"]
+)
+def test_an_address_that_is_not_removed_must_not_close(client: SyncClient, change: Object, harm: str) -> None:
+    release(client, web(1), service("web", type="NodePort"))
+    failure = failure_of(client, change)
+    assert (failure.state, failure.hint.partition("--accept ")[2]) == ("unchanged", harm)
+    release(client, change, accept=[harm])
+
+
+def short_lived(code: int) -> Object:
+    item = job("migrate", code)
+    return item | {"spec": item["spec"] | {"ttlSecondsAfterFinished": 0}}
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_a_job_that_deletes_itself_unseen_is_judged_by_its_end_and_has_run(
+    client: SyncClient, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
+    def wait_late(*arguments: Any) -> None:
+        eventually(lambda: not client.list("jobs"))
+        wait(*arguments)
+
+    wait = Switching.wait
+    release(client, web(1))
+    monkeypatch.setattr(Switching, "wait", wait_late)
+    if code == 0:
+        release(client, web(2), short_lived(0))
+    failure = crash(client, exiting(web(3), after=1), short_lived(code))
+    assert (failure.state, "migrate has run" in failure.message) == ("left", True)
+    assert ("migrate has failed" in failure.message) == bool(code)
+
+
+def test_a_workload_that_waits_for_its_user_is_not_known_to_work(client: SyncClient) -> None:
+    def manual(version: int) -> Object:
+        item = plans.workload("StatefulSet", "db", image=f"db:{version}")
+        return item | {"spec": item["spec"] | {"updateStrategy": {"type": "OnDelete"}}}
+
+    release(client, web(1), manual(1))
+    assert client.get("statefulset/db").status.readyReplicas == 1
+    found = unknowns_of(client, web(2, spec={"paused": True}), manual(2))
+    assert [each.partition(":")[0] for each in found] == ["not-judged"] * 2
 
 
 def test_a_replaced_host_counts_as_a_typo_and_a_removed_one_does_not(client: SyncClient) -> None:
@@ -180,10 +233,17 @@ def test_a_replaced_host_counts_as_a_typo_and_a_removed_one_does_not(client: Syn
     release(client, ingress("shop.test"))
 
 
-def test_a_reader_of_changed_configuration_is_named(client: SyncClient, caplog: pytest.LogCaptureFixture) -> None:
+def test_configuration_that_no_pod_has_read_stays_and_is_no_success(
+    cluster: Cluster, client: SyncClient, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     release(client, settings(1), web(1, container={"envFrom": [{"configMapRef": {"name": "settings"}}]}))
-    release(client, settings(2))
-    assert f"whether Deployment {client.namespace}/web can start with the new configuration" in caplog.text
+    question = f"whether Deployment {client.namespace}/web can start with the new configuration"
+    assert unknowns_of(client, settings(2)) == [f"ungated: {question}"]
+    assert run(cluster, client, tmp_path, [settings(3)], "--watch=0") == 3
+    assert f"cannot tell (ungated): {question}" in capsys.readouterr().err
+    assert client.get("configmap/settings").data.version == "3"
+    assert run(cluster, client, tmp_path, [settings(4)], "--watch=0", "--accept=ungated") == 0
+    assert f"not checked: {question}" in capsys.readouterr().err
 
 
 def test_a_renamed_database_never_runs_beside_its_predecessor(
@@ -265,7 +325,7 @@ def test_without_a_history_it_goes_back_from_memory(
     assert names(client, "services") == []
 
 
-def test_custom_resources_are_named_as_not_checked(client: SyncClient, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_work_of_an_operator_is_unknown(client: SyncClient) -> None:
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
     spec = {"group": "example.com", "scope": "Namespaced", "names": {"kind": "Cache", "plural": "caches"}}
     definition = {
@@ -274,8 +334,10 @@ def test_custom_resources_are_named_as_not_checked(client: SyncClient, caplog: p
         "metadata": {"name": "caches.example.com"},
         "spec": spec | {"versions": [version]},
     }
-    release(client, {"apiVersion": "example.com/v1", "kind": "Cache", "metadata": {"name": "one"}}, definition)
-    assert f"not checked: what an operator does with Cache {client.namespace}/one" in caplog.text
+    cache = {"apiVersion": "example.com/v1", "kind": "Cache", "metadata": {"name": "one"}}
+    assert unknowns_of(client, cache, definition) == [
+        f"operator: what an operator does with Cache {client.namespace}/one"
+    ]
 
 
 def test_the_asynchronous_client_releases_too(cluster: Cluster, client: SyncClient) -> None:

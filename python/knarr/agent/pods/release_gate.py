@@ -23,6 +23,7 @@ from knarr.conventions.release_gate import (
     HoldReason,
     is_bad_status,
     parse_gate,
+    status_of,
 )
 from knarr.kits.objects import is_condition_true, is_terminating
 
@@ -162,9 +163,10 @@ async def try_check(address: str, check: Check) -> Hold | None:
     headers = [("User-Agent", "knarr-release"), ("Accept", "*/*")]
     if check.is_behind_tls:
         headers.append(("X-Forwarded-Proto", "https"))
-    status = await http_status(url, check.host, headers, RESPONSE_SECONDS)
-    if isinstance(status, str):
-        return _hold(HoldReason.NO_RESPONSE, check)._replace(detail=status)
+    response = await http_status(url, check.host, headers, RESPONSE_SECONDS)
+    if isinstance(response, str):
+        return _hold(HoldReason.NO_RESPONSE, check)._replace(detail=response)
+    status = status_of(check, *response)
     if is_bad_status(status, check.status_max):
         return _hold(HoldReason.BAD_STATUS, check)._replace(status=status)
     return None

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from knarr.cli.compose.shared import TIMEOUT, always, project_in_cluster, say, show, warn
+from knarr.cli.compose.shared import TIMEOUT, always, project_in_cluster, rejected, say, show, warn
 from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
 from knarr.planning.harm_types import check_acceptable
@@ -28,6 +28,7 @@ class _Result(NamedTuple):
     namespace: str
     addresses: dict[str, list[str]]
     has_published_ports: bool
+    exit_code: int
 
 
 def _parse_watch(context: click.Context, option: click.Parameter, text: str) -> float:
@@ -72,6 +73,8 @@ def _split_accepted(context: click.Context, option: click.Parameter, values: tup
 @click.option("--remove-orphans", is_flag=True, help="Remove services even if a file of the last `up` is left out.")
 @TIMEOUT
 @always("-d", "--detach", "--build", "--wait")
+@rejected("--force-recreate", way="`knarr compose restart` gives new containers", is_flag=True)
+@rejected("--scale", way="set `scale` in the file")
 @click.pass_obj
 def up(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: Any) -> None:
     """Build, start or update the project, and check that it works. If not, take the release back.
@@ -83,13 +86,16 @@ def up(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: Any)
     result = bring_up(*given, services, **flags)
     subject = f"{', '.join(services)} of {result.project}" if services else result.project
     verb = "are" if len(services) > 1 else "is"
-    click.echo(f"{subject} {verb} up, in the namespace {result.namespace}")
+    if not result.exit_code:
+        click.echo(f"{subject} {verb} up, in the namespace {result.namespace}")
     width = max(map(len, result.addresses))
     for title, own in result.addresses.items():
         for address in own:
             click.echo(f"{title.ljust(width)}  {address}")
     if result.has_published_ports:
         say("Use these addresses on this machine too: published ports are not on localhost.")
+    if result.exit_code:
+        raise SystemExit(result.exit_code)
 
 
 def bring_up(
@@ -113,7 +119,7 @@ def bring_up(
     from knarr.compose.target import data_directory
     from knarr.compose.up import release_project
     from knarr.releasing.change import Options
-    from knarr.releasing.errors import ReleaseFailed
+    from knarr.releasing.errors import CANNOT_TELL_CODE, ReleaseFailed
     from knarr.releasing.problems import Clock
 
     project = read_project(selection, services)
@@ -138,12 +144,16 @@ def bring_up(
             for text in failure.details:
                 say(f"\n{text}\n")
             raise Refusal(failure.message, failure.hint) from None
+        except KeyboardInterrupt:
+            raise Refusal("interrupted", "it is safe to run the command again") from None
         if change.earlier_faults:
             outcome = "That was so before, and the rest of the release is in place."
             hint = f"`knarr why -n {stored.namespace}` shows the cause"
             if change.bad_gateways:
                 hint += "; if a proxy has kept an earlier container's address, run `knarr compose restart PROXY`"
             raise Refusal("\n".join([*change.earlier_faults, outcome]), hint)
+        if change.doubt:
+            say(str(change.doubt))
         components = prepared.application.components
         addresses = Addresses(stored, warn, Clock())
         return _Result(
@@ -153,4 +163,5 @@ def bring_up(
             has_published_ports=any(
                 item["spec"].get("type") == "LoadBalancer" for each in components for item in each.routes
             ),
+            exit_code=CANNOT_TELL_CODE if change.doubt else 0,
         )

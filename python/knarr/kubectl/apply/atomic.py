@@ -22,6 +22,7 @@ from knarr.kubectl.session import Session
 from knarr.planning.harm_types import check_acceptable
 from knarr.releasing import ReleaseFailed
 from knarr.releasing.change import TIMEOUT_SECONDS, Options
+from knarr.releasing.errors import CANNOT_TELL_CODE
 from knarr.releasing.manifests import Manifest, ManifestChange
 from knarr.releasing.transaction import release
 
@@ -31,8 +32,8 @@ FindStale = Callable[[set[str]], list[Item]]
 
 def apply_atomically(
     session: Session, items: Sequence[Item], apply: Apply, params: Mapping[str, str], find_stale: FindStale
-) -> list[Object]:
-    """Returns the objects as they were written. Raises CommandError, ApiError."""
+) -> tuple[list[Object], int]:
+    """Returns the objects as they were written, and the exit code. Raises CommandError, ApiError."""
     flags = session.flags
     try:
         check_acceptable(flags.accept)
@@ -59,9 +60,11 @@ def apply_atomically(
             say(f"\n{text}\n")
         session.hints[:] = [failure.hint]
         raise CommandError(_printable(failure.message)) from None
-    if outcome.is_changed:
+    if doubt := outcome.doubt():
+        say(str(doubt))
+    elif outcome.is_changed:
         say("The release works" + (", as far as it was checked." if outcome.unchecked else "."))
-    return [change.results[ref] for ref in change.sources]
+    return [change.results[ref] for ref in change.sources], CANNOT_TELL_CODE if doubt else 0
 
 
 def _printable(text: str) -> str:

@@ -76,6 +76,7 @@ def test_a_gate_is_bounded():
     [
         (b"HTTP/1.1 200 OK\r\n\r\n", 399, None),
         (b"HTTP/1.1 302 Found\r\nLocation: /elsewhere\r\n\r\n", 399, None),
+        (b"HTTP/1.1 301 Moved\r\nLocation: https://shop.invalid/a\r\n\r\n", 399, HoldReason.BAD_STATUS),
         (b"HTTP/1.1 404 Not Found\r\n\r\n", 499, None),
         (b"HTTP/1.1 404 Not Found\r\n\r\n", 399, HoldReason.BAD_STATUS),
         (b"HTTP/1.1 401 Unauthorized\r\n\r\n", 399, None),

@@ -71,11 +71,12 @@ async def http_get(
     return ProbeResult(False, f'Get "{request.url}": {reason}')
 
 
-async def http_status(url: str, virtual_host: str, headers: Headers, seconds: float) -> int | str:
-    """Send one GET, and follow no redirect. Returns the status, or why there is none, without the server's own text."""
+async def http_status(url: str, virtual_host: str, headers: Headers, seconds: float) -> tuple[int, str] | str:
+    """Send one GET, and follow no redirect. Returns the status and where it redirects to; or why there is no status,
+    without the server's own text."""
     try:
         async with probe_timeout(seconds), _Request(url, lambda _: None).send(virtual_host, headers) as response:
-            return response.status
+            return response.status, _location_of(response)
     except TimeoutError:
         return f"none within {seconds:g}s"
     except ssl.SSLError:

@@ -18,7 +18,7 @@ from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, RETRY_NOTE, field_ma
 from knarr.kubectl.apply.patcher import Patcher
 from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, collect_errors, raise_all
+from knarr.kubectl.errors import CommandError, Exit, collect_errors, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer, without_metadata
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, hinting, read_manifests, require_only_files
@@ -50,7 +50,7 @@ _DELETE_TIMEOUT_SECONDS: Final = 300.0  # how long --force waits for a deletion,
 _ATOMIC: Final = Flag("atomic", "Check first, wait until it works, and take it all back if it does not.", default=False)
 _OF_ATOMIC: Final = (
     Flag("watch", "With --atomic: how long to watch for crashes at the end.", 10.0, has_plain_seconds=True),
-    Flag("accept", "With --atomic: harms that do not stop it, as for `knarr plan`.", (), commas=True),
+    Flag("accept", "With --atomic: harms and unknowns that do not count, as for `knarr plan`.", (), commas=True),
     Flag("rollback", "With --atomic: safe (not after data may have changed), always or never.", "safe"),
 )
 _CONFLICT_ADVICE: Final = """
@@ -120,8 +120,10 @@ def _run_atomically(
             raise CommandError(f"with --atomic, each object may be given only once, and {item.place} is repeated")
         places.add(item.place)
     apply = _apply_server_side if session.flags.server_side else _apply_client_side
-    results = apply_atomically(session, items, apply, params, lambda uids: _stale(session, items, uids, kinds))
+    results, code = apply_atomically(session, items, apply, params, lambda uids: _stale(session, items, uids, kinds))
     _print_whole(session, results)
+    if code:
+        raise Exit(code)
 
 
 def _validate_flags(flags: Flags) -> None:
