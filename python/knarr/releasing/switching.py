@@ -43,6 +43,7 @@ class Switching:
         self.followed: set[ObjectRef] = set()
         self.newcomers: set[ObjectRef] = set()  # Nothing that worked before depends on these.
         self.gates: dict[ObjectRef, tuple[Object, list[Check]]] = {}  # each with its template, as the server stores it
+        self.earlier_pods: set[str] = set()  # the uids of those that stay when a workload is only scaled
         self.rollouts: dict[ObjectRef, Rollout] = {}  # as last seen
         self.is_patient = True  # Whether a new pod may exit a few times, because it may wait for another one.
         self._http = http
@@ -129,9 +130,13 @@ class Switching:
 
     def ungated(self) -> list[ObjectRef]:
         """The workloads whose new pods became ready without the checks of their gates."""
+
+        def is_untried(pod: Object) -> bool:
+            return is_ready(pod) and not has_answered(pod) and uid_of(pod) not in self.earlier_pods
+
         gated = (ref for ref, (_, checks) in self.gates.items() if checks and ref in self.rollouts)
         gated = (ref for ref in gated if not self.rollouts[ref].waits_for_user)
-        return [ref for ref in gated if any(is_ready(x) and not has_answered(x) for x in self.rollouts[ref].new_pods)]
+        return [ref for ref in gated if any(map(is_untried, self.rollouts[ref].new_pods))]
 
     def _refs(self, workloads: Sequence[Object]) -> list[ObjectRef]:
         """A caller's objects may lack their namespace."""

@@ -247,7 +247,10 @@ class _Transaction:
             if write.after and uid_of(write.after) and has_rollouts(write.after):
                 checks = [] if self._options.accepts_other_answers else probes.gate_for(write.after)
                 checks = without_paths(checks) if is_mere_restart(write) else checks
-                if (ref in refs and (write.before or checks)) or _is_under_way(write, present):
+                is_scaled = ref in switching.followed and ref not in refs and _has_other_replicas(write)
+                if is_scaled:
+                    switching.earlier_pods.update(map(uid_of, present[ref].new_pods if ref in present else ()))
+                if (ref in refs and (write.before or checks)) or is_scaled or _is_under_way(write, present):
                     switching.gates[ref] = write.after["spec"]["template"], checks
         switching.newcomers = {each for each in refs if str(each) not in record.working and each not in switching.gates}
 
@@ -319,6 +322,10 @@ class _Transaction:
             self._unchecked.append(f"the next run of {format_names(names)}")
         for text in self._unchecked:
             self._options.warn(f"not checked: {text}")
+
+
+def _has_other_replicas(write: Write) -> bool:
+    return bool(at(write.before, "spec", "replicas") != at(write.after, "spec", "replicas"))
 
 
 def _is_under_way(write: Write, present: dict[ObjectRef, Rollout]) -> bool:
