@@ -30,6 +30,7 @@ SECTIONS = (
     "verdict",
     "plan",
     "undo",
+    "good-release",
     "crowd",
     "scale/1000",
     "scale/1000 --peer",
