@@ -1,7 +1,7 @@
 """How long a good release takes, beside knarr 0.5. One node runs the application of the test `releases`.
 
-Each release changes one image. The watching time is 0. Where 0.5 has no `apply --atomic`, it runs `apply` and
-`rollout status`. Each figure is a median.
+Each release changes one image. The default watching time is subtracted. Where 0.5 has no `apply --atomic`, it runs
+`apply` and `rollout status`. Each figure is a median.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from pathlib import Path
 from statistics import median
 
 from knarr import Client
+from knarr.releasing.change import WATCH_SECONDS
 
 from bench import why
 from bench.harness.isolation import isolated
@@ -36,9 +37,7 @@ CASES = {
 def time_release(side: Knarr, shop: Shop, version: Version) -> list[float]:
     """Seconds, and the CPU seconds of the commands. It returns when the old pods have gone, which is not counted."""
     words = release_command(shop, version, side.folder.with_name(shop.name))
-    if side.name == KNARR:
-        commands = [[*words, "--watch=0"]]
-    elif shop.way == COMPOSE:
+    if side.name == KNARR or shop.way == COMPOSE:
         commands = [words]
     else:
         commands = [
@@ -48,7 +47,8 @@ def time_release(side: Knarr, shop: Shop, version: Version) -> list[float]:
     usages = [why.time_command(side.command, "--kubeconfig", side.kubeconfig, *each)[1] for each in commands]
     with Client.sync(side.kubeconfig, namespace=shop.name) as client:
         eventually(lambda: len(client.list("pods")) == len(version.services), step=0.5)
-    return [sum(each[index] for each in usages) for index in range(2)]
+    seconds, cpu_seconds = (sum(each[index] for each in usages) for index in range(2))
+    return [seconds - (WATCH_SECONDS if side.name == KNARR else 0), cpu_seconds]
 
 
 def measure_side(side: Knarr, images: Path) -> dict[str, list[list[float]]]:

@@ -107,7 +107,7 @@ class Verifying:
                 self._options.say(f"a liveness probe has failed, so watching for {more:g} s more")
                 end = now + more
             if now >= end and self.stale_addresses.may_be_hidden:
-                end = now + _ENTRANCES_SECONDS
+                end = now + _POLL_SECONDS
             if now >= min(entrances_at, end):
                 self.try_entrances()
                 entrances_at = time.monotonic() + _ENTRANCES_SECONDS
