@@ -52,13 +52,16 @@ def cautions(report: PlanReport) -> list[Harm | Unknown]:
 
 
 def unpublished_services(writes: Sequence[Write]) -> set[ObjectRef]:
-    """Those that keep a port, but no longer offer it outside the cluster as they did."""
+    """Those that keep a port, but no longer offer it as they did: outside the cluster, or with its protocol."""
     services = (each for each in writes if each.resource.kind == "Service" and each.before and each.after)
-    return {
-        ref_of_write(each)
-        for each in services
-        if _ways_in(each.before) - _ways_in(each.after) and _ports(each.before) & _ports(each.after)
-    }
+    return {ref_of_write(each) for each in services if _narrows_a_port(each)}
+
+
+def _narrows_a_port(service: Write) -> bool:
+    old, new = _ports(service.before), _ports(service.after)
+    if old & new and _ways_in(service.before) - _ways_in(service.after):
+        return True
+    return bool({number for number, _ in old - new} & {number for number, _ in new - old})
 
 
 def _ways_in(service: Object | None) -> set[str]:
@@ -66,8 +69,8 @@ def _ways_in(service: Object | None) -> set[str]:
     return {*by_type.get(at(service, "spec", "type"), ()), *["externalIPs"] * bool(at(service, "spec", "externalIPs"))}
 
 
-def _ports(service: Object | None) -> set[int]:
-    return {each["port"] for each in at(service, "spec", "ports") or ()}
+def _ports(service: Object | None) -> set[tuple[int, str]]:
+    return {(each["port"], each.get("protocol", "TCP")) for each in at(service, "spec", "ports") or ()}
 
 
 def _routes_with_replaced_address(writes: Sequence[Write]) -> set[tuple[str, str, str]]:

@@ -146,4 +146,4 @@ class Verifying:
     def unknowns(self) -> list[Unknown]:
         """An error is no failure without a better answer from before, because other paths may work."""
         erring = [*self._last.erring, *(self._last.still_erring if self._change.is_strict else ())]
-        return [unknown("entrance", ref_of(each.item), f"whether it is meant that {each.text}") for each in erring]
+        return [unknown("entrance", ref_of(each.item), f"whether any path works: {each.text}") for each in erring]

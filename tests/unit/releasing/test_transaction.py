@@ -190,6 +190,12 @@ def test_an_address_that_is_not_removed_must_not_close(client: SyncClient, chang
     release(client, change, accept=[harm])
 
 
+def test_a_port_that_only_changes_its_protocol_counts_as_a_slip(client: SyncClient) -> None:
+    release(client, web(1), service("web"))
+    failure = failure_of(client, service("web", ports=[{"port": 80, "protocol": "UDP"}]))
+    assert (failure.state, failure.hint.partition("--accept ")[2]) == ("unchanged", "entrance-closed")
+
+
 def short_lived(code: int) -> Object:
     item = job("migrate", code)
     return item | {"spec": item["spec"] | {"ttlSecondsAfterFinished": 0}}
