@@ -52,7 +52,8 @@ def test_a_renamed_service_is_named_as_in_the_file_and_a_finished_task_may_leave
         without_task = knarr({"db": db}, "plan")
         renamed = knarr({"store": db, "task": task}, "plan")
     assert without_task.code == 0 and "delete service task\n" in without_task.out, without_task.out
-    assert "harm (data, data-hidden): volume db-data: the volume store-data starts empty" in renamed.out
+    cause = "no service uses it, and nothing is copied to the volume store-data, which starts empty"
+    assert f"harm (data, data-hidden): volume db-data: {cause}" in " ".join(renamed.out.split())
     assert "delete pvc" not in renamed.err
 
 
