@@ -202,7 +202,9 @@ class TestThreeMasters:
         for host, *command in ((m1, "host", "remove", "m2"), (m2, "member", "remove", "m2"), (m2, "leave")):
             assert "no majority: first start or remove m3" in host.refuses(*command)
         assert not m1.json("get", "node", "m2")["spec"].get("unschedulable")
-        m1.follow("A master fails", NAME="m3")
+        removal = SECTIONS["A host is lost for good"][0].rstrip()
+        assert "m3 is not lost" in m1.shell(removal, NAME="m3").err  # Its loopback address refuses connections.
+        assert (done := m1.shell(f"{removal} --force", NAME="m3")).code == 0, done.err
         eventually(lambda: n4.do("status"))
         assert "this master was removed" in m3.refuses("up", "--detach")
         assert "this master was removed" in m3.refuses("status")
