@@ -169,7 +169,8 @@ class _GroupBackup:
             await repository.remove_stale_locks()
         else:
             earlier = BackupResult.of(self._volumes[claim])
-            if earlier.id and await asyncio.to_thread(target.has_held, earlier.target):
+            is_same_place = await asyncio.to_thread(target.has_held, earlier.target)
+            if earlier.id and is_same_place:
                 gone = f"are gone from {repository.location}"
                 self._context.say(f"warning: the earlier backups of {claim} {gone}")
                 await self._context.record_event(claim, "Warning", "BackupsGone", f"The earlier backups {gone}")
