@@ -8,6 +8,7 @@ import json
 import os
 import shutil
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 from glob import glob
 from pathlib import Path
@@ -180,9 +181,11 @@ def test_backups_of_a_new_volume_keep_those_of_the_old_one(real: HostCluster, ta
     real.ok("delete", "-n", "again", "statefulset/db", "pvc/data-db-0")
     start(real, "again", stateful_set("db"))
     (directory_of(real, claim) / "rows").write_text("")
-    made = [volume_command(real, "backup", claim).split()[2] for _ in range(3)]
+    hour = time.time() // 3600
+    made = [volume_command(real, "backup", claim).split()[2] for _ in range(4)]
     old, *new = (each["id"] for each in listed(real, "--backups", claim))
-    assert new == made[1:]
+    # The two newest stay, and the first of each hour.
+    assert new == [made[0], *made[2:]] or (new == made and time.time() // 3600 > hour)
 
     assert "2 different volumes" in volume_error(real, "restore", claim, "--stop-pods")
     volume_command(real, "restore", claim, "--from", old, "--stop-pods")
