@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
@@ -61,7 +61,7 @@ def judge_ended_pods(
 
 def judge_pod(pod: EndedPod, troubles: Iterable[Trouble]) -> dict[str, Harm | Unknown]:
     """By path. troubles: what the pod's node has found, if anything."""
-    subject = {"kind": pod.kind, "namespace": pod.namespace, "name": pod.workload}
+    subject: dict[str, Any] = {"kind": pod.kind, "namespace": pod.namespace, "name": pod.workload}
     found: dict[str, Harm | Unknown] = {}
     unseen = {path for path, may_hold_data in pod.paths.items() if may_hold_data and pod.is_replaced}
     for state, _, path, _, file in troubles:

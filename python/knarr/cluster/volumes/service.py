@@ -16,8 +16,9 @@ from dataclasses import asdict, replace
 from typing import Final
 
 from knarr.client.errors import ApiError, NotFound
+from knarr.client.http import HttpClient
 from knarr.client.informer import Informer, ObjectSink, VersionSink
-from knarr.client.protocol import Client, Object
+from knarr.client.protocol import Object
 from knarr.client.resources import CONFIG_MAPS
 from knarr.cluster.config import Config, saved_settings
 from knarr.cluster.refusal import Refusal
@@ -73,7 +74,7 @@ def select_expired(config_maps: list[Object], now: float) -> list[str]:
 
 
 class VolumeService:
-    def __init__(self, client: Client, config: Config) -> None:
+    def __init__(self, client: HttpClient, config: Config) -> None:
         self._client, self._config = client, config
         self._changed = Latch()
         self._tasks = ObjectSink(lambda *_: self._changed.set())
