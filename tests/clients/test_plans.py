@@ -21,6 +21,7 @@ from knarr.cli.root import root
 from knarr.client.audit_files import read_policy
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.codec import yaml_dump
+from knarr.conventions.image_reports import PATH as IMAGES_PATH
 from knarr.planning import PlanError
 from knarr.planning.child import Child
 from knarr.planning.rehearsal import rehearse
@@ -92,7 +93,9 @@ def only_reads_and_dry_runs(real, audit_log, webhook):
     eventually(lambda: audit_log.exists() and marker in audit_log.read_text())
     events = [json.loads(line) for line in audit_log.read_text().split("\n")[:-1]]
     for event in (each for each in events if each.get("userAgent", "").startswith(("kubectl", "knarr-client"))):
-        if event["verb"] not in ("get", "list"):
+        if event["requestURI"].startswith(f"{IMAGES_PATH}?"):  # a read with a pod as its body
+            assert event["requestURI"].endswith("&looksOnly=true"), event
+        elif event["verb"] not in ("get", "list"):
             assert "dryRun=All" in event["requestURI"], event
         if event["verb"] == "delete" and "requestObject" in event:
             assert event["requestObject"]["dryRun"] == ["All"]

@@ -55,8 +55,8 @@ def decoded(body: Any) -> Any:
 
 def as_dry_run(method: str, path: str, body: Any) -> tuple[str, Any]:
     """The path and body of a write that changes nothing. Raises PlanError if it has no such form."""
-    if method == "POST" and path.partition("?")[0] == IMAGES_PATH:
-        return path, decoded(body) | {"looksOnly": True}
+    if method == "POST" and path.partition("?")[0] == IMAGES_PATH and "#" not in path:
+        return f"{path}{'&' if '?' in path else '?'}looksOnly=true", body
     target = parse_path(path)
     if target is None or target.subresource not in _SUBRESOURCES or "#" in path or "dryRun" in path.partition("?")[2]:
         raise PlanError(f"{method} {path} cannot be planned, because it has no dry run")

@@ -169,11 +169,10 @@ class ImageFinder:
             "secrets": self._secrets,
             "nodes": self._nodes,
             "attempt": os.urandom(8).hex(),
-            "looksOnly": looks_only,
             "loadedName": loaded_name,
         }
         try:
-            return self._poll(request)
+            return self._poll(request, looks_only)
         except ApiError as error:
             if not 400 <= error.code < 500 or error.code == 401:
                 raise
@@ -182,12 +181,13 @@ class ImageFinder:
             everyone = (*containers, *(spec.get("initContainers") or ()))
             return {each["name"]: NodeImage(each.get("image", ""), obstacle=obstacle) for each in everyone}
 
-    def _poll(self, request: Object) -> dict[str, NodeImage]:
+    def _poll(self, request: Object, looks_only: bool) -> dict[str, NodeImage]:
         waiting = self._waiting
-        tagged_by = 0.0 if request["looksOnly"] else time.monotonic() + _TAGGING_SECONDS
+        query = {"namespace": self._namespace} | ({"looksOnly": "true"} if looks_only else {})
+        tagged_by = 0.0 if looks_only else time.monotonic() + _TAGGING_SECONDS
         announced: set[str] = set()
         while True:
-            answer = finish(self._http.call("POST", PATH, {"namespace": self._namespace}, request))
+            answer = finish(self._http.call("POST", PATH, query, request))
             images = {name: self._parse(each) for name, each in answer.items()}
             pulling = {each.name for each in images.values() if _has(each, "pulling")}
             is_tagging = any(each.is_loaded and _has(each, "absent") for each in images.values())

@@ -165,6 +165,12 @@ def test_a_plan_pulls_nothing_and_agrees_with_up(site):
     assert not site.warnings
 
 
+def test_a_plans_client_pulls_nothing_even_if_it_is_asked_to(site):
+    with pytest.raises(Refusal, match="does not have the image web:1"):
+        site.images(read_only(site.client)).prepare()
+    assert not any(site.caches.values())
+
+
 def test_a_loaded_image_gets_a_tag_that_outlasts_the_next_load(site):
     def load(digest):
         entry = Entry("docker.io/library/own:1", digest)

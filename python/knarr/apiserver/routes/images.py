@@ -1,7 +1,7 @@
 """/knarr/v1/images?namespace=NAME: gets a pod's images onto its nodes without creating it (POST).
 
 It needs the right to create pods in the namespace, and the pod must pass admission. The client repeats the request
-while an image is `pulling`.
+while an image is `pulling`. With `looksOnly` in the query, where an audit log shows it, nothing is pulled or changed.
 
 | field of the request | content |
 | --- | --- |
@@ -9,7 +9,6 @@ while an image is `pulling`.
 | `secrets` | pull secrets that replace the stored ones of the same names |
 | `nodes` | where its predecessors run. These are asked first |
 | `attempt` | a text that is the same in each repetition |
-| `looksOnly` | true to pull nothing, and to change nothing |
 | `loadedName` | if an image was loaded under this name, the first container gets that under a tag that never moves |
 
 The response maps each container's name to its `image`, and to the nodes' `reports` (conventions/image_reports.py).
@@ -66,7 +65,7 @@ def _prepare(context: RouteContext, request: Request, namespace: str, asked: Obj
     spec = _admit(local, request, namespace, asked["pod"])
     containers = [*spec["containers"], *(spec.get("initContainers") or ())]
     wanted = [{"image": each["image"], "imagePullPolicy": each.get("imagePullPolicy")} for each in containers]
-    looks_only = bool(asked.get("looksOnly"))
+    looks_only = "looksOnly" in request.query
     for each in wanted if looks_only else ():
         each["imagePullPolicy"] = "Never"
     result = {each["name"]: {"image": each["image"], "reports": []} for each in containers}
