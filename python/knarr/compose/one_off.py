@@ -70,7 +70,8 @@ class OneOff:
         container |= without_empty(stdin=stdin, stdinOnce=stdin, tty=tty)
         if held_command:
             # Without a terminal, the end of the input means that the client has gone.
-            script = f'read -r _ {";" if tty else "&&"} exec "$@"'
+            # The copies keep both outputs open: containerd cuts the input off when one of them is closed.
+            script = 'read -r _ ; exec "$@"' if tty else 'read -r _ && exec "$@" 8>&1 9>&2'
             container["command"] = [_SHELL, "-c", script, "sh", *self._restoring_variables(), *held_command]
             container.pop("args", None)
         #: What lets it go on. A terminal would echo a newline, but not Ctrl-D.

@@ -19,6 +19,7 @@ from knarr.cluster.refusal import Refusal
 
 if TYPE_CHECKING:
     from knarr.compose.reader import Selection
+    from knarr.kubectl.session import Place, Session
 
 
 @click.command("exec", context_settings=COMMAND_FOLLOWS)
@@ -52,5 +53,28 @@ def exec_(given: tuple[Selection, str], /, service: str, words: tuple[str, ...],
         session = open_session()
         place = Place(session.kind("pods"), deployed.stored.namespace, name_of(pods[index - 1]))
         tty = wants_terminal(flags)
+        if not tty:
+            command = [*_output_holder(session, place, name), *command]
         code = relay(connect_to_container(session, place, name, command, stdin=True, tty=tty), tty=tty)
     raise click.exceptions.Exit(code)
+
+
+def _output_holder(session: Session, place: Place, container: str) -> list[str]:
+    """A shell that keeps the outputs open while the command runs. Empty if the image has no shell.
+
+    containerd silently cuts the input off when a command closes one of its outputs, as `sh -c 'cat >file'` does.
+    bash is preferred, because dash drops variables with names such as `discovery.type`."""
+    from knarr.client.containers.remote import STDOUT, CommandFailed
+    from knarr.client.wire import finish, iterate_blocking
+    from knarr.kubectl.remote.streams import connect_to_container
+
+    probe = connect_to_container(session, place, container, ["/bin/sh", "-c", "command -v bash || :"], stdin=False)
+    try:
+        channels = {channel for channel, _ in iterate_blocking(aiter(probe))}
+    except CommandFailed:
+        return []
+    finally:
+        finish(probe.close())
+    if probe.exit_code:  # Docker reports a missing program so.
+        return []
+    return ["bash" if STDOUT in channels else "/bin/sh", "-c", '(exec "$@"); exit $?', "sh"]
