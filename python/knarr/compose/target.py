@@ -32,7 +32,8 @@ def data_directory(kubeconfigs: Sequence[Path]) -> str | None:
 
 def examine(client: HttpClient, project: Project, data_dir: str | None) -> Target:
     """Raises ApiError."""
-    services = ((project.every_profile or project.config).get("services") or {}).values()
+    configs = (project.config, project.every_profile or {})  # Only the first has the mounts of `run -v`.
+    services = [each for config in configs for each in (config.get("services") or {}).values()]
     has_binds = any(volume["type"] == "bind" for each in services for volume in each.get("volumes") or ())
     has_local_ports = any(port.get("host_ip") for each in services for port in each.get("ports") or ())
     node = _this_node(client, data_dir) if has_binds or has_local_ports else ""

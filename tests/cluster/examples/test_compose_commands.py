@@ -61,6 +61,7 @@ def test_the_daily_commands_reach_real_containers(real, compose):
         compose("exec", "-w", "/etc", "-e", "A=b", "store", "sh", "-c", "echo $A $PWD; exit 7", code=7) == b"b /etc\n"
     )
     assert compose("run", "store", "cat", "/data/blob") == BLOB
+    assert compose("run", "-v", ".:/given", "store", "cat", "/given/.env") == b"WORD=hidden"
     for verb in ("exec", "run"):  # A command that closes its outputs still gets all its input.
         compose(verb, "store", "sh", "-c", f"exec cat >/data/{verb} 2>&1", stdin=BLOB)
         assert compose("exec", "store", "cat", f"/data/{verb}") == BLOB
