@@ -12,7 +12,7 @@
 #   accidents, authorization, clients, conformance, dra, drill, fuzz, histories, instructions, kubelet, packages, plan, record,
 #   releases, scheduler, services, mutants, mutations, soak, suites, upgrade, verdicts NAME --help lists the arguments
 # CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
-# ROUNDS=N, SEED=N: databases makes this many backups, and chooses its kills by this seed.
+# ROUNDS=N, SEED=N: databases makes this many backups, and chooses its kills by this seed. operators causes this many failovers.
 # PROPAGATION=private|shared: csi runs with only this propagation of mounts.
 set -eu
 name=${1:-}

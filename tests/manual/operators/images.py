@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import os
+import platform
+import re
 import tarfile
 from collections.abc import Mapping, Sequence
 from functools import cache
 from pathlib import Path
 
-from knarr.kits.oci import Archive, add_file, add_link
+from knarr.kits.oci import ARCHITECTURES, Archive, add_file, add_link
 
 from deploy.images.build import busybox_files, find_busybox, shared_libraries
 from tests.support.programs import printed_path
@@ -60,11 +62,28 @@ def program_image(name: str, program: Path, target: str) -> Path:
     return image(name, {target: program}, "65534:65534", [target])
 
 
-def postgres_image() -> tuple[str, Path]:
-    """The name and archive of an image with the machine's PostgreSQL, as CloudNativePG expects it."""
+def cloudnative_pg() -> tuple[str, Path]:
+    """The operator's manifest, and an archive with the image that it names."""
+    module = source("cloudnative-pg")
+    version = module.resolve().name.partition("@v")[2]
+    manifest = (module / "releases" / f"cnpg-{version}.yaml").read_text()
+    (name,) = re.findall(r"image: (ghcr\.io/\S+)", manifest)
+    # The operator offers the instances a manager for each architecture that it finds in /operator.
+    manager = f"/operator/manager_{ARCHITECTURES[platform.machine()]}"
+    files: dict[str, Content] = {manager: programs() / "cnpg-manager", "/manager": manager}
+    return manifest, image(name, files, "65532:65532", ["/manager"])
+
+
+def postgres_home() -> Path:
+    """The directory of the machine's newest PostgreSQL."""
     servers = list(Path("/usr/lib/postgresql").glob("*/bin/postgres"))
     assert servers, "this test needs the package postgresql of Debian or Ubuntu"
-    home = max(servers).parents[1]
+    return max(servers).parents[1]
+
+
+def postgres_image() -> tuple[str, Path]:
+    """The name and archive of an image with the machine's PostgreSQL, as CloudNativePG expects it."""
+    home = postgres_home()
     modules = [home / "lib" / f"{name}.so" for name in ("dict_snowball", "libpqwalreceiver", "plpgsql")]
     binaries = [*(home / "bin").iterdir(), *modules, Path("/usr/bin/df")]
     libraries = [library for binary in binaries for library in shared_libraries(binary)]

@@ -4,17 +4,14 @@ the same primary. Method: before each deletion the replica misses 500 rows, so t
 from __future__ import annotations
 
 import itertools
-import platform
-import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.kits.oci import ARCHITECTURES
 
-from tests.manual.operators.images import image, postgres_image, programs, source
+from tests.manual.operators.images import cloudnative_pg, postgres_image
 from tests.manual.operators.site import ACCIDENTS, Site, new_site, wait
 
 CLUSTER = """
@@ -66,15 +63,9 @@ class Database:
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[Site]:
-    module = source("cloudnative-pg")
-    version = module.resolve().name.partition("@v")[2]
-    manifest = (module / "releases" / f"cnpg-{version}.yaml").read_text()
-    (name,) = re.findall(r"image: (ghcr\.io/\S+)", manifest)
-    # The operator offers the instances a manager for each architecture that it finds in /operator.
-    manager = f"/operator/manager_{ARCHITECTURES[platform.machine()]}"
-    files = {manager: programs() / "cnpg-manager", "/manager": manager}
+    manifest, operator = cloudnative_pg()
     with new_site(tmp_path_factory.mktemp("cnpg"), images) as made:
-        made.load(image(name, files, "65532:65532", ["/manager"]), postgres_image()[1])
+        made.load(operator, postgres_image()[1])
         made.install(manifest)
         yield made
 
