@@ -92,8 +92,9 @@ class Rollout:
         return any(is_ready(each) and is_active(each) for each in self.old_pods)
 
     @property
-    def has_stopping_pods(self) -> bool:
-        return any(not is_active(each) and not has_ended(each) for each in (*self.old_pods, *self.new_pods))
+    def stopping_pods(self) -> list[Object]:
+        """After a way back, such a pod may have the present template."""
+        return [each for each in (*self.old_pods, *self.new_pods) if not is_active(each) and not has_ended(each)]
 
 
 def resource_of(ref: ObjectRef) -> Resource:

@@ -15,7 +15,7 @@ from knarr.client.http import HttpClient
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.conventions.release_gate import DRAIN_SECONDS_MAX, Check, gate_annotation
-from knarr.kits.objects import Object, annotations_of, at, is_active
+from knarr.kits.objects import Object, annotations_of, at
 from knarr.releasing.change import Change, Options
 from knarr.releasing.probes import Probes
 from knarr.releasing.rollouts import container_statuses, read_rollout, resource_of
@@ -85,7 +85,7 @@ class StaleAddresses:
         """Whether an entrance may answer only because an old pod still runs."""
         for workload in self._replaced if self._suspects else ():
             rollout = read_rollout(self._http, ref_of(workload))
-            for pod in (each for each in (rollout.old_pods if rollout else ()) if not is_active(each)):
+            for pod in rollout.stopping_pods if rollout else ():
                 seconds = DRAIN_SECONDS_MAX + pod["spec"].get("terminationGracePeriodSeconds", 0) + _SLACK_SECONDS
                 is_overdue = time.monotonic() - self._since > seconds  # Its node may be down.
                 if not is_overdue and any(at(each, "state", "running") for each in container_statuses(pod)):

@@ -196,7 +196,7 @@ class Switching:
     def _ask_about_stalled_pod(self, ref: ObjectRef, rollout: Rollout) -> None:
         """A volume that cannot be mounted shows only in Events."""
         pod = next((each for each in rollout.new_pods if _is_being_created(each)), None)
-        if pod is None or rollout.has_stopping_pods:
+        if pod is None or rollout.stopping_pods:
             return
         now = time.monotonic()
         if now - self._asked_at.setdefault(uid_of(pod), now) >= _STALL_SECONDS:

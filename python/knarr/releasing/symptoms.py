@@ -44,7 +44,7 @@ def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) ->
         for status in container_statuses(pod):
             yield from _of_container(pod, status, RESTARTS_MAX if workload["kind"] == "Job" else restarts_max)
         scheduled = condition(pod, "PodScheduled", "False")
-        may_get_room = rollout.has_stopping_pods or at(pod, "status", "nominatedNodeName")
+        may_get_room = rollout.stopping_pods or at(pod, "status", "nominatedNodeName")
         if scheduled.get("reason") == "Unschedulable" and not may_get_room:
             yield Symptom(f"{uid_of(pod)} node", f"fits on no node: {scheduled.get('message')}", _PATIENCE_SECONDS)
         if (hold := hold_of(pod)) and _is_wrong_answer(hold, old_ports):

@@ -3,6 +3,7 @@ containers, and a proxy that knarr does not know."""
 
 import pytest
 
+from tests.support.clusters import run
 from tests.support.compose import knarr_compose, write_files
 from tests.support.polling import eventually
 
@@ -53,9 +54,9 @@ def test_a_proxy_finds_the_new_container_and_then_that_of_the_way_back(real, tmp
         )
 
     def page():
-        """When only the present container of `web` is left."""
+        """At the public port, when only the present container of `web` is left. The old proxy may still be stopping."""
         eventually(lambda: real.ok("get", "pods", "-n", "proxied", "-o", "name").count("/web-") == 1)
-        return real.ok("exec", "deployment/proxy", "-n", "proxied", "--", "wget", "-qO-", "127.0.0.1")
+        return run(*real.prefix, "curl", "-s", "-m", "30", "--noproxy", "*", f"{real.address}:18098").out
 
     try:
         done = compose("up", "--watch=0")
