@@ -36,7 +36,8 @@ def compose(real, tmp_path):
     directory = write_files(tmp_path / "daily", {"compose.yaml": PROJECT, ".env": "WORD=hidden"})
 
     def start(*arguments):
-        command = [*real.prefix, KNARR, "compose", "--data-dir", real.data_dir, *arguments]
+        interruptible = ["env", "--default-signal=INT"]  # A suite that runs in the background ignores SIGINT.
+        command = [*real.prefix, *interruptible, KNARR, "compose", "--data-dir", real.data_dir, *arguments]
         pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
         return subprocess.Popen(command, cwd=directory, env=os.environ | {"PATH": search_path()}, **pipes)
 
