@@ -22,9 +22,7 @@ FAULTS = {
         "unmount-volumes", {}, ("agent/local_volumes.py", "path is None and (is_recorded or was_created)", "False")
     ),
     "no-bin": Fault("delete-claim", {}, ("agent/local_volumes.py", "path is not None and to_bin", "False")),
-    "copy-pushes-out": Fault(
-        "restore-on-spare", {}, ("cluster/volumes/repository.py", 'snapshot.tags.get("series")', "None")
-    ),
+    "copy-pushes-out": Fault("restore-on-spare", {}, ("cluster/volumes/retention.py", 'tags.get("series")', "None")),
     "no-majority-check": Fault("remove-wrong-master", {"apiserver/membership.py": ("require_majority_without",)}),
     "no-record": Fault("delete", {"cluster/store_guard.py": ("local_file_problem", "required_checkpoint")}),
     "old-masters-serve": Fault(
