@@ -85,7 +85,9 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
         second.manager.enable()
     first.stop()
     first.start()
-    eventually(lambda: second.store.standing()["serves"] and all(each["level"] for each in second.store.members()[1]))
+    # Until it notices the restart, the second one still knows the first one's former level.
+    eventually(lambda: {each["level"] for each in second.store.members()[1]} == {_core.FEATURE_LEVEL})
+    eventually(lambda: second.store.standing()["serves"])
     second.store.finish_upgrade()
     assert second.manager.enable()
     old = second.finished()["key"]
