@@ -57,6 +57,27 @@ def test_a_renamed_service_is_named_as_in_the_file_and_a_finished_task_may_leave
     assert "delete pvc" not in renamed.err
 
 
+def test_up_refuses_a_forgotten_file_and_its_plan_still_shows_what_would_be_lost(tmp_path):
+    def knarr(*arguments):
+        return run(KNARR, "--kubeconfig", cluster.kubeconfig, *arguments, "--watch=0", PATH=search_path())
+
+    web = {"image": "web:1", "restart": "always", "healthcheck": {"test": "true"}}
+    db = {"image": "db:1", "restart": "always", "scale": 0}
+    parts = {"app.yaml": {"web": web}, "production.yaml": {"db": db}}
+    write_files(tmp_path, {name: yaml_dump({"name": "blog", "services": each}) for name, each in parts.items()})
+    compose = ("compose", "-f", str(tmp_path / "app.yaml"))
+    with Cluster() as cluster:
+        cluster.add_nodes(1)
+        assert knarr(*compose, "-f", str(tmp_path / "production.yaml"), "up").code == 0
+        refused = knarr(*compose, "up")
+        planned = knarr("plan", *compose, "up")
+        meant = knarr("plan", *compose, "up", "--remove-orphans")
+    for each in (refused, planned):
+        assert each.code == 1 and f"also read {tmp_path / 'production.yaml'}" in each.err, each.err
+    assert "delete service db\n" in planned.out
+    assert (meant.code, meant.out) == (2, planned.out)  # The name db is lost.
+
+
 def test_a_lost_alias_does_not_read_as_a_deleted_service():
     service = {"kind": "Service", "metadata": {"name": "backend", "labels": {NAME: "api"}}, "spec": {}}
     message = "it is deleted, with its name"

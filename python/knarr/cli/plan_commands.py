@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import replace
 from importlib import import_module
-from typing import Final
+from typing import Final, NamedTuple
 
 from knarr.cli.client_setup import local_kubeconfig, use_utf8_output
 from knarr.cli.colors import highlight
@@ -36,6 +36,14 @@ _LOSE: Final = Command("NODE... [flags]", "Let nodes stop responding for good.",
 _REJECTED: Final = {"dry-run": "a plan changes nothing anyway", "raw": "a plan needs objects, not a path"}
 #: The plan itself waits until the copy is at rest, and asks nothing.
 _OVERRIDDEN: Final = {"output": "", "wait": False, "timeout": 0.0, "interactive": False}
+
+
+class _Plan(NamedTuple):
+    """refusal: why the real command would not make this change."""
+
+    report: PlanReport
+    text: str
+    refusal: Refusal | None = None
 
 
 class _Session(Session):
@@ -79,7 +87,7 @@ def run(arguments: list[str]) -> int:
             raise UsageError(f"--accept: {error}") from None
         session = _Session(line)
         session.hints = hints
-        report, text = _plan(action, command, session, line)
+        report, text, refusal = _plan(action, command, session, line)
         session.check_warnings()
     except PlanError as error:
         raise Refusal(printable(str(error))) from None
@@ -89,6 +97,9 @@ def run(arguments: list[str]) -> int:
         return 1
     use_utf8_output()
     print(json.dumps(report.to_dict(), indent=2) if output == "json" else highlight(text, sys.stdout))
+    if refusal:
+        sys.stdout.flush()
+        raise refusal
     return _EXIT_CODES[report.verdict]
 
 
@@ -137,8 +148,7 @@ def _parse_as(action: str, command: Command, arguments: list[str]) -> Line:
     return line
 
 
-def _plan(action: str, command: Command, session: Session, line: Line) -> tuple[PlanReport, str]:
-    """The report, and its text."""
+def _plan(action: str, command: Command, session: Session, line: Line) -> _Plan:
     flags = line.flags
     change = " ".join([action, *line.words])
     for name in _OVERRIDDEN.keys() & {each.name for each in command.flags}:
@@ -151,10 +161,11 @@ def _plan(action: str, command: Command, session: Session, line: Line) -> tuple[
         from knarr.cli.plan_compose import ProjectPlan
 
         project = ProjectPlan(session, line)
-        return project.describe(_rehearse(session, project.namespace, change, project.rehearse))
+        report, text = project.describe(_rehearse(session, project.namespace, change, project.rehearse))
+        return _Plan(report, text, project.refusal)
     change = " ".join([change, *(flags.filename if "filename" in flags else ())])
     report = _rehearse(session, session.namespace, change, _kubectl_change(action, command, session, line))
-    return report, str(report)
+    return _Plan(report, str(report))
 
 
 def _rehearse(session: Session, namespace: str, change: str, make_change: Callable[[Rehearsal], None]) -> PlanReport:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import fields
+from dataclasses import fields, replace
 from typing import Final
 
 import click
 
 from knarr.cli.compose.up import up
 from knarr.cli.verbs import compose
+from knarr.cluster.refusal import Refusal
 from knarr.compose.names import PART_OF, object_name
-from knarr.compose.preparation import prepare
+from knarr.compose.preparation import check_files, prepare
 from knarr.compose.reader import Selection, read_project
 from knarr.compose.request import Output, Request
 from knarr.compose.stored import Stored
@@ -67,12 +68,18 @@ class ProjectPlan:
         )
         self._name = object_name(self._request.project.name)
         self.namespace: str = flags.namespace or self._name
+        #: Why `up` would stop. The plan still shows what it would do with --remove-orphans.
+        self.refusal: Refusal | None = None
 
     def rehearse(self, rehearsal: Rehearsal) -> None:
         output = Output(warn=lambda text: self._session.warn(f"warning: {text}"))
         copy = Stored(rehearsal.client, self.namespace, {PART_OF: self._name})
         data_dir = data_directory(self._session.kubeconfigs)
-        prepared = prepare(copy, self._request, data_dir, output, real=rehearsal.real)
+        prepared = prepare(copy, replace(self._request, removes_orphans=True), data_dir, output, real=rehearsal.real)
+        try:
+            check_files(copy, self._request, prepared.application)
+        except Refusal as refusal:
+            self.refusal = refusal
         self._up = Up(copy, prepared, self._request, output)
         self._up.warn_of_deleted_volumes(rehearsal.real)
         self._up.rehearse(rehearsal)

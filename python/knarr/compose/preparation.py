@@ -70,8 +70,13 @@ def check_project(stored: Stored, request: Request, application: Application) ->
     identity.check_directory(stored, request.directory)
     names = set(map(object_name, (*project.config["services"], *project.inactive)))
     identity.check_services(stored, stored.own(*WORKLOADS), names)
-    if not (request.removes_orphans or request.services):
-        identity.check_files(stored, application, project.files, project.inactive)
+    check_files(stored, request, application)
     checks.has_namespace(stored)
     checks.missing_claims(stored, application)
     checks.check_host_names(stored, application.objects())
+
+
+def check_files(stored: Stored, request: Request, application: Application) -> None:
+    """Raises Refusal if the user seems to have forgotten a Compose file, and ApiError."""
+    if not (request.removes_orphans or request.services):
+        identity.check_files(stored, application, request.project.files, request.project.inactive)
