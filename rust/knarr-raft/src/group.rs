@@ -27,7 +27,7 @@ use crate::error::{LogError, OpenError};
 use crate::identity::{self, Identity};
 use crate::log::{Entry, Log, LogContents, LogOptions, StoredHardState, oldest_segment};
 use crate::membership::{Change, Membership};
-use crate::message::{self, Malformed, acknowledges_past_log_end};
+use crate::message::{self, Malformed, acknowledges_past_log_end, rejects_confirmed_entries};
 use crate::metadata::Snapshot;
 use crate::snapshot::{ReceivedSnapshot, install_snapshot, load_newest, open_newest, remove_incoming_snapshots};
 use crate::storage::{LogTail, build_tail, entry_from_raft, to_raft_metadata};
@@ -369,6 +369,7 @@ impl Group {
         if message.to != self.identity.id.0
             || self.membership.was_removed(from)
             || acknowledges_past_log_end(&message, self.last_index())
+            || self.progress(from).is_some_and(|progress| rejects_confirmed_entries(&message, progress.matched))
         {
             return;
         }
