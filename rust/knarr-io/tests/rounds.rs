@@ -1,13 +1,13 @@
-//! Goal: the members' deferrable writes share one round, and their snapshots do not coincide. Method: three replicas on
-//! one thread, whose ticks and messages the test delivers and counts.
+//! Goal: the members' deferrable writes share one round, their snapshots do not coincide, and a rolled-back member
+//! stops. Method: three replicas on one thread, whose ticks and messages the test delivers and counts.
 
 #![allow(clippy::unwrap_used)]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use knarr_base::rng::SeededRng;
-use knarr_base::{File, MemberId, Net};
+use knarr_base::{File, MemberId, Net, limits};
 use knarr_io::DirectoryDisk;
 use knarr_raft::{Identity, Member};
 use knarr_replica::{Options, Replica};
@@ -26,6 +26,18 @@ impl Net for Messages {
     }
 }
 
+/// Opens one of three founders.
+fn open(dir: &Path, id: u64) -> Replica<()> {
+    let mut founders = Identity::founder(1, "", "").founders;
+    let member = |id| Member { id: MemberId(id), name: format!("m{id}"), address: String::new(), voter: true };
+    (founders.members, founders.last) = ((1..=3).map(member).collect(), MemberId(3));
+    let mut options = Options { snapshot_log_bytes_min: 100_000, ..Options::default() };
+    options.raft.identity = Identity { id: MemberId(id), founders };
+    (options.raft.log.segment_bytes, options.raft.log.fsync) = (1 << 20, false);
+    let disk = DirectoryDisk::open(dir).unwrap();
+    Replica::open(Arc::new(disk), options, Box::new(SeededRng::new(id))).unwrap()
+}
+
 /// The first replica leads.
 struct Three {
     dir: PathBuf,
@@ -35,17 +47,7 @@ struct Three {
 impl Three {
     fn new(test: &str) -> Self {
         let dir = std::env::temp_dir().join(format!("knarr-rounds-{test}-{}", std::process::id()));
-        let mut founders = Identity::founder(1, "", "").founders;
-        let member = |id| Member { id: MemberId(id), name: format!("m{id}"), address: String::new(), voter: true };
-        (founders.members, founders.last) = ((1..=3).map(member).collect(), MemberId(3));
-        let open = |id: u64| {
-            let mut options = Options { snapshot_log_bytes_min: 100_000, ..Options::default() };
-            options.raft.identity = Identity { id: MemberId(id), founders: founders.clone() };
-            (options.raft.log.segment_bytes, options.raft.log.fsync) = (1 << 20, false);
-            let disk = DirectoryDisk::open(dir.join(id.to_string()).as_path()).unwrap();
-            Replica::open(Arc::new(disk), options, Box::new(SeededRng::new(id))).unwrap()
-        };
-        let mut three = Self { replicas: (1..=3).map(open).collect(), dir };
+        let mut three = Self { replicas: (1..=3).map(|id| open(&dir.join(id.to_string()), id)).collect(), dir };
         while !three.replicas[0].standing().leads {
             three.replicas[0].tick(1);
             three.settle();
@@ -128,4 +130,23 @@ fn members_begin_their_snapshots_at_different_entries() {
         begun.extend(three.replicas.iter_mut().filter_map(|each| Some(each.begin_snapshot(false)?.0.index.0)));
     }
     assert!(begun.len() == 3 && begun.is_sorted_by(|earlier, later| earlier + 2 < *later), "{begun:?}");
+}
+
+#[test]
+fn a_member_that_was_rolled_back_stops_even_if_an_entry_arrives_before_a_heartbeat() {
+    let mut three = Three::new("rolled-back");
+    three.write(0);
+    three.settle();
+
+    three.replicas[2] = open(&three.dir.join("earlier"), 3);
+    three.replicas[0].report_unreachable(MemberId(3));
+    three.write(0);
+    three.settle();
+    for _ in 0..limits::HEARTBEAT_TICKS {
+        three.replicas[0].tick(1);
+    }
+    three.settle();
+
+    assert!(three.replicas[2].group().lost_entry().is_some());
+    assert_eq!(three.replicas[1].group().applied(), three.replicas[0].group().last_index());
 }

@@ -1,5 +1,4 @@
 //! The crate's integration tests. They share one binary, which compiles much faster than one for each file.
 
 mod group;
-mod rolled_back;
 mod seeds;
