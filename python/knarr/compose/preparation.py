@@ -77,6 +77,6 @@ def check_project(stored: Stored, request: Request, application: Application) ->
 
 
 def check_files(stored: Stored, request: Request, application: Application) -> None:
-    """Raises Refusal if the user seems to have forgotten a Compose file, and ApiError."""
+    """Notices a forgotten Compose file. Raises Refusal, ApiError."""
     if not (request.removes_orphans or request.services):
         identity.check_files(stored, application, request.project.files, request.project.inactive)

@@ -93,7 +93,7 @@ class Rollout:
 
     @property
     def stopping_pods(self) -> list[Object]:
-        """After a way back, such a pod may have the present template."""
+        """Includes new pods, because after an undo a stopping pod may have the current template."""
         return [each for each in (*self.old_pods, *self.new_pods) if not is_active(each) and not has_ended(each)]
 
 

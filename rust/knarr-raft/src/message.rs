@@ -351,8 +351,8 @@ pub(crate) fn acknowledges_past_log_end(message: &eraftpb::Message, last: LogInd
     message.msg_type == eraftpb::MessageType::MsgAppendResponse && message.index > last.0
 }
 
-/// Whether a message asks again for entries that its sender has confirmed. It is outdated, or the sender was rolled
-/// back. Raft would send them, and that would hide the loss before a heartbeat reveals it.
+/// Whether a message asks for entries that its sender has already confirmed. Either the message is stale, or the sender
+/// was rolled back. Resending the entries would hide that loss before a heartbeat could reveal it.
 pub(crate) fn rejects_confirmed_entries(message: &eraftpb::Message, confirmed: LogIndex) -> bool {
     message.msg_type == eraftpb::MessageType::MsgAppendResponse && message.reject && message.reject_hint < confirmed.0
 }

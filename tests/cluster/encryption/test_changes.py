@@ -85,7 +85,7 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
         second.manager.enable()
     first.stop()
     first.start()
-    # Until it notices the restart, the second one still knows the first one's former level.
+    # The second master reports the first one's old level until it notices the restart.
     eventually(lambda: {each["level"] for each in second.store.members()[1]} == {_core.FEATURE_LEVEL})
     eventually(lambda: second.store.standing()["serves"])
     second.store.finish_upgrade()

@@ -54,7 +54,7 @@ def test_a_proxy_finds_the_new_container_and_then_that_of_the_way_back(real, tmp
         )
 
     def page():
-        """At the public port, when only the present container of `web` is left. The old proxy may still be stopping."""
+        """Waits until `web` has one pod. It asks the public port, because the old proxy may still be stopping."""
         eventually(lambda: real.ok("get", "pods", "-n", "proxied", "-o", "name").count("/web-") == 1)
         return run(*real.prefix, "curl", "-s", "-m", "30", "--noproxy", "*", f"{real.address}:18098").out
 
