@@ -11,11 +11,13 @@ from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS
 from knarr.conventions import ipv6
 from knarr.conventions.faults import FaultType, host_ref, ref_of
+from knarr.conventions.load_runs import run_of
 from knarr.conventions.node_faults import node_findings, not_ready_findings
 from knarr.diagnosis import forgotten_volumes
 from knarr.diagnosis.host_agreement import LEASE_NAMESPACE, RENEWAL_SECONDS, renew_time
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict
 from knarr.diagnosis.labels import SelectorIndex
+from knarr.diagnosis.load_runs import left_over_cause
 from knarr.diagnosis.object_refs import ref_to
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.reader import MISSING
@@ -26,11 +28,16 @@ AGENT_UNREACHABLE: Final = FaultType("AgentUnreachable")
 
 
 def not_ready_causes(inquiry: Inquiry, node: Object) -> list[Cause]:
-    return [inquiry.adopt(each) for each in not_ready_findings(node, inquiry.now)]
+    findings = not_ready_findings(node, inquiry.now)
+    if findings and (run := run_of(node)):  # A simulated node has no machine to check.
+        return [left_over_cause(inquiry, run)]
+    return [inquiry.adopt(each) for each in findings]
 
 
 async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
     name, where = name_of(node), ref_of(node)
+    if run_of(node) and (causes := not_ready_causes(inquiry, node)):
+        return Verdict("it is a simulated node, and is not ready", causes)
     causes = [inquiry.adopt(each) for each in node_findings(node, inquiry.now)]
     is_ready = bool(condition(node, "Ready", "True"))
     causes += await _ipv6_causes(inquiry, node)

@@ -26,6 +26,7 @@ from knarr.diagnosis.host_agreement import disagreement_causes
 from knarr.diagnosis.ingresses import check_ingress
 from knarr.diagnosis.inquiry import Cause, Check, Inquiry, Verdict, printable_ref
 from knarr.diagnosis.jobs import check_job
+from knarr.diagnosis.load_runs import left_over_causes
 from knarr.diagnosis.nodes import check_budget, check_node, unreachable_agent_causes
 from knarr.diagnosis.object_refs import WEBHOOK_CONFIGURATIONS, ref_to, uid_or_name
 from knarr.diagnosis.operated_services import check_service_of_any_owner
@@ -133,6 +134,7 @@ async def diagnose_all(http: HttpClient, namespace: str = "", *, connect: bool =
         causes += await _causes_of_kind(inquiry, resource, namespace)
     if not namespace:
         causes += await disagreement_causes(inquiry) + await unreachable_agent_causes(inquiry)
+    causes += await left_over_causes(inquiry, namespace)
     backups = await check_all_backups(inquiry, namespace)
     causes = list(dict.fromkeys([*causes, *backups.causes, *_malformed_causes(inquiry)]))
     return await _conclude(inquiry, http, None, Verdict(_summarize(inquiry, causes), causes, notes=backups.notes))
