@@ -17,6 +17,7 @@ SMALL = {
     "density": "--nodes 2 --count 5 --duration 0.5",
     "churn": "--nodes 2 --duration 0.5",
     "rollout": "--nodes 2 --count 1",
+    "operator": "--nodes 2 --count 3",
     "watch-storm": "--count 5 --duration 0.5",
     "list-storm": "--count 5 --duration 0.5",
 }

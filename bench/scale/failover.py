@@ -126,7 +126,8 @@ def wait_for_step(file: Path, run: Future[dict[str, Any]]) -> float:
     """Returns when the step began."""
     while not file.exists():
         if run.done():
-            raise SystemExit(f"error: the run ended before the step {file.name}: {run.result()['stopped']}")
+            run.result()  # raises the reason, if it has one
+            raise SystemExit(f"error: the run ended before the step {file.name}")
         time.sleep(0.2)
     return float(file.read_text())
 

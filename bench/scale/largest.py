@@ -13,11 +13,11 @@ from knarr.client import HttpClient, load_kubeconfig
 from knarr.load.nodes import HollowNodes
 from knarr.load.slo import percentile
 
-from bench.harness.results import KNARR, Figure, Unavailable, column
+from bench.harness.results import KNARR, Figure, column
 from bench.scale import copies
 from bench.scale.churning import CHURN_PER_SECOND, LIFETIME_SECONDS
 from bench.scale.copies import all_watch, hollow_nodes, reached
-from bench.scale.runs import Row, load
+from bench.scale.runs import Row, load, pod_latencies
 from bench.scale.steady import POD
 from tests.support import processes
 from tests.support.sides import Knarr
@@ -68,13 +68,10 @@ def run_churn(side: Knarr, scenario: Path) -> dict[str, Any]:
 
 
 async def measure_churn(side: Knarr, nodes: HollowNodes, scenario: Path) -> list[Row]:
-    """Raises Unavailable if so many requests fail that there is no 99th percentile."""
     nodes.running.take()
     result = await asyncio.to_thread(run_churn, side, scenario)
     renewals = nodes.running.take()
-    latencies = {f"{call['verb']} a pod": call["p99_ms"] for call in result["calls"] if call["resource"] == "pods"}
-    if None in latencies.values():
-        raise Unavailable(f"too many failures: {latencies}, {result['errors']}")
+    latencies = {f"{verb} a pod": value for verb, value in pod_latencies(result).items()}
     latencies["renew a Lease"] = 1000 * percentile(sorted(took for _, _, _, took, _, _ in renewals), 99)
     failures = sum(failed is not None for *_, failed in renewals) + sum(result["errors"].values())
     return [

@@ -10,8 +10,8 @@ from typing import Any
 from bench.deployment import UNLIMITED
 from bench.harness import results
 from bench.harness.main import run
-from bench.harness.results import Figure
-from bench.scale.runs import Row, load
+from bench.harness.results import Figure, Unavailable
+from bench.scale.runs import Row, load, pod_latencies
 from tests.support.peer import SCHEDULER, Peer
 from tests.support.sides import Knarr, Side
 
@@ -77,11 +77,8 @@ def title(side: str, nodes: int, pods: int, light: bool) -> str:
 
 
 def measure_churn(side: Side, nodes: int) -> list[Row]:
-    result = load(side.kubeconfig, [*CHURN, "--nodes", str(nodes)])
-    calls = {(row["verb"], row["resource"]): row for row in result["calls"]}
-    return [
-        (f"{verb} a pod, 99th percentile", "s", calls[verb, "pods"]["p99_ms"] / 1000) for verb in ("create", "start")
-    ]
+    latencies = pod_latencies(load(side.kubeconfig, [*CHURN, "--nodes", str(nodes)]))
+    return [(f"{verb} a pod, 99th percentile", "s", latencies[verb] / 1000) for verb in ("create", "start")]
 
 
 def measure_steady(side: Side, nodes: int, pods: int, light: bool) -> list[Row]:
@@ -99,6 +96,8 @@ def measure_steady(side: Side, nodes: int, pods: int, light: bool) -> list[Row]:
     [leases] = [
         quiet(row["seconds"]) for row in result["calls"] if (row["verb"], row["resource"]) == ("update", "leases")
     ]
+    if not leases or any(sample[2] is None for sample in leases):
+        raise Unavailable(f"Lease renewals are missing or have failed in the quiet time: {result['errors']}")
     cores, mib = dict.fromkeys(ROLES.values(), 0.0), dict.fromkeys(ROLES.values(), 0.0)
     for process in result["processes"]:
         role, samples = ROLES.get(process["process"].split(" (")[0]), quiet(process["seconds"])
@@ -113,6 +112,6 @@ def measure_steady(side: Side, nodes: int, pods: int, light: bool) -> list[Row]:
         *((f"CPU: {role}", "cores", value) for role, value in cores.items()),
         *((f"memory: {role}", "MiB", round(value)) for role, value in mib.items()),
         ("Lease renewals", "requests/s", sum(sample[1] for sample in leases) / MEASURED_SECONDS),
-        ("their 99th percentile in the worst second", "ms", max((sample[2] or 0.0 for sample in leases), default=0.0)),
+        ("their 99th percentile in the worst second", "ms", max(sample[2] for sample in leases)),
         *(("server killed, until the next write", "s", gap) for gap in gaps[:1]),
     ]

@@ -901,14 +901,18 @@ class Transport:
         synced, failed."""
 
 _Told = tuple[int, bool, float, float, int, tuple[int, bytes] | None]
-"""A request: its number, whether it deleted a created object, when it was sent (seconds since the start), how many
-seconds it took, revision or 0, and for a failure its code (0: no response) and body."""
+"""A request: its number, whether it deleted a created object, seconds since it was due, how many of those it
+took, revision or 0, and for a failure its code (0: no response) and body."""
+
+# Seconds since a failure, its HTTP code or 0, and its body.
+_LastError = tuple[float, int, bytes] | None
 
 @final
 class HollowNodes:
     """Hollow nodes, which run no containers. `$N` in any text stands for the node's number. labels: for Leases, in
     JSON. watches: paths that each node watches in addition to its pods. listed: these begin without the existing
-    objects, once all nodes of an `add` are registered."""
+    objects, once all nodes of an `add` are registered. pod_addresses: the first IPv4 address, and the one after the
+    last. own_pods: a run and its namespaces; only their pods start."""
 
     def __new__(
         cls,
@@ -920,6 +924,9 @@ class HollowNodes:
         pod_start: float,
         watches: Sequence[str],
         connections: int,
+        pod_addresses: tuple[int, int],
+        node_address_base: int,
+        own_pods: tuple[str, Sequence[str]] | None = None,
         listed: bool = False,
         agent_connections: Sequence[int] | None = None,
     ) -> HollowNodes: ...
@@ -947,6 +954,13 @@ class HollowNodes:
     def take(self) -> list[_Told]:
         """The results of the Lease renewals since the last call."""
 
+    def unanswered(self) -> list[float]:
+        """How many seconds each of the Lease renewals in progress has taken so far."""
+
+    @property
+    def last_error(self) -> _LastError:
+        """The latest failure of a watch, or of a write to a pod."""
+
     def stop(self) -> None: ...
 
 @final
@@ -970,6 +984,10 @@ class Volley:
     @property
     def begun(self) -> int: ...
     @property
+    def lag(self) -> float:
+        """How many seconds after its time the latest request was started."""
+
+    @property
     def ended(self) -> bool:
         """Whether all requests have finished. Read it before `take`, so that no result is missed."""
 
@@ -991,16 +1009,35 @@ class HeldWatches:
     def watching(self) -> int: ...
     @property
     def changes(self) -> int: ...
+    @property
+    def last_error(self) -> _LastError: ...
     def take(self) -> list[_Told]: ...
     def cancel(self) -> None: ...
 
 @final
 class Track:
-    """Tracks the objects of one kind with a list and a watch. path: of the collection, with a selector."""
+    """Tracks nodes or pods with a list and a watch. path: of the collection. pods: their namespaces, and the beginning
+    of the names of their nodes."""
 
-    def __new__(cls, transport: Transport, kind: str, path: str) -> Track: ...
+    def __new__(cls, transport: Transport, path: str, *, pods: tuple[Sequence[str], str] | None = None) -> Track: ...
     @property
-    def synced(self) -> bool: ...
+    def revision(self) -> int | None:
+        """The revision up to which all changes were seen; None until the first list is complete."""
+
+    @property
+    def last_error(self) -> _LastError: ...
+    @property
+    def owned(self) -> int:
+        """How many pods with an owner were ever seen."""
+
+    @property
+    def stray(self) -> tuple[str, str] | None:
+        """The key and the node of the first pod that was bound to another node."""
+
+    @property
+    def any_missing(self) -> str | None:
+        """The key of one of the objects that `missing` has counted."""
+
     @property
     def there(self) -> int: ...
     def want(self, keys: Sequence[tuple[str, int]]) -> None:
@@ -1009,14 +1046,40 @@ class Track:
     def missing(self, until: str) -> int:
         """How many of the wanted objects have not yet become ready, been bound or disappeared."""
 
-    def starts(self) -> list[tuple[str, bool, float, float | None]]:
-        """Pods that became Ready or were deleted since the last call: key, whether a controller created it, seconds
-        since it was first seen, and seconds since it became Ready or None."""
+    def starts(self) -> list[tuple[str, float, float, str]]:
+        """The pods whose start has ended since the last call: key, seconds since it was first seen, seconds since that
+        end, and `started`, `failed` or `deleted`."""
 
-    def waiting(self) -> list[tuple[str, bool, float]]:
-        """Pods that are not Ready yet, in the same form as `starts`."""
+    def waiting(self) -> list[tuple[str, float]]:
+        """The other pods: key, and seconds since it was first seen."""
 
     def cancel(self) -> None: ...
+
+@final
+class Journal:
+    """Records the latest versions of a collection's objects, with a list and a watch."""
+
+    def __new__(cls, transport: Transport, path: str) -> Journal: ...
+    @property
+    def revision(self) -> int | None:
+        """The revision up to which all changes are recorded; None until the first list is complete."""
+
+    @property
+    def last_error(self) -> _LastError: ...
+    def after(self, position: int, most: int) -> list[tuple[int, str, float, bytes | None]]:
+        """The versions after a position, oldest first: position, NAMESPACE/NAME, seconds since it was seen, and the
+        JSON, or None for a deletion. Positions start at 1."""
+
+    def cancel(self) -> None: ...
+
+@final
+class StallMeter:
+    """Measures how late the core's threads run their timers."""
+
+    def __new__(cls) -> StallMeter: ...
+    @property
+    def longest(self) -> float:
+        """The longest delay so far, in seconds."""
 
 @final
 class Chunks:

@@ -11,7 +11,9 @@ from pathlib import Path
 LONG = [line for line in (Path(__file__).parents[1] / "long.txt").read_text().splitlines() if line and line[0] != "#"]
 # `quick` leaves these to the stage `python`. They search at random, run mypy, start many servers or wait.
 SLOW = [
+    "unit/load/test_isolation.py",
     "unit/load/test_run.py",
+    "unit/load/test_verdict.py",
     "unit/*/test_odd_*.py",
     "unit/sdk/test_*.py",
     "unit/controllers/test_*_safety.py",

@@ -2,5 +2,6 @@
 
 Knows: scenarios, the client's clock, hollow nodes. Does not know: how a cluster is started, what is behind the API.
 Start reading at run.py, which does one run. scenario.py defines the format of scenarios, steps.py runs them,
-slo.py judges the result, html_report.py and report.py show it.
+verdict.py judges the result, html_report.py and report.py show it. survey.py, placement.py and remove.py keep a run
+apart from the cluster's own workloads.
 """

@@ -1,19 +1,14 @@
-"""Facts about this machine: whether the server runs on it, how many files may be open, and how much CPU time is
-free."""
+"""Facts about this machine: how many files may be open, and how much CPU time is free."""
 
 from __future__ import annotations
 
 import os
-import re
 import resource
-import socket
 import time
-from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlsplit
 
-from knarr.client.kubeconfig import Connection
+from knarr import _core
 from knarr.cluster.refusal import Refusal
 
 _RESERVED_FILES: Final = 128  # files that a run has open besides its connections
@@ -21,41 +16,6 @@ _STREAMS_PER_CONNECTION: Final = 100  # requests and watches per connection
 _FILE_LIMIT_SHARE: Final = 0.75  # leaves room for the server's own files, as it often has the same limit
 _PORTS_MAX: Final = 24_000  # Linux has 28,232 source ports for the connections to one server
 _CPU_SATURATION: Final = 0.95  # of all cores
-_LOCAL: Final = re.compile(r"\|-- (\S+)\n\s+/32 host LOCAL")
-
-
-def is_local(connection: Connection, proc: Path = Path("/proc")) -> bool:
-    """Whether all of the connection's servers are on this machine, in any of its network namespaces."""
-    if connection.proxy:
-        return False
-    addresses: set[str] = set()
-    for server in connection.servers:
-        parts = urlsplit(server)
-        try:
-            found = socket.getaddrinfo(parts.hostname, parts.port or 443, type=socket.SOCK_STREAM)
-        except OSError:
-            return False
-        addresses.update(str(each[4][0]) for each in found)
-    addresses = {each for each in addresses if not ip_address(each.partition("%")[0]).is_loopback}
-    return not addresses or addresses <= _local_addresses(proc)
-
-
-def _local_addresses(proc: Path) -> set[str]:
-    """The addresses of all network namespaces whose processes we may inspect."""
-    found: set[str] = set()
-    seen: set[str] = set()
-    for process in [proc / "self", *proc.glob("[0-9]*")]:
-        try:
-            namespace = os.readlink(process / "ns" / "net")
-            if namespace in seen:
-                continue
-            found.update(_LOCAL.findall((process / "net" / "fib_trie").read_text()))
-            lines = (process / "net" / "if_inet6").read_text().splitlines()
-            found.update(str(IPv6Address(bytes.fromhex(line.split()[0]))) for line in lines)
-            seen.add(namespace)
-        except OSError:  # The process has ended, or belongs to another user.
-            continue
-    return found
 
 
 def connection_budget(nodes: int, watches: int, others: int, each: int = 1) -> int:
@@ -83,6 +43,7 @@ class CpuUsage:
 
     def __init__(self) -> None:
         self._began = self._sample()
+        self._stalls = _core.StallMeter()
 
     @staticmethod
     def _sample() -> tuple[float, float, float]:
@@ -98,4 +59,5 @@ class CpuUsage:
             "of": os.cpu_count(),
             "share": round(min(1.0, own / max(machine, own, 0.01)), 2),  # of all CPU time used on this machine
             "tired": machine / wall > _CPU_SATURATION * (os.cpu_count() or 1),  # no core was free
+            "stalled_seconds": round(self._stalls.longest, 2),  # the longest delay of its timers
         }

@@ -20,6 +20,7 @@ h3 { margin: 0 } th, td { text-align: left; padding: .2rem 1rem .2rem 0; border-
 svg { width: 100%; height: auto; font-size: 12px } .broken { color: #b00020; font-weight: bold }
 .verdict { border-left: .5rem solid #007a4d; background: #e8f5ee; padding: .6rem 1rem; margin: 1rem 0 }
 .verdict.missed { border-color: #b00020; background: #fdecef } .verdict strong { font-size: 1.4rem }
+.verdict.inconclusive { border-color: #9a6700; background: #fff6dd }
 .table { overflow-x: auto } .narrow { display: none; max-width: 28rem } td + td { white-space: nowrap }
 h1, p { overflow-wrap: anywhere } .verdict p { margin: .2rem 0 }
 @media (max-width: 46rem) {
@@ -34,15 +35,11 @@ h1, p { overflow-wrap: anywhere } .verdict p { margin: .2rem 0 }
 
 def render_page(result: Result) -> str:
     calls = [("What", "Count", "Failed", "P50", "P99", "Limit", "Level"), *map(report.call_cells, result["calls"])]
-    steps = [
-        (f"{number}. {step['step']}", str(step["done"]), f"{step['at']:.1f} s", f"{step['seconds']:.1f} s")
-        for number, step in enumerate(sorted(result["steps"], key=lambda step: step["at"]), 1)
-    ]
+    steps = [[head.capitalize() for head in report.STEP_HEAD], *report.step_rows(result)]
     parts = [
         _render_verdict(result),
-        *(f"<p>{escape(line)}</p>" for line in report.summary_lines(result)[1 + len(report.miss_reasons(result)) :]),
         _render_table(calls),
-        f"<h2>Steps</h2>{_render_table([('Step', 'Done', 'Began at', 'Took'), *steps])}",
+        f"<h2>Steps</h2>{_render_table(steps)}",
         _render_plots(_LATENCY, [result], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
         _render_plots("Requests begun in each second", [result], partial(_call_series, column=1), "", logarithmic=True),
     ]
@@ -81,9 +78,10 @@ def _render_verdict(result: Result, side: str = "") -> str:
     verdict = report.verdict(result)
     lines = [*report.miss_reasons(result), f"{report.describe_run(result)}, from {result['began']}"]
     return (
-        f'<div class="verdict{"" if result["held"] else " missed"}">'
+        f'<div class="verdict {report.outcome(result)}">'
         f"<strong>{side}{escape(verdict[0].upper() + verdict[1:])}</strong>"
         f"{''.join(f'<p>{escape(line)}</p>' for line in lines)}</div>"
+        f"{''.join(f'<p>{escape(line)}</p>' for line in report.notes(result))}"
     )
 
 

@@ -11,21 +11,18 @@ from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.api.masters import api_address, ready_addresses
-from knarr.load.host import is_local
 from knarr.load.leader import list_members
 
 _SLICE: Final = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes"
 _PROBE_SECONDS: Final = 5.0
 
 
-async def with_all_masters(client: HttpClient, connection: Connection, allow_remote: bool) -> Connection:
-    """Add all masters to the connection if several accept its credentials, which a load balancer may prevent. Masters
-    on other machines are included only with `allow_remote`."""
+async def with_all_masters(client: HttpClient, connection: Connection) -> Connection:
+    """Add all masters to the connection if several accept its credentials, which a load balancer may prevent."""
     listed = await _list_masters(client)
     each = [replace(connection, servers=(f"https://{address}",)) for address in listed if len(listed) > 1]
-    allowed = [master for master in each if allow_remote or is_local(master)]
-    working = await asyncio.gather(*map(_responds, allowed))
-    servers = tuple(master.servers[0] for master, works in zip(allowed, working, strict=True) if works)
+    working = await asyncio.gather(*map(_responds, each))
+    servers = tuple(master.servers[0] for master, works in zip(each, working, strict=True) if works)
     return replace(connection, servers=servers) if len(servers) > 1 else connection
 
 

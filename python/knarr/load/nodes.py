@@ -8,8 +8,9 @@ contrast, `knarr agent --runtime hollow` is the real agent without containers, a
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Mapping
-from typing import Any, Final
+from collections.abc import AsyncIterator, Mapping, Sequence
+from ipaddress import IPv4Address, IPv4Network
+from typing import Any, Final, NamedTuple
 
 from knarr import _core
 from knarr.agent.node.features import DECLARED_FEATURES
@@ -70,6 +71,30 @@ _PLATFORM: Final = {
 """The labels that charts select nodes by."""
 
 
+class Addresses(NamedTuple):
+    """The IPv4 addresses that hollow nodes report, as numbers."""
+
+    pods: tuple[int, int]  # the first, and the one after the last
+    node_base: int  # a node has this plus its number
+
+    @staticmethod
+    def within(block: IPv4Network) -> Addresses:
+        """A sixteenth of the block is for nodes. A /8 holds a million nodes and 15 million pods."""
+        first = int(block.network_address)
+        return Addresses((first + block.num_addresses // 16, first + block.num_addresses), first)
+
+
+_TEST_ADDRESSES: Final = Addresses(
+    (int(IPv4Address("10.244.0.2")), int(IPv4Address("11.0.0.0"))), int(IPv4Address("198.18.0.0"))
+)
+"""For a cluster without real pods."""
+
+
+def node_prefix(run: str) -> str:
+    """The beginning of the names of a load test's nodes."""
+    return f"load-{run}-"
+
+
 class HollowNodes:
     """A set of simulated nodes, which connect to the server of `client`, as its user."""
 
@@ -84,7 +109,11 @@ class HollowNodes:
         connections: int = 8,  # in total; nodes share them
         labels: Mapping[str, str] | None = None,  # for all objects that the nodes create
         agent: bool = False,  # use the watches and connections of knarr's agent, and get pod ranges
+        addresses: Addresses = _TEST_ADDRESSES,
+        own_pods: tuple[str, Sequence[str]] | None = None,  # a load test and its namespaces; no other pods start
     ) -> None:
+        self._addresses = addresses
+        self._own_pods = own_pods
         self._agent = agent
         self.prefix = prefix
         self.count = 0
@@ -108,6 +137,9 @@ class HollowNodes:
             connections=self._connections // AGENT_CONNECTIONS if self._agent else self._connections,
             agent_connections=list(AGENT_WATCHES.values()) if self._agent else None,
             listed=self._agent,
+            pod_addresses=self._addresses.pods,
+            node_address_base=self._addresses.node_base,
+            own_pods=self._own_pods,
             **self._timing,
         )
         if clock.offset_seconds():
@@ -158,7 +190,7 @@ class HollowNodes:
         return names
 
     async def advance(self, seconds: float) -> None:
-        """Advance the nodes' clock, and renew every Lease."""
+        """Advance the nodes' clock, which also starts and ends pods, and renew every Lease."""
         self.running.advance(seconds)
         await self._client.wire.do(self.running.renew)
 

@@ -1,60 +1,96 @@
-"""Measures how long pods take to start, with one watch of the run's pods."""
+"""Gives every pod of the run's namespaces one result: started, failed or undecided."""
 
 from __future__ import annotations
 
 import time
-from typing import Final
+from collections import Counter
+from typing import Final, NamedTuple
 
 from knarr import _core
-from knarr.load.slo import FAILED, CallKind, LatencyRecorder
+from knarr.load.slo import FAILED, POD_START, LatencyRecorder
 
-_START: Final = CallKind("start", "pods")
-_LATE_SECONDS: Final = 5.0  # a pod that has waited for less than this when it is deleted or the run ends is not judged
+RESULTS: Final = ("started", "failed", "undecided")
+
+
+class _Ending(NamedTuple):
+    """How a start has ended. All times here are from time.monotonic()."""
+
+    shown: float
+    at: float
+    outcome: str  # started, failed or deleted
 
 
 class StartupTracker:
     """Measures the time until pods are Ready, minus the hollow nodes' `start_delay`. The time starts when the create
-    request is sent or, for a controller's pod, when the watch first shows it."""
+    request is due or, for a pod that somebody else has created, when the watch first shows it.
+
+    A pod has failed if it ends without having been Ready, or waits for longer than the limit and never starts. It is
+    undecided if it is deleted, or the run ends, before that limit.
+    """
 
     def __init__(self, track: _core.Track, recorder: LatencyRecorder, start_delay: float) -> None:
+        self.counts: Counter[str] = Counter(dict.fromkeys(RESULTS, 0))
+        self.patience = start_delay + (recorder.limit(POD_START) or 0.0)  # seconds until a waiting pod has failed
         self._track = track
         self._recorder = recorder
         self._start_delay = start_delay
-        self._sent: dict[str, float] = {}  # from time.monotonic(), like all times here
-        # Pods that the watch showed before their create request returned. None means already deleted.
-        self._early: dict[str, float | None] = {}
+        self._templates: set[str] = set()
+        self._sent: dict[str, float] = {}
+        self._early: dict[str, _Ending] = {}  # of the steps' pods whose create request has not returned yet
+
+    def expect(self, template: str) -> None:
+        """Announce that a step creates the pods TEMPLATE-N."""
+        self._templates.add(template)
 
     def record_creation(self, key: str, at: float) -> None:
-        """Record when the create request for the pod `NAMESPACE/NAME` was sent."""
-        if key not in self._early:
+        """Record when the create request for the pod `NAMESPACE/NAME` was due."""
+        if key in self._early:
+            self._judge(at, self._early.pop(key))
+        else:
             self._sent[key] = at
-        elif (ready := self._early.pop(key)) is not None:
-            self._record_startup(at, ready)
 
     def poll(self) -> None:
         """Process the events of the watch."""
+        starts = self._track.starts()
         now = time.monotonic()
-        for key, owned, shown, ready in self._track.starts():
-            began = now - shown if owned else self._sent.pop(key, None)
-            if began is None:
-                self._early[key] = None if ready is None else now - ready
-            elif ready is not None:
-                self._record_startup(began, now - ready)
+        for key, shown_age, age, outcome in starts:
+            ending = _Ending(now - shown_age, now - age, outcome)
+            if key in self._sent:
+                self._judge(self._sent.pop(key), ending)
+            elif self._is_of_a_step(key) and key not in self._early:
+                self._early[key] = ending
             else:
-                self._record_if_late(began, now)
+                self._judge(ending.shown, ending)
+
+    def count_waiting(self, since_before: float) -> int:
+        """How many pods from before this time have no result yet."""
+        return sum(began < since_before for began in self._waiting().values())
 
     def end(self) -> int:
-        """Count pods that have waited too long as failed. Returns how many are still waiting."""
+        """Judge the remaining pods. Returns how many of them are still waiting."""
+        waiting = self._waiting()
+        now = time.monotonic()
+        for began in waiting.values():
+            self._judge(began, _Ending(began, now, "deleted"))
+        for ending in self._early.values():
+            self._judge(ending.shown, ending)
+        return len(waiting)
+
+    def _waiting(self) -> dict[str, float]:
         self.poll()
         now = time.monotonic()
-        waiting = [now - shown for _, owned, shown in self._track.waiting() if owned]
-        for began in [*self._sent.values(), *waiting]:
-            self._record_if_late(began, now)
-        return len(self._sent) + len(waiting)
+        return {key: now - age for key, age in self._track.waiting()} | self._sent
 
-    def _record_if_late(self, began: float, now: float) -> None:
-        if now - began > _LATE_SECONDS + self._start_delay:
-            self._recorder.add(_START, began, FAILED)
+    def _is_of_a_step(self, key: str) -> bool:
+        template, _, number = key.partition("/")[2].rpartition("-")
+        return template in self._templates and number.isdecimal()
 
-    def _record_startup(self, began: float, ready: float) -> None:
-        self._recorder.add(_START, began, max(0.0, ready - began - self._start_delay))
+    def _judge(self, began: float, ending: _Ending) -> None:
+        if ending.outcome == "started":
+            self.counts["started"] += 1
+            self._recorder.add(POD_START, began, max(0.0, ending.at - began - self._start_delay))
+        elif ending.outcome == "failed" or ending.at - began > self.patience:
+            self.counts["failed"] += 1
+            self._recorder.add(POD_START, began, FAILED)
+        else:
+            self.counts["undecided"] += 1

@@ -1,23 +1,42 @@
-"""Removes everything that a run created. Objects are found by label, including those whose create request was still
-in progress when the run ended."""
+"""Removes everything that a run created, at its own end or later with `knarr load clean`.
+
+Objects are found by their label, in every kind. So this needs nothing from the run's process, and includes the objects
+whose create request was still in progress.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from knarr import _core
-from knarr.client.errors import ApiError, NotFound
+from knarr.client import resources
+from knarr.client.discovery import discover
+from knarr.client.errors import ApiError, Forbidden, NotFound
 from knarr.client.http import HttpClient
-from knarr.client.protocol import Resource
+from knarr.client.kubeconfig import Connection
+from knarr.client.pages import list_objects
+from knarr.client.protocol import Object, Resource
 from knarr.client.resources import LEASES, NAMESPACES, NODES, PODS
 from knarr.cluster.refusal import Refusal
-from knarr.load.nodes import HollowNodes
-from knarr.load.steps import Reporter, StepRunner
+from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, RUN_LEASE_NAMESPACE, run_of, seconds_until_expiry
+from knarr.kits import clock
+from knarr.kits.objects import at, is_terminating, name_of, namespace_of
+from knarr.load.nodes import HollowNodes, node_prefix
+from knarr.load.progress import Reporter
+from knarr.load.run_lease import find_runs
 
-_LEASE_NAMESPACE: Final = "kube-node-lease"
+_NODE_LEASE_NAMESPACE: Final = "kube-node-lease"
+_ADMISSION_KINDS: Final = (
+    resources.MUTATING_WEBHOOK_CONFIGURATIONS,
+    resources.VALIDATING_WEBHOOK_CONFIGURATIONS,
+    resources.VALIDATING_ADMISSION_POLICY_BINDINGS,
+)
+"""A scenario's own objects of these kinds could reject the other deletions."""
 _STALL_SECONDS_MAX: Final = 120.0  # the longest time without progress
 _OUTAGE_SECONDS_MAX: Final = 30.0  # the longest time without a response
 _POLL_SECONDS: Final = 0.2
@@ -25,78 +44,155 @@ _CONCURRENCY: Final = 64
 _PROGRESS_SECONDS: Final = 5.0
 _RATE: Final = 1e5  # deletions per second: as fast as the server responds
 
-
-async def remove_run_objects(
-    client: HttpClient, steps: StepRunner, nodes: HollowNodes | None, kinds: set[Resource], say: Reporter
-) -> None:
-    """Delete the run's objects: namespaces first, because the nodes have to terminate their pods. `kinds` are the
-    cluster-scoped kinds that the run created. Raises Refusal with the command to run later."""
-    for resource in (NAMESPACES, *sorted(kinds - {NAMESPACES, NODES}, key=str)):
-        await _delete_until_gone(client, steps, resource, "", say)
-    if nodes is None:
-        return
-    nodes.stop()
-    for resource, namespace in ((NODES, ""), (LEASES, _LEASE_NAMESPACE)):
-        if nodes.count:
-            await _delete_numbered(client, f"{resource.path(namespace)}/{nodes.prefix}$N", nodes.count)
-        await _delete_until_gone(client, steps, resource, namespace, say)
+_Attempt = Callable[[], Awaitable[str]]
+"""Deletes some objects. Returns what is still there, or "" if nothing is."""
 
 
-async def _delete_numbered(client: HttpClient, path: str, count: int) -> None:
-    """Delete objects 1 to `count` from the core's threads, which is ten times as fast for thousands of objects. The
-    caller retries those that fail."""
-    volley = _core.Volley(client.transport, "DELETE", [path], range(1, count + 1), _RATE, together=_CONCURRENCY)
-    try:
-        while not volley.ended:
-            await asyncio.sleep(_POLL_SECONDS)
-            if volley.silence > _OUTAGE_SECONDS_MAX:
-                return
-    finally:
-        volley.cancel()
-
-
-async def _delete_until_gone(
-    client: HttpClient, steps: StepRunner, resource: Resource, namespace: str, say: Reporter
-) -> None:
-    responded_at = progressed_at = reported_at = time.monotonic()
-    pods = steps.track(PODS)
-    before = (0, 0)
-    while True:
+async def clean(connection: Connection, say: Reporter) -> None:
+    """Remove the objects of all runs that have ended. Raises Refusal."""
+    async with HttpClient(connection, user_agent="knarr-load") as client:
         try:
-            left = await _delete_matching(client, steps.selector, resource, namespace)
-            responded_at = time.monotonic()
-            if not left:
-                return
-            why = f"{left} {resource.plural} are still there"
+            ended = await _find_ended_runs(client, say)
         except ApiError as error:
-            left, why = -1, error.message
-        now = time.monotonic()
-        if (left, pods.there) != before:
-            before, progressed_at = (left, pods.there), now
-        if now - progressed_at > _STALL_SECONDS_MAX or now - responded_at > _OUTAGE_SECONDS_MAX:
-            raise Refusal(
-                f"the objects of this run could not be removed: {why}",
-                f"run this later: knarr delete namespaces,nodes -l {steps.selector}; "
-                f"knarr delete leases -n {_LEASE_NAMESPACE} -l {steps.selector}",
-            )
-        if now - reported_at > _PROGRESS_SECONDS:
-            reported_at = now
-            say(f"removing: {why}, {pods.there} pods in all")
+            raise Refusal(f"cannot look for load tests: {error.message}", "check the kubeconfig") from None
+        for run in ended:
+            await Removal(client, run, say).remove_all()
+            say(f"removed the load test {run}")
+        if not ended:
+            say("no load test has left objects behind")
+
+
+async def _find_ended_runs(client: HttpClient, say: Reporter) -> list[str]:
+    runs = await find_runs(client)
+    now = clock.now().timestamp()
+    end = time.monotonic() + max((seconds_until_expiry(lease, now) for lease in runs.values()), default=0)
+    if time.monotonic() < end:
+        say("waiting to see whether a load test is still running")
+    while any(runs.values()) and time.monotonic() < end:
         await asyncio.sleep(_POLL_SECONDS)
+        async for lease in list_objects(client, LEASES, RUN_LEASE_NAMESPACE, label_selector=LABEL):
+            if (before := runs.get(run := run_of(lease))) and before["spec"] != lease["spec"]:
+                say(f"the load test {run} is still running, and is left alone")
+                del runs[run]
+    return sorted(runs)
 
 
-async def _delete_matching(client: HttpClient, selector: str, resource: Resource, namespace: str) -> int:
-    """Delete the matching objects, and return how many there were."""
-    found = await client.list(resource, namespace, label_selector=selector)
-    items = found.get("items") or []
-    names = [item["metadata"]["name"] for item in items if not item["metadata"].get("deletionTimestamp")]
-    for start in range(0, len(names), _CONCURRENCY):
-        await asyncio.gather(
-            *(_delete(client, resource, name, namespace) for name in names[start : start + _CONCURRENCY])
-        )
-    return len(items)
+class Removal:
+    """Removes one run. `count_pods` tells whether the deletion of its namespaces advances."""
+
+    def __init__(self, client: HttpClient, run: str, say: Reporter, count_pods: Callable[[], int] = lambda: 0) -> None:
+        self._client = client
+        self._run = run
+        self._say = say
+        self._count_pods = count_pods
+
+    async def remove_all(self, nodes: HollowNodes | None = None, *, may_have_nodes: bool = True) -> None:
+        """`nodes` are the run's nodes if they still work. Raises Refusal with the command to run later."""
+        await self._repeat(partial(self._delete_labelled, _ADMISSION_KINDS))
+        if nodes is not None and nodes.started:
+            nodes.running.recover()
+            await self._repeat(partial(self._delete_labelled, [NAMESPACES]))  # The nodes terminate their pods.
+            nodes.stop()
+            for path in (NODES.path(), LEASES.path(_NODE_LEASE_NAMESPACE)):
+                await self._delete_numbered(f"{path}/{nodes.prefix}$N", nodes.count)
+        await self._repeat(partial(self._delete_labelled, [NODES]))
+        await self._repeat(partial(self._delete_labelled, [LEASES], _NODE_LEASE_NAMESPACE))
+        if may_have_nodes:
+            await self._repeat(self._delete_stranded_pods)
+        await self._repeat(partial(self._delete_labelled, [NAMESPACES]))
+        await self._repeat(self._delete_other_kinds)
+        await self._repeat(partial(self._delete_labelled, [LEASES]))
+
+    async def _repeat(self, attempt: _Attempt) -> None:
+        responded_at = progressed_at = reported_at = time.monotonic()
+        before = ""
+        while True:
+            try:
+                if not (left := await attempt()):
+                    return
+                responded_at = time.monotonic()
+            except ApiError as error:
+                left = error.message
+            if pods := self._count_pods():
+                left += f", {pods} pods in all"
+            now = time.monotonic()
+            if left != before:
+                before, progressed_at = left, now
+            if now - progressed_at > _STALL_SECONDS_MAX or now - responded_at > _OUTAGE_SECONDS_MAX:
+                message = f"the objects of the load test {self._run} could not be removed: {left}"
+                raise Refusal(message, f"run `{CLEAN_COMMAND}` later")
+            if now - reported_at > _PROGRESS_SECONDS:
+                reported_at = now
+                self._say(f"removing: {left}")
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def _delete_numbered(self, path: str, count: int) -> None:
+        """Delete objects 1 to `count` from the core's threads, which is ten times as fast for thousands of objects.
+        The caller retries those that fail."""
+        numbers = range(1, count + 1)
+        volley = _core.Volley(self._client.transport, "DELETE", [path], numbers, _RATE, together=_CONCURRENCY)
+        try:
+            while not volley.ended:
+                await asyncio.sleep(_POLL_SECONDS)
+                if volley.silence > _OUTAGE_SECONDS_MAX:
+                    return
+        finally:
+            volley.cancel()
+
+    async def _delete_stranded_pods(self) -> str:
+        """No node will confirm the end of a pod on a deleted hollow node. That includes those of other workloads."""
+        await self._delete_labelled([NAMESPACES])  # First, so that their controllers create no new pods.
+        prefix = node_prefix(self._run)
+        stranded = [
+            _identity(pod)
+            async for pod in list_objects(self._client, PODS)
+            if (at(pod, "spec", "nodeName") or "").startswith(prefix) and not _has_no_grace_left(pod)
+        ]
+        await self._delete(PODS, stranded, grace_period=0)
+        return f"{len(stranded)} pods are still on its nodes" if stranded else ""
+
+    async def _delete_other_kinds(self) -> str:
+        served, _ = await discover(self._client)
+        kinds = [each.resource for each in served if each.preferred and {"list", "delete"} <= {*each.verbs}]
+        return await self._delete_labelled([each for each in kinds if each.group_resource != LEASES.group_resource])
+
+    async def _delete_labelled(self, kinds: Sequence[Resource], namespace: str = "") -> str:
+        left = []
+        for resource in kinds:
+            found = await self._list_labelled(resource, namespace)
+            await self._delete(resource, [identity for identity, is_deleted in found.items() if not is_deleted])
+            if found:
+                left.append(f"{len(found)} {resource.plural}")
+        return f"{', '.join(left)} are still there" if left else ""
+
+    async def _list_labelled(self, resource: Resource, namespace: str) -> dict[tuple[str, str], bool]:
+        """The run's objects of a kind, and whether each is being deleted."""
+        items = list_objects(self._client, resource, namespace, label_selector=f"{LABEL}={self._run}")
+        try:
+            # An aggregated API may ignore the selector.
+            return {_identity(item): is_terminating(item) async for item in items if run_of(item) == self._run}
+        except (NotFound, Forbidden):
+            if resource in (NAMESPACES, NODES, LEASES):
+                raise
+            return {}  # Its CRD was just deleted, or this user has no access to the kind.
+
+    async def _delete(
+        self, resource: Resource, identities: list[tuple[str, str]], grace_period: int | None = None
+    ) -> None:
+        async def delete(namespace: str, name: str) -> None:
+            with suppress(NotFound):
+                await self._client.delete(
+                    resource, name, namespace, grace_period=grace_period, propagation="Background"
+                )
+
+        for start in range(0, len(identities), _CONCURRENCY):
+            await asyncio.gather(*(delete(*each) for each in identities[start : start + _CONCURRENCY]))
 
 
-async def _delete(client: HttpClient, resource: Resource, name: str, namespace: str) -> None:
-    with suppress(NotFound):
-        await client.delete(resource, name, namespace, propagation="Background")
+def _identity(item: Object) -> tuple[str, str]:
+    return namespace_of(item), name_of(item)
+
+
+def _has_no_grace_left(pod: Object) -> bool:
+    """Whether only finalizers keep the pod."""
+    return bool(at(pod, "metadata", "deletionGracePeriodSeconds") == 0)

@@ -9,10 +9,16 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
+from knarr.load.slo import CallKind
 
 Result = dict[str, Any]
 INTERRUPTED: Final = "interrupted"
+MET: Final = "met"
+MISSED: Final = "missed"
+INCONCLUSIVE: Final = "inconclusive"
+STEP_HEAD: Final = ("STEP", "DONE", "BEGAN AT", "TOOK", "ASKED RATE", "REACHED RATE")
 HARNESS: Final = "this harness"
+_AGENT: Final = "agent"
 _TOTAL: Final = "control plane"
 _HARNESS_SHARE_MIN: Final = 0.2  # of the CPU time. With less, the harness is not what keeps the machine busy.
 _SERVER_ROWS_MAX: Final = 8  # rows of the server's metrics in the text
@@ -27,9 +33,7 @@ def format_table(rows: Sequence[Sequence[str]]) -> str:
 
 
 def call_name(row: dict[str, Any]) -> str:
-    """The label of a kind of request, such as `create pods` or `list pods in a namespace`."""
-    where = {"resource": "", "namespace": " in a namespace", "cluster": " in the cluster"}[row["scope"]]
-    return f"{row['verb']} {row['resource']}{where}"
+    return CallKind(row["verb"], row["resource"], row["scope"]).name
 
 
 def format_latency(value: float | None) -> str:
@@ -38,12 +42,20 @@ def format_latency(value: float | None) -> str:
     return f"{value:.1f} ms"
 
 
+def format_rate(rate: float | None) -> str:
+    if rate is None:
+        return "-"
+    return f"{rate:.0f}/s" if rate >= 100 else f"{rate:.3g}/s"
+
+
 def format_limit(limit_ms: float | None) -> str:
     return "-" if limit_ms is None else f"{limit_ms / 1000:g} s"
 
 
 def format_slo_status(row: dict[str, Any]) -> str:
-    return "-" if row["limit_ms"] is None else "met" if row["held"] else "MISSED"
+    if row["limit_ms"] is None:
+        return "-"
+    return "MISSED" if not row["held"] else INCONCLUSIVE if row.get("inconclusive") else MET
 
 
 def call_cells(row: dict[str, Any]) -> tuple[str, ...]:
@@ -53,9 +65,26 @@ def call_cells(row: dict[str, Any]) -> tuple[str, ...]:
     return call_name(row), *counts, *times, format_limit(row["limit_ms"]), format_slo_status(row)
 
 
+def step_rows(result: Result) -> list[tuple[str, ...]]:
+    """The table cells of the steps, in the order in which they began."""
+    return [
+        (
+            f"{number}. {step['step']}",
+            str(step["done"]),
+            f"{step['at']:.1f} s",
+            f"{step['seconds']:.1f} s",
+            format_rate(step.get("asked_rate")),
+            format_rate(step.get("reached_rate")),
+        )
+        for number, step in enumerate(sorted(result["steps"], key=lambda step: step["at"]), 1)
+    ]
+
+
 def format_result(result: Result) -> str:
     figures = ("P50", "P99", "LIMIT", "LEVEL")
     parts = [format_table([("WHAT", "COUNT", "FAILED", *figures), *map(call_cells, result["calls"])])]
+    if result["steps"]:
+        parts.append(format_table([STEP_HEAD, *step_rows(result)]))
     if result["served"]:
         head = ("BY THE SERVER'S METRICS", "COUNT", *figures)
         # JSON and the HTML page contain all of them; show only the worst here
@@ -80,34 +109,52 @@ def describe_run(result: Result) -> str:
     return f"{result['scenario']} on {server}, {result['nodes']} hollow nodes, {result['seconds']:.0f} s"
 
 
+def outcome(result: Result) -> str:
+    """MET, MISSED or INCONCLUSIVE. The results of earlier releases have only `held`."""
+    return str(result.get("verdict") or (MET if result["held"] else MISSED))
+
+
 def verdict(result: Result) -> str:
     if result["stopped"] == INTERRUPTED:
         return "the run is incomplete"
-    return f"Kubernetes' service levels are {'met' if result['held'] else 'MISSED'}"
+    if outcome(result) == INCONCLUSIVE:
+        return "the result is INCONCLUSIVE"
+    limits = "the scenario's limits" if result.get("latency_limits") else "Kubernetes' service levels"
+    return f"{limits} are {'met' if result['held'] else 'MISSED'}"
 
 
 def miss_reasons(result: Result) -> list[str]:
-    """Why the service levels were not met."""
+    """Why the limits were not met."""
     lines = [f"stopped early: {result['stopped']}"] if result["stopped"] else []
     for rows, source in ((result["calls"], ""), (result["served"], ", by the server's metrics")):
         for row in (row for row in rows if not row["held"]):
             slow = f"the 99th percentile is {format_latency(row['p99_ms'])}, the limit {format_limit(row['limit_ms'])}"
             why = f"{row['failed']} of {row['count']} failed" if row["p99_ms"] is None else slow
             lines.append(f"missed: {call_name(row)}{source}: {why}")
+    lines += [f"gap: {gap}" for gap in result.get("gaps", ())]
     if not result["held"] and result.get("unstarted"):
         lines.append(f"{result['unstarted']} of the pods had not started when the run ended")
+    if not result["held"] and result.get("last_error") and "last error" not in result["stopped"]:
+        lines.append(result["last_error"])
     return lines
 
 
 def summary_lines(result: Result) -> list[str]:
-    """The lines below the tables: the verdict, faults and caveats."""
-    harness = result["harness"]
-    lines = [
-        f"{describe_run(result)}: {verdict(result)}",
-        *miss_reasons(result),
+    """The lines below the tables: the verdict, its reasons, and the notes."""
+    return [f"{describe_run(result)}: {verdict(result)}", *miss_reasons(result), *notes(result)]
+
+
+def notes(result: Result) -> list[str]:
+    """Totals, faults and caveats."""
+    harness, lines = result["harness"], []
+    if "verdict" not in result:
+        lines.append("an earlier release made this result, and did not check that all pods started, or the rates")
+    elif any(result["pods"].values()):
+        lines.append("pods: " + ", ".join(f"{count} {state}" for state, count in result["pods"].items()))
+    lines.append(
         f"the harness used {harness['cores']:.2f} of {harness['of']} cores, {harness['share']:.0%} of the CPU "
-        "time used on this machine",
-    ]
+        "time used on this machine"
+    )
     for fault in result["faults"]:
         gap = fault["gap"]
         after = "no request succeeded after it" if gap is None else f"requests succeeded again after {gap} s"
@@ -143,7 +190,8 @@ def load_result(path: str) -> Result:
 
 
 def format_comparison(one: Result, other: Result) -> str:
-    heads = [f"{side}: {summary_lines(result)[0]}" for side, result in zip("AB", (one, other), strict=True)]
+    sides = zip("AB", (one, other), strict=True)
+    heads = [f"{side}: " + "\n   ".join(summary_lines(result)) for side, result in sides]
     return "\n\n".join(["\n".join(heads), *map(format_table, comparison_tables(one, other))])
 
 
@@ -158,7 +206,9 @@ def comparison_tables(one: Result, other: Result) -> list[list[Sequence[str]]]:
         latencies.append((what, *times, ratio, *(format_slo_status(row) if row else "-" for row in both)))
     sides = [_usage_by_role(result) for result in (one, other)]
     usage: list[Sequence[str]] = [("PROCESS", "CPU A", "CPU B", "B/A", "MEMORY A", "MEMORY B", "B/A")]
-    for process in sorted(dict.fromkeys([*sides[0], *sides[1]]), key=lambda role: (role == HARNESS, role == _TOTAL)):
+    for process in sorted(
+        dict.fromkeys([*sides[0], *sides[1]]), key=lambda role: (role == HARNESS, role == _AGENT, role == _TOTAL)
+    ):
         cpu, memory = zip(*(side.get(process, (None, None)) for side in sides), strict=True)
         cpu_cells = ["-" if each is None else f"{each:.1f} s" for each in cpu]
         memory_cells = ["-" if each is None else f"{each:.0f} MiB" for each in memory]
@@ -167,7 +217,8 @@ def comparison_tables(one: Result, other: Result) -> list[list[Sequence[str]]]:
 
 
 def _usage_by_role(result: Result) -> dict[str, tuple[float, float]]:
-    """CPU seconds and MiB by role, and in total. Processes of one role add up, unless one has replaced another."""
+    """CPU seconds and MiB by role, and of the control plane. Processes of one role add up, unless one has replaced
+    another."""
     usage: dict[str, tuple[float, float]] = {}
     by_role: dict[str, list[dict[str, Any]]] = {}
     for row in result["processes"]:
@@ -178,7 +229,7 @@ def _usage_by_role(result: Result) -> dict[str, tuple[float, float]]:
             together.update({at: size for at, _, size in row["seconds"]})
         memory = max([*together.values(), *(row["memory_mib"] for row in rows)])
         usage[role] = sum(row["cpu_seconds"] for row in rows), memory
-    if servers := [each for role, each in usage.items() if role != HARNESS]:
+    if servers := [each for role, each in usage.items() if role not in (HARNESS, _AGENT)]:
         usage[_TOTAL] = sum(cpu for cpu, _ in servers), sum(memory for _, memory in servers)
     return usage
 

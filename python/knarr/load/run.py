@@ -1,9 +1,5 @@
-"""One run: checks the server, creates namespaces and nodes, runs the steps, removes everything, and judges the
-result.
-
-Created objects are found again by their label, not from a list. So even a request that was in progress when somebody
-pressed Ctrl-C leaves nothing behind.
-"""
+"""One run: checks the cluster, creates namespaces and nodes, runs the steps, judges the result, and removes
+everything."""
 
 from __future__ import annotations
 
@@ -11,28 +7,36 @@ import asyncio
 import json
 import signal
 import time
-from collections.abc import Awaitable, Callable
+import traceback
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 from uuid import uuid4
 
 from knarr.client.errors import ApiError, ConnectionFailed, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
-from knarr.client.protocol import Object, Resource
-from knarr.client.resources import DEVICE_CLASSES, NAMESPACES, NODES, RESOURCE_SLICES
+from knarr.client.protocol import Object
+from knarr.client.resources import NAMESPACES
 from knarr.cluster.refusal import Refusal
+from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, seconds_until_expiry
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
+from knarr.load import placement, run_lease
 from knarr.load.host import CpuUsage, connection_budget
 from knarr.load.masters import with_all_masters
-from knarr.load.nodes import AGENT_CONNECTIONS, HollowNodes
-from knarr.load.remove import remove_run_objects
+from knarr.load.nodes import AGENT_CONNECTIONS, Addresses, HollowNodes, node_prefix
+from knarr.load.progress import Progress, Reporter
+from knarr.load.remove import Removal
 from knarr.load.report import INTERRUPTED, Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch
 from knarr.load.script import Load
-from knarr.load.steps import LABEL, Progress, Reporter, StepRunner, WaitTimeout
+from knarr.load.steps import StepRunner, WaitTimeout
+from knarr.load.survey import Survey, survey_cluster
+from knarr.load.verdict import judge
 from knarr.load.watcher import ServerMonitor
 from knarr.sdk.client import Client
+from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError
 from knarr.values import merged
 
@@ -40,6 +44,7 @@ _NODE: Final = {"status": {"capacity": {"cpu": "256", "memory": "2Ti", "pods": "
 _READY_MAX: Final = 60.0  # maximum seconds without progress, for nodes and for the ServiceAccounts of namespaces
 _POLL_SECONDS: Final = 0.1
 _PROGRESS_SECONDS: Final = 2.0
+_ADMINISTRATOR_HINT: Final = "load needs an administrator's kubeconfig"
 
 
 async def run(
@@ -47,30 +52,107 @@ async def run(
     connection: Connection,
     say: Reporter,
     show: Callable[[Result], None],
-    allow_remote: bool = False,
+    beside_workloads: bool = False,
 ) -> None:
     """Run a scenario. `show` gets the result before the run's objects are removed, even if a later step has failed.
-    With `allow_remote`, hollow nodes may use masters on other machines. SIGINT and SIGTERM end the run early. Raises
-    Refusal after everything is removed."""
+    Without `beside_workloads`, a cluster that has workloads is refused. SIGINT, SIGTERM and SIGHUP end the run early.
+    Raises Refusal after everything is removed."""
+
+    def say_if_possible(text: str) -> None:
+        with suppress(OSError):  # The terminal may be gone, and the run must still be removed.
+            say(text)
+
     watches = sum(step.count for step in scenario.all_steps() if isinstance(step, Watch))
     connections = connection_budget(scenario.nodes, scenario.watches, watches, _connections_per_node(scenario))
     async with HttpClient(connection, user_agent="knarr-load") as client:
-        masters = await with_all_masters(client, connection, allow_remote) if scenario.nodes else connection
+        version = await _fetch_version(client)
+        await _check_kinds(client, scenario)
+        survey = await _check_cluster(client, scenario, beside_workloads, say_if_possible)
+        masters = await with_all_masters(client, connection) if scenario.nodes else connection
         if masters is not connection:
-            say(f"the nodes use {len(masters.servers)} masters")
+            say_if_possible(f"the nodes use {len(masters.servers)} masters")
         async with HttpClient(masters, user_agent="knarr-load") as node_client:
-            await _Run(scenario, client, node_client, connections, say).execute(show)
+            one_run = _Run(scenario, survey, client, node_client, connections, say_if_possible)
+            await one_run.execute(lambda result: show(result | {"version": version}))
 
 
 def _connections_per_node(scenario: Scenario) -> int:
     return AGENT_CONNECTIONS if scenario.profile == "agent" else 1
 
 
+async def _fetch_version(client: HttpClient) -> str:
+    server = client.connection.servers[0]
+    try:
+        response: Object = json.loads(await client.request("GET", "/version", timeout_seconds=10))
+        return str(response["gitVersion"])
+    except ConnectionFailed as error:
+        hint = "start the server, or name another kubeconfig with --kubeconfig"
+        raise Refusal(f"no server responds at {server}: {error.message}", hint) from None
+    except (ApiError, ValueError, KeyError) as error:
+        raise Refusal(f"{server} is not a Kubernetes API server: {error}", "check 'server' in the kubeconfig") from None
+
+
+async def _check_kinds(client: HttpClient, scenario: Scenario) -> None:
+    """Raise Refusal unless the server has every kind that the scenario refers to."""
+    kinds = Kinds(client, "")
+    for step in scenario.all_steps():
+        if isinstance(step, Create | Churn):
+            word = f"{step.object['apiVersion']}/{step.object['kind']}"
+        elif isinstance(step, List | Watch):
+            word = step.kind
+        else:
+            continue
+        try:
+            resource = (await kinds.find(word)).resource
+            if isinstance(step, Create | Churn) and word != (exact := f"{resource.api_version}/{resource.kind}"):
+                raise InputError(f"the server has no kind {word!r}; did you mean {exact!r}?")
+        except (InputError, ApiError) as error:
+            raise Refusal(f"{scenario.name}: {error}", "see `knarr api-resources`") from None
+
+
+async def _check_cluster(client: HttpClient, scenario: Scenario, beside_workloads: bool, say: Reporter) -> Survey:
+    """Name the other runs, and refuse the cluster's own workloads."""
+    try:
+        for other, lease in (await run_lease.find_runs(client)).items():
+            if seconds_until_expiry(lease, clock.now().timestamp()):
+                say(f"warning: the load test {other} is running too; if it was just killed, run `{CLEAN_COMMAND}`")
+            else:
+                say(f"warning: the load test {other} has left objects behind; `{CLEAN_COMMAND}` removes them")
+        survey = await survey_cluster(client) if scenario.nodes or not beside_workloads else Survey()
+    except ApiError as error:
+        raise Refusal(f"cannot see what the cluster holds: {error.message}", _ADMINISTRATOR_HINT) from None
+    if not beside_workloads:
+        survey.refuse_workloads(has_hollow_nodes=scenario.nodes > 0)
+    return survey
+
+
+@contextmanager
+def _handling_signals(handler: Callable[[], None]) -> Iterator[None]:
+    numbers = [signal.SIGINT, signal.SIGTERM]
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # as it is under nohup
+        numbers.append(signal.SIGHUP)
+    loop = asyncio.get_running_loop()
+    for number in numbers:
+        loop.add_signal_handler(number, handler)
+    try:
+        yield
+    finally:
+        for number in numbers:
+            loop.remove_signal_handler(number)
+
+
 class _Run:
     def __init__(
-        self, scenario: Scenario, client: HttpClient, node_client: HttpClient, connections: int, say: Reporter
+        self,
+        scenario: Scenario,
+        survey: Survey,
+        client: HttpClient,
+        node_client: HttpClient,
+        connections: int,
+        say: Reporter,
     ) -> None:
         self._scenario = scenario
+        self._survey = survey
         self._client = client
         self._say = say
         self._id = uuid4().hex[:8]
@@ -85,65 +167,84 @@ class _Run:
         if scenario.nodes:
             self._nodes = HollowNodes(
                 node_client,
-                prefix=f"load-{self._id}-",
+                prefix=node_prefix(self._id),
                 pod_start=scenario.pod_start,
                 renewal=scenario.renewal,
                 watches=scenario.watches,
                 connections=connections,
                 labels=self._labels,
                 agent=scenario.profile == "agent",
+                addresses=Addresses.within(survey.free_block()),
+                own_pods=(self._id, self._namespaces),
             )
-        self._steps = StepRunner(client, self._id, self._namespaces, self._nodes, scenario.pod_start, say)
+        self._steps = StepRunner(client, scenario, self._id, self._namespaces, self._nodes, say)
+        self._monitor = ServerMonitor(client, self._steps.recorder)
+        self._usage = CpuUsage()
+        self._work: asyncio.Task[None] | None = None
+        self._is_interrupted = False
 
     async def execute(self, show: Callable[[Result], None]) -> None:
-        version = await self._fetch_version()
-        kinds = await self._resolve_kinds()
         await self._refuse_existing_namespaces()
-        steps, began, usage = self._steps, clock.now(), CpuUsage()
-        watcher = ServerMonitor(self._client, steps.recorder)
-        work = asyncio.create_task(self._run_scenario(watcher))
-        ended_early = False
-
-        def end_early() -> None:
-            nonlocal ended_early
-            self._say("stopping: removing all objects of this run")
-            ended_early = True
-            work.cancel()
-
-        loop = asyncio.get_running_loop()
-        for number in (signal.SIGINT, signal.SIGTERM):
-            loop.add_signal_handler(number, end_early)
-        try:
-            await asyncio.wait([work])
-            failure = None if work.cancelled() else work.exception()
-            seconds, harness = time.monotonic() - steps.recorder.began, usage.summarize()
-            figures = self._node_statistics()
-            await watcher.stop()
-            await steps.stop()
-            if watcher.started and (failure is None or isinstance(failure, WaitTimeout) or steps.finished_steps):
-                result = self._result(watcher, INTERRUPTED if work.cancelled() else str(failure or ""))
-                result |= {"version": version, "began": format_time(began), "seconds": round(seconds, 2)}
-                show(result | figures | {"harness": harness})
-            kinds |= {made.resource for made in steps.object_sets.values()}
-            cluster_scoped = {each for each in kinds if not each.namespaced}
-            await remove_run_objects(self._client, steps, self._nodes, cluster_scoped, self._say)
-        finally:
-            steps.close()
-            if self._nodes is not None:
-                self._nodes.stop()
-            for number in (signal.SIGINT, signal.SIGTERM):
-                loop.remove_signal_handler(number)
-        if ended_early:
+        with _handling_signals(self._interrupt):
+            try:
+                await run_lease.create_lease(self._client, self._id)
+            except ApiError as error:
+                raise Refusal(f"cannot create the run's Lease: {error.message}", _ADMINISTRATOR_HINT) from None
+            renewals = asyncio.create_task(run_lease.keep_renewing(self._client, self._id))
+            try:
+                failure = await self._measure(show)
+            finally:
+                await self._remove()
+                renewals.cancel()
+        if self._is_interrupted:
             raise Refusal("interrupted", "all objects of this run are removed")
         if failure is not None and not isinstance(failure, WaitTimeout):
             raise failure
 
-    def _node_statistics(self) -> dict[str, int]:
+    def _interrupt(self) -> None:
+        self._say("stopping: removing all objects of this run")
+        self._is_interrupted = True
+        if self._work is not None:
+            self._work.cancel()
+
+    async def _measure(self, show: Callable[[Result], None]) -> BaseException | None:
+        """Run the scenario and show its result. Returns the error that has ended it."""
+        steps, began = self._steps, clock.now()
+        self._work = work = asyncio.create_task(self._run_scenario())
+        collector = asyncio.create_task(steps.collect_periodically())
+        reporter = asyncio.create_task(self._report_progress())
+        if not self._is_interrupted:
+            await asyncio.wait([work, collector], return_when=asyncio.FIRST_COMPLETED)
+        for task in (work, collector, reporter):
+            task.cancel()
+        outcomes = await asyncio.gather(collector, work, reporter, return_exceptions=True)
+        failure = next((each for each in [*outcomes, *steps.errors] if isinstance(each, Exception)), None)
+        seconds = time.monotonic() - steps.recorder.began
+        figures = self._node_statistics() | {"began": format_time(began), "seconds": round(seconds, 2)}
+        figures["harness"] = self._usage.summarize()
+        steps.stop()
+        await self._monitor.stop()
+        has_timed_out = isinstance(failure, WaitTimeout)
+        if self._monitor.started and (failure is None or has_timed_out or steps.finished_steps):
+            stopped = INTERRUPTED if work.cancelled() and failure is None else str(failure or "")
+            show(judge(self._result(stopped) | figures, steps.gaps, has_timed_out))
+        return failure
+
+    async def _remove(self) -> None:
+        removal = Removal(self._client, self._id, self._say, lambda: self._steps.observer.pods.there)
+        try:
+            await removal.remove_all(self._nodes, may_have_nodes=self._nodes is not None)
+        finally:
+            self._steps.observer.close()
+            if self._nodes is not None:
+                self._nodes.stop()
+
+    def _node_statistics(self) -> dict[str, Any]:
         """The state of the nodes at the end of the run."""
         nodes = self._nodes
         if nodes is None or not nodes.started:
             return {"nodes": 0, "ready": 0, "connections": 0, "watching": 0}
-        track = self._steps.track(NODES)
+        track = self._steps.observer.nodes
         track.want([(f"/{nodes.prefix}{number}", 0) for number in range(1, nodes.count + 1)])
         ready = nodes.count - track.missing("ready")
         return {
@@ -154,57 +255,25 @@ class _Run:
             "watching": nodes.running.watching,
         }
 
-    def _result(self, watcher: ServerMonitor, stopped: str) -> Result:
+    def _result(self, stopped: str) -> Result:
         steps = self._steps
-        rows, server_rows = steps.recorder.rows(), watcher.served()
         return {
             "scenario": self._scenario.name,
             "run": self._id,
             "server": self._client.connection.servers[0],
-            "held": not stopped and all(row["held"] for row in [*rows, *server_rows]),
             "stopped": stopped,
-            "calls": rows,
-            "served": server_rows,
-            "processes": watcher.processes(),
+            "latency_limits": steps.recorder.own_limits,
+            "calls": steps.recorder.rows(),
+            "served": self._monitor.served(),
+            "processes": self._monitor.processes(),
             "steps": steps.finished_steps,
             "faults": [each | {"gap": steps.recorder.gap(each["at"])} for each in steps.faults],
             "changes": steps.changes,
+            "pods": dict(steps.starts.counts),
             "unstarted": steps.unstarted,
             "errors": dict(steps.recorder.errors),
+            "last_error": steps.board.last_error(),
         }
-
-    # ---- checks before the run ----
-
-    async def _fetch_version(self) -> str:
-        server = self._client.connection.servers[0]
-        try:
-            response: Object = json.loads(await self._client.request("GET", "/version", timeout_seconds=10))
-            return str(response["gitVersion"])
-        except ConnectionFailed as error:
-            hint = "start the server, or name another kubeconfig with --kubeconfig"
-            raise Refusal(f"no server responds at {server}: {error.message}", hint) from None
-        except (ApiError, ValueError, KeyError) as error:
-            raise Refusal(
-                f"{server} is not a Kubernetes API server: {error}", "check 'server' in the kubeconfig"
-            ) from None
-
-    async def _resolve_kinds(self) -> set[Resource]:
-        """Every kind that the scenario refers to."""
-        found = {RESOURCE_SLICES, DEVICE_CLASSES} if self._scenario.node_devices else set()
-        for step in self._scenario.all_steps():
-            if isinstance(step, Create | Churn):
-                word = f"{step.object['apiVersion']}/{step.object['kind']}"
-            elif isinstance(step, List | Watch):
-                word = step.kind
-            else:
-                continue
-            try:
-                found.add(resource := await self._steps.resource(word))
-                if isinstance(step, Create | Churn) and word != (exact := f"{resource.api_version}/{resource.kind}"):
-                    raise InputError(f"the server has no kind {word!r}; did you mean {exact!r}?")
-            except (InputError, ApiError) as error:
-                raise Refusal(f"{self._scenario.name}: {error}", "see `knarr api-resources`") from None
-        return found
 
     async def _refuse_existing_namespaces(self) -> None:
         for name in self._namespaces:
@@ -213,9 +282,7 @@ class _Run:
             except NotFound:
                 continue
             except ApiError as error:
-                raise Refusal(
-                    f"namespace {name}: {error.message}", "load needs an administrator's kubeconfig"
-                ) from None
+                raise Refusal(f"namespace {name}: {error.message}", _ADMINISTRATOR_HINT) from None
             raise Refusal(
                 f"namespace {name} already exists, and a run deletes its namespaces at the end",
                 "set another 'namespace' in the scenario",
@@ -223,51 +290,57 @@ class _Run:
 
     # ---- the run ----
 
-    async def _run_scenario(self, watcher: ServerMonitor) -> None:
-        reporter = asyncio.create_task(self._report_progress())
+    async def _run_scenario(self) -> None:
         try:
-            try:
-                await self._prepare()
-            except ApiError as error:
-                raise Refusal(
-                    f"cannot create namespaces and nodes: {error.message}", "check the server's log"
-                ) from None
-            await watcher.start()
-            for step in self._scenario.steps:
-                await self._steps.run_step(step)
-            if self._scenario.script is not None:
-                await self._run_script(self._scenario.script)
-        finally:
-            reporter.cancel()
+            await self._prepare()
+        except ApiError as error:
+            raise Refusal(f"cannot create namespaces and nodes: {error.message}", "check the server's log") from None
+        await self._monitor.start()
+        self._usage = CpuUsage()
+        for step in self._scenario.steps:
+            await self._steps.run_step(step)
+        if self._scenario.script is not None:
+            await self._run_script(self._scenario.script)
+        await self._steps.settle()
 
     async def _run_script(self, script: Callable[[Load], Awaitable[None]]) -> None:
         async with Client(self._client.connection, namespace=self._namespaces[0]) as client:
             try:
                 await script(Load(self._steps, self._scenario.reader, client))
-            except (Refusal, WaitTimeout):
-                raise
-            except Exception as error:  # noqa: BLE001 - whatever somebody's program raises
-                script_frame = error.__traceback__ and error.__traceback__.tb_next
-                line = script_frame.tb_lineno if script_frame else 0
+            except Exception as raised:  # noqa: BLE001 - whatever somebody's program raises
+                error = raised
+                while isinstance(error, ExceptionGroup):  # from a TaskGroup
+                    error = error.exceptions[0]
+                if isinstance(error, Refusal | WaitTimeout):
+                    raise error from None
+                frames = traceback.extract_tb(error.__traceback__)
+                line = next((each.lineno for each in frames if each.filename != __file__), 0)
                 message = f"{self._scenario.name}, line {line}: {type(error).__name__}: {error}"
                 raise Refusal(message, "all objects of this run are removed") from None
 
     async def _report_progress(self) -> None:
         while True:
             await asyncio.sleep(_PROGRESS_SECONDS)
-            for progress in self._steps.progress:
-                if progress.done < progress.total:
-                    self._say(progress.text())
+            for line in self._steps.board.report():
+                self._say(line)
 
     async def _prepare(self) -> None:
+        has_policy = self._nodes is not None and await placement.create_policy(self._client, self._id)
         for name in self._namespaces:
             meta = self._metadata | {"name": name}
             await self._client.create(NAMESPACES, {"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
-        await self._steps.start()
         if self._nodes is not None:
-            await self._add_nodes(self._nodes)
+            # Without the policy, an operator's pods lack the toleration. An empty cluster needs no taint.
+            await self._add_nodes(self._nodes, is_tainted=has_policy or not self._survey.is_empty)
+        await self._wait_for_accounts()
+        if has_policy:
+            await placement.wait_for_policy(self._client, self._namespaces[-1])
+        await self._wait_until("list the pods", 1, lambda: self._steps.observer.pods.revision is not None)
+
+    async def _wait_for_accounts(self) -> None:
+        """Wait for the default ServiceAccounts, without which pods are rejected."""
         end = time.monotonic() + _READY_MAX
-        for name in self._namespaces:  # Wait for the default ServiceAccount, without which pods are rejected.
+        for name in self._namespaces:
             while True:
                 try:
                     await self._client.request("GET", f"/api/v1/namespaces/{name}/serviceaccounts/default")
@@ -278,14 +351,15 @@ class _Run:
                         raise Refusal(message, "check that the cluster's controllers are running") from None
                     await asyncio.sleep(_POLL_SECONDS)
 
-    async def _add_nodes(self, nodes: HollowNodes) -> None:
+    async def _add_nodes(self, nodes: HollowNodes, is_tainted: bool) -> None:
         count, watches = self._scenario.nodes, self._scenario.watches
-        taint = {"key": LABEL, "value": self._id, "effect": "NoSchedule"}
-        spec = {"spec": {"taints": [taint, *((self._scenario.node.get("spec") or {}).get("taints") or [])]}}
+        taints = [{"key": LABEL, "value": self._id, "effect": "NoSchedule"}] if is_tainted else []
+        spec = {"spec": {"taints": [*taints, *((self._scenario.node.get("spec") or {}).get("taints") or [])]}}
         await nodes.start()
+        self._steps.board.error_sources.append(nodes.running)
         node = merged(merged(_NODE, self._scenario.node), spec)
         adding = asyncio.create_task(nodes.add(count, node, devices=self._scenario.node_devices))
-        track = self._steps.track(NODES)
+        track = self._steps.observer.nodes
         try:
             await self._wait_until("register nodes", count, lambda: nodes.running.registered, adding)
             await adding
@@ -299,13 +373,13 @@ class _Run:
         self, what: str, total: int, done: Callable[[], int], work: asyncio.Task[Any] | None = None
     ) -> None:
         """Return when `done` reaches the total, or `work` has ended. Raises Refusal if there is no more progress."""
-        progressed_at = time.monotonic()
-        with self._steps.showing(Progress(what, total)) as progress:
-            while progress.done < total and not (work is not None and work.done()):
-                await asyncio.sleep(_POLL_SECONDS)
-                now = done()
-                if now != progress.done:
+        board, progressed_at = self._steps.board, time.monotonic()
+        with board.showing(Progress(what, total)) as progress:
+            while (now := int(done())) < total and not (work is not None and work.done()):
+                if now > progress.done:
                     progress.done, progressed_at = now, time.monotonic()
                 elif time.monotonic() - progressed_at > _READY_MAX:
                     message = f"{what}: {now} of {total}, without progress for {_READY_MAX:g} s"
-                    raise Refusal(message, "check that the cluster's controllers are running")
+                    suspect = "the server's log" if board.last_error() else "that the cluster's controllers are running"
+                    raise Refusal(board.with_last_error(message), f"check {suspect}")
+                await asyncio.sleep(_POLL_SECONDS)

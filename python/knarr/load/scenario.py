@@ -26,7 +26,9 @@ from knarr.conventions.workload_kinds import ROLLOUT_KINDS, SCALABLE_KINDS
 from knarr.files.own_files import FileError, LocatedFields
 from knarr.load.devices import DEVICES_SHAPE, Devices, is_devices
 from knarr.load.nodes import AGENT_WATCHES
+from knarr.load.readiness import is_condition
 from knarr.load.reading import parse_documents
+from knarr.sdk.wait import Condition
 from knarr.values import duration_seconds
 
 SHIPPED: Final = Path(__file__).with_name("scenarios")
@@ -100,7 +102,7 @@ class Watch:
 class Wait:
     word: ClassVar = "wait"
     of: str
-    until: str = "ready"
+    until: Condition = "ready"
     timeout: float = 120.0
 
 
@@ -158,6 +160,7 @@ class Scenario:
     namespace: str | Object = ""  # a name, or the metadata of one
     namespaces: int = 1
     node_devices: Devices = dataclasses.field(default_factory=dict)
+    latency_limits: Mapping[str, float] = dataclasses.field(default_factory=dict)  # seconds, by the name of a row
 
     def all_steps(self) -> list[SingleStep]:
         """All steps, including the individual ones of `together`."""
@@ -169,12 +172,16 @@ _DEFAULTS: Final[dict[str, Any]] = {"count": 100, "rate": 50.0, "duration": 30.0
 
 
 def included_scenarios() -> list[str]:
-    return sorted(path.stem for path in SHIPPED.glob("*.yaml"))
+    return sorted(_included_files())
+
+
+def _included_files() -> dict[str, Path]:
+    return {path.stem: path for path in SHIPPED.iterdir() if path.suffix in (".yaml", ".py")}
 
 
 def load_scenario(word: str, given: Mapping[str, float | str]) -> Scenario:
     """Load an included scenario or a file. `given` holds the command line's overrides. Raises Refusal, OSError."""
-    path = SHIPPED / f"{word}.yaml" if word in included_scenarios() else Path(word)
+    path = _included_files().get(word) or Path(word)
     if not path.exists():
         raise Refusal(
             f"{word} is neither a file nor an included scenario",
@@ -324,6 +331,8 @@ def _validate_fields(given: Any, known: Any, where: str) -> dict[str, Any]:
                 )
             wanted, accepts = _FIELDS[name]
             value = _parse_number(name, value) if isinstance(value, str) else value
+            if name == "latency_limits" and isinstance(value, dict):
+                value = {row: _parse_number("timeout", at) if isinstance(at, str) else at for row, at in value.items()}
             if not accepts(value):
                 raise Refusal(f"{where}: {name!r} is {wanted}, not {value!r:.60}", _MANUAL)
         found[name] = value
@@ -376,6 +385,12 @@ def _is_metadata(value: Any) -> bool:
     return "name" not in value or _is_name(value["name"])
 
 
+def _is_limits(value: Any) -> bool:
+    return isinstance(value, dict) and all(
+        isinstance(row, str) and " " in row.strip() and _is_positive(seconds) for row, seconds in value.items()
+    )
+
+
 _SECONDS: Final = ("a number of seconds greater than 0", _is_positive)
 _FIELDS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     "about": ("a text", _is_text),
@@ -404,5 +419,9 @@ _FIELDS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     "of": ("a text", _is_text),
     "kind": ("a text", _is_text),
     "scope": ("'namespace' or 'cluster'", lambda value: value in ("namespace", "cluster")),
-    "until": ("'ready', 'bound' or 'gone'", lambda value: value in ("ready", "bound", "gone")),
+    "until": (
+        "'ready', 'bound', 'gone', 'rollout', 'condition=TYPE[=STATUS]' or 'jsonpath={.PATH}[=VALUE]'",
+        is_condition,
+    ),
+    "latency_limits": ("a mapping from rows of the result, such as 'create pods', to seconds", _is_limits),
 }

@@ -16,8 +16,9 @@ from typing import Any
 
 from knarr._arguments import check_mapping
 from knarr.client.protocol import Object
+from knarr.load.placement import with_run_label
 from knarr.load.scenario import StepParser
-from knarr.load.steps import StepRunner, with_run_label
+from knarr.load.steps import StepRunner
 from knarr.sdk.client import Client
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Mapping
 from typing import Any, Final
 
 from knarr.client.errors import ApiError
@@ -69,9 +70,11 @@ def quantile(share: float, buckets: dict[float, float]) -> float:
     return low
 
 
-def latency_rows(before: MetricsScrape, after: MetricsScrape) -> list[dict[str, Any]]:
+def latency_rows(
+    before: MetricsScrape, after: MetricsScrape, own_limits: Mapping[str, float] | None = None
+) -> list[dict[str, Any]]:
     """One row of latencies per kind of call between two scrapes. If the server was restarted, its counters began at
-    zero."""
+    zero. These rows cover all clients, so the scenario's `own_limits` can only raise a limit."""
     found = []
     for call, now in sorted(after.histograms.items()):
         then = before.histograms.get(call, {})
@@ -81,6 +84,7 @@ def latency_rows(before: MetricsScrape, after: MetricsScrape) -> list[dict[str, 
         if not grown[max(grown)]:
             continue
         most, p99 = latency_limit(call), quantile(0.99, grown)
+        most = most and max(most, (own_limits or {}).get(call.name, 0))
         found.append(
             call._asdict()
             | {"count": int(grown[max(grown)]), "p50_ms": round(quantile(0.5, grown) * 1000, 2)}

@@ -9,13 +9,14 @@ from __future__ import annotations
 import math
 import time
 from array import array
+from bisect import bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 _MUTATING: Final = 1.0  # In seconds at the 99th percentile, like all limits here.
 _READS: Final = {"resource": 1.0, "namespace": 5.0, "cluster": 30.0}
-_POD_START: Final = 5.0
+_POD_START_SECONDS: Final = 5.0
 _MUTATIONS: Final = ("create", "update", "patch", "delete")
 FAILED: Final = math.inf
 
@@ -23,15 +24,25 @@ FAILED: Final = math.inf
 class CallKind(NamedTuple):
     """A kind of request, by which latencies are grouped."""
 
-    verb: str  # create, update, patch, delete, get, list, watch, or start (a pod, from its creation until Ready)
-    resource: str
+    # create, update, patch, delete, get, list, watch, start (a pod, until it is Ready), or the condition of a wait
+    verb: str
+    resource: str  # for a wait, the name of the template
     scope: str = "resource"  # one object (resource), a namespace, or the cluster
+
+    @property
+    def name(self) -> str:
+        """The label in reports and in a scenario's limits, such as `create pods` or `list pods in a namespace`."""
+        where = {"resource": "", "namespace": " in a namespace", "cluster": " in the cluster"}[self.scope]
+        return f"{self.verb} {self.resource}{where}"
+
+
+POD_START: Final = CallKind("start", "pods")
 
 
 def latency_limit(call: CallKind) -> float | None:
     """The limit in seconds for the 99th percentile, or None if Kubernetes defines no limit."""
     if call.verb == "start":
-        return _POD_START
+        return _POD_START_SECONDS
     if call.verb in _MUTATIONS:
         return _MUTATING
     return _READS[call.scope] if call.verb in ("get", "list") else None
@@ -43,14 +54,25 @@ def percentile(ordered: Sequence[float], percent: float) -> float:
 
 
 class LatencyRecorder:
-    """All latencies of a run, with the second in which each request began."""
+    """All latencies of a run, with the second in which each request was due. `own_limits` are the scenario's, in
+    seconds and by the name of the call."""
 
-    def __init__(self) -> None:
+    def __init__(self, own_limits: Mapping[str, float] | None = None) -> None:
+        self.own_limits = dict(own_limits or {})
         self.began = time.monotonic()
         self.errors: Counter[str] = Counter()
         self._samples: defaultdict[CallKind, tuple[array[float], array[float]]] = defaultdict(
             lambda: (array("d"), array("d"))
         )
+
+    def restart(self) -> None:
+        """Start the run's clock, and forget what was recorded while the nodes were added."""
+        self.began = time.monotonic()
+        self.errors.clear()
+        self._samples.clear()
+
+    def limit(self, call: CallKind) -> float | None:
+        return self.own_limits.get(call.name, latency_limit(call))
 
     def add(self, call: CallKind, began: float, seconds: float) -> None:
         """Record a latency, or FAILED, for a request that began at the monotonic time `began`."""
@@ -77,7 +99,7 @@ class LatencyRecorder:
     def _row(self, call: CallKind) -> dict[str, Any]:
         times, latencies = self._samples[call]
         ordered = sorted(latencies)
-        limit_seconds = latency_limit(call)
+        limit_seconds = self.limit(call)
         buckets: defaultdict[int, list[float]] = defaultdict(list)
         for at, seconds in zip(times, latencies, strict=True):
             buckets[int(at)].append(seconds)
@@ -85,6 +107,7 @@ class LatencyRecorder:
             **call._asdict(),
             "count": len(ordered),
             "failed": sum(seconds == FAILED for seconds in ordered),
+            "over_limit": 0 if limit_seconds is None else len(ordered) - bisect_right(ordered, limit_seconds),
             "p50_ms": _to_milliseconds(percentile(ordered, 50)),
             "p99_ms": _to_milliseconds(percentile(ordered, 99)),
             "limit_ms": _to_milliseconds(limit_seconds) if limit_seconds is not None else None,

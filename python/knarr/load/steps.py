@@ -8,159 +8,130 @@ import json
 import os
 import signal
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from knarr import _core
-from knarr.client.errors import AlreadyExists, ApiError, BadRequest, Forbidden, Invalid, NotFound, Unauthorized
+from knarr.client.errors import (
+    AlreadyExists,
+    ApiError,
+    BadRequest,
+    Forbidden,
+    InputError,
+    Invalid,
+    NotFound,
+    Unauthorized,
+)
 from knarr.client.http import HttpClient, transport_error
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS
 from knarr.cluster.refusal import Refusal
+from knarr.conventions.load_runs import LABEL
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_micro_time
-from knarr.load import scenario
+from knarr.load import readiness, scenario
 from knarr.load.leader import find_process
 from knarr.load.nodes import HollowNodes
+from knarr.load.placement import with_run_label
 from knarr.load.pod_startup import StartupTracker
+from knarr.load.progress import Progress, ProgressBoard, Reporter
 from knarr.load.slo import FAILED, CallKind, LatencyRecorder
+from knarr.load.waiting import JournalWait, ObjectSet, Observer, is_tracked
 from knarr.sdk.kinds import Kinds
 
-LABEL: Final = "knarr.dev/load"
 _SILENCE_MAX: Final = 10.0  # seconds that a server may be silent before the run gives up
 _OUTAGE_MAX: Final = 60.0  # Replaces _SILENCE_MAX once the run itself has caused a fault.
 _POLL_SECONDS: Final = 0.05  # between checks of running requests
 _COLLECT_SECONDS: Final = 0.25  # between checks of the background activity
+_SETTLE_SECONDS_MAX: Final = 120.0  # the longest wait for pods after the last step
 _MERGE: Final = "application/merge-patch+json"
 _SCENARIO_ERRORS: Final = (AlreadyExists, BadRequest, Forbidden, Invalid, NotFound, Unauthorized)
 """Errors that require a change of the scenario, not of the server."""
 _DELETE: Final = json.dumps({"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"})
 _RENEWAL: Final = CallKind("update", "leases")
 
-Reporter = Callable[[str], None]
-
 
 class WaitTimeout(Exception):
     """A `wait` step timed out. The run ends and is evaluated. The message says what is missing."""
 
 
-class Progress:
-    def __init__(self, what: str, total: int, max_seconds: float | None = None) -> None:
-        """`max_seconds` is the timeout of a step that waits instead of sending requests."""
-        self.what, self.total, self.done, self._max_seconds = what, total, 0, max_seconds
-        self.began = time.monotonic()
-
-    def text(self) -> str:
-        seconds = time.monotonic() - self.began
-        if self._max_seconds is not None:
-            return f"{self.what}: {self.done} of {self.total}, {seconds:.0f} s of at most {self._max_seconds:g}"
-        rate = self.done / seconds if seconds else 0.0
-        left = f", {(self.total - self.done) / rate:.0f} s left" if rate and self.done < self.total else ""
-        return f"{self.what}: {self.done} of {self.total}, {rate:.0f}/s{left}"
-
-
-@dataclass
-class ObjectSet:
-    """The objects from one template."""
-
-    resource: Resource
-    name: str
-    revisions: dict[int, int] = field(default_factory=dict)  # The last written revision, by object number.
-
-
 class StepRunner:
-    """Runs steps. Objects get the label value `run`, and are spread over `namespaces` in turn."""
+    """Runs the steps of a scenario. Objects get the label value `run`, and are spread over `namespaces` in turn."""
 
     def __init__(
         self,
         client: HttpClient,
+        plan: scenario.Scenario,
         run: str,
         namespaces: list[str],
         nodes: HollowNodes | None,
-        pod_start: float,
         say: Reporter,
     ) -> None:
-        self.recorder = LatencyRecorder()
+        self.recorder = LatencyRecorder(plan.latency_limits)
+        self.board = ProgressBoard()
+        self.observer = Observer(client, f"{LABEL}={run}", namespaces, nodes.prefix if nodes else "", self.board)
+        self.starts = StartupTracker(self.observer.pods, self.recorder, plan.pod_start if nodes else 0.0)
         self.run = run
         self.namespaces = namespaces
         self.hollow = nodes is not None
-        self.progress: list[Progress] = []
         self.finished_steps: list[dict[str, Any]] = []
         self.faults: list[dict[str, Any]] = []
+        self.gaps: list[str] = []  # what was asked for, and not seen
+        self.errors: list[Exception] = []  # of steps; a script may have caught them
         self.unstarted = 0  # pods that were not Ready when the run ended
         self._client = client
+        self._plan = plan
         self._transport = client.transport
         self._kinds = Kinds(client, "")
         self._nodes = nodes
-        self._pod_start = pod_start if nodes is not None else 0.0
         self._say = say
-        self.object_sets: dict[str, ObjectSet] = {}
-        self._tracks: dict[Resource, _core.Track] = {}
+        self._object_sets: dict[str, ObjectSet] = {}
+        self._pods_asked_for = 0  # by the workloads that the steps have created
         self._watches: list[tuple[_core.HeldWatches, CallKind]] = []
-        self._starts: StartupTracker | None = None
-        self._collector: asyncio.Task[None] | None = None
-
-    @property
-    def selector(self) -> str:
-        return f"{LABEL}={self.run}"
 
     @property
     def changes(self) -> int:
         """The number of changes that the watches of `watch` steps received."""
         return sum(watches.changes for watches, _ in self._watches)
 
-    async def start(self) -> None:
-        self._starts = StartupTracker(self.track(PODS), self.recorder, self._pod_start)
-        self._collector = asyncio.create_task(self._collect_periodically())
-
-    async def stop(self) -> None:
-        if self._collector is not None and self._starts is not None:
-            self._collector.cancel()
-            await asyncio.gather(self._collector, return_exceptions=True)
-            self._collect_results()
-            self.unstarted = self._starts.end()
+    def stop(self) -> None:
+        """Take the last measurements."""
+        self._collect_results()
+        self.unstarted = self.starts.end()
+        if self._nodes is not None and self._nodes.started:
+            now, limit = time.monotonic(), self.recorder.limit(_RENEWAL) or 0.0
+            for seconds in self._nodes.running.unanswered():
+                if seconds > limit:
+                    self.recorder.add(_RENEWAL, now - seconds, seconds)
         for watches, _ in self._watches:
             watches.cancel()
-
-    def close(self) -> None:
-        for track in self._tracks.values():
-            track.cancel()
 
     async def resource(self, word: str) -> Resource:
         """Resolve the name of a kind. Raises InputError if it is not served."""
         return (await self._kinds.find(word)).resource
 
-    def track(self, resource: Resource) -> _core.Track:
-        """Return the watch that tracks the run's objects of this kind, starting it if needed."""
-        if resource not in self._tracks:
-            path = f"{resource.path()}?labelSelector={self.selector.replace('=', '%3D').replace('/', '%2F')}"
-            self._tracks[resource] = _core.Track(self._transport, resource.kind, path)
-        return self._tracks[resource]
-
-    @contextmanager
-    def showing(self, progress: Progress) -> Iterator[Progress]:
-        """Include the progress in the periodic reports until the block ends."""
-        self.progress.append(progress)
-        try:
-            yield progress
-        finally:
-            self.progress.remove(progress)
-
     # ---- in the background ----
 
-    async def _collect_periodically(self) -> None:
+    async def collect_periodically(self) -> None:
+        """Ends only by raising Refusal, if a pod has got a real node in a run with hollow nodes."""
         while True:
             await asyncio.sleep(_COLLECT_SECONDS)
             self._collect_results()
+            self._refuse_stray_pod()
+
+    def _refuse_stray_pod(self) -> None:
+        if stray := self.observer.pods.stray:
+            raise Refusal(
+                f"pod {stray[0]} got the node {stray[1]}, which is not a hollow node of this run",
+                "remove its nodeName; pods that an operator creates need a server with MutatingAdmissionPolicy, "
+                "or without nodes. --nodes 0 uses the cluster's own nodes",
+            )
 
     def _collect_results(self) -> None:
         """Collect the measurements of the background activity of nodes, watches and pods."""
-        if self._starts is not None:
-            self._starts.poll()
+        self.starts.poll()
         batches = [(watches.take(), call) for watches, call in self._watches]
-        if self._nodes is not None:
+        if self._nodes is not None and self._nodes.started:
             batches.append((self._nodes.running.take(), _RENEWAL))
         now = time.monotonic()
         for responses, call in batches:
@@ -171,6 +142,7 @@ class StepRunner:
 
     def _count_error(self, error: ApiError) -> None:
         self.recorder.errors[error.reason or f"{error.code or 'no answer'}"] += 1
+        self.board.record_error(error)
 
     # ---- steps ----
 
@@ -180,12 +152,15 @@ class StepRunner:
             await self._run_concurrently(step.steps)
             return
         began = time.monotonic()
-        progress = await self._run_single_step(step)
+        try:
+            progress = await self._run_single_step(step)
+        except (WaitTimeout, Refusal) as error:
+            self.errors.append(error)
+            raise
         seconds = time.monotonic() - began
-        at = round(began - self.recorder.began, 2)
-        self.finished_steps.append(
-            {"step": progress.what, "done": progress.done, "at": at, "seconds": round(seconds, 2)}
-        )
+        counts = {"step": progress.what, "asked": progress.total, "done": progress.done}
+        times = {"at": round(began - self.recorder.began, 2), "seconds": round(seconds, 2)}
+        self.finished_steps.append(counts | times | progress.rates() | progress.details)
         self._say(f"{progress.what}: {progress.done} in {seconds:.1f} s")
 
     async def _run_concurrently(self, steps: Iterable[scenario.Step]) -> None:
@@ -210,11 +185,10 @@ class StepRunner:
                 at = {"kubectl.kubernetes.io/restartedAt": format_micro_time(clock.now())}
                 return await self._patch(step, {"spec": {"template": {"metadata": {"annotations": at}}}})
             case scenario.Delete():
-                objects = self.object_sets[step.of]
-                call, paths = CallKind("delete", objects.resource.plural), self._object_paths(objects)
-                numbers = list(objects.revisions)
+                objects = self._object_sets[step.of]
+                call, numbers = CallKind("delete", objects.resource.plural), list(objects.revisions)
                 return await self._send_requests(
-                    f"delete {step.of}", [call], "DELETE", paths, numbers, step.rate, body=_DELETE
+                    f"delete {step.of}", [call], "DELETE", objects.paths(), numbers, step.rate, body=_DELETE
                 )
             case scenario.List():
                 call, paths = await self._list_targets(step)
@@ -224,11 +198,7 @@ class StepRunner:
             case scenario.Watch():
                 return await self._watch(step)
             case scenario.Wait():
-                objects = self.object_sets[step.of]
-                wanted = [
-                    (self._object_key(objects, number), revision) for number, revision in objects.revisions.items()
-                ]
-                return await self._wait(objects.resource, wanted, step)
+                return await self._wait(step)
             case scenario.Kill():
                 return await self._kill(step)
             case scenario.Fail():
@@ -242,35 +212,39 @@ class StepRunner:
         template = step.object
         resource = await self.resource(f"{template['apiVersion']}/{template['kind']}")
         name = template["metadata"]["name"]
-        self.object_sets[name] = objects = ObjectSet(resource, name)
-        item = template | {"metadata": template["metadata"] | {"name": f"{objects.name}-$N"}}
+        objects = ObjectSet(resource, name, self.namespaces if resource.namespaced else [""])
+        self._object_sets[name] = objects
+        if resource == PODS:
+            self.starts.expect(name)
+        if lifetime is None and self._may_need_journal(objects):
+            self.observer.journal(resource)  # It starts now, to see when each object reaches its condition.
+        item = template | {"metadata": template["metadata"] | {"name": f"{name}-$N"}}
         body = json.dumps(with_run_label(item, self.run, hollow=self.hollow))
-        spaces = self.namespaces if resource.namespaced else [""]
-        paths = [resource.path(space) for space in spaces]
+        paths = [resource.path(space) for space in objects.namespaces]
         calls = [CallKind("create", resource.plural), CallKind("delete", resource.plural)]
-        delete = None if lifetime is None else (lifetime, self._object_paths(objects), _DELETE)
-        return await self._send_requests(
+        delete = None if lifetime is None else (lifetime, objects.paths(), _DELETE)
+        progress = await self._send_requests(
             f"{step.word} {name}", calls, "POST", paths, range(count), step.rate, objects, body=body, delete=delete
         )
+        self._pods_asked_for += len(objects.revisions) * readiness.pods_asked_for(template)
+        return progress
+
+    def _may_need_journal(self, objects: ObjectSet) -> bool:
+        """A script's later steps are unknown. Its pods get no journal in advance, because there may be very many."""
+        if self._plan.script is not None:
+            return objects.resource != PODS
+        waits = (step for step in self._plan.all_steps() if isinstance(step, scenario.Wait) and step.of == objects.name)
+        return any(not is_tracked(objects.resource, step.until) for step in waits)
 
     async def _patch(self, step: scenario.Scale | scenario.Rollout, patch: Object, subresource: str = "") -> Progress:
-        objects = self.object_sets[step.of]
+        objects = self._object_sets[step.of]
         call = CallKind("patch", f"{objects.resource.plural}/{subresource}" if subresource else objects.resource.plural)
-        paths = self._object_paths(objects, f"/{subresource}" if subresource else "")
+        paths = objects.paths(f"/{subresource}" if subresource else "")
         numbers, body = list(objects.revisions), json.dumps(patch)
         what = f"{step.word} {step.of}"
         return await self._send_requests(
             what, [call], "PATCH", paths, numbers, step.rate, objects, body=body, content_type=_MERGE
         )
-
-    def _object_paths(self, objects: ObjectSet, rest: str = "") -> list[str]:
-        """The paths of the objects by number, with the namespaces in turn."""
-        spaces = self.namespaces if objects.resource.namespaced else [""]
-        return [f"{objects.resource.path(space)}/{objects.name}-$N{rest}" for space in spaces]
-
-    def _object_key(self, objects: ObjectSet, number: int) -> str:
-        space = self.namespaces[number % len(self.namespaces)] if objects.resource.namespaced else ""
-        return f"{space}/{objects.name}-{number}"
 
     async def _list_targets(self, step: scenario.List | scenario.Watch) -> tuple[CallKind, list[str]]:
         """The label and the paths for the requests of a `list` or `watch` step."""
@@ -294,26 +268,25 @@ class StepRunner:
     ) -> Progress:
         """Send one request for each number, `rate` per second. `calls` labels the measurements of the request and of an
         optional deletion. The revisions in the responses are stored in `objects`."""
-        progress = Progress(what, len(numbers))
-        self.progress.append(progress)
         volley = _core.Volley(self._transport, method, paths, numbers, rate, **options)
         try:
-            ended = False
-            while not ended:
-                await asyncio.sleep(_POLL_SECONDS)
-                ended = volley.ended
-                progress.done = volley.begun
-                self._record_responses(volley.take(), calls, objects)
-                if volley.silence > (_OUTAGE_MAX if self.faults else _SILENCE_MAX):
-                    message = f"the server stopped responding during the run, while it did this step: {what}"
-                    raise Refusal(message, "check its log, restart it, and run this again")
+            with self.board.showing(Progress(what, len(numbers), rate=rate)) as progress:
+                ended = False
+                while not ended:
+                    await asyncio.sleep(_POLL_SECONDS)
+                    ended = volley.ended
+                    progress.done, progress.lag = volley.begun, volley.lag
+                    self._record_responses(volley.take(), calls, objects, progress)
+                    if volley.silence > (_OUTAGE_MAX if self.faults else _SILENCE_MAX):
+                        message = f"the server stopped responding during the run, while it did this step: {what}"
+                        hint = "check its log, restart it, and run this again"
+                        raise Refusal(self.board.with_last_error(message), hint)
         finally:
             volley.cancel()
-            self.progress.remove(progress)
         return progress
 
     def _record_responses(
-        self, responses: list[_core._Told], calls: Sequence[CallKind], objects: ObjectSet | None
+        self, responses: list[_core._Told], calls: Sequence[CallKind], objects: ObjectSet | None, progress: Progress
     ) -> None:
         now = time.monotonic()
         for number, is_deletion, age, took, revision, failed in responses:
@@ -330,45 +303,99 @@ class StepRunner:
             self.recorder.add(call, now - age, took if error is None else FAILED)
             if error is not None:
                 self._count_error(error)
+                progress.failed += not is_deletion
             elif objects is not None and not is_deletion:
-                objects.revisions[number] = revision
-                if call.verb == "create" and objects.resource == PODS and self._starts is not None:
-                    self._starts.record_creation(self._object_key(objects, number), now - age)
+                objects.record_write(number, revision, now - age)
+                if call.verb == "create" and objects.resource == PODS:
+                    self.starts.record_creation(objects.key(number), now - age)
 
     async def _watch(self, step: scenario.Watch) -> Progress:
         call, paths = await self._list_targets(step)
         watches = _core.HeldWatches(self._transport, paths, step.count, step.rate)
         self._watches.append((watches, call))
-        with self.showing(Progress(f"watch {step.kind}", step.count)) as progress:
-            end = None
-            while progress.done < step.count:
+        self.board.error_sources.append(watches)
+        with self.board.showing(Progress(f"watch {step.kind}", step.count, rate=step.rate)) as progress:
+            last_due = progress.began + (step.count - 1) / step.rate
+            while progress.done < step.count and progress.lag < _SILENCE_MAX:  # The missing ones become a gap.
                 await asyncio.sleep(_POLL_SECONDS)
                 progress.done = watches.watching
-                if watches.begun == step.count:
-                    end = end or time.monotonic() + _SILENCE_MAX
-                    if time.monotonic() > end:  # the missing ones were refused, and are counted
-                        break
+                progress.lag = max(0.0, time.monotonic() - last_due - _POLL_SECONDS)
         return progress
 
     # ---- waiting ----
 
-    async def _wait(self, resource: Resource, wanted: list[tuple[str, int]], step: scenario.Wait) -> Progress:
-        """Wait until all objects are ready, bound, or gone. Raises WaitTimeout."""
-        what, until, max_seconds = step.of, step.until, step.timeout
-        track = self.track(resource)
-        track.want(wanted)
-        with self.showing(Progress(f"wait until {what} {until}", len(wanted), max_seconds)) as progress:
-            while not track.synced or progress.done < len(wanted):
-                if time.monotonic() > progress.began + max_seconds:
-                    done = f"{progress.done} of {len(wanted)} {resource.plural} of {what!r}"
-                    raise WaitTimeout(f"{done} were {until} within {max_seconds:g} s")
+    async def _wait(self, step: scenario.Wait) -> Progress:
+        """Wait until all objects have the condition. Raises WaitTimeout."""
+        objects, until = self._object_sets[step.of], readiness.name_of_condition(step.until)
+        with (
+            self.observer.following(objects, step.until) as wait,
+            self.board.showing(Progress(f"wait until {step.of} {until}", wait.total, step.timeout)) as progress,
+        ):
+            while progress.done < wait.total and time.monotonic() < progress.began + step.timeout:
                 await asyncio.sleep(_POLL_SECONDS)
-                if track.synced:
-                    progress.done = len(wanted) - track.missing(until)
+                try:
+                    progress.done = wait.count_done()
+                except InputError as error:
+                    hint = "set 'until' to a condition such as condition=Ready or jsonpath={.status.phase}=Active"
+                    raise Refusal(f"{progress.what}: {error}", hint) from None
+            if isinstance(wait, JournalWait) and until != "gone" and until not in objects.reached:
+                progress.details["seconds_by_object"] = self._record_times(objects, until, wait.times)
+            if progress.done < wait.total:
+                done = f"{progress.done} of {wait.total} {objects.resource.plural} of {step.of!r}"
+                state = f"were {until}" if until in readiness.OWN_WORDS else f"had reached {until}"
+                parts = (f"{done} {state} within {step.timeout:g} s", await wait.describe_one_missing())
+                raise WaitTimeout(self.board.with_last_error("; ".join(filter(None, parts))))
+        objects.reached.add(until)
         return progress
 
+    def _record_times(self, objects: ObjectSet, until: str, times: dict[int, float]) -> dict[str, float]:
+        """Record how long each object took from its last write until the condition. Returns the times by name."""
+        by_name = {}
+        for number, written in objects.written.items():
+            seconds = max(0.0, times.get(number, FAILED) - written)
+            self.recorder.add(CallKind(until, objects.name), written, seconds)
+            if seconds != FAILED:
+                by_name[f"{objects.name}-{number}"] = round(seconds, 3)
+        return by_name
+
+    async def settle(self) -> None:
+        """After the last step, give the pods that were asked for their time to start. What is then missing is a gap."""
+        ended = progressed_at = asked_until = time.monotonic()
+        workloads = {
+            objects.name: JournalWait(self.observer.journal(objects.resource), objects, "ready")
+            for objects in self._object_sets.values()
+            if readiness.keeps_pods_running(objects.resource) and not objects.reached & {"ready", "rollout", "gone"}
+        }
+        patience = self.starts.patience if self.starts.patience < _SETTLE_SECONDS_MAX else 0.0
+        before, had_gaps = None, False
+        while True:
+            gaps = self._workload_gaps(workloads)
+            if gaps or had_gaps:  # The workloads have created further pods.
+                asked_until = time.monotonic()
+            had_gaps = bool(gaps)
+            waiting = self.starts.count_waiting(asked_until)
+            state = (gaps, waiting, self.starts.counts.total())
+            now = time.monotonic()
+            if state != before:
+                before, progressed_at = state, now
+            if not (gaps or waiting) or now > min(progressed_at + patience, ended + _SETTLE_SECONDS_MAX):
+                break
+            await asyncio.sleep(_COLLECT_SECONDS)
+        self.gaps += gaps
+        self._refuse_stray_pod()
+
+    def _workload_gaps(self, workloads: dict[str, JournalWait]) -> list[str]:
+        gaps = [
+            f"{unmet} of {wait.total} objects of {name!r} were not ready at the end"
+            for name, wait in workloads.items()
+            if (unmet := wait.count_unmet())
+        ]
+        if (seen := self.observer.pods.owned) < self._pods_asked_for:
+            gaps.append(f"the workloads asked for {self._pods_asked_for} pods, but only {seen} were created")
+        return gaps
+
     async def _pause(self, what: str, seconds: float) -> Progress:
-        with self.showing(Progress(what, 1, seconds)) as progress:
+        with self.board.showing(Progress(what, 1, seconds)) as progress:
             await asyncio.sleep(seconds)
         progress.done = 1
         return progress
@@ -392,32 +419,14 @@ class StepRunner:
         if self._nodes is None:
             raise Refusal("this run has no hollow nodes that could fail", "set 'nodes' in the scenario")
         failed = self._nodes.running.fail(step.nodes)
-        self._record_fault(f"{failed} nodes stopped responding for {step.duration:g} s")
+        self._record_fault(f"{failed} nodes stopped responding for {step.duration:g} s", nodes=failed)
         progress = await self._pause(f"fail {failed} nodes", step.duration)
         self._nodes.running.recover()
         return progress
 
-    def _record_fault(self, what: str) -> None:
-        self.faults.append({"fault": what, "at": round(time.monotonic() - self.recorder.began, 2)})
+    def _record_fault(self, what: str, **fields: int) -> None:
+        self.faults.append({"fault": what, "at": round(time.monotonic() - self.recorder.began, 2), **fields})
 
 
 def _request_count(step: scenario.Churn | scenario.List) -> int:
     return max(1, round(step.rate * step.duration))
-
-
-def with_run_label(item: Object, run: str, *, hollow: bool) -> Object:
-    """Add the run's label to an object and its pod template. With `hollow`, allow only the run's own nodes."""
-    metadata = dict(item.get("metadata") or {})
-    objects = item | {"metadata": metadata | {"labels": {**(metadata.get("labels") or {}), LABEL: run}}}
-    spec = objects.get("spec")
-    if not isinstance(spec, dict):
-        return objects
-    if isinstance(spec.get("template"), dict):
-        objects["spec"] = spec | {"template": with_run_label(spec["template"], run, hollow=hollow)}
-    elif hollow and "containers" in spec:
-        tolerations = [*(spec.get("tolerations") or []), {"key": LABEL, "operator": "Exists"}]
-        objects["spec"] = spec | {
-            "nodeSelector": {**(spec.get("nodeSelector") or {}), LABEL: run},
-            "tolerations": tolerations,
-        }
-    return objects

@@ -37,7 +37,7 @@ class ServerMonitor:
         """Find the processes and take the first sample. The run's clock starts then."""
         found = await self._find_processes()
         self._before = await server_metrics.scrape(self._client)
-        self._recorder.began = time.monotonic()
+        self._recorder.restart()
         self._meter = ProcessMeter(self._recorder.began)
         self._meter.sample([*found, _HARNESS])
         if not found and self._before is not None:
@@ -52,7 +52,9 @@ class ServerMonitor:
 
     def served(self) -> list[dict[str, Any]]:
         """Latencies as counted by the server."""
-        return server_metrics.latency_rows(self._before, self._after) if self._before and self._after else []
+        if self._before is None or self._after is None:
+            return []
+        return server_metrics.latency_rows(self._before, self._after, self._recorder.own_limits)
 
     def processes(self) -> list[dict[str, Any]]:
         return self._meter.rows() if self._meter is not None else []

@@ -7,26 +7,34 @@
 //! ```text
 //!   nodes/          registers nodes, renews their Leases evenly over the interval, makes some fail
 //!   nodes/pods.rs   acts as the kubelet for the pods of one node
-//!   requests.rs     requests from one template at a given rate, each measured from the moment it is sent
+//!   requests.rs     requests from one template at a given rate, each measured from the moment it is due
 //!   watch.rs        a watch that is kept open and resumed
 //!   watches.rs      many watches, opened at a given rate
-//!   tracker.rs      one list and watch of a run's objects: which are ready, bound, gone
+//!   reflector.rs    a list and a watch that fill one of these caches:
+//!   tracker.rs      which of a run's pods or nodes are ready, bound, gone
+//!   journal.rs      the latest versions of objects of any kind, with their times
+//!   stalls.rs       how late this process runs
 //! ```
 //!
 //! Start reading at `nodes/`.
 
+mod journal;
 mod nodes;
+mod reflector;
 mod requests;
 mod sample;
+mod stalls;
 mod template;
 mod tracker;
 mod watch;
 mod watches;
 
-pub use nodes::{NodeOptions, Nodes};
+pub use journal::{Journal, Version};
+pub use nodes::{NodeOptions, Nodes, OwnPods};
 pub use requests::{RequestPlan, RequestRun};
-pub use sample::{RequestFailure, Sample};
+pub use sample::{LastError, RequestFailure, Sample};
+pub use stalls::StallMeter;
 pub use template::Template;
-pub use tracker::{PodStartup, TargetState, Tracker};
+pub use tracker::{PodScope, PodStartup, StartOutcome, TargetState, Tracker};
 pub use watch::WatchStats;
 pub use watches::Watches;

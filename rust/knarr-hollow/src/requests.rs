@@ -1,5 +1,5 @@
 //! Sends requests from one template at a given rate, even if the server has not answered earlier ones, up to a maximum
-//! number in progress.
+//! number in progress. A request's latency counts from the moment it is due, so that holding it back hides nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -47,6 +47,8 @@ struct RunState {
     permits: Arc<Semaphore>,
     samples: Samples,
     begun: AtomicUsize,
+    /// How long after its time the latest request was started.
+    lag: Mutex<Duration>,
     ended: AtomicBool,
     /// Since when the server has not responded.
     down_since: Mutex<Option<Instant>>,
@@ -72,6 +74,7 @@ impl RequestRun {
             plan,
             samples: Samples::default(),
             begun: AtomicUsize::new(0),
+            lag: Mutex::default(),
             ended: AtomicBool::new(false),
             down_since: Mutex::default(),
             probe_lock: tokio::sync::Mutex::default(),
@@ -82,6 +85,11 @@ impl RequestRun {
 
     pub fn started_count(&self) -> usize {
         self.state.begun.load(Ordering::Relaxed)
+    }
+
+    /// How long after its time the latest request was started.
+    pub fn lag(&self) -> Duration {
+        *self.state.lag.lock()
     }
 
     /// Whether every request has its result. Check this before `take_samples`, so that no sample is missed.
@@ -110,39 +118,41 @@ impl RunState {
             // never closed.
             let Ok(permit) = self.permits.clone().acquire_owned().await else { return };
             self.begun.fetch_add(1, Ordering::Relaxed);
+            *self.lag.lock() = due.elapsed();
             while work.try_join_next().is_some() {}
-            work.spawn(self.clone().run_request(*number, permit));
+            work.spawn(self.clone().run_request(*number, due, permit));
         }
         while work.join_next().await.is_some() {}
         self.ended.store(true, Ordering::Release);
     }
 
     /// Sends the request for a number, and the deletion that follows.
-    async fn run_request(self: Arc<Self>, number: u32, permit: OwnedSemaphorePermit) {
+    async fn run_request(self: Arc<Self>, number: u32, due: Instant, permit: OwnedSemaphorePermit) {
         let RequestPlan { method, paths, body, content_type, delete, .. } = &self.plan;
         let path = paths[number as usize % paths.len()].fill(number);
         let first = ApiRequest {
             content_type: content_type.clone(),
             ..json_call(method.clone(), path, body.fill(number), TIMEOUT)
         };
-        let done = self.send(number, false, &first).await;
+        let done = self.send(number, false, due, &first).await;
         drop(permit);
         let (true, Some((after, paths, body))) = (done, delete) else { return };
-        tokio::time::sleep(*after).await;
+        let due = Instant::now() + *after;
+        tokio::time::sleep_until(due.into()).await;
         let _permit = self.permits.acquire().await;
         let path = paths[number as usize % paths.len()].fill(number);
-        self.send(number, true, &json_call(Method::DELETE, path, body.fill(number), TIMEOUT)).await;
+        self.send(number, true, due, &json_call(Method::DELETE, path, body.fill(number), TIMEOUT)).await;
     }
 
-    async fn send(&self, number: u32, is_deletion: bool, call: &ApiRequest) -> bool {
-        let began = Instant::now();
+    async fn send(&self, number: u32, is_deletion: bool, due: Instant, call: &ApiRequest) -> bool {
+        let sent_at = Instant::now();
         let sent = send(&self.client, call).await;
-        let took = began.elapsed();
+        let took = due.elapsed();
         let outcome = sent.map(|answer| last_resource_version(&answer.body));
         let (done, lost) = (outcome.is_ok(), matches!(outcome, Err(RequestFailure { code: 0, .. })));
-        self.samples.add(Sample { number, is_deletion, began, took, outcome });
+        self.samples.add(Sample { number, is_deletion, began: due, took, outcome });
         if lost {
-            self.wait_for_server(began).await;
+            self.wait_for_server(sent_at).await;
         }
         done
     }

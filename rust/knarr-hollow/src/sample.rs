@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
-use knarr_client::{ApiRequest, ApiResponse, Client};
+use knarr_client::{ApiRequest, ApiResponse, Client, Stream};
 use memchr::memmem::FinderRev;
 use parking_lot::Mutex;
 use std::sync::LazyLock;
@@ -20,6 +20,7 @@ pub struct Sample {
     pub number: u32,
     /// Whether this is the deletion that follows a creation.
     pub is_deletion: bool,
+    /// When the request was due. It may have been sent later.
     pub began: Instant,
     pub took: Duration,
     /// The response's revision, or 0 if it has none.
@@ -31,6 +32,32 @@ pub struct Sample {
 pub struct RequestFailure {
     pub code: u16,
     pub body: Bytes,
+}
+
+impl RequestFailure {
+    /// The failure that a line of a watch reports, if it is an ERROR event.
+    pub(crate) fn of_error_event(line: &[u8]) -> Option<Self> {
+        if !line.starts_with(br#"{"type":"ERROR""#) {
+            return None;
+        }
+        let event: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
+        let code = event["object"]["code"].as_u64().and_then(|code| u16::try_from(code).ok());
+        Some(Self { code: code.unwrap_or(500), body: event["object"].to_string().into() })
+    }
+}
+
+/// The latest failure of work that goes on in the background, and its time.
+#[derive(Debug, Default)]
+pub struct LastError(Mutex<Option<(Instant, RequestFailure)>>);
+
+impl LastError {
+    pub(crate) fn set(&self, failure: &RequestFailure) {
+        *self.0.lock() = Some((Instant::now(), failure.clone()));
+    }
+
+    pub fn get(&self) -> Option<(Instant, RequestFailure)> {
+        self.0.lock().clone()
+    }
 }
 
 /// Stores samples until somebody takes them.
@@ -63,6 +90,15 @@ pub async fn send(client: &Client, call: &ApiRequest) -> Result<ApiResponse, Req
     }
 }
 
+/// Opens a watch; returns its stream or the failure.
+pub async fn open_stream(client: &Client, call: &ApiRequest) -> Result<Stream, RequestFailure> {
+    match client.stream(call).await {
+        Ok(Ok(stream)) => Ok(stream),
+        Ok(Err(answer)) => Err(RequestFailure { code: answer.code, body: answer.body }),
+        Err(error) => Err(RequestFailure { code: 0, body: error.to_string().into() }),
+    }
+}
+
 /// The last revision in a piece of JSON, 0 for none.
 pub fn last_resource_version(text: &[u8]) -> u64 {
     const NAME: &[u8] = b"\"resourceVersion\":\"";
@@ -75,6 +111,14 @@ pub fn last_resource_version(text: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_event_has_its_status() {
+        let line = br#"{"type":"ERROR","object":{"message":"too old","code":410}}"#;
+        let failure = RequestFailure::of_error_event(line).expect("a failure");
+        assert_eq!((failure.code, &failure.body[..]), (410, &br#"{"message":"too old","code":410}"#[..]));
+        assert!(RequestFailure::of_error_event(br#"{"type":"ADDED","object":{}}"#).is_none());
+    }
 
     #[test]
     fn the_last_revision_counts() {

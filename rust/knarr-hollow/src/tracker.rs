@@ -1,24 +1,16 @@
-//! Follows a run's objects of one kind with a list and a watch. For each object it keeps a key and some flags.
+//! Follows a run's pods or nodes, of which there may be hundreds of thousands. For each it keeps a key and some flags.
 
 use std::borrow::Cow;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
-use http::Method;
+use hashbrown::{HashMap, HashSet};
 use knarr_client::Client;
-use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tokio::task::AbortHandle;
 
-use crate::sample::{json_call, send};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
-const WATCH_SECONDS: u64 = 600;
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
-const LIST_PAGE_SIZE: usize = 500;
+use crate::reflector::{Cache, Reflector};
+use crate::sample::LastError;
 
 #[derive(Deserialize, Default)]
 #[serde(default)]
@@ -37,7 +29,7 @@ struct Meta<'a> {
     namespace: Cow<'a, str>,
     name: Cow<'a, str>,
     resource_version: Cow<'a, str>,
-    generation: i64,
+    deletion_timestamp: Option<IgnoredAny>,
     owner_references: Vec<IgnoredAny>,
 }
 
@@ -45,7 +37,6 @@ struct Meta<'a> {
 #[serde(default, rename_all = "camelCase")]
 struct Spec<'a> {
     node_name: Cow<'a, str>,
-    replicas: Option<i64>,
     taints: Vec<Taint<'a>>,
 }
 
@@ -55,18 +46,11 @@ struct Taint<'a> {
 }
 
 #[derive(Deserialize, Default)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(default)]
 struct Status<'a> {
     #[serde(borrow)]
     conditions: Vec<Condition<'a>>,
     phase: Cow<'a, str>,
-    observed_generation: i64,
-    replicas: i64,
-    ready_replicas: i64,
-    updated_replicas: i64,
-    desired_number_scheduled: i64,
-    updated_number_scheduled: i64,
-    number_available: i64,
 }
 
 #[derive(Deserialize)]
@@ -76,78 +60,62 @@ struct Condition<'a> {
     status: Cow<'a, str>,
 }
 
-#[derive(Deserialize)]
-struct Event<'a> {
-    #[serde(borrow, rename = "type")]
-    kind: Cow<'a, str>,
-    #[serde(borrow)]
-    object: Object<'a>,
-}
+impl Object<'_> {
+    fn key(&self) -> String {
+        format!("{}/{}", self.metadata.namespace, self.metadata.name)
+    }
 
-#[derive(Deserialize)]
-struct Page<'a> {
-    #[serde(borrow)]
-    metadata: PageMeta<'a>,
-    #[serde(borrow)]
-    items: Vec<Object<'a>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PageMeta<'a> {
-    resource_version: Cow<'a, str>,
-    #[serde(default, rename = "continue")]
-    next: Cow<'a, str>,
-}
-
-/// Whether an object has reached its desired state: a pod Ready or ended, a node Ready and schedulable, a Deployment
-/// rolled out.
-fn is_in_desired_state(kind: &str, object: &Object<'_>) -> bool {
-    let Object { metadata, spec, status } = object;
-    let ready = || status.conditions.iter().any(|each| each.kind == "Ready" && each.status == "True");
-    let seen = status.observed_generation >= metadata.generation;
-    match (kind, spec.replicas) {
-        ("Pod", _) => ready() || matches!(&*status.phase, "Succeeded" | "Failed"),
-        ("Node", _) => ready() && !spec.taints.iter().any(|taint| taint.key.starts_with("node.kubernetes.io/")),
-        ("DaemonSet", _) => {
-            let wanted = status.desired_number_scheduled;
-            seen && wanted == status.updated_number_scheduled && wanted == status.number_available
-        }
-        (_, None) => true,
-        (_, Some(wanted)) => {
-            let updated = !matches!(kind, "Deployment" | "StatefulSet") || status.updated_replicas == wanted;
-            seen && status.replicas == wanted && status.ready_replicas == wanted && updated
-        }
+    /// Whether a pod is Ready or has succeeded, or a node is Ready and schedulable.
+    fn is_ready(&self) -> bool {
+        let has_condition = self.status.conditions.iter().any(|each| each.kind == "Ready" && each.status == "True");
+        let is_tainted = self.spec.taints.iter().any(|taint| taint.key.starts_with("node.kubernetes.io/"));
+        (has_condition && !is_tainted) || self.status.phase == "Succeeded"
     }
 }
 
 /// The state that a caller waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetState {
-    /// The objects are in their desired state.
+    /// The objects are Ready. A pod that has started and then ended counts too.
     Ready,
     /// The pods have a node.
     Bound,
     Gone,
 }
 
-/// When a pod was first seen and when it became Ready.
+/// How a pod's start has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartOutcome {
+    Started,
+    /// It got the phase Failed without having been Ready.
+    Failed,
+    /// It was deleted without having been Ready.
+    Deleted,
+}
+
+/// The start of one pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodStartup {
     pub key: String,
-    /// Whether a controller created the pod.
-    pub owned: bool,
+    /// When the pod was first seen. If the watch was broken then, when it broke.
     pub shown: Instant,
-    /// When the pod first became Ready; None if it never did.
-    pub ready: Option<Instant>,
+    pub ended: Instant,
+    pub outcome: StartOutcome,
+}
+
+/// Which pods to follow, and where they belong.
+#[derive(Default)]
+pub struct PodScope {
+    pub namespaces: Vec<String>,
+    /// The beginning of the names of their nodes.
+    pub node_prefix: String,
 }
 
 struct TrackedObject {
     revision: u64,
     is_ready: bool,
     bound: bool,
-    started: bool,
-    owned: bool,
+    outcome: Option<StartOutcome>,
     shown: Instant,
     /// The number of the last list-and-watch round that saw this object.
     round: u32,
@@ -166,63 +134,95 @@ impl TrackedObject {
 
 #[derive(Default)]
 struct TrackerState {
+    /// The namespaces of the pods; empty for nodes.
+    namespaces: HashSet<String, FixedState>,
+    node_prefix: String,
     entries: HashMap<String, TrackedObject, FixedState>,
     /// The awaited keys that have not reached `until` yet, with the minimum revision that counts.
     wanted: HashMap<String, u64, FixedState>,
     /// The awaited state; None until the first call of `count_missing`.
     until: Option<TargetState>,
     starts: Vec<PodStartup>,
+    owned_count: usize,
+    /// The key and the node of the first pod on a node outside the scope.
+    stray: Option<(String, String)>,
     round: u32,
-    synced: bool,
 }
 
-impl TrackerState {
-    fn put(&mut self, kind: &str, object: &Object<'_>, now: Instant) {
-        let meta = &object.metadata;
-        let key = format!("{}/{}", meta.namespace, meta.name);
-        let entry = self.entries.entry_ref(key.as_str()).or_insert_with(|| TrackedObject {
-            revision: 0,
-            is_ready: false,
-            bound: false,
-            started: false,
-            owned: !meta.owner_references.is_empty(),
-            shown: now,
-            round: 0,
+impl Cache for TrackerState {
+    type Object<'a> = Object<'a>;
+
+    fn revision_of(object: &Object<'_>) -> Option<u64> {
+        object.metadata.resource_version.parse().ok()
+    }
+
+    fn begin_list(&mut self) {
+        self.round += 1;
+    }
+
+    fn put(&mut self, object: &Object<'_>, since: Instant, now: Instant) {
+        let Object { metadata, spec, status } = object;
+        let is_pod = !self.namespaces.is_empty();
+        if is_pod && !self.namespaces.contains(&*metadata.namespace) {
+            return;
+        }
+        let key = object.key();
+        let entry = self.entries.entry_ref(key.as_str()).or_insert_with(|| {
+            self.owned_count += usize::from(!metadata.owner_references.is_empty());
+            TrackedObject { revision: 0, is_ready: false, bound: false, outcome: None, shown: since, round: 0 }
         });
-        entry.revision = meta.resource_version.parse().unwrap_or(0);
-        entry.is_ready = is_in_desired_state(kind, object);
-        entry.bound = !object.spec.node_name.is_empty();
+        let has_failed = status.phase == "Failed";
+        entry.revision = Self::revision_of(object).unwrap_or(0);
+        entry.is_ready = object.is_ready() || (has_failed && entry.outcome == Some(StartOutcome::Started));
+        entry.bound = !spec.node_name.is_empty();
         entry.round = self.round;
         if let (Some(until), Some(revision_min)) = (self.until, self.wanted.get(key.as_str()))
             && entry.has_reached(until, *revision_min)
         {
             self.wanted.remove(key.as_str());
         }
-        if kind == "Pod" && entry.is_ready && !entry.started {
-            entry.started = true;
-            self.starts.push(PodStartup { key, owned: entry.owned, shown: entry.shown, ready: Some(now) });
+        if entry.bound && self.stray.is_none() && !spec.node_name.starts_with(&self.node_prefix) {
+            self.stray = Some((key.clone(), spec.node_name.to_string()));
         }
+        if !is_pod || entry.outcome.is_some() {
+            return;
+        }
+        let outcome = if entry.is_ready {
+            StartOutcome::Started
+        } else if metadata.deletion_timestamp.is_some() {
+            StartOutcome::Deleted
+        } else if has_failed {
+            StartOutcome::Failed
+        } else {
+            return;
+        };
+        entry.outcome = Some(outcome);
+        self.starts.push(PodStartup { key, shown: entry.shown, ended: now, outcome });
     }
 
-    fn remove(&mut self, kind: &str, key: &str) {
+    fn delete(&mut self, object: &Object<'_>, now: Instant) {
+        self.remove(object.key(), now);
+    }
+
+    fn end_list(&mut self, now: Instant) {
+        let unlisted = self.entries.iter().filter(|(_, entry)| entry.round != self.round);
+        for key in unlisted.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.remove(key, now);
+        }
+    }
+}
+
+impl TrackerState {
+    fn remove(&mut self, key: String, now: Instant) {
         if self.until == Some(TargetState::Gone) {
-            self.wanted.remove(key);
+            self.wanted.remove(&key);
         }
-        if let Some(entry) = self.entries.remove(key)
-            && kind == "Pod"
-            && !entry.started
+        if let Some(entry) = self.entries.remove(&key)
+            && !self.namespaces.is_empty()
+            && entry.outcome.is_none()
         {
-            self.starts.push(PodStartup { key: key.to_owned(), owned: entry.owned, shown: entry.shown, ready: None });
+            self.starts.push(PodStartup { key, shown: entry.shown, ended: now, outcome: StartOutcome::Deleted });
         }
-    }
-
-    /// Forgets objects that were missing in the last list.
-    fn remove_unlisted(&mut self, kind: &str) {
-        let round = self.round;
-        let gone: Vec<_> =
-            self.entries.iter().filter(|(_, entry)| entry.round != round).map(|(key, _)| key.clone()).collect();
-        gone.iter().for_each(|key| self.remove(kind, key));
-        self.synced = true;
     }
 
     fn set_awaited(&mut self, keys: impl IntoIterator<Item = (String, u64)>) {
@@ -245,139 +245,70 @@ impl TrackerState {
     }
 }
 
-/// Tracks the objects of one collection until it is dropped.
-pub struct Tracker {
-    known: Arc<Mutex<TrackerState>>,
-    task: AbortHandle,
-}
-
-impl Drop for Tracker {
-    fn drop(&mut self) {
-        self.cancel();
-    }
-}
+/// Tracks the pods or nodes of one collection until it is dropped.
+pub struct Tracker(Reflector<TrackerState>);
 
 impl Tracker {
+    /// Starts tracking `path`, a collection's path. Nodes have the default scope. Must be called inside a tokio runtime.
+    pub fn new(client: Client, path: &str, scope: PodScope) -> Self {
+        let namespaces = scope.namespaces.into_iter().collect();
+        let state = TrackerState { namespaces, node_prefix: scope.node_prefix, ..TrackerState::default() };
+        Self(Reflector::new(client, path, state))
+    }
+
     pub fn cancel(&self) {
-        self.task.abort();
+        self.0.cancel();
     }
 
-    /// Starts tracking `path`, a collection's path with a selector. Must be called inside a tokio runtime.
-    pub fn new(client: Client, kind: &str, path: &str) -> Self {
-        let known = Arc::new(Mutex::new(TrackerState::default()));
-        let follow = Reflector { client, kind: kind.to_owned(), path: path.to_owned(), known: known.clone() };
-        Self { known, task: tokio::spawn(follow.run()).abort_handle() }
+    /// The revision up to which all changes were seen; None until the first list is complete.
+    pub fn revision(&self) -> Option<u64> {
+        self.0.shared.lock().revision
     }
 
-    /// Whether the first list is complete.
-    pub fn is_synced(&self) -> bool {
-        self.known.lock().synced
+    pub fn last_error(&self) -> &LastError {
+        &self.0.last_error
     }
 
     /// Sets the objects that `count_missing` counts, each as NAMESPACE/NAME with the minimum revision that counts.
     pub fn set_awaited(&self, keys: Vec<(String, u64)>) {
-        self.known.lock().set_awaited(keys);
+        self.0.shared.lock().cache.set_awaited(keys);
     }
 
     /// How many of the awaited objects have not reached `until` yet.
     pub fn count_missing(&self, until: TargetState) -> usize {
-        self.known.lock().count_missing(until)
+        self.0.shared.lock().cache.count_missing(until)
+    }
+
+    /// The key of one of the objects that `count_missing` has counted.
+    pub fn any_missing(&self) -> Option<String> {
+        self.0.shared.lock().cache.wanted.keys().next().cloned()
     }
 
     /// The number of objects.
     pub fn count(&self) -> usize {
-        self.known.lock().entries.len()
+        self.0.shared.lock().cache.entries.len()
     }
 
-    /// Pods that are not Ready yet.
-    pub fn unready_pods(&self) -> Vec<PodStartup> {
-        let known = self.known.lock();
-        let waiting = known.entries.iter().filter(|(_, entry)| !entry.started);
-        waiting
-            .map(|(key, entry)| PodStartup { key: key.clone(), owned: entry.owned, shown: entry.shown, ready: None })
-            .collect()
+    /// How many pods with an owner were ever seen.
+    pub fn owned_count(&self) -> usize {
+        self.0.shared.lock().cache.owned_count
     }
 
-    /// Pods that became Ready or were deleted since the last call.
+    /// The key and the node of the first pod that was bound to a node outside the scope.
+    pub fn stray(&self) -> Option<(String, String)> {
+        self.0.shared.lock().cache.stray.clone()
+    }
+
+    /// The pods whose start has no outcome yet, and when each was first seen.
+    pub fn starting_pods(&self) -> Vec<(String, Instant)> {
+        let shared = self.0.shared.lock();
+        let starting = shared.cache.entries.iter().filter(|(_, entry)| entry.outcome.is_none());
+        starting.map(|(key, entry)| (key.clone(), entry.shown)).collect()
+    }
+
+    /// The starts that have ended since the last call. Each pod has one.
     pub fn take_startups(&self) -> Vec<PodStartup> {
-        std::mem::take(&mut self.known.lock().starts)
-    }
-}
-
-struct Reflector {
-    client: Client,
-    kind: String,
-    path: String,
-    known: Arc<Mutex<TrackerState>>,
-}
-
-impl Reflector {
-    async fn run(self) {
-        let mut revision = None;
-        loop {
-            let next = match revision.take() {
-                None => self.list().await,
-                Some(revision) => self.watch(revision).await,
-            };
-            if next.is_none() {
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-            revision = next;
-        }
-    }
-
-    /// Lists all objects. Returns the revision to watch from, or None if the list must be repeated.
-    async fn list(&self) -> Option<u64> {
-        self.known.lock().round += 1;
-        let mut next = String::new();
-        loop {
-            let path = format!("{}&limit={LIST_PAGE_SIZE}{next}", self.path);
-            let answer = send(&self.client, &json_call(Method::GET, path, String::new(), TIMEOUT)).await.ok()?;
-            let page: Page<'_> = serde_json::from_slice(&answer.body).ok()?;
-            let now = Instant::now();
-            let mut known = self.known.lock();
-            page.items.iter().for_each(|item| known.put(&self.kind, item, now));
-            if page.metadata.next.is_empty() {
-                known.remove_unlisted(&self.kind);
-                return page.metadata.resource_version.parse().ok();
-            }
-            next = format!("&continue={}", page.metadata.next);
-        }
-    }
-
-    /// Follows one watch to its end. Returns the revision to resume from, or None if a new list is needed.
-    async fn watch(&self, mut revision: u64) -> Option<u64> {
-        let options = "watch=true&allowWatchBookmarks=true";
-        let path = format!("{}&{options}&timeoutSeconds={WATCH_SECONDS}&resourceVersion={revision}", self.path);
-        let Ok(opened) = self.client.stream(&json_call(Method::GET, path, String::new(), TIMEOUT)).await else {
-            tokio::time::sleep(RETRY_PAUSE).await;
-            return Some(revision);
-        };
-        let mut stream = opened.ok()?;
-        let mut rest: Vec<u8> = Vec::new();
-        while let Ok(Some(chunk)) = stream.next().await {
-            rest.extend_from_slice(&chunk);
-            let Some(end) = memchr::memrchr(b'\n', &rest) else { continue };
-            let now = Instant::now();
-            let mut known = self.known.lock();
-            for line in rest[..end].split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-                // List again after an invalid line or an ERROR event, which means that the revision is too old.
-                let Event { kind, object } = serde_json::from_slice(line).ok()?;
-                revision = object.metadata.resource_version.parse().unwrap_or(revision);
-                match &*kind {
-                    "ADDED" | "MODIFIED" => known.put(&self.kind, &object, now),
-                    "DELETED" => {
-                        let key = format!("{}/{}", object.metadata.namespace, object.metadata.name);
-                        known.remove(&self.kind, &key);
-                    }
-                    "ERROR" => return None,
-                    _ => {}
-                }
-            }
-            drop(known);
-            rest.drain(..=end);
-        }
-        Some(revision)
+        std::mem::take(&mut self.0.shared.lock().cache.starts)
     }
 }
 
@@ -385,59 +316,71 @@ impl Reflector {
 mod tests {
     use super::*;
 
-    fn object(text: &str) -> Object<'_> {
-        serde_json::from_str(text).expect("an object")
+    const READY: &str = r#""spec":{"nodeName":"own-1"},"status":{"conditions":[{"type":"Ready","status":"True"}]}"#;
+    const FAILED: &str = r#""status":{"phase":"Failed"}"#;
+    const PENDING: &str = r#""status":{"phase":"Pending"}"#;
+
+    fn pods() -> TrackerState {
+        let namespaces = ["n".to_owned()].into_iter().collect();
+        TrackerState { namespaces, node_prefix: "own-".to_owned(), ..TrackerState::default() }
+    }
+
+    fn put(known: &mut TrackerState, namespace: &str, revision: u64, rest: &str) {
+        let text =
+            format!(r#"{{"metadata":{{"namespace":"{namespace}","name":"a","resourceVersion":"{revision}"}},{rest}}}"#);
+        known.put(&serde_json::from_str(&text).expect("an object"), Instant::now(), Instant::now());
     }
 
     #[test]
-    fn objects_are_settled_when_they_are_as_their_specs_want() {
-        let rolled = r#"{"metadata":{"generation":2},"spec":{"replicas":2},"status":{"observedGeneration":2,"replicas":2,
-            "readyReplicas":2,"updatedReplicas":2}}"#;
-        let ready = r#"{"status":{"conditions":[{"type":"Ready","status":"True"}]}}"#;
-        let tainted = r#"{"spec":{"taints":[{"key":"node.kubernetes.io/not-ready","effect":"NoSchedule"}]},
-            "status":{"conditions":[{"type":"Ready","status":"True"}]}}"#;
-        for (kind, text, wanted) in [
-            ("Deployment", rolled, true),
-            ("Deployment", &rolled.replace("\"observedGeneration\":2", "\"observedGeneration\":1"), false),
-            ("Deployment", &rolled.replace("\"updatedReplicas\":2", "\"updatedReplicas\":1"), false),
-            ("ReplicaSet", &rolled.replace("\"updatedReplicas\":2", "\"updatedReplicas\":0"), true),
-            (
-                "DaemonSet",
-                r#"{"status":{"desiredNumberScheduled":2,"updatedNumberScheduled":2,"numberAvailable":1}}"#,
-                false,
-            ),
-            ("Pod", ready, true),
-            ("Pod", r#"{"status":{"phase":"Succeeded"}}"#, true),
-            ("Pod", r#"{"status":{"phase":"Running"}}"#, false),
-            ("Node", ready, true),
-            ("Node", tainted, false),
-            ("ConfigMap", "{}", true),
+    fn each_pod_of_the_namespaces_has_one_outcome() {
+        for (namespace, states, wanted) in [
+            ("n", [PENDING, READY, FAILED], vec![StartOutcome::Started]),
+            ("n", [PENDING, PENDING, r#""status":{"phase":"Succeeded"}"#], vec![StartOutcome::Started]),
+            ("n", [PENDING, FAILED, FAILED], vec![StartOutcome::Failed]),
+            ("n", [PENDING, PENDING, PENDING], vec![StartOutcome::Deleted]),
+            ("other", [PENDING, READY, FAILED], vec![]),
         ] {
-            assert_eq!(is_in_desired_state(kind, &object(text)), wanted, "{kind} {text}");
+            let mut known = pods();
+            states.iter().for_each(|state| put(&mut known, namespace, 1, state));
+            known.remove(format!("{namespace}/a"), Instant::now());
+            assert_eq!(known.starts.iter().map(|start| start.outcome).collect::<Vec<_>>(), wanted, "{states:?}");
+        }
+    }
+
+    #[test]
+    fn a_pod_on_another_node_is_a_stray() {
+        let mut known = pods();
+        put(&mut known, "n", 1, READY);
+        assert_eq!(known.stray, None);
+        put(&mut known, "n", 2, &READY.replace("own-1", "real"));
+        assert_eq!(known.stray, Some(("n/a".to_owned(), "real".to_owned())));
+    }
+
+    #[test]
+    fn a_node_with_a_taint_of_kubernetes_is_not_ready() {
+        let node = r#"{"spec":{"taints":[{"key":"KEY"}]},"status":{"conditions":[{"type":"Ready","status":"True"}]}}"#;
+        for (key, wanted) in [("node.kubernetes.io/not-ready", false), ("knarr.dev/load", true)] {
+            let text = node.replace("KEY", key);
+            assert_eq!(serde_json::from_str::<Object<'_>>(&text).expect("a node").is_ready(), wanted);
         }
     }
 
     #[test]
     fn what_is_waited_for_counts_once_it_was_seen() {
-        let now = Instant::now();
-        let mut known = TrackerState { round: 1, ..TrackerState::default() };
-        let pod = |revision: u64, rest: &str| {
-            format!(r#"{{"metadata":{{"namespace":"n","name":"a","resourceVersion":"{revision}"}},{rest}}}"#)
-        };
-        let ready = r#""spec":{"nodeName":"x"},"status":{"conditions":[{"type":"Ready","status":"True"}]}"#;
+        let mut known = pods();
         let want = |known: &mut TrackerState, revision| known.set_awaited([("n/a".to_owned(), revision)]);
         want(&mut known, 3);
         assert_eq!(known.count_missing(TargetState::Ready), 1);
-        known.put("Pod", &object(&pod(2, ready)), now);
+        put(&mut known, "n", 2, READY);
         assert_eq!((known.count_missing(TargetState::Ready), known.starts.len()), (1, 1));
-        known.put("Pod", &object(&pod(3, ready)), now);
+        put(&mut known, "n", 3, READY);
         assert_eq!((known.count_missing(TargetState::Ready), known.starts.len()), (0, 1));
         want(&mut known, 0);
         assert_eq!(known.count_missing(TargetState::Bound), 0);
         want(&mut known, 0);
         assert_eq!(known.count_missing(TargetState::Gone), 1);
-        known.round += 1;
-        known.remove_unlisted("Pod");
+        known.begin_list();
+        known.end_list(Instant::now());
         assert_eq!((known.count_missing(TargetState::Gone), known.starts.len()), (0, 1));
     }
 }

@@ -14,7 +14,7 @@ use knarr_client::{Client, Stream};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::Template;
-use crate::sample::{RequestFailure, Sample, Samples, json_call, last_resource_version};
+use crate::sample::{LastError, RequestFailure, Sample, Samples, json_call, last_resource_version, open_stream};
 
 /// The minimum duration of a watch. Jitter adds up to as much again, as in client-go.
 const WATCH_SECONDS: u64 = 300;
@@ -50,6 +50,7 @@ pub struct WatchStats {
     watching: AtomicUsize,
     changes: AtomicU64,
     pub(crate) samples: Samples,
+    pub last_error: LastError,
     opening: Semaphore,
     /// The same for agents' pod watches. One node's never waits for the other watches of another.
     opening_pods: Semaphore,
@@ -62,6 +63,7 @@ impl WatchStats {
             watching: AtomicUsize::new(0),
             changes: AtomicU64::new(0),
             samples: Samples::default(),
+            last_error: LastError::default(),
             opening: Semaphore::new(concurrency),
             opening_pods: Semaphore::new(concurrency),
         }
@@ -100,8 +102,8 @@ pub struct Watch {
     pub path: Arc<Template>,
     pub number: u32,
     pub stats: Arc<WatchStats>,
-    /// Whether to record a sample each time it is opened.
-    pub measured: bool,
+    /// When the watch is due, if a sample is to be recorded each time it is opened.
+    pub due: Option<Instant>,
     /// The revision after which the watch starts; 0 starts with the existing objects.
     pub from: u64,
     /// Notified when the client has chosen another server; the watch then resumes there.
@@ -136,9 +138,9 @@ enum End {
     Expired,
 }
 
-/// Whether the last line is an ERROR event.
-fn ends_with_error(lines: &[u8]) -> bool {
-    lines[memchr::memrchr(b'\n', lines).map_or(0, |at| at + 1)..].starts_with(br#"{"type":"ERROR""#)
+/// The failure in the last line, if that is an ERROR event.
+fn final_error(lines: &[u8]) -> Option<RequestFailure> {
+    RequestFailure::of_error_event(&lines[memchr::memrchr(b'\n', lines).map_or(0, |at| at + 1)..])
 }
 
 impl Watch {
@@ -146,6 +148,7 @@ impl Watch {
     pub async fn run(self, mut listener: impl Listener) {
         let mut revision = self.from;
         let mut pause = PAUSE_FIRST;
+        let mut due = self.due;
         loop {
             if revision == 0 {
                 listener.on_reset();
@@ -153,7 +156,7 @@ impl Watch {
             // Subscribe first, because the node may move while the watch is being opened.
             let mut moved = pin!(self.wait_for_server_switch());
             let asked = Instant::now();
-            match Box::pin(self.open(revision)).await {
+            match Box::pin(self.open(revision, due.take().unwrap_or(asked))).await {
                 Ok(mut stream) => {
                     let (_open, began) = (OpenGuard::new(&self.stats.watching), Instant::now());
                     listener.on_open();
@@ -178,7 +181,8 @@ impl Watch {
                         let complete = memchr::memrchr(b'\n', &chunk).unwrap_or(0);
                         revision = last_resource_version(&chunk[..complete]).max(revision);
                         listener.on_chunk(&chunk);
-                        if ends_with_error(&chunk[..complete]) {
+                        if let Some(failure) = final_error(&chunk[..complete]) {
+                            self.stats.last_error.set(&failure);
                             break End::Expired;
                         }
                     };
@@ -220,7 +224,7 @@ impl Watch {
         }
     }
 
-    async fn open(&self, revision: u64) -> Result<Stream, RequestFailure> {
+    async fn open(&self, revision: u64, began: Instant) -> Result<Stream, RequestFailure> {
         if let Role::AgentOther(pods) = &self.role {
             // After the timeout, the watch opens anyway.
             let _ = tokio::time::timeout(AGENT_TURN_WAIT_MAX, wait_for_turn(pods.clone())).await;
@@ -235,13 +239,11 @@ impl Watch {
         if matches!(self.role, Role::Reflector) {
             path.push_str(&format!("&timeoutSeconds={}", WATCH_SECONDS + random_below(WATCH_SECONDS)));
         }
-        let began = Instant::now();
-        let opened = match self.client.stream(&json_call(Method::GET, path, String::new(), OPEN_TIMEOUT)).await {
-            Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(answer)) => Err(RequestFailure { code: answer.code, body: answer.body }),
-            Err(error) => Err(RequestFailure { code: 0, body: error.to_string().into() }),
-        };
-        if self.measured {
+        let opened = open_stream(&self.client, &json_call(Method::GET, path, String::new(), OPEN_TIMEOUT)).await;
+        if let Err(failure) = &opened {
+            self.stats.last_error.set(failure);
+        }
+        if self.due.is_some() {
             let outcome = opened.as_ref().map(|_| 0).map_err(Clone::clone);
             let sample = Sample { number: self.number, is_deletion: false, began, took: began.elapsed(), outcome };
             self.stats.samples.add(sample);

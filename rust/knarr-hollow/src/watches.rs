@@ -43,11 +43,12 @@ impl Watches {
             let mut held = JoinSet::new();
             let began = Instant::now();
             for number in 0..count {
-                tokio::time::sleep_until((began + Duration::from_secs_f64(f64::from(number) / rate)).into()).await;
+                let due = began + Duration::from_secs_f64(f64::from(number) / rate);
+                tokio::time::sleep_until(due.into()).await;
                 let path = paths[number as usize % paths.len()].clone();
                 let (client, stats) = (client.clone(), own.clone());
                 let watch =
-                    Watch { client, path, number, stats, measured: true, from: 0, moved: None, role: Role::Reflector };
+                    Watch { client, path, number, stats, due: Some(due), from: 0, moved: None, role: Role::Reflector };
                 held.spawn(watch.run(NullListener));
                 counter.fetch_add(1, Ordering::Relaxed);
             }

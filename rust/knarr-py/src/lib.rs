@@ -25,7 +25,7 @@ mod module {
     #[pymodule_export]
     use crate::client::{
         completions::Completions,
-        hollow::{HeldWatches, HollowNodes, Track, Volley},
+        hollow::{HeldWatches, HollowNodes, Journal, StallMeter, Track, Volley},
         ownership::Ownership,
         transport::{Channels, Chunks, Pending, Transport, check},
         view::{Counts, Lens, Tracker, View, WatchStatus},

@@ -137,26 +137,24 @@ def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> Non
 
 
 @pytest.mark.parametrize(
-    ("listed", "elsewhere", "used"),
+    ("listed", "used"),
     [
-        (["127.0.0.2"], True, []),
-        (["127.0.0.2", "127.0.0.3", "127.0.0.9", "192.0.2.4"], False, ["127.0.0.2", "127.0.0.3"]),
-        (["127.0.0.2", "192.0.2.4"], True, ["127.0.0.2", "192.0.2.4"]),
-        (["127.0.0.2", "127.0.0.9"], True, []),
+        (["127.0.0.2"], []),
+        (["127.0.0.2", "127.0.0.3", "127.0.0.9"], ["127.0.0.2", "127.0.0.3"]),
+        (["127.0.0.2", "127.0.0.9"], []),
     ],
 )
-async def test_nodes_use_the_masters_that_respond_and_may_be_loaded(
-    monkeypatch: pytest.MonkeyPatch, listed: list[str], elsewhere: bool, used: list[str]
+async def test_nodes_use_the_masters_that_respond(
+    monkeypatch: pytest.MonkeyPatch, listed: list[str], used: list[str]
 ) -> None:
     async def responds(master: Connection) -> bool:
         return "127.0.0.9" not in master.servers[0]
 
     monkeypatch.setattr(masters, "_responds", responds)
-    monkeypatch.setattr(masters, "is_local", lambda master: "//127." in master.servers[0])
     client: Any = AsyncMock()
     endpoints = [{"addresses": [address]} for address in listed]
     client.request.return_value = json.dumps({"ports": [{"port": 6443}], "endpoints": endpoints})
-    found = await masters.with_all_masters(client, Connection(("https://balancer",)), elsewhere)
+    found = await masters.with_all_masters(client, Connection(("https://balancer",)))
     assert list(found.servers) == ([f"https://{address}:6443" for address in used] or ["https://balancer"])
 
 
@@ -165,5 +163,5 @@ async def test_masters_on_one_machine_are_used_at_their_own_ports(monkeypatch: p
     client: Any = AsyncMock()
     members = [{"address": "127.0.0.2:6444"}, {"address": "127.0.0.3:7444"}]
     client.request.return_value = json.dumps({"members": members})
-    found = await masters.with_all_masters(client, Connection(("https://balancer",)), allow_remote=True)
+    found = await masters.with_all_masters(client, Connection(("https://balancer",)))
     assert found.servers == ("https://127.0.0.2:6443", "https://127.0.0.3:7443")

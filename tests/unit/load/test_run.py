@@ -8,7 +8,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,9 +15,9 @@ import pytest
 from knarr import Cluster
 
 from bench.scenarios import SMALL
+from tests.unit.load.command import KNARR, left, load
 
 MANUAL = Path(__file__).parents[3] / "docs" / "guides" / "load.md"
-KNARR = Path(sys.executable).with_name("knarr")
 SCENARIO = """
 nodes: 2
 namespaces: 2
@@ -92,18 +91,6 @@ def cluster() -> Iterator[Cluster]:
         yield made
 
 
-def left(cluster: Cluster) -> list[str]:
-    found = []
-    for kind in ("namespaces", "nodes", "clusterroles", "leases", "resourceslices", "deviceclasses"):
-        found += [item.metadata.name for item in cluster.client.list(kind, namespace="*", labels="knarr.dev/load")]
-    return found
-
-
-def load(cluster: Cluster, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    command = [KNARR, "load", *arguments, "--kubeconfig", cluster.kubeconfig]
-    return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-
-
 def test_a_run_of_every_step(cluster: Cluster, tmp_path: Path) -> None:
     file, shown = tmp_path / "all.yaml", tmp_path / "all.html"
     file.write_text(SCENARIO)
@@ -113,7 +100,7 @@ def test_a_run_of_every_step(cluster: Cluster, tmp_path: Path) -> None:
     assert done.returncode == (0 if result["held"] else 1)
     counts = {(call["verb"], call["resource"]): call["count"] for call in result["calls"]}
     counts.pop(("update", "leases"), None)
-    assert counts.pop(("start", "pods")) >= 4
+    assert counts.pop(("start", "pods")) >= 4 and counts.pop(("ready", "web")) == 4
     assert counts == {
         ("create", "clusterroles"): 5, ("create", "deployments"): 2, ("delete", "clusterroles"): 5,
         ("delete", "deployments"): 2, ("list", "pods"): 4, ("patch", "deployments"): 2,
@@ -176,6 +163,8 @@ def test_shipped_scenarios_run(cluster: Cluster, scenario: str, flags: str) -> N
     done = load(cluster, scenario, *flags.split())
     assert f"{scenario} on https://127.0.0.1" in done.stdout, done.stderr
     assert "stopped early" not in done.stdout and "failures" not in done.stdout, done.stdout
+    gaps = re.findall("^gap: (?!the harness got no CPU time|.*the rate was)", done.stdout, re.M)  # all but of speed
+    assert gaps == [], done.stdout
     assert left(cluster) == []
 
 
@@ -197,7 +186,7 @@ def test_ctrl_c_reports_and_removes_everything(cluster: Cluster) -> None:
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
         assert run.stdout is not None and run.stderr is not None
         assert any(line.startswith("create web: 1 in") for line in run.stderr)  # A slow host first reports progress.
-        assert len(left(cluster)) == 5  # a namespace, two nodes, their Leases
+        assert len(left(cluster)) == 8  # a namespace, two nodes, three Leases, a policy and its binding
         os.kill(run.pid, signal.SIGINT)
         assert "all objects of this run are removed" in run.stderr.read()
         assert re.search(r"^create services(.|\n)*the run is incomplete$", run.stdout.read(), re.M)
@@ -222,17 +211,8 @@ def test_what_cannot_be_done_is_one_line_and_leaves_nothing(cluster: Cluster, tm
     text = cluster.kubeconfig.read_text()
     port = text.split("127.0.0.1:")[1].split()[0].strip('"')
     elsewhere = tmp_path / "elsewhere.conf"
-    for address, message in (
-        ("127.0.0.1:1", "error: no server responds at"),
-        ("192.0.2.1:6443", "is not on this machine"),
-    ):
-        elsewhere.write_text(text.replace(f"127.0.0.1:{port}", address))
-        done = subprocess.run(
-            [KNARR, "load", "density", "--kubeconfig", elsewhere],
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
-        assert done.returncode == 1 and message in done.stderr, done.stderr
+    elsewhere.write_text(text.replace(f"127.0.0.1:{port}", "127.0.0.1:1"))
+    command = [KNARR, "load", "density", "--kubeconfig", elsewhere]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 1 and "error: no server responds at" in done.stderr, done.stderr
     assert left(cluster) == []

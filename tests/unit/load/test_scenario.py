@@ -8,17 +8,19 @@ from pathlib import Path
 
 import pytest
 from knarr.cluster.refusal import Refusal
+from knarr.conventions.load_runs import LABEL
+from knarr.load.placement import with_run_label
 from knarr.load.scenario import Create, List, Together, Watch, included_scenarios, load_scenario, parse
-from knarr.load.steps import LABEL, with_run_label
 
 MANUAL = Path(__file__).parents[3] / "docs" / "guides" / "load.md"
 MAP = "object: {apiVersion: v1, kind: ConfigMap, metadata: {name: a}}"
 
 
 def test_shipped_scenarios_are_valid_and_described() -> None:
-    assert included_scenarios() == ["churn", "density", "failover", "list-storm", "rollout", "watch-storm"]
+    assert included_scenarios() == ["churn", "density", "failover", "list-storm", "operator", "rollout", "watch-storm"]
     for name in included_scenarios():
-        assert load_scenario(name, {}).steps
+        scenario = load_scenario(name, {})
+        assert scenario.steps or scenario.script
         assert f"| `{name}` |" in MANUAL.read_text()
 
 
@@ -70,6 +72,16 @@ def test_flags_win_over_the_scenario_and_not_over_a_step() -> None:
         ("steps: {{ x }}", "x, line 1: a key must be a text: put a value that begins with `{` in quotes"),
         ("steps:\n- pause: {}\n- list:\n    kind: [a]", "x, line 4, step 2 (list): 'kind' is a text, not ['a']"),
         ("steps:\n- together: [1]", "x, line 2, step 1.1 is not a mapping with one key, the step's name"),
+        (
+            f"steps: [{{create: {{{MAP}}}}}, {{wait: {{of: a, until: Ready}}}}]",
+            "x, line 1, step 2 (wait): 'until' is 'ready', 'bound', 'gone', 'rollout', 'condition=TYPE[=STATUS]' or "
+            "'jsonpath={.PATH}[=VALUE]', not 'Ready'",
+        ),
+        (
+            "steps: [{pause: {}}]\nlatency_limits: {start pods: soon}",
+            "x, line 2: 'latency_limits' is a mapping from rows of the result, such as 'create pods', to seconds, "
+            "not {'start pods': 'soon'}",
+        ),
         ("steps: []", "x has no steps"),
         ("- a", "x is not a scenario"),
     ],

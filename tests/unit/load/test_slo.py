@@ -5,19 +5,20 @@ from __future__ import annotations
 
 import re
 import xml.dom.minidom
-from pathlib import Path
+from html import unescape
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
-from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
-from knarr.load.host import connection_budget, is_local
+from knarr.load.host import connection_budget
 from knarr.load.html_report import comparison_page, render_page
 from knarr.load.pod_startup import StartupTracker
 from knarr.load.report import format_comparison, format_result
 from knarr.load.server_metrics import MetricsScrape
 from knarr.load.server_metrics import latency_rows as served
 from knarr.load.slo import FAILED, CallKind, LatencyRecorder, percentile
+from knarr.load.verdict import judge
 
 
 @pytest.mark.parametrize(
@@ -89,6 +90,9 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
         assert xml.dom.minidom.parseString(f"<svg{plot}</svg>").getElementsByTagName("circle")
     assert "create pods  20.0 ms  20.0 ms  failed  failed  -    MISSED   MISSED" in format_comparison(result, result)
     assert "control plane  1.0 s  1.0 s  1.00  9 MiB     9 MiB     1.00" in format_comparison(result, result)
+    with_agent = result | {"processes": [*result["processes"], result["processes"][0] | {"process": "agent"}]}
+    assert "control plane  1.0 s  1.0 s" in format_comparison(result, with_agent)
+    assert "an earlier release made this result" in format_comparison(result, result)
     assert "control plane" in comparison_page(result, result)
     assert shown.index("service levels are MISSED") < shown.index("missed: create pods") < shown.index("<table>")
     assert ">limit 1 s<" in plots[0] and ">killed etcd<" in plots[0]
@@ -151,25 +155,68 @@ def test_nodes_share_connections_where_files_are_few(
     assert "ulimit -n 20228" in refused.value.hint
 
 
-def test_only_servers_of_this_machine_and_its_namespaces_are_here(tmp_path: Path) -> None:
-    for process, address in (("1", "10.9.0.1"), ("2", "10.9.0.2")):
-        (tmp_path / process / "ns").mkdir(parents=True)
-        (tmp_path / process / "ns" / "net").symlink_to(f"net:[{process}]")
-        (tmp_path / process / "net").mkdir()
-        table = f"Local:\n     |-- {address}\n        /32 host LOCAL\n     |-- 10.9.0.9\n        /32 link UNICAST\n"
-        (tmp_path / process / "net" / "fib_trie").write_text(table)
-        (tmp_path / process / "net" / "if_inet6").write_text("")
-    answers = {
-        server: is_local(Connection((f"https://{server}:6443",)), tmp_path)
-        for server in ("127.0.0.5", "[::1]", "10.9.0.1", "10.9.0.2", "10.9.0.9", "192.0.2.1")
-    }
-    assert [server for server, here in answers.items() if here] == ["127.0.0.5", "[::1]", "10.9.0.1", "10.9.0.2"]
-    assert not is_local(Connection(("https://127.0.0.1",), proxy="http://192.0.2.1:80"), tmp_path)
+@pytest.mark.parametrize(
+    ("waited", "outcome", "result"),
+    [(1.0, "started", "started"), (1.0, "deleted", "undecided"), (8.0, "deleted", "failed"), (1.0, "failed", "failed")],
+)
+@pytest.mark.parametrize("name", ["web-abc", "pod-0"])
+def test_every_pod_has_one_result(name: str, waited: float, outcome: str, result: str) -> None:
+    """pod-0 is of a step, whose create request got no response."""
+    recorder, starts = LatencyRecorder(), [[(f"default/{name}", waited, 0.0, outcome)]]
+    track = SimpleNamespace(starts=lambda: starts.pop() if starts else [], waiting=list)
+    tracker = StartupTracker(track, recorder, start_delay=0.5)
+    tracker.expect("pod")
+    assert tracker.end() == 0
+    assert +tracker.counts == {result: 1}
+    assert [row["failed"] for row in recorder.rows()] == {"started": [0], "failed": [1], "undecided": []}[result]
 
 
-@pytest.mark.parametrize(("waited", "failed"), [(1.0, []), (8.0, [1])])
-def test_a_pod_that_is_deleted_before_it_started_fails_if_it_was_late(waited, failed):
+def healthy_result() -> dict[str, Any]:
     recorder = LatencyRecorder()
-    track = SimpleNamespace(starts=lambda: [("default/web", True, waited, None)])
-    StartupTracker(track, recorder, start_delay=0.5).poll()
-    assert [row["failed"] for row in recorder.rows()] == failed
+    recorder.add(CallKind("start", "pods"), recorder.began, 0.1)
+    step = {"step": "create pod", "asked": 100, "done": 100, "at": 0, "seconds": 2}
+    return {
+        "scenario": "a", "server": "https://x", "version": "v1", "began": "now", "seconds": 3.0, "stopped": "",
+        "calls": recorder.rows(), "served": [], "processes": [], "faults": [], "latency_limits": {}, "errors": {},
+        "steps": [step | {"asked_rate": 50, "reached_rate": 48, "lag_seconds": 0.1}], "changes": 0,
+        "pods": {"started": 199, "failed": 0, "undecided": 1}, "nodes": 2, "ready": 2, "connections": 2,
+        "harness": {"cores": 0.5, "of": 2, "share": 0.25, "tired": True, "stalled_seconds": 0.3},
+    }  # fmt: skip
+
+
+HEALTHY = healthy_result()
+SLOW = [HEALTHY["calls"][0] | {"held": False}]
+SLOW_SERVER = [{name: value for name, value in SLOW[0].items() if name != "failed"}]
+STALLED = HEALTHY["harness"] | {"stalled_seconds": 9}
+
+
+@pytest.mark.parametrize(
+    ("changes", "verdict"),
+    [
+        ({}, "met"),
+        ({"ready": 1, "faults": [{"fault": "1 nodes stopped", "nodes": 1, "at": 1, "gap": None}]}, "met"),
+        ({"calls": SLOW}, "missed"),
+        ({"served": SLOW_SERVER, "harness": STALLED}, "missed"),
+        ({"calls": SLOW, "harness": STALLED}, "inconclusive"),
+        ({"calls": []}, "inconclusive"),
+        ({"ready": 1}, "inconclusive"),
+        ({"stopped": "the script failed"}, "inconclusive"),
+        ({"pods": {"started": 197, "failed": 0, "undecided": 3}}, "inconclusive"),
+        ({"steps": [HEALTHY["steps"][0] | {"lag_seconds": 0.6}]}, "inconclusive"),
+        ({"steps": [HEALTHY["steps"][0] | {"done": 99}]}, "inconclusive"),
+        ({"latency_limits": {"start pod": 1}}, "inconclusive"),
+        ({"faults": [{"fault": "killed etcd", "at": 1, "gap": None}]}, "inconclusive"),
+    ],
+)
+def test_the_verdict_and_its_reasons_are_in_every_report(changes: dict[str, Any], verdict: str) -> None:
+    result = judge(HEALTHY | changes, [], has_timed_out=False)
+    assert (result["verdict"], result["held"]) == (verdict, verdict == "met")
+    for shown in (
+        format_result(result),
+        render_page(result),
+        format_comparison(result, result),
+        comparison_page(result, result),
+    ):
+        assert ("are met" in shown) == (verdict == "met")
+        assert all(gap in unescape(shown) for gap in result["gaps"]) and "all cores of this machine were busy" in shown
+    assert re.search(r"^1\. create pod .* 50/s +48/s$", format_result(result), re.M)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
@@ -13,9 +14,12 @@ from knarr.cli.global_flags import connection_flags, given_flags, open_connectio
 from knarr.cluster.lifecycle import say_on_stderr
 from knarr.cluster.refusal import Refusal
 
+if TYPE_CHECKING:
+    from knarr.client.kubeconfig import Connection
+
 
 @click.command()
-@click.argument("scenario", metavar="SCENARIO|FILE | compare A B", nargs=-1, required=True)
+@click.argument("scenario", metavar="SCENARIO|FILE | compare A B | clean", nargs=-1, required=True)
 @connection_flags
 @click.option("--nodes", type=click.IntRange(0), help="Number of hollow nodes. 0: use the cluster's own nodes.")
 @click.option("--watches", type=click.IntRange(1), help="Number of watches per hollow node. A real node has 18.")
@@ -32,7 +36,7 @@ from knarr.cluster.refusal import Refusal
 @click.option("--count", type=click.IntRange(1), help="Number of objects or watches, for steps that do not set it.")
 @click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 @click.option("--html", metavar="FILE", help="Also write an HTML page with the latencies over time.")
-@click.option("--yes-load-this-server", is_flag=True, help="Allow a server on another machine.")
+@click.option("--yes-load-this-server", is_flag=True, help="Run even if the cluster has workloads.")
 @click.pass_context
 def command(
     context: click.Context,
@@ -45,12 +49,13 @@ def command(
 ) -> None:
     """Run a load test against a Kubernetes API server, and check Kubernetes' service levels.
 
-    Included scenarios: churn, density, failover, list-storm, rollout, watch-storm. The exit code is 1 if a level is
-    missed. `compare` shows two results of `-o json` side by side."""
+    Included scenarios: churn, density, failover, list-storm, operator, rollout, watch-storm. The exit code is 1 if a
+    level is missed, or the result is inconclusive. `compare` shows two results of `-o json` side by side. `clean`
+    removes what killed runs have left behind."""
     from knarr.load import html_report, report
 
+    flags = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     if scenario[0] == "compare":
-        flags = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
         if len(scenario) != 3 or not {*flags} <= {"scenario", "html"} or given_flags():
             raise click.UsageError("compare takes two files, and no option but --html")
         results = report.load_result(scenario[1]), report.load_result(scenario[2])
@@ -58,28 +63,22 @@ def command(
         if html is not None:
             Path(html).write_text(html_report.comparison_page(*results), encoding="utf-8")
         return
+    if scenario[0] == "clean":
+        if len(scenario) != 1 or {*flags} & {"output", "html", "yes_load_this_server", *given}:
+            raise click.UsageError("clean takes no argument, and only the options of the connection")
+        _clean()
+        return
     if len(scenario) != 1:
         raise click.UsageError("only one scenario can run at a time")
 
     import asyncio
     import logging
 
-    from knarr.client.kubeconfig import ConfigError, NoKubeconfigError
-    from knarr.load.host import is_local
     from knarr.load.run import run
     from knarr.load.scenario import load_scenario
 
     chosen = load_scenario(scenario[0], {name: value for name, value in given.items() if value is not None})
-    try:
-        connection = open_connection(local=False)
-    except NoKubeconfigError:
-        hint = "name one with --kubeconfig or KUBECONFIG; `knarr status` shows that of this host's cluster"
-        raise Refusal("no kubeconfig names the server to put load on", hint) from None
-    except ConfigError as error:
-        raise Refusal(str(error)) from None  # The message includes a hint.
-    if not yes_load_this_server and not is_local(connection):
-        message = f"{connection.servers[0]} is not on this machine, and this puts load on it"
-        raise Refusal(message, "to test it anyway, add --yes-load-this-server")
+    connection = _connect()
     if html is not None and (Path(html).is_dir() or not os.access(Path(html).absolute().parent, os.W_OK)):
         raise Refusal(f"{html} cannot be written", "name a file in an existing, writable folder")
     logging.getLogger("knarr").addHandler(logging.NullHandler())  # Hide logs: the result counts failures.
@@ -94,3 +93,23 @@ def command(
 
     asyncio.run(run(chosen, connection, say_on_stderr, show, yes_load_this_server))
     context.exit(0 if held else 1)
+
+
+def _clean() -> None:
+    import asyncio
+
+    from knarr.load.remove import clean
+
+    asyncio.run(clean(_connect(), say_on_stderr))
+
+
+def _connect() -> Connection:
+    from knarr.client.kubeconfig import ConfigError, NoKubeconfigError
+
+    try:
+        return open_connection(local=False)
+    except NoKubeconfigError:
+        hint = "name one with --kubeconfig or KUBECONFIG; `knarr status` shows that of this host's cluster"
+        raise Refusal("no kubeconfig names the server to put load on", hint) from None
+    except ConfigError as error:
+        raise Refusal(str(error)) from None  # The message includes a hint.

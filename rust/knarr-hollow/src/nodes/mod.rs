@@ -4,24 +4,29 @@
 //! interval, so that the renewals are spread evenly whatever the number of nodes. Each node has its own connection as
 //! long as there are enough; further nodes share them.
 
+mod clock;
+mod connection;
 mod pods;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use http::{HeaderValue, Method};
-use knarr_base::WallTime;
 use knarr_client::{ApiRequest, Client};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
+use self::clock::Clock;
+use self::connection::{AGENT_CONNECTIONS, Connection, REQUEST_CONNECTION};
 use self::pods::HollowKubelet;
+pub use self::pods::OwnPods;
 use crate::Template;
 use crate::sample::{RequestFailure, Sample, json_call, last_resource_version, send};
-use crate::watch::{NullListener, Role, Watch, WatchStats, random_below};
+use crate::watch::{NullListener, Role, Watch, WatchStats};
 
 /// Maximum number of concurrent requests of all nodes, and of watches being opened.
 const CONCURRENCY_MAX: usize = 256;
@@ -30,17 +35,9 @@ const TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval of a node's own status reports (the kubelet's nodeStatusReportFrequency).
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A master that takes longer to say that it is ready gets no nodes back, as with an agent's forwarder.
-const FAILBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The duration of a Lease, in renewals (the kubelet has 40 s and 10 s).
 const RENEWALS_PER_LEASE_DURATION: f64 = 4.0;
-const FIRST_ADDRESS: u32 = 0x0AF4_0002; // 10.244.0.2
 const STRATEGIC_MERGE_PATCH: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
-
-/// An agent's connections: for its pod watch and Lease, its other requests, its network, and its forwarder's probes.
-const AGENT_CONNECTIONS: usize = 4;
-const REQUEST_CONNECTION: usize = 1;
-const PROBE_CONNECTION: usize = 3;
 
 /// The settings of the hollow nodes. In every template, `$N` stands for the node's number.
 pub struct NodeOptions {
@@ -51,6 +48,12 @@ pub struct NodeOptions {
     pub renewal: Duration,
     /// The time from a pod's binding until it is Ready.
     pub pod_start: Duration,
+    /// The pods that the nodes start; None for all. Others stay Pending.
+    pub own_pods: Option<OwnPods>,
+    /// The IPv4 addresses for pods, which are used in turn.
+    pub pod_addresses: Range<u32>,
+    /// A node's IPv4 address is this plus its number.
+    pub node_address_base: u32,
     /// The paths that each node watches in addition to its pods, each with the index of its connection.
     pub watches: Vec<(usize, Template)>,
     /// The number of nodes with connections of their own. Further nodes share those.
@@ -64,89 +67,13 @@ pub struct NodeOptions {
     pub return_seconds: (u64, u64),
 }
 
-/// The connections of one or more nodes, which all lead to the same API server.
-#[derive(Clone)]
-struct Connection {
-    client: Client,
-    /// The connections from index 1 on.
-    siblings: Arc<[Client]>,
-    moved: Arc<Notify>,
-    /// Whether a task waits to return to the first master.
-    returning: Arc<AtomicBool>,
-    /// Whether a task looks for a master to replace one that is stopping.
-    leaving: Arc<AtomicBool>,
-}
-
-impl Connection {
-    fn new(client: Client, count: usize) -> Self {
-        let siblings = (1..count).map(|_| client.sibling()).collect();
-        Self { client, siblings, moved: Arc::default(), returning: Arc::default(), leaving: Arc::default() }
-    }
-
-    /// The connection with this index. A kubelet has only one.
-    fn get(&self, index: usize) -> &Client {
-        index.checked_sub(1).and_then(|index| self.siblings.get(index)).unwrap_or(&self.client)
-    }
-
-    /// Probes the master whenever the pod watch has opened, so that the probes' connection follows the node.
-    async fn hold_probe_connection(self, mut pods: watch::Receiver<Option<Instant>>) {
-        while pods.changed().await.is_ok() {
-            if pods.borrow_and_update().is_some() {
-                let check = readiness_check();
-                // Ignore errors: the node's other requests notice a failed master.
-                let _ = self.get(PROBE_CONNECTION).request(&check).await;
-            }
-        }
-    }
-
-    /// Resumes the watches at the new master. The old connections close when their last request has ended.
-    fn finish_move(&self) {
-        self.siblings.iter().for_each(Client::close);
-        self.moved.notify_waiters();
-    }
-
-    /// Moves to another master if this one is handing over its nodes.
-    fn follow_handover(&self) {
-        if !self.client.is_server_leaving() || self.leaving.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let own = self.clone();
-        tokio::spawn(async move {
-            if own.client.try_other_servers(&readiness_check()).await {
-                own.finish_move();
-            }
-            own.leaving.store(false, Ordering::Relaxed);
-        });
-    }
-
-    /// After a failover, tries the first master again later, as an agent's forwarder does.
-    fn schedule_failback(&self, (first, last): (u64, u64)) {
-        if !self.client.has_failed_over() || self.returning.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let own = self.clone();
-        tokio::spawn(async move {
-            tokio::time::sleep(Duration::from_millis(first * 1000 + random_below((last - first) * 1000))).await;
-            let check = readiness_check();
-            let failback = tokio::time::timeout(FAILBACK_TIMEOUT, own.client.try_failback(&check));
-            if own.client.has_failed_over() && failback.await.unwrap_or(false) {
-                own.finish_move();
-            }
-            own.returning.store(false, Ordering::Relaxed);
-        });
-    }
-}
-
-fn readiness_check() -> ApiRequest {
-    json_call(Method::GET, "/readyz".to_owned(), String::new(), TIMEOUT)
-}
-
 pub(crate) struct Node {
     pub number: u32,
     connection: Connection,
     /// The revision of the node's Lease; 0 if the Lease must be read again.
     revision: AtomicU64,
-    renewing: AtomicBool,
+    /// When the renewal that is in progress was due.
+    renewing_since: Mutex<Option<Instant>>,
     silent: AtomicBool,
     watches: Mutex<Vec<AbortHandle>>,
 }
@@ -176,8 +103,7 @@ pub(crate) struct Fleet {
     watches: Vec<(usize, Arc<Template>)>,
     nodes: RwLock<Vec<Arc<Node>>>,
     stats: Arc<WatchStats>,
-    /// Microseconds by which the time of these nodes is ahead of the clock.
-    clock_offset_micros: AtomicI64,
+    clock: Clock,
     addresses: AtomicU32,
     /// The newest revision of a Lease.
     revision: AtomicU64,
@@ -210,7 +136,7 @@ impl Nodes {
             watches,
             nodes: RwLock::default(),
             stats: Arc::new(WatchStats::new(CONCURRENCY_MAX)),
-            clock_offset_micros: AtomicI64::new(0),
+            clock: Clock::default(),
             addresses: AtomicU32::new(0),
             revision: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
@@ -230,6 +156,11 @@ impl Nodes {
     /// Takes the Lease renewal samples since the last call. Each sample's `number` identifies the node.
     pub fn take_samples(&self) -> Vec<Sample> {
         self.fleet.stats.samples.take()
+    }
+
+    /// How long each of the Lease renewals in progress has taken so far.
+    pub fn unanswered_renewals(&self) -> Vec<Duration> {
+        self.fleet.nodes.read().iter().filter_map(|node| node.renewing_since.lock().map(|due| due.elapsed())).collect()
     }
 
     /// Registers `count` nodes, numbered from `first`, from the JSON template `object`. Their watches are opened in the
@@ -273,7 +204,7 @@ impl Nodes {
             let nodes = fleet.nodes.read().clone();
             let mut work: JoinSet<()> = JoinSet::new();
             for node in &nodes {
-                work.spawn(fleet.clone().renew_lease(node.clone()));
+                work.spawn(fleet.clone().renew_lease(node.clone(), Instant::now()));
             }
             while work.join_next().await.is_some() {}
             if let Some(node) = nodes.first() {
@@ -295,12 +226,14 @@ impl Nodes {
         for node in self.fleet.nodes.read().iter().filter(|node| !node.is_running()) {
             node.silent.store(false, Ordering::Relaxed);
             self.fleet.open_watches(node);
+            let (fleet, node) = (self.fleet.clone(), node.clone());
+            tokio::spawn(async move { fleet.report_node_status(&node).await });
         }
     }
 
-    /// Moves the nodes' time forward.
+    /// Moves the nodes' time forward, and with it the start and the end of their pods.
     pub fn advance_clock(&self, by: Duration) {
-        self.fleet.clock_offset_micros.fetch_add(i64::try_from(by.as_micros()).unwrap_or(0), Ordering::Relaxed);
+        self.fleet.clock.advance(by);
     }
 
     pub fn stop(&self) {
@@ -320,16 +253,8 @@ impl Fleet {
     /// A fake address for a pod.
     pub fn next_pod_address(&self) -> u32 {
         let next = self.addresses.fetch_add(1, Ordering::Relaxed);
-        0x0A00_0000 | (FIRST_ADDRESS.wrapping_add(next) & 0x00FF_FFFF)
-    }
-
-    fn wall_time(&self) -> WallTime {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        WallTime(i64::try_from(now.as_micros()).unwrap_or(0) + self.clock_offset_micros.load(Ordering::Relaxed))
-    }
-
-    pub fn now_rfc3339(&self) -> String {
-        self.wall_time().rfc3339()
+        let Range { start, end } = self.plan.pod_addresses;
+        start + next.checked_rem(end.saturating_sub(start)).unwrap_or(0)
     }
 
     /// Returns a new connection until the limit is reached, then the existing connections round-robin.
@@ -350,7 +275,7 @@ impl Fleet {
             number,
             connection: self.assign_connection(),
             revision: AtomicU64::new(0),
-            renewing: AtomicBool::new(false),
+            renewing_since: Mutex::default(),
             silent: AtomicBool::new(false),
             watches: Mutex::default(),
         });
@@ -391,7 +316,7 @@ impl Fleet {
                 path: path.clone(),
                 number: node.number,
                 stats: self.stats.clone(),
-                measured: false,
+                due: None,
                 from: if self.plan.listed && at > 0 { self.revision.load(Ordering::Relaxed) } else { 0 },
                 moved: Some(node.connection.moved.clone()),
             };
@@ -411,33 +336,37 @@ impl Fleet {
         loop {
             tokio::time::sleep(TICK_INTERVAL).await;
             let passed = last.elapsed();
-            last += passed;
             for (which, (cursor, round)) in cursors.iter_mut().enumerate() {
-                for node in self.advance_cursor(cursor, passed.as_secs_f64() / round.as_secs_f64()) {
+                for (node, part) in self.advance_cursor(cursor, passed.as_secs_f64() / round.as_secs_f64()) {
                     let fleet = self.clone();
                     if which == 0 {
-                        tokio::spawn(fleet.renew_lease(node));
+                        // A node is due at the first regular tick after its turn.
+                        let due = last + passed.min(round.mul_f64(part) + TICK_INTERVAL);
+                        tokio::spawn(fleet.renew_lease(node, due));
                     } else {
                         tokio::spawn(async move { fleet.report_node_status(&node).await });
                     }
                 }
             }
+            last += passed;
         }
     }
 
-    /// Advances the cursor by a fraction of a round, and returns the nodes that it passed, each at most once.
-    fn advance_cursor(&self, cursor: &mut f64, part: f64) -> Vec<Arc<Node>> {
+    /// Advances the cursor by a fraction of a round. Returns the nodes that it passed, each at most once and with the
+    /// fraction after which it was reached.
+    fn advance_cursor(&self, cursor: &mut f64, part: f64) -> Vec<(Arc<Node>, f64)> {
         let nodes = self.nodes.read();
         let to = *cursor + part.min(1.0) * nodes.len() as f64;
-        let found = (cursor.ceil() as usize..to.ceil() as usize).map(|at| nodes[at % nodes.len()].clone());
-        let found = found.filter(|node| node.is_running()).collect();
+        let visit = |at: usize| (nodes[at % nodes.len()].clone(), (at as f64 - *cursor) / nodes.len() as f64);
+        let found = (cursor.ceil() as usize..to.ceil() as usize).map(visit);
+        let found = found.filter(|(node, _)| node.is_running()).collect();
         *cursor = if nodes.is_empty() { 0.0 } else { to % nodes.len() as f64 };
         found
     }
 
     fn lease_json(&self, node: &Node, revision: u64) -> String {
         let (name, labels, now) =
-            (self.plan.name.fill(node.number), &self.plan.labels, self.wall_time().rfc3339_micros());
+            (self.plan.name.fill(node.number), &self.plan.labels, self.clock.wall_time().rfc3339_micros());
         let seconds = (self.plan.renewal.as_secs_f64() * RENEWALS_PER_LEASE_DURATION).ceil() as u64;
         let known = if revision == 0 { String::new() } else { format!(r#","resourceVersion":"{revision}""#) };
         format!(
@@ -446,13 +375,13 @@ impl Fleet {
     }
 
     /// Renews a node's Lease, unless the last renewal is still in progress.
-    async fn renew_lease(self: Arc<Self>, node: Arc<Node>) {
-        if node.renewing.swap(true, Ordering::Relaxed) {
-            return;
+    async fn renew_lease(self: Arc<Self>, node: Arc<Node>, began: Instant) {
+        match &mut *node.renewing_since.lock() {
+            Some(_) => return,
+            idle => *idle = Some(began),
         }
         let name = self.plan.name.fill(node.number);
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{name}");
-        let began = Instant::now();
         let renew = async {
             let mut revision = node.revision.load(Ordering::Relaxed);
             if revision == 0 {
@@ -473,7 +402,7 @@ impl Fleet {
             // Reread the Lease next time: another client wrote it, or our write succeeded without a response.
             Err(_) => node.revision.store(0, Ordering::Relaxed),
         }
-        node.renewing.store(false, Ordering::Relaxed);
+        *node.renewing_since.lock() = None;
         node.connection.follow_handover();
         node.connection.schedule_failback(self.plan.return_seconds);
         let sample = Sample { number: node.number, is_deletion: false, began, took: began.elapsed(), outcome };
@@ -484,7 +413,7 @@ impl Fleet {
         let path = format!("/api/v1/nodes/{}/status", self.plan.name.fill(node.number));
         let body = format!(
             r#"{{"status":{{"conditions":[{{"type":"Ready","status":"True","lastHeartbeatTime":"{}"}}]}}}}"#,
-            self.now_rfc3339()
+            self.clock.wall_time().rfc3339()
         );
         let patch = ApiRequest { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path, body, TIMEOUT) };
         // Ignore errors: the status is reported again in the next round.

@@ -6,13 +6,15 @@
 //!      any of them, deletionTimestamp set --> Failed, if a Job waits for its end --> removed
 //! ```
 //!
-//! For each pod it keeps only a hash of the uid and the last step.
+//! For each pod it keeps only a hash of the uid and the last step. A foreign pod never starts, but can be deleted.
 
 use std::borrow::Cow;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use foldhash::fast::FixedState;
+use hashbrown::HashSet;
 use http::Method;
 use knarr_client::ApiRequest;
 use serde::Deserialize;
@@ -25,6 +27,23 @@ use crate::watch::{Listener, end_pause};
 
 /// The delay before a failed pod write is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pods of one load test.
+pub struct OwnPods {
+    run: String,
+    namespaces: HashSet<String, FixedState>,
+}
+
+impl OwnPods {
+    /// The pods of these namespaces, and those whose node selector names the run.
+    pub fn new(run: String, namespaces: Vec<String>) -> Self {
+        Self { run, namespaces: namespaces.into_iter().collect() }
+    }
+
+    fn contains(&self, pod: &Pod<'_>) -> bool {
+        self.namespaces.contains(&*pod.metadata.namespace) || pod.spec.node_selector.run == self.run
+    }
+}
 
 #[derive(Deserialize)]
 struct Event<'a> {
@@ -66,10 +85,18 @@ struct Annotations<'a> {
 }
 
 #[derive(Deserialize, Default)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct Spec<'a> {
     #[serde(borrow)]
     containers: Vec<Container<'a>>,
+    node_selector: NodeSelector<'a>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct NodeSelector<'a> {
+    #[serde(rename = "knarr.dev/load")]
+    run: Cow<'a, str>,
 }
 
 #[derive(Deserialize)]
@@ -124,8 +151,12 @@ impl HollowKubelet {
             "DELETED" => return self.stages.retain(|(known, _)| *known != uid),
             _ => return,
         }
-        let Some((stage, wait, work)) = next_step(&pod, self.fleet.plan.pod_start, || self.fleet.next_pod_address())
-        else {
+        let plan = &self.fleet.plan;
+        let is_foreign = plan.own_pods.as_ref().is_some_and(|own| !own.contains(&pod));
+        if is_foreign && pod.metadata.deletion_timestamp.is_none() {
+            return;
+        }
+        let Some((stage, wait, work)) = next_step(&pod, plan.pod_start, || self.fleet.next_pod_address()) else {
             return;
         };
         match self.stages.iter_mut().find(|(known, _)| *known == uid) {
@@ -137,8 +168,9 @@ impl HollowKubelet {
             end_pause(turn);
         }
         let (fleet, node) = (self.fleet.clone(), self.node.clone());
+        let delay = fleet.clock.sleep(wait);
         tokio::spawn(async move {
-            tokio::time::sleep(wait).await;
+            delay.await;
             send_pod_write(&fleet, &node, work).await;
         });
     }
@@ -173,7 +205,7 @@ impl Listener for HollowKubelet {
 
 fn hash(text: &str) -> u64 {
     use std::hash::BuildHasher;
-    foldhash::fast::FixedState::default().hash_one(text)
+    FixedState::default().hash_one(text)
 }
 
 /// A write that is due later. It is built when it is sent, because it contains the time.
@@ -204,35 +236,43 @@ fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> O
         _ => return None,
     };
     let containers = pod.spec.containers.iter().map(|each| [each.name.to_string(), each.image.to_string()]).collect();
-    let work = PodWrite::Report { path: path + "/status", uid, containers, address: address(), exit };
+    let address = if exit.is_none() { address() } else { 0 };
+    let work = PodWrite::Report { path: path + "/status", uid, containers, address, exit };
     Some((stage, wait, work))
 }
 
-/// Sends a write, and retries while the server is unavailable. Any other error means that the pod is gone or was
-/// replaced.
+/// Sends a write, and retries while the server is unavailable.
 async fn send_pod_write(fleet: &Fleet, node: &Node, work: PodWrite) {
     while node.is_running() && !fleet.is_stopped() {
-        let call = build_request(&work, &fleet.now_rfc3339(), node.number);
+        let node_address = fleet.plan.node_address_base.wrapping_add(node.number);
+        let call = build_request(&work, &fleet.clock.wall_time().rfc3339(), node_address);
         let sent = {
             // The semaphore is never closed.
             let _permit = fleet.permits.acquire().await;
             send(node.client(), &call).await
         };
         match sent {
-            Err(RequestFailure { code: 0 | 429 | 500.., .. }) => tokio::time::sleep(RETRY_PAUSE).await,
-            Ok(_) | Err(_) => return,
+            // The pod is gone, or was replaced.
+            Ok(_) | Err(RequestFailure { code: 404 | 409, .. }) => return,
+            Err(failure) => {
+                fleet.stats.last_error.set(&failure);
+                if !matches!(failure.code, 0 | 429 | 500..) {
+                    return;
+                }
+            }
         }
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
-fn build_request(work: &PodWrite, now: &str, node: u32) -> ApiRequest {
+fn build_request(work: &PodWrite, now: &str, node_address: u32) -> ApiRequest {
     match work {
         PodWrite::Delete { path, uid } => {
             let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
             json_call(Method::DELETE, path.clone(), options.to_string(), TIMEOUT)
         }
         PodWrite::Report { path, uid, containers, address, exit } => {
-            let status = build_pod_status(uid, containers, *address, *exit, now, node);
+            let status = build_pod_status(uid, containers, *address, *exit, now, node_address);
             let body = json!({"metadata": {"uid": uid}, "status": status}).to_string();
             ApiRequest { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path.clone(), body, TIMEOUT) }
         }
@@ -246,7 +286,7 @@ fn build_pod_status(
     address: u32,
     exit: Option<i32>,
     now: &str,
-    node: u32,
+    node_address: u32,
 ) -> Value {
     let ready = exit.is_none();
     let state = match exit {
@@ -281,17 +321,12 @@ fn build_pod_status(
             status["startTime"] = now.into();
             status["podIPs"] = json!([{"ip": address}]);
             status["podIP"] = address.into();
-            status["hostIP"] = Ipv4Addr::from(node_address(node)).to_string().into();
+            status["hostIP"] = Ipv4Addr::from(node_address).to_string().into();
             status["hostIPs"] = json!([{"ip": status["hostIP"]}]);
         }
         Some(code) => status["phase"] = if code == 0 { "Succeeded" } else { "Failed" }.into(),
     }
     status
-}
-
-/// A fake address for a node, counted up from the start of the benchmarking block 198.18.0.0/15.
-fn node_address(node: u32) -> u32 {
-    0xC612_0000_u32.wrapping_add(node)
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
-//! Load tests for `knarr.load`: `_core.HollowNodes`, `Volley`, `HeldWatches` and `Track`, based on the crate
-//! knarr-hollow.
+//! Load tests for `knarr.load`: `_core.HollowNodes`, `Volley`, `HeldWatches`, `Track`, `Journal` and `StallMeter`,
+//! based on the crate knarr-hollow.
 
 use std::time::{Duration, Instant};
 
 use http::Method;
 use knarr_client::{ApiResponse, Error};
-use knarr_hollow::{NodeOptions, Nodes, RequestFailure, RequestPlan, Sample, TargetState, Template, Watches};
+use knarr_hollow::{
+    LastError, NodeOptions, Nodes, OwnPods, PodScope, RequestFailure, RequestPlan, Sample, StartOutcome, TargetState,
+    Template, Watches,
+};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -34,6 +37,13 @@ fn to_rows(py: Python<'_>, samples: Vec<Sample>) -> Vec<SampleRow<'_>> {
     samples.into_iter().map(to_row).collect()
 }
 
+/// A [`LastError`] for Python: (age_seconds, code, body).
+type ErrorRow<'py> = Option<(f64, u16, Bound<'py, PyBytes>)>;
+
+fn to_error_row<'py>(py: Python<'py>, last: &LastError) -> ErrorRow<'py> {
+    last.get().map(|(at, failure)| (at.elapsed().as_secs_f64(), failure.code, PyBytes::new(py, &failure.body)))
+}
+
 fn parse_templates(texts: &[String]) -> PyResult<Vec<Template>> {
     if texts.is_empty() {
         return Err(PyValueError::new_err("no path is given"));
@@ -55,8 +65,8 @@ pub(crate) struct HollowNodes {
 #[pymethods]
 impl HollowNodes {
     #[new]
-    #[pyo3(signature = (transport, *, name, labels, renewal, pod_start, watches, connections, listed=false,
-        agent_connections=None))]
+    #[pyo3(signature = (transport, *, name, labels, renewal, pod_start, watches, connections, pod_addresses,
+        node_address_base, own_pods=None, listed=false, agent_connections=None))]
     #[allow(clippy::too_many_arguments, reason = "named in Python")]
     fn new(
         transport: Bound<'_, Transport>,
@@ -66,6 +76,9 @@ impl HollowNodes {
         pod_start: f64,
         watches: Vec<String>,
         connections: usize,
+        pod_addresses: (u32, u32),
+        node_address_base: u32,
+        own_pods: Option<(String, Vec<String>)>,
         listed: bool,
         agent_connections: Option<Vec<usize>>,
     ) -> PyResult<Self> {
@@ -77,6 +90,9 @@ impl HollowNodes {
             renewal: to_duration(renewal)?.max(Duration::from_millis(100)),
             pod_start: to_duration(pod_start)?,
             watches: indexes.zip(watches.iter().map(|path| Template::new(path))).collect(),
+            own_pods: own_pods.map(|(run, namespaces)| OwnPods::new(run, namespaces)),
+            pod_addresses: pod_addresses.0..pod_addresses.1,
+            node_address_base,
             agent,
             connections,
             listed,
@@ -144,6 +160,15 @@ impl HollowNodes {
         to_rows(py, self.nodes.take_samples())
     }
 
+    fn unanswered(&self) -> Vec<f64> {
+        self.nodes.unanswered_renewals().iter().map(Duration::as_secs_f64).collect()
+    }
+
+    #[getter]
+    fn last_error<'py>(&self, py: Python<'py>) -> ErrorRow<'py> {
+        to_error_row(py, &self.nodes.stats().last_error)
+    }
+
     fn stop(&self) {
         self.nodes.stop();
     }
@@ -193,6 +218,11 @@ impl Volley {
     }
 
     #[getter]
+    fn lag(&self) -> f64 {
+        self.0.lag().as_secs_f64()
+    }
+
+    #[getter]
     fn ended(&self) -> bool {
         self.0.is_finished()
     }
@@ -239,6 +269,11 @@ impl HeldWatches {
         self.0.stats().event_count()
     }
 
+    #[getter]
+    fn last_error<'py>(&self, py: Python<'py>) -> ErrorRow<'py> {
+        to_error_row(py, &self.0.stats().last_error)
+    }
+
     fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
         to_rows(py, self.0.take_samples())
     }
@@ -248,21 +283,43 @@ impl HeldWatches {
     }
 }
 
-/// Tracks the state of a kind's objects through a list and a watch.
+/// Tracks the state of pods or nodes through a list and a watch.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Track(knarr_hollow::Tracker);
 
 #[pymethods]
 impl Track {
     #[new]
-    fn new(transport: &Bound<'_, Transport>, kind: &str, path: &str) -> PyResult<Self> {
+    #[pyo3(signature = (transport, path, *, pods=None))]
+    fn new(transport: &Bound<'_, Transport>, path: &str, pods: Option<(Vec<String>, String)>) -> PyResult<Self> {
+        let scope = pods.map(|(namespaces, node_prefix)| PodScope { namespaces, node_prefix }).unwrap_or_default();
         let _inside = runtime()?.enter();
-        Ok(Self(knarr_hollow::Tracker::new(transport.get().client.clone(), kind, path)))
+        Ok(Self(knarr_hollow::Tracker::new(transport.get().client.clone(), path, scope)))
     }
 
     #[getter]
-    fn synced(&self) -> bool {
-        self.0.is_synced()
+    fn revision(&self) -> Option<u64> {
+        self.0.revision()
+    }
+
+    #[getter]
+    fn last_error<'py>(&self, py: Python<'py>) -> ErrorRow<'py> {
+        to_error_row(py, self.0.last_error())
+    }
+
+    #[getter]
+    fn owned(&self) -> usize {
+        self.0.owned_count()
+    }
+
+    #[getter]
+    fn stray(&self) -> Option<(String, String)> {
+        self.0.stray()
+    }
+
+    #[getter]
+    fn any_missing(&self) -> Option<String> {
+        self.0.any_missing()
     }
 
     #[getter]
@@ -284,24 +341,79 @@ impl Track {
         Ok(py.detach(|| self.0.count_missing(until)))
     }
 
-    /// Return (key, has_controller, seconds_since_seen, seconds_since_ready) for each pod that became Ready. The last
-    /// value is None for a pod that was deleted first.
-    fn starts(&self) -> Vec<(String, bool, f64, Option<f64>)> {
+    fn starts(&self) -> Vec<(String, f64, f64, &'static str)> {
+        let startups = self.0.take_startups();
         let now = Instant::now();
         let age = |at: Instant| now.saturating_duration_since(at).as_secs_f64();
-        let starts = self.0.take_startups().into_iter();
-        starts.map(|start| (start.key, start.owned, age(start.shown), start.ready.map(age))).collect()
+        let word = |outcome| match outcome {
+            StartOutcome::Started => "started",
+            StartOutcome::Failed => "failed",
+            StartOutcome::Deleted => "deleted",
+        };
+        startups.into_iter().map(|start| (start.key, age(start.shown), age(start.ended), word(start.outcome))).collect()
     }
 
-    fn waiting(&self) -> Vec<(String, bool, f64)> {
-        self.0
-            .unready_pods()
-            .into_iter()
-            .map(|start| (start.key, start.owned, start.shown.elapsed().as_secs_f64()))
-            .collect()
+    fn waiting(&self) -> Vec<(String, f64)> {
+        self.0.starting_pods().into_iter().map(|(key, shown)| (key, shown.elapsed().as_secs_f64())).collect()
     }
 
     fn cancel(&self) {
         self.0.cancel();
+    }
+}
+
+/// A version of an object for Python: (position, key, age_seconds, json).
+type VersionRow<'py> = (u64, String, f64, Option<Bound<'py, PyBytes>>);
+
+/// Records the latest versions of a collection's objects.
+#[pyclass(frozen, module = "knarr._core")]
+pub(crate) struct Journal(knarr_hollow::Journal);
+
+#[pymethods]
+impl Journal {
+    #[new]
+    fn new(transport: &Bound<'_, Transport>, path: &str) -> PyResult<Self> {
+        let _inside = runtime()?.enter();
+        Ok(Self(knarr_hollow::Journal::new(transport.get().client.clone(), path)))
+    }
+
+    #[getter]
+    fn revision(&self) -> Option<u64> {
+        self.0.revision()
+    }
+
+    #[getter]
+    fn last_error<'py>(&self, py: Python<'py>) -> ErrorRow<'py> {
+        to_error_row(py, self.0.last_error())
+    }
+
+    fn after<'py>(&self, py: Python<'py>, position: u64, most: usize) -> Vec<VersionRow<'py>> {
+        let to_row = |(position, version): (u64, knarr_hollow::Version)| {
+            let json = version.json.map(|json| PyBytes::new(py, &json));
+            (position, version.key, version.seen.elapsed().as_secs_f64(), json)
+        };
+        self.0.versions_after(position, most).into_iter().map(to_row).collect()
+    }
+
+    fn cancel(&self) {
+        self.0.cancel();
+    }
+}
+
+/// Measures how late the core's threads run their timers.
+#[pyclass(frozen, module = "knarr._core")]
+pub(crate) struct StallMeter(knarr_hollow::StallMeter);
+
+#[pymethods]
+impl StallMeter {
+    #[new]
+    fn new() -> PyResult<Self> {
+        let _inside = runtime()?.enter();
+        Ok(Self(knarr_hollow::StallMeter::start()))
+    }
+
+    #[getter]
+    fn longest(&self) -> f64 {
+        self.0.longest_stall().as_secs_f64()
     }
 }

@@ -1,0 +1,118 @@
+"""Goal: a run keeps away from the cluster's own workloads, and is removed however it ends. Method: the command, against
+a control plane in this process that has a node and a DaemonSet of its own."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from ipaddress import IPv4Network, ip_address
+from pathlib import Path
+from typing import Any
+
+import pytest
+from knarr import Cluster
+from knarr.cluster.refusal import Refusal
+from knarr.load.nodes import Addresses
+from knarr.load.survey import Survey
+
+from tests.support.polling import eventually
+from tests.unit.load.command import knarr, left, load, loading, pod, workload, write_scenario
+
+FLAG = "--yes-load-this-server"
+STEPS = {"pause": {"duration": 0.01}}, {"pause": {"duration": 600}}
+BEGUN = "pause: 1 in"
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with Cluster() as made:
+        [node] = made.add_nodes(1)
+        made.client.patch(f"node/{node}", {"spec": {"podCIDR": "240.7.0.0/24", "podCIDRs": ["240.7.0.0/24"]}})
+        made.client.create(workload("DaemonSet", "agent", tolerations=[{"operator": "Exists"}]))
+        made.client.wait(made.client.create(workload("Deployment", "shop")))
+        made.client.wait("daemonset/agent")
+        yield made
+
+
+def pods_on_hollow_nodes(cluster: Cluster, namespace: str) -> list[Any]:
+    return [
+        each for each in cluster.client.list("pods", namespace) if each.spec.get("nodeName", "").startswith("load-")
+    ]
+
+
+def test_a_cluster_with_workloads_is_refused(cluster: Cluster) -> None:
+    done = load(cluster, "density")
+    assert done.returncode == 1 and done.stdout == "" and left(cluster) == []
+    assert done.stderr.splitlines() == [
+        "error: this cluster runs workloads that a load test can slow down: DaemonSet default/agent, Deployment "
+        "default/shop. New pods of these could get a hollow node, and would not start: DaemonSet default/agent",
+        f"hint: use a cluster without workloads, or add {FLAG}",
+    ]
+
+
+def test_only_the_runs_pods_start_on_its_nodes_and_a_hangup_removes_all(cluster: Cluster, tmp_path: Path) -> None:
+    with loading(cluster, write_scenario(tmp_path, *STEPS, namespace="trial"), FLAG, until=BEGUN) as run:
+        [foreign] = eventually(lambda: pods_on_hollow_nodes(cluster, "default"))
+        selective = pod("selective", nodeSelector={"kubernetes.io/os": "linux"})
+        for created in cluster.client.create([pod("plain"), selective], namespace="trial"):
+            ready = cluster.client.wait(created)
+            assert ready.spec.nodeName == foreign.spec.nodeName
+            assert all(ip_address(ready.status[field]) in IPv4Network("241.0.0.0/8") for field in ("podIP", "hostIP"))
+        assert ready.spec.nodeSelector["kubernetes.io/os"] == "linux"
+        assert cluster.client.get(foreign).status.phase == "Pending"
+        assert "is still running, and is left alone" in load(cluster, "clean").stderr and left(cluster)
+        assert run.stdout is not None and run.stderr is not None
+        run.stdout.close()  # as when the terminal is gone
+        run.stderr.close()
+        run.send_signal(signal.SIGHUP)
+        assert run.wait() != 0
+    assert left(cluster) == [] and pods_on_hollow_nodes(cluster, "default") == []
+
+
+def test_a_pod_on_a_real_node_stops_the_run(cluster: Cluster, tmp_path: Path) -> None:
+    create = {"create": {"object": pod("pinned", nodeName="node-1"), "count": 1}}
+    done = load(cluster, write_scenario(tmp_path, create, STEPS[1]), FLAG)
+    assert done.returncode == 1 and "pinned-0 got the node node-1, which is not a hollow node" in done.stderr
+    assert left(cluster) == []
+
+
+def test_a_killed_run_is_named_and_cleaned(cluster: Cluster, tmp_path: Path) -> None:
+    role = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "role"}}
+    steps = [{"create": {"object": each}} for each in (role, pod("pod"))]
+    with loading(
+        cluster, write_scenario(tmp_path, *steps, {"wait": {"of": "pod"}}, *STEPS, count=2), FLAG, until=BEGUN
+    ):
+        eventually(lambda: pods_on_hollow_nodes(cluster, "default"))
+    assert "knarr load clean" in knarr(cluster, "why").stdout
+    [lease] = cluster.client.list("leases", "kube-system", labels="knarr.dev/load")
+    cluster.client.patch(lease, {"spec": {"renewTime": "2020-01-01T00:00:00.000000Z"}})
+    [node] = cluster.client.list("nodes", labels="knarr.dev/load")
+    silent = {"conditions": [{"type": "Ready", "status": "Unknown"}]}
+    cluster.client.patch(node, {"status": silent}, subresource="status")
+    why = knarr(cluster, "why", "-A")
+    assert why.returncode == 1 and why.stdout.count("`knarr load clean`") == 1, why.stdout
+    assert "check that the machine" not in why.stdout
+    assert "has left objects behind; `knarr load clean` removes them" in load(cluster, "density").stderr
+    done = load(cluster, "clean")
+    assert done.returncode == 0 and "removed the load test" in done.stderr, done.stderr
+    assert left(cluster) == [] and pods_on_hollow_nodes(cluster, "*") == []
+    assert len(cluster.client.list("pods")) == 2
+
+
+@pytest.mark.parametrize(
+    ("used", "free"),
+    [
+        (["10.244.0.0/16", "fd00::/8", "node-1", "", "24.0.0.1"], "240.0.0.0/8"),
+        (["240.1.2.3", "241.0.0.0/24"], "242.0.0.0/8"),
+        (["240.0.0.0/5"], "248.0.0.0/8"),
+    ],
+)
+def test_hollow_addresses_avoid_those_of_the_cluster(used: list[str], free: str) -> None:
+    survey = Survey()
+    survey.add_addresses(*used)
+    assert survey.free_block() == IPv4Network(free)
+    (first_pod, end), node_base = Addresses.within(survey.free_block())
+    assert first_pod - node_base > 1_000_000 and end - first_pod > 15_000_000
+    survey.add_addresses("240.0.0.0/4")
+    with pytest.raises(Refusal, match="has addresses in every block"):
+        survey.free_block()
