@@ -244,29 +244,34 @@ class Cluster:
                 stops.callback(self._operators.pop().stop)
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
-        """Skip a period of time within a moment: Events expire, back-offs and deadlines end, nodes stay Ready.
+        """Skip a period of time within a moment: Events expire, back-offs and deadlines end, pods reach their
+        `exit-after`, nodes stay Ready.
 
-        The clock jumps from one timer of the controllers to the next, but at most some fifty times. Over a day, a timer
-        may therefore be half an hour late. All clusters of one process share their clock.
+        The clock jumps from one timer to the next, but at most some fifty times. Over a day, a timer may therefore be
+        half an hour late. All clusters of one process share their clock.
         """
         left = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds).total_seconds()
         if left < 0:
             raise ValueError("the clock cannot go back")
-        server, loop = self._running()
+        server, _ = self._running()
         self._wait_until_idle(server)
         for jumps in range(_JUMPS_MAX, 0, -1):
             if left <= 0:
                 break
-            due = self.run(_until_next_timer())
+            due = 0.0 if self._nodes is not None else self.run(_until_next_timer())  # The nodes' timers are unknown.
             step = min(left, max(due, left / jumps))
             left -= step
             server.advance(step)
             clock.advance(step)
-            if self._nodes is not None:
-                self.run(self._nodes.advance(step))
-            loop.call_soon_threadsafe(lambda: None)  # Wake the loop, whose timers are now overdue.
+            for cluster in list(_running_clusters):
+                cluster._follow_clock(step)
             self._wait_until_idle(server)
         raise_mistakes(self._operators)
+
+    def _follow_clock(self, seconds: float) -> None:
+        if self._nodes is not None:
+            self.run(self._nodes.advance(seconds))
+        self._running()[1].call_soon_threadsafe(lambda: None)  # Wake the loop, whose timers are now overdue.
 
     def _wait_until_idle(self, server: ApiServer) -> None:
         """Wait until nothing has been written for a moment and no write is pending."""

@@ -111,6 +111,22 @@ def test_advancing_a_day_fires_the_timers_that_are_due() -> None:
         client.wait("pod/a", timeout=DEADLINE_SECONDS)
 
 
+@in_own_process
+def test_skipped_time_ends_the_pods_of_every_cluster() -> None:
+    annotations = {"knarr.dev/exit-code": "0", "knarr.dev/exit-after": "3600"}
+    template = {"metadata": {"annotations": annotations}, "spec": POD["spec"] | {"restartPolicy": "Never"}}
+    job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "hour"}, "spec": {"template": template}}
+    with Cluster() as one, Cluster() as other:
+        for c in (one, other):
+            c.add_nodes(1)
+            c.client.wait(c.client.create(job), "jsonpath={.status.ready}=1", timeout=DEADLINE_SECONDS)
+        one.advance(minutes=50)
+        assert [c.client.get(job).status.ready for c in (one, other)] == [1, 1]
+        one.advance(hours=2)
+        for c in (one, other):
+            c.client.wait(job, timeout=DEADLINE_SECONDS)
+
+
 def test_a_cluster_that_is_not_running_has_no_client() -> None:
     with pytest.raises(RuntimeError, match="the cluster is not running"):
         _ = Cluster().client
