@@ -21,6 +21,7 @@ nodes = int(os.environ.get("SCALE_NODES", "1000"))
 pods = nodes * int(os.environ.get("SCALE_PODS", "10"))
 profile = "agent"
 namespaces = 10
+place_all_pods = False
 rate = 10_000  # as fast as the servers respond
 
 

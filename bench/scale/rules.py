@@ -16,6 +16,7 @@ ROUNDS = 3  # the first one warms up
 nodes = 5000
 watches = 3
 namespaces = 1
+place_all_pods = False
 pod_start = 3600.0
 rate = 10_000  # as fast as the server responds
 

@@ -20,6 +20,7 @@ pods = nodes * int(os.environ.get("SCALE_PODS", "10"))
 watches = int(os.environ.get("SCALE_WATCHES", "18"))
 renewal = float(os.environ.get("SCALE_RENEWAL", "10"))
 namespaces = 10
+place_all_pods = False
 rate = 10_000  # as fast as the server responds
 
 POD = {

@@ -170,6 +170,8 @@ def notes(result: Result) -> list[str]:
         if harness["share"] < _HARNESS_SHARE_MIN:
             advice = "the server or other programs used them; stop the others, or use more cores"
         lines.append(f"all cores of this machine were busy: {advice}")
+    if result.get("has_policy") and not result["held"] and any(result["pods"].values()):
+        lines.append("a policy has slowed down pod writes; if no operator creates pods, set 'place_all_pods' to false")
     if result["changes"]:
         lines.append(f"the watches received {result['changes']} changes")
     if result["errors"]:

@@ -182,6 +182,7 @@ class _Run:
         self._usage = CpuUsage()
         self._work: asyncio.Task[None] | None = None
         self._is_interrupted = False
+        self._has_policy = False
 
     async def execute(self, show: Callable[[Result], None]) -> None:
         await self._refuse_existing_namespaces()
@@ -262,6 +263,7 @@ class _Run:
             "run": self._id,
             "server": self._client.connection.servers[0],
             "stopped": stopped,
+            "has_policy": self._has_policy,
             "latency_limits": steps.recorder.own_limits,
             "calls": steps.recorder.rows(),
             "served": self._monitor.served(),
@@ -325,15 +327,17 @@ class _Run:
                 self._say(line)
 
     async def _prepare(self) -> None:
-        has_policy = self._nodes is not None and await placement.create_policy(self._client, self._id)
+        places_all = self._nodes is not None and self._scenario.place_all_pods
+        self._has_policy = places_all and await placement.create_policy(self._client, self._id)
         for name in self._namespaces:
             meta = self._metadata | {"name": name}
             await self._client.create(NAMESPACES, {"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
         if self._nodes is not None:
             # Without the policy, an operator's pods lack the toleration. An empty cluster needs no taint.
-            await self._add_nodes(self._nodes, is_tainted=has_policy or not self._survey.is_empty)
+            is_untainted = places_all and not self._has_policy and self._survey.is_empty
+            await self._add_nodes(self._nodes, is_tainted=not is_untainted)
         await self._wait_for_accounts()
-        if has_policy:
+        if self._has_policy:
             await placement.wait_for_policy(self._client, self._namespaces[-1])
         await self._wait_until("list the pods", 1, lambda: self._steps.observer.pods.revision is not None)
 

@@ -160,6 +160,7 @@ class Scenario:
     namespace: str | Object = ""  # a name, or the metadata of one
     namespaces: int = 1
     node_devices: Devices = dataclasses.field(default_factory=dict)
+    place_all_pods: bool = True  # also those that others create; this needs a policy, which slows down pod writes
     latency_limits: Mapping[str, float] = dataclasses.field(default_factory=dict)  # seconds, by the name of a row
 
     def all_steps(self) -> list[SingleStep]:
@@ -423,5 +424,6 @@ _FIELDS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
         "'ready', 'bound', 'gone', 'rollout', 'condition=TYPE[=STATUS]' or 'jsonpath={.PATH}[=VALUE]'",
         is_condition,
     ),
+    "place_all_pods": ("true or false", lambda value: isinstance(value, bool)),
     "latency_limits": ("a mapping from rows of the result, such as 'create pods', to seconds", _is_limits),
 }

@@ -123,8 +123,8 @@ class StepRunner:
         if stray := self.observer.pods.stray:
             raise Refusal(
                 f"pod {stray[0]} got the node {stray[1]}, which is not a hollow node of this run",
-                "remove its nodeName; pods that an operator creates need a server with MutatingAdmissionPolicy, "
-                "or without nodes. --nodes 0 uses the cluster's own nodes",
+                "remove its nodeName. The pods of other programs need 'place_all_pods', and a server with "
+                "MutatingAdmissionPolicy or without nodes. --nodes 0 uses the cluster's own nodes",
             )
 
     def _collect_results(self) -> None:

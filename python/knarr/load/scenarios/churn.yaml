@@ -1,5 +1,6 @@
 about: Pods come and go behind one Service, each for five seconds.
 nodes: 20
+place_all_pods: false
 rate: 20
 duration: 30
 steps:

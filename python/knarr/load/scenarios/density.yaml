@@ -1,5 +1,6 @@
 about: Fill the nodes with pods at a steady rate, then read and delete them.
 nodes: 20
+place_all_pods: false
 count: 500
 rate: 50
 duration: 10

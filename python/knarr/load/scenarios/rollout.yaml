@@ -1,5 +1,6 @@
 about: Deployments are created, scaled up, rolled out and deleted.
 nodes: 20
+place_all_pods: false
 count: 20
 rate: 10
 steps:
