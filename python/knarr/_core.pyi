@@ -870,7 +870,7 @@ class Transport:
         headers: Sequence[tuple[str, str]] = ...,
     ) -> Any:
         """body: bytes, or a value to encode as JSON. form: bytes, success (bytes, but a redirect is an error), object,
-        or written: (name, uid, revision)."""
+        page: a `Page`, or written: (name, uid, revision)."""
 
     def execute(self, on: _On, steps: list[tuple[int, str, str, Any, str, str, str]]) -> Any:
         """Send a plan's requests: group, method, path, body, content type, which error counts as success (`missing`,
@@ -882,7 +882,7 @@ class Transport:
     ) -> Any:
         """Start a streaming GET. The result is a `Chunks`."""
 
-    def socket(self, on: _On, path: str, protocols: str) -> Any:
+    def socket(self, on: _On, path: str, protocols: str, timeout: float | None = None) -> Any:
         """Open a WebSocket. The result is a `Channels`."""
 
     def follow(
@@ -1096,12 +1096,23 @@ class Channels:
 
     @property
     def protocol(self) -> str: ...
-    def next(self, on: _On) -> Any: ...
-    def send(self, on: _On, channel: int, data: bytes) -> Any: ...
+    def next(self, on: _On, timeout: float | None = None) -> Any: ...
+    def send(self, on: _On, channel: int, data: bytes, timeout: float | None = None) -> Any: ...
     def close_channel(self, on: _On, channel: int) -> Any:
         """Close one channel. The result is False if the protocol does not support that."""
 
     def close(self, on: _On) -> Any: ...
+
+@final
+class Page:
+    """One page of a list. Iterating decodes its objects, once, and raises ValueError for invalid JSON."""
+
+    @property
+    def resource_version(self) -> str: ...
+    @property
+    def continue_token(self) -> str: ...
+    def __iter__(self) -> Page: ...
+    def __next__(self) -> Any: ...
 
 class WatchStatus(Exception):
     """A watch ended with an ERROR event; args[0] is the JSON text of its Status."""
