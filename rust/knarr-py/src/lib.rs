@@ -27,6 +27,7 @@ mod module {
         completions::Completions,
         hollow::{HeldWatches, HollowNodes, Journal, StallMeter, Track, Volley},
         ownership::Ownership,
+        page::Page,
         transport::{Channels, Chunks, Pending, Transport, check},
         view::{Counts, Lens, Tracker, View, WatchStatus},
     };

@@ -10,18 +10,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use knarr_base::BoxFuture;
-use knarr_client::{
-    ApiRequest, ApiResponse, Client, Config, Error, ExecPlugin, FollowOptions, Login, Socket, StepResult, Stream,
-};
+use knarr_client::{ApiRequest, ApiResponse, Client, Config, Error, FollowOptions, Socket, StepResult, Stream};
 use knarr_value::{Value, json};
 use parking_lot::Mutex;
-use pyo3::exceptions::{PyTypeError, PyValueError};
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyList, PyType};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use crate::client::completions::{Completions, Item};
+use crate::client::login::parse_login;
 use crate::client::notifier::Notifier;
+use crate::client::page::{Page, PageText};
 use crate::client::plan;
 use crate::client::view::View;
 use crate::errors::value_error;
@@ -30,6 +31,8 @@ use crate::values::codec::{from_python, to_python_as, types};
 
 /// The interval in which a blocking call checks whether the user has pressed Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long closing a socket tries to tell a server that does not read.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The Python callables that turn responses into objects and exceptions.
 pub struct ResultFactories {
@@ -45,6 +48,7 @@ pub enum Outcome {
     Flag(bool),
     Bytes(Bytes),
     Object(Value),
+    Page(PageText),
     /// The objects in the complete lines of a stream.
     Objects(Vec<Value>),
     /// Name, uid and revision of the written object.
@@ -66,6 +70,7 @@ impl Outcome {
             Self::Flag(flag) => flag.into_pyobject(py)?.to_owned().into_any().unbind(),
             Self::Bytes(bytes) => PyBytes::new(py, &bytes).into_any().unbind(),
             Self::Object(value) => to_python_as(py, &value, class)?.unbind(),
+            Self::Page(text) => Py::new(py, Page::new(text, class.map(|class| class.clone().unbind())))?.into_any(),
             Self::Objects(values) => {
                 let made = values.iter().map(|value| to_python_as(py, value, class)).collect::<PyResult<Vec<_>>>()?;
                 made.into_pyobject(py)?.unbind()
@@ -84,9 +89,7 @@ impl Outcome {
                     Chunks { state: Mutex::new(Some(Arc::new(state.into()))), lines, factories: factories.clone() };
                 Py::new(py, chunks)?.into_any()
             }
-            Self::Socket(socket) => {
-                Py::new(py, Channels { socket: Arc::from(socket), factories: factories.clone() })?.into_any()
-            }
+            Self::Socket(socket) => Py::new(py, Channels::new(socket, factories.clone()))?.into_any(),
             Self::Channel(channel, data) => (channel, PyBytes::new(py, &data)).into_pyobject(py)?.into_any().unbind(),
             Self::Refused(answer) => {
                 return Err(factories.exception(py, answer.code, &answer.body, answer.retry_after)?);
@@ -201,6 +204,7 @@ enum ResponseForm {
     /// Like `Bytes`, but a redirect is an error too.
     Success,
     Object,
+    Page,
     Written,
 }
 
@@ -210,8 +214,9 @@ impl ResponseForm {
             "bytes" => Ok(Self::Bytes),
             "success" => Ok(Self::Success),
             "object" => Ok(Self::Object),
+            "page" => Ok(Self::Page),
             "written" => Ok(Self::Written),
-            _ => Err(PyValueError::new_err(format!("{text:?} is not bytes, success, object or written"))),
+            _ => Err(PyValueError::new_err(format!("{text:?} is not bytes, success, object, page or written"))),
         }
     }
 
@@ -219,11 +224,13 @@ impl ResponseForm {
         if answer.code >= if matches!(self, Self::Success) { 300 } else { 400 } {
             return Outcome::Refused(answer);
         }
-        let misread =
-            |error: knarr_value::Error| Outcome::Failed(Error::Broken(format!("the server's response: {error}")));
+        fn misread(error: impl std::fmt::Display) -> Outcome {
+            Outcome::Failed(Error::Broken(format!("the server's response: {error}")))
+        }
         match self {
             Self::Bytes | Self::Success => Outcome::Bytes(answer.body),
             Self::Object => json::from_slice(&answer.body).map_or_else(misread, Outcome::Object),
+            Self::Page => PageText::parse(answer.body).map_or_else(misread, Outcome::Page),
             Self::Written => json::from_slice(&answer.body).map_or_else(misread, |value| {
                 let text = |name: &str| value.str_at(&["metadata", name]).into();
                 Outcome::Written([text("name"), text("uid"), text("resourceVersion")])
@@ -236,37 +243,6 @@ impl ResponseForm {
 pub struct Transport {
     pub client: Client,
     pub factories: Arc<ResultFactories>,
-}
-
-fn parse_login(given: Option<&Bound<'_, PyDict>>) -> PyResult<Login> {
-    let Some(given) = given else { return Ok(Login::None) };
-    let text = |name: &str| -> PyResult<String> {
-        given.get_item(name)?.map_or_else(|| Ok(String::new()), |value| value.extract())
-    };
-    for (name, make) in [("token", Login::Token as fn(String) -> Login), ("file", Login::File), ("basic", Login::Basic)]
-    {
-        let value = text(name)?;
-        if !value.is_empty() {
-            return Ok(make(value));
-        }
-    }
-    let certificate = text("certificate")?;
-    if !certificate.is_empty() {
-        return Ok(Login::Certificate { certificate, key: text("key")? });
-    }
-    let command = text("command")?;
-    if command.is_empty() {
-        return Ok(Login::None);
-    }
-    let list = |name: &str| given.get_item(name)?.ok_or_else(|| PyTypeError::new_err(format!("exec needs {name}")));
-    Ok(Login::Exec(ExecPlugin {
-        command,
-        arguments: list("arguments")?.extract()?,
-        environment: list("environment")?.extract()?,
-        info: text("info")?,
-        install_hint: text("install_hint")?,
-        interactive: given.get_item("interactive")?.map_or(Ok(false), |value| value.extract())?,
-    }))
 }
 
 #[pymethods]
@@ -379,14 +355,21 @@ impl Transport {
         })
     }
 
-    fn socket(&self, py: Python<'_>, on: Waiter<'_>, path: String, protocols: String) -> PyResult<Py<PyAny>> {
+    #[pyo3(signature = (on, path, protocols, timeout = None))]
+    fn socket(
+        &self,
+        py: Python<'_>,
+        on: Waiter<'_>,
+        path: String,
+        protocols: String,
+        timeout: Option<f64>,
+    ) -> PyResult<Py<PyAny>> {
         let client = self.client.clone();
-        run_call(py, on, &self.factories, async move {
-            client
-                .open_websocket(&path, &protocols)
-                .await
-                .map_or_else(Outcome::Failed, |socket| Outcome::Socket(Box::new(socket)))
-        })
+        let open = async move {
+            let socket = client.open_websocket(&path, &protocols).await;
+            socket.map_or_else(Outcome::Failed, |socket| Outcome::Socket(Box::new(socket)))
+        };
+        run_boxed(py, on, &self.factories, limit_time(Box::pin(open), timeout)?)
     }
 
     /// Keep a view up to date. The loop calls `told(event, reason)` with the events changed, synced and failed.
@@ -420,6 +403,13 @@ impl Transport {
 
 pub fn to_duration(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds).map_err(value_error)
+}
+
+/// Makes `work` fail after this many seconds.
+fn limit_time(work: BoxFuture<Outcome>, seconds: Option<f64>) -> PyResult<BoxFuture<Outcome>> {
+    let Some(limit) = seconds.map(to_duration).transpose()? else { return Ok(work) };
+    let late = |_| Outcome::Failed(Error::Timeout("no response in time".to_owned()));
+    Ok(Box::pin(async move { tokio::time::timeout(limit, work).await.unwrap_or_else(late) }))
 }
 
 struct StreamState {
@@ -490,7 +480,15 @@ impl Chunks {
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Channels {
     socket: Arc<Socket>,
+    /// Ends a send that waits for a command to read its input.
+    is_closed: watch::Sender<bool>,
     factories: Arc<ResultFactories>,
+}
+
+impl Channels {
+    fn new(socket: Box<Socket>, factories: Arc<ResultFactories>) -> Self {
+        Self { socket: Arc::from(socket), is_closed: watch::Sender::new(false), factories }
+    }
 }
 
 #[pymethods]
@@ -502,22 +500,38 @@ impl Channels {
     }
 
     /// The next (channel, bytes); None at the end.
-    fn next(&self, py: Python<'_>, on: Waiter<'_>) -> PyResult<Py<PyAny>> {
+    #[pyo3(signature = (on, timeout = None))]
+    fn next(&self, py: Python<'_>, on: Waiter<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
         let socket = self.socket.clone();
-        run_call(py, on, &self.factories, async move {
+        let read = async move {
             match socket.next().await {
                 Ok(Some((channel, data))) => Outcome::Channel(channel, data),
                 Ok(None) => Outcome::Nothing,
                 Err(error) => Outcome::Failed(error),
             }
-        })
+        };
+        run_boxed(py, on, &self.factories, limit_time(Box::pin(read), timeout)?)
     }
 
-    fn send(&self, py: Python<'_>, on: Waiter<'_>, channel: u8, data: &[u8]) -> PyResult<Py<PyAny>> {
+    #[pyo3(signature = (on, channel, data, timeout = None))]
+    fn send(
+        &self,
+        py: Python<'_>,
+        on: Waiter<'_>,
+        channel: u8,
+        data: &[u8],
+        timeout: Option<f64>,
+    ) -> PyResult<Py<PyAny>> {
         let (socket, data) = (self.socket.clone(), Bytes::copy_from_slice(data));
-        run_call(py, on, &self.factories, async move {
-            socket.send(channel, &data).await.map_or_else(Outcome::Failed, |()| Outcome::Nothing)
-        })
+        let mut is_closed = self.is_closed.subscribe();
+        let send = async move {
+            tokio::select! {
+                biased;
+                sent = socket.send(channel, &data) => sent.map_or_else(Outcome::Failed, |()| Outcome::Nothing),
+                _ = is_closed.wait_for(|is_closed| *is_closed) => Outcome::Failed(Error::Broken("the stream is closed".to_owned())),
+            }
+        };
+        run_boxed(py, on, &self.factories, limit_time(Box::pin(send), timeout)?)
     }
 
     /// Close a channel for sending. False if the server's protocol does not support this.
@@ -530,8 +544,10 @@ impl Channels {
 
     fn close(&self, py: Python<'_>, on: Waiter<'_>) -> PyResult<Py<PyAny>> {
         let socket = self.socket.clone();
+        self.is_closed.send_replace(true);
         run_call(py, on, &self.factories, async move {
-            socket.close().await;
+            // Otherwise the connection ends when this object is dropped.
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, socket.close()).await;
             Outcome::Nothing
         })
     }

@@ -11,12 +11,13 @@ use knarr_view::{Atom, Error, Feed, Mapping, Receiver, Record, Selector, Subscri
 use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyValueError};
 use pyo3::prelude::*;
-use pyo3::types::{PyBool, PyDict, PyFloat, PyList, PyString, PyTuple, PyType};
+use pyo3::types::{PyDict, PyList, PyString, PyTuple, PyType};
 
 use knarr_value::json;
-use knarr_view::scan::{Cursor, unescape, unquote_json};
+use knarr_view::scan::{Cursor, unquote_json};
 
 use crate::values::codec::from_python;
+use crate::values::decoder::Decoder;
 
 create_exception!(
     _core,
@@ -24,9 +25,6 @@ create_exception!(
     PyException,
     "A watch ended with an ERROR event; args[0] is the JSON text of its Status."
 );
-
-/// Maximum nesting of one field's JSON; deeper text is refused, because it could exhaust the stack.
-const DEPTH_MAX: usize = 100;
 
 pub fn view_error(error: Error) -> PyErr {
     match error {
@@ -480,58 +478,5 @@ fn atom_to_python<'py>(py: Python<'py>, pool: &TextPool, atom: Atom) -> PyResult
         return Ok(py.None().into_bound(py));
     }
     let text = pool.text(atom);
-    to_python(py, text, &mut Cursor::new(text), 0)
-}
-
-fn to_python<'py>(py: Python<'py>, text: &[u8], at: &mut Cursor<'_>, depth: usize) -> PyResult<Bound<'py, PyAny>> {
-    if depth > DEPTH_MAX {
-        return Err(PyValueError::new_err("JSON is nested too deeply"));
-    }
-    // Carries a Python error from a callback through the scanner's own error type.
-    let mut failed = None;
-    let stop = |failed: &mut Option<PyErr>, error: PyErr| {
-        *failed = Some(error);
-        Error::Json { offset: 0, why: "conversion failed" }
-    };
-    let outcome = match at.peek() {
-        b'{' => {
-            let map = PyDict::new(py);
-            at.for_each_member(|key, at| {
-                let set = to_python(py, text, at, depth + 1).and_then(|value| map.set_item(&*unescape(key), value));
-                set.map_err(|error| stop(&mut failed, error))
-            })
-            .map(|()| map.into_any())
-        }
-        b'[' => {
-            let list = PyList::empty(py);
-            at.for_each_element(|at| {
-                let set = to_python(py, text, at, depth + 1).and_then(|value| list.append(value));
-                set.map_err(|error| stop(&mut failed, error))
-            })
-            .map(|()| list.into_any())
-        }
-        _ => {
-            let raw = &text[at.skip().map_err(view_error)?];
-            return match raw {
-                [b'"', ..] => Ok(PyString::new(py, &unquote_json(raw)).into_any()),
-                b"true" | b"false" => Ok(PyBool::new(py, raw == b"true").to_owned().into_any()),
-                b"null" => Ok(py.None().into_bound(py)),
-                _ => parse_number(py, &unquote_json(raw)),
-            };
-        }
-    };
-    match (outcome, failed) {
-        (_, Some(error)) => Err(error),
-        (outcome, None) => outcome.map_err(view_error),
-    }
-}
-
-fn parse_number<'py>(py: Python<'py>, text: &str) -> PyResult<Bound<'py, PyAny>> {
-    if let Ok(whole) = text.parse::<i64>() {
-        return Ok(whole.into_pyobject(py)?.into_any());
-    }
-    match text.parse::<f64>() {
-        Ok(float) => Ok(PyFloat::new(py, float).into_any()),
-        Err(_) => Err(PyValueError::new_err(format!("{text:?} is not a number"))),
-    }
+    Decoder::default().decode(py, text, &mut Cursor::new(text))
 }

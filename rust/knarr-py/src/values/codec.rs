@@ -88,21 +88,34 @@ pub fn to_python_as<'py>(
 
 /// Python objects as a value. Raises TypeError for objects that JSON cannot represent, CodecError for integers with
 /// more than 64 bits, floats that are not finite, strings with lone surrogates, and too deep nesting (including
-/// cycles).
+/// cycles). The message begins with the path of the field.
 pub fn from_python(object: &Bound<'_, PyAny>) -> PyResult<Value> {
-    from_python_at_depth(object, 0)
+    let mut path = Vec::new();
+    from_python_at_depth(object, 0, &mut path).map_err(|error| {
+        if path.is_empty() || path.len() > json::DEPTH_MAX {
+            return error;
+        }
+        let py = object.py();
+        let path: String = path.into_iter().rev().collect();
+        let message = format!("{}: {}", path.strip_prefix('.').unwrap_or(&path), error.value(py));
+        PyErr::from_type(error.get_type(py), message)
+    })
 }
 
 fn to_text<'a>(s: &'a Bound<'_, PyString>) -> PyResult<std::borrow::Cow<'a, str>> {
     s.to_cow().map_err(|_| CodecError::new_err("a string with lone surrogates cannot be converted to JSON"))
 }
 
-fn from_python_at_depth(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
+/// After an error, `path` has the steps to its field, the innermost first.
+fn from_python_at_depth(object: &Bound<'_, PyAny>, depth: usize, path: &mut Vec<String>) -> PyResult<Value> {
     if depth > json::DEPTH_MAX {
         return Err(codec_error(Error::TooDeep));
     }
-    let items = |iter: &mut dyn Iterator<Item = Bound<'_, PyAny>>| {
-        Ok(Value::List(iter.map(|i| from_python_at_depth(&i, depth + 1)).collect::<PyResult<_>>()?))
+    let items = |iter: &mut dyn Iterator<Item = Bound<'_, PyAny>>, path: &mut Vec<String>| {
+        let values = iter.enumerate().map(|(index, item)| {
+            from_python_at_depth(&item, depth + 1, path).inspect_err(|_| path.push(format!("[{index}]")))
+        });
+        Ok(Value::List(values.collect::<PyResult<_>>()?))
     };
     if let Ok(s) = object.cast::<PyString>() {
         return Ok(Value::from(&*to_text(s)?));
@@ -113,12 +126,14 @@ fn from_python_at_depth(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Val
             let Ok(key) = k.cast::<PyString>() else {
                 return Err(PyTypeError::new_err(format!("keys are strings, not {}", k.get_type().name()?)));
             };
-            map.insert(&*to_text(key)?, from_python_at_depth(&v, depth + 1)?);
+            let key = to_text(key)?;
+            let value = from_python_at_depth(&v, depth + 1, path).inspect_err(|_| path.push(format!(".{key}")))?;
+            map.insert(&*key, value);
         }
         return Ok(Value::Map(map));
     }
     if let Ok(list) = object.cast::<PyList>() {
-        return items(&mut list.iter());
+        return items(&mut list.iter(), path);
     }
     if let Ok(b) = object.cast::<PyBool>() {
         return Ok(Value::Bool(b.is_true()));
@@ -139,7 +154,7 @@ fn from_python_at_depth(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Val
         };
     }
     if let Ok(tuple) = object.cast::<PyTuple>() {
-        return items(&mut tuple.iter());
+        return items(&mut tuple.iter(), path);
     }
     if let Ok(quantity) = object.cast::<PyQuantity>() {
         return Ok(Value::from(quantity.get().0.canonical()));

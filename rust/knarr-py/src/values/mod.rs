@@ -2,5 +2,6 @@
 
 pub(crate) mod codec;
 pub(crate) mod cron;
+pub(crate) mod decoder;
 pub(crate) mod formats;
 pub(crate) mod pod;
