@@ -15,12 +15,12 @@ import json
 import os
 import shutil
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, cast
 
 from knarr.kits.text.timestamps import format_nanoseconds, parse_nanoseconds, parse_time
 
@@ -189,7 +189,10 @@ class Readers:
 async def read(
     path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]], readers: Readers | None = None
 ) -> AsyncIterator[bytes]:
-    """Stream a log. `running` tells whether its container may still write. Raises FileNotFoundError."""
+    """Stream a log. `running` tells whether its container may still write. Raises FileNotFoundError.
+
+    Unlike kubelet, it reads rotated files too if `since` reaches back into them, so that a client can resume there.
+    """
     lines = _LineFilter(options)
     readers = readers or Readers()
     file: BinaryIO = path.open("rb")
@@ -197,10 +200,19 @@ async def read(
     try:
         # without follow, the response is the log at the time of the request; later lines are not included
         initial_size = os.fstat(file.fileno()).st_size
+        known = _rotated_before(path, file)
+        unread = known if options.since and options.tail is None else []
         if options.tail is not None:
             file.seek(await readers.disk.run(partial(tail_offset, file, options.tail, initial_size)))
         idle = 0
         while True:
+            if unread:
+                async with aclosing(_read_rotated(unread, options.since, lines, readers.disk)) as chunks:
+                    async for each in chunks:
+                        yield each
+                unread = []
+            if lines.full:
+                return
             # Check this before reading, so that everything written before the container ended is still read.
             alive = await running() if options.follow and idle % 10 == 0 else options.follow
             left = (os.fstat(file.fileno()).st_size if options.follow else initial_size) - file.tell()
@@ -209,29 +221,67 @@ async def read(
                 idle = 0
                 if chunk:
                     yield chunk
-                if lines.full:
-                    return
+                continue
+            idle += 1
+            if options.follow and _is_rotated(path, file):
+                await asyncio.sleep(FOLLOW_SECONDS)  # The runtime may still be writing to the old file.
+                if os.fstat(file.fileno()).st_size <= file.tell() and (current := _open_if_present(path)):
+                    file.close()
+                    file = current
+                    lines.rest = b""
+                    rotated = _rotated_before(path, file)
+                    # The first of the new ones has just been read. A slow reader has others to catch up on.
+                    unread = [each for each in rotated if each not in known][1:]
+                    known = rotated
+                idle = 0
                 continue
             if not alive:
                 return
-            idle += 1
-            replaced = _open_if_rotated(path, file)
-            if replaced is not None:
-                file.close()
-                file = replaced
-                lines.rest = b""
-                continue
             await asyncio.sleep(max(FOLLOW_SECONDS, readers.count / CHECKS_PER_SECOND_MAX))
     finally:
         readers.count -= 1
         file.close()
 
 
-def _open_if_rotated(path: Path, file: BinaryIO) -> BinaryIO | None:
-    """Open the new log if `file` has been rotated; otherwise return None."""
+async def _read_rotated(
+    paths: list[Path], since: str, lines: _LineFilter, disk: DiskQueue
+) -> AsyncGenerator[bytes, None]:
+    for path in paths:
+        file = _open_if_present(path) or _open_if_present(path.with_name(f"{path.name}.gz"))
+        if file is None:
+            continue
+        with file, gzip.GzipFile(fileobj=file) if file.name.endswith(".gz") else file as content:
+            if format_cri_time(os.fstat(file.fileno()).st_mtime + SETTLE_SECONDS) < since:
+                continue
+            read_block = partial(lines.read, cast("BinaryIO", content), BLOCK_BYTES)
+            while not lines.full and (chunk := await disk.run(read_block)) is not None:
+                if chunk:
+                    yield chunk
+        lines.rest = b""
+
+
+def _rotated_before(path: Path, file: BinaryIO) -> list[Path]:
+    """The rotated files that are older than `file`, the oldest first, under their names without `.gz`."""
+    found = set()
+    for each in path.parent.glob(f"{path.name}.*"):
+        with suppress(FileNotFoundError):  # It has just been compressed.
+            if each.stat().st_ino == os.fstat(file.fileno()).st_ino:
+                continue
+        if each.suffix != ".tmp":
+            found.add(each.with_name(each.name.removesuffix(".gz")))
+    return sorted(found)
+
+
+def _is_rotated(path: Path, file: BinaryIO) -> bool:
+    """Whether a new log has replaced `file`."""
     try:
-        if os.stat(path).st_ino == os.fstat(file.fileno()).st_ino:
-            return None
+        return os.stat(path).st_ino != os.fstat(file.fileno()).st_ino
+    except FileNotFoundError:
+        return False
+
+
+def _open_if_present(path: Path) -> BinaryIO | None:
+    try:
         return path.open("rb")
     except FileNotFoundError:
         return None

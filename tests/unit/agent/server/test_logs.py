@@ -103,6 +103,24 @@ async def test_follow_goes_on_over_a_rotation_until_the_container_ends(log: Path
     assert bytes(got) == b"four\nfive\n"
 
 
+async def test_since_also_reads_the_rotated_files(log: Path) -> None:
+    for second in range(4, 8):
+        rotate(log, 5, 0.0)
+        append(log, line(second, str(second)))
+    assert await collect(log, LogOptions(since="2026-01-01T00:00:05.000000000Z")) == b"5\n6\n7\n"
+    assert await collect(log, LogOptions()) == b"7\n"
+
+
+async def test_a_slow_follower_misses_no_rotated_file_even_if_the_container_has_ended(log: Path) -> None:
+    append(log, line(4, "4"))
+    chunks = read(log, LogOptions(follow=True, tail=1), ended)
+    assert await anext(chunks) == b"4\n"
+    for second in range(5, 8):
+        rotate(log, 5, 0.0)
+        append(log, line(second, str(second)))
+    assert b"".join([chunk async for chunk in chunks]) == b"5\n6\n7\n"
+
+
 def test_a_full_log_is_not_rotated_while_the_runtime_may_write_to_the_previous_one(log: Path) -> None:
     size = log.stat().st_size
     assert needs_rotation(log, size, 0.0) and not needs_rotation(log, size + 1, 0.0)
