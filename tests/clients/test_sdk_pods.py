@@ -59,6 +59,30 @@ def test_a_command_is_run_fed_and_talked_with(client: SyncClient) -> None:
         client.exec("talk", "true", "nope")
 
 
+def test_a_command_has_a_timeout_and_can_return_bytes(client: SyncClient) -> None:
+    data = bytes(range(256))
+    assert client.exec("talk", ["cat"], stdin=data, text=False, timeout=600) == (0, data, b"")
+    for command, unread in (("sleep 600", data * 200_000), ("while echo busy; do sleep 0.01; done", None)):
+        with pytest.raises(TimeoutError, match="has not ended within its timeout"):
+            client.exec("talk", command, stdin=unread, timeout=1)
+
+
+def test_a_new_pod_is_followed_in_its_default_container(client: SyncClient) -> None:
+    script = "echo $0 > /tmp/name; echo $0; until [ -e /tmp/stop ]; do sleep 0.1; done; printf end"
+    containers = [
+        {"name": name, "image": "knarr.dev/busybox:1", "command": ["sh", "-c", script, name]} for name in "ab"
+    ]
+    metadata = {"name": "two", "annotations": {"kubectl.kubernetes.io/default-container": "b"}}
+    spec = {"terminationGracePeriodSeconds": 0, "restartPolicy": "Never", "containers": containers}
+    pod = client.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+    lines = client.logs(pod, follow=True)
+    assert next(lines) == "b" and list(client.iter_logs(pod)) == ["b"]
+    assert client.exec(pod, ["cat", "/tmp/name"]).stdout == "b\n"
+    client.exec(pod, ["touch", "/tmp/stop"])
+    assert list(lines) == ["end"]
+    client.delete(pod)
+
+
 def test_what_runs_already_is_talked_with(client: SyncClient) -> None:
     """By `attach`, one after the other: what the container says is heard, and it goes on when they have left."""
     loop = "while read -r line; do echo heard $line; echo $line >&2; done"

@@ -9,10 +9,12 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound, TooManyRequests
 from knarr.client.http import PATCH_TYPES, HttpClient
+from knarr.client.outages import retry_read
 from knarr.client.protocol import Object
 from knarr.client.resources import DAEMON_SETS, NODES, PODS
 from knarr.kits.objects import find_controller, has_ended
@@ -156,7 +158,7 @@ async def _evict_pods(
                     attempts.append((polls + _RETRY_POLLS, pod))
             else:
                 leaving += [] if options.dry_run else [pod]
-        leaving = await _remaining_pods(http, leaving, options, say, "evicted")
+        leaving = await _remaining_pods(http, leaving, options, say, "evicted", end)
         if leaving and time.monotonic() >= end:
             for pod in leaving:
                 which = f'pod "{pod["metadata"]["name"]}" in namespace "{pod["metadata"]["namespace"]}"'
@@ -178,7 +180,7 @@ async def _delete_pods(http: HttpClient, pods: list[Object], options: DrainOptio
         except ApiError as error:
             yield error.message
             return
-    while not options.dry_run and (pods := await _remaining_pods(http, pods, options, say, "deleted")):
+    while not options.dry_run and (pods := await _remaining_pods(http, pods, options, say, "deleted", end)):
         if time.monotonic() >= end:
             yield "context deadline exceeded"
             return
@@ -186,14 +188,14 @@ async def _delete_pods(http: HttpClient, pods: list[Object], options: DrainOptio
 
 
 async def _remaining_pods(
-    http: HttpClient, pods: list[Object], options: DrainOptions, say: Print, operation: str
+    http: HttpClient, pods: list[Object], options: DrainOptions, say: Print, operation: str, end: float
 ) -> list[Object]:
     """The pods that still exist. The others are reported with `operation`, such as "evicted"."""
     remaining = []
     for pod in pods:
         meta = pod["metadata"]
         try:
-            current = await http.get(PODS, meta["name"], meta["namespace"])
+            current = await retry_read(http.wire, partial(http.get, PODS, meta["name"], meta["namespace"]), end)
         except NotFound:
             current = None
         if current is None or current["metadata"]["uid"] != meta["uid"]:

@@ -11,17 +11,18 @@ from __future__ import annotations
 import copy
 import os
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing
 from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 from weakref import WeakSet
 
-from knarr._core import Transport
+from knarr._core import Page, Transport
 from knarr.client.command_headers import command_options
 from knarr.client.errors import ApiError, ConnectionFailed, InputError, error_from_response, error_from_status
 from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.client.outages import retry_read
 from knarr.client.protocol import Object, Params, PatchBody, PatchType, Preconditions, Resource, WatchEvent
 from knarr.client.wire import Blocking, Wire
 
@@ -112,6 +113,7 @@ class HttpClient:
             wire = AsyncioWire()
         self.wire = wire
         self.timeout_seconds = _READ_TIMEOUT  # for one response of `call` and `request`
+        self._retries_reads = False
         self._manager_params = {"fieldManager": field_manager} if field_manager else None
 
     @cached_property
@@ -137,6 +139,16 @@ class HttpClient:
         other.wire = Blocking()
         return other
 
+    def _patient(self) -> HttpClient:
+        """A client with the same connections whose reads outlast an outage, for calls that wait."""
+        other = copy.copy(self)
+        other._retries_reads = True
+        return other
+
+    def _send(self, method: str, path: str, body: object, **options: Any) -> Awaitable[Any]:
+        send = partial(self.wire.do, self.transport.request, method, path, body, **options, **command_options(method))
+        return retry_read(self.wire, send) if self._retries_reads and method == "GET" else send()
+
     def set_token(self, token: str) -> None:
         """Use another bearer token from the next request on."""
         self.transport.set_token(token)
@@ -157,6 +169,12 @@ class HttpClient:
         query = _merge_params(params, labelSelector=label_selector, fieldSelector=field_selector)
         return await self.call("GET", resource.path(namespace), query)
 
+    async def _list_page(self, resource: Resource, namespace: str, params: Params) -> Page:
+        """Like `list`, but each object is decoded only when it is taken."""
+        path = _with_query(resource.path(namespace), params)
+        page: Page = await self._send("GET", path, None, timeout=self.timeout_seconds, form="page")
+        return page
+
     async def watch(
         self,
         resource: Resource,
@@ -168,6 +186,7 @@ class HttpClient:
         timeout_seconds: float | None = None,
         bookmarks: bool = True,
         params: Params | None = None,
+        on_open: Callable[[], object] = lambda: None,
     ) -> AsyncIterator[WatchEvent]:
         query = _merge_params(
             params,
@@ -182,6 +201,7 @@ class HttpClient:
         end = time.monotonic() + timeout_seconds if timeout_seconds else None
         events = await do(self.transport.stream, _with_query(resource.path(namespace), query), lines=True)
         with closing(events):
+            on_open()
             while (
                 batch := await do(events.next, None if end is None else max(0.0, end - time.monotonic()))
             ) is not None:
@@ -281,15 +301,13 @@ class HttpClient:
         accept: str = "application/json",
         timeout_seconds: float | None = None,
     ) -> bytes:
-        response: bytes = await self.wire.do(
-            self.transport.request,
+        response: bytes = await self._send(
             method,
             _with_query(path, params),
             body,
             content_type=content_type,
             accept=accept,
             timeout=timeout_seconds or self.timeout_seconds,
-            **command_options(method),
         )
         return response
 
@@ -317,15 +335,13 @@ class HttpClient:
         content_type: str = "application/json",
     ) -> Object:
         """Send one request, with JSON in both directions."""
-        response: Object = await self.wire.do(
-            self.transport.request,
+        response: Object = await self._send(
             method,
             _with_query(path, params) if params else path,
             body,
             content_type=content_type,
             timeout=self.timeout_seconds,
             form="object",
-            **command_options(method),
         )
         return response
 

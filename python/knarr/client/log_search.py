@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -117,7 +117,9 @@ def pod_or_workload(resource: Resource, name: str) -> tuple[str, str]:
     return "", f"{resource.kind}/{name}"
 
 
-async def search(http: HttpClient, query: LogQuery) -> AsyncGenerator[list[bytes] | LogNotice, None]:
+async def search(
+    http: HttpClient, query: LogQuery, on_open: Callable[[], object] = lambda: None
+) -> AsyncGenerator[list[bytes] | LogNotice, None]:
     """Yields lists of encoded lines, and notices. Raises InputError, ApiError, and PartialResult at the end."""
     try:
         path = f"{SEARCH_PATH}?{urlencode(query.params(), quote_via=quote)}"
@@ -130,7 +132,7 @@ async def search(http: HttpClient, query: LogQuery) -> AsyncGenerator[list[bytes
     pieces: list[bytes] = []
     started = False
     try:
-        async for chunk in http.stream(path, accept="*/*"):
+        async for chunk in http.stream(path, accept="*/*", on_open=on_open):
             started = True
             pieces.append(chunk)
             if b"\n" not in chunk:

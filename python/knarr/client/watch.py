@@ -5,14 +5,12 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import AsyncGenerator
-from typing import Final
+from functools import partial
 
-from knarr.client.errors import ConnectionFailed, Expired, NotFound
+from knarr.client.errors import ApiError, ConnectionFailed, Expired, NotFound
 from knarr.client.http import HttpClient
+from knarr.client.outages import Outage, is_outage, retry_read
 from knarr.client.protocol import Object, Resource, WatchEvent
-
-_RECONNECT_SECONDS_MAX: Final = 30.0
-_RETRY_SECONDS: Final = 0.5
 
 
 async def watch_changes(
@@ -26,8 +24,8 @@ async def watch_changes(
     deadline: float = math.inf,
 ) -> AsyncGenerator[WatchEvent, None]:
     """Every change after a revision ("": the existing objects first), until the deadline on the monotonic clock. A
-    broken watch is resumed for half a minute. Raises ApiError; Expired if the server no longer has the changes."""
-    failing_since: float | None = None
+    watch is resumed after an outage. Raises ApiError; Expired if the server no longer has the changes."""
+    outage = Outage(http.wire, deadline)
     while (left := deadline - time.monotonic()) > 0:
         try:
             async for event in http.watch(
@@ -37,19 +35,22 @@ async def watch_changes(
                 label_selector=labels,
                 field_selector=fields,
                 timeout_seconds=None if math.isinf(left) else left,
+                on_open=outage.note_open,
             ):
-                failing_since = None
+                outage.note_progress()
                 revision = event.object["metadata"]["resourceVersion"]
                 if event.type != "BOOKMARK":
                     yield event
-        except ConnectionFailed:
-            failing_since = failing_since or time.monotonic()
-            if time.monotonic() - failing_since > _RECONNECT_SECONDS_MAX:
-                raise
-            await http.wire.sleep(_RETRY_SECONDS)
         except Expired as error:
             message = f"changes of {resource.plural} since {revision} are no longer available"
             raise Expired(error.code, error.reason, message, error.details) from None
+        except ApiError as error:
+            if not is_outage(error):
+                raise
+            if time.monotonic() < deadline:
+                await outage.pause(error)
+            if time.monotonic() >= deadline and not isinstance(error, ConnectionFailed):
+                raise  # The server's message says more than a timeout would.
 
 
 async def watch_object(
@@ -59,7 +60,7 @@ async def watch_object(
     deadline, fields = time.monotonic() + seconds, f"metadata.name={name}"
     current: Object | None
     try:
-        current = await http.get(resource, name, namespace)
+        current = await retry_read(http.wire, partial(http.get, resource, name, namespace), deadline)
         revision = current["metadata"]["resourceVersion"]
     except NotFound:
         current, revision = None, ""
@@ -71,7 +72,9 @@ async def watch_object(
                 yield current
             return
         except Expired:  # the object is older than the server's history, but the revision of a list is recent
-            listed = await http.list(resource, namespace, field_selector=fields)
+            listed = await retry_read(
+                http.wire, partial(http.list, resource, namespace, field_selector=fields), deadline
+            )
         revision, before = listed["metadata"]["resourceVersion"], current
         current = next(iter(listed.get("items") or ()), None)
         if current is not None:

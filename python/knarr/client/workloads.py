@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
-from knarr.client.errors import InputError
+from knarr.client.errors import Expired, InputError
 from knarr.client.http import HttpClient
+from knarr.client.outages import RETRY_SECONDS, retry_read
 from knarr.client.protocol import Object
 from knarr.client.resources import PODS
 from knarr.client.watch import watch_changes
@@ -93,14 +96,20 @@ async def selected_pods(
     http: HttpClient, namespace: str, selector: str, order: PodSortKey, seconds: float
 ) -> list[Object]:
     """The pods that a selector matches, the best one first. Waits until there is one; empty if the time runs out."""
-    listed = await http.list(PODS, namespace, label_selector=selector)
-    if listed["items"]:
-        return sorted(listed["items"], key=order)
-    revision, deadline = listed["metadata"]["resourceVersion"], time.monotonic() + seconds
-    async for event in watch_changes(http, PODS, namespace, revision, labels=selector, deadline=deadline):
-        if event.type != "DELETED":
-            return [event.object]
-    return []
+    deadline = time.monotonic() + seconds
+    while True:
+        listed = await retry_read(http.wire, partial(http.list, PODS, namespace, label_selector=selector), deadline)
+        if listed["items"]:
+            return sorted(listed["items"], key=order)
+        revision = listed["metadata"]["resourceVersion"]
+        with suppress(Expired):  # A restarted server may lack the changes since the list.
+            async for event in watch_changes(http, PODS, namespace, revision, labels=selector, deadline=deadline):
+                if event.type != "DELETED":
+                    return [event.object]
+            return []
+        if time.monotonic() >= deadline:
+            return []
+        await http.wire.sleep(RETRY_SECONDS)
 
 
 def selector_of(item: Object) -> str:

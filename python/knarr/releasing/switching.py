@@ -5,10 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
-from knarr.client.errors import ApiError, ConnectionFailed, Forbidden
+from knarr.client.errors import ApiError, Forbidden
 from knarr.client.http import HttpClient
+from knarr.client.outages import OUTAGE_SECONDS_MAX, is_outage
 from knarr.client.resources import PODS
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
@@ -23,10 +25,10 @@ from knarr.releasing.symptoms import RESTARTS_MAX, symptoms
 from knarr.releasing.writes import deletes_itself, runs_now
 from knarr.undo.stuck_pods import delete_stuck_pods
 
+T = TypeVar("T")
+
 POLL_SECONDS: Final = 0.2
 OTHER_ANSWER: Final = "if it is meant to answer differently now, use --accept entrance"
-#: How long the server may be away, as when its master restarts.
-_OUTAGE_SECONDS: Final = 30.0
 #: If no container of a new pod has started for this long, `why` decides whether that is a fault or only slow.
 _STALL_SECONDS: Final = 15.0
 #: A restart on change begins about seven seconds after the change, and never on Kubernetes.
@@ -108,7 +110,7 @@ class Switching:
         end = time.monotonic() + _RESTART_SECONDS
         for workload in workloads:
             ref = ref_of(workload)
-            while time.monotonic() < end and (rollout := read_rollout(self._http, ref)):
+            while time.monotonic() < end and (rollout := self.retry_read(partial(read_rollout, self._http, ref))):
                 if rollout.workload["spec"]["template"] != workload["spec"]["template"]:
                     self.follow(ref)
                     break
@@ -150,13 +152,28 @@ class Switching:
             for ref in sorted(refs):
                 self._judge(ref)
         except ApiError as error:
-            self._outage_since = self._outage_since or time.monotonic()
-            is_outage = isinstance(error, ConnectionFailed) or error.code >= 500 or error.code == 429
-            if not is_outage or time.monotonic() - self._outage_since >= _OUTAGE_SECONDS:
-                raise
+            self._tolerate(error)
             return False
         self._outage_since = None
         return True
+
+    def retry_read(self, read: Callable[[], T]) -> T:
+        """Repeat a step that writes nothing while the server is away."""
+        while True:
+            try:
+                result = read()
+            except ApiError as error:
+                self._tolerate(error)
+                self.sleep(POLL_SECONDS)
+            else:
+                self._outage_since = None
+                return result
+
+    def _tolerate(self, error: ApiError) -> None:
+        """Raise the error, unless it is part of an outage that may still end."""
+        self._outage_since = self._outage_since or time.monotonic()
+        if not is_outage(error) or time.monotonic() - self._outage_since >= OUTAGE_SECONDS_MAX:
+            raise error
 
     def _judge(self, ref: ObjectRef) -> None:
         rollout = read_rollout(self._http, ref) or self._ended_job(ref)

@@ -131,7 +131,7 @@ def _run(http: HttpClient, wanted: Object, stop: Event) -> dict[str, Object]:
     end = time.monotonic() + _TRIAL_SECONDS
     try:
         while True:
-            pod = finish(http.get(PODS, name, namespace))
+            pod = finish(http._patient().get(PODS, name, namespace))
             statuses = container_statuses(pod)
             ends = {each["name"]: ended for each in statuses if (ended := at(each, "state", "terminated"))}
             is_stuck = any(at(each, "state", "waiting", "message") for each in statuses)

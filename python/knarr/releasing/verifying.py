@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from knarr.client.http import HttpClient
@@ -48,7 +49,8 @@ class Verifying:
         if self._options.accepts_other_answers:
             return
         changed = [each.after for each in writes if each.after and is_changed(each)]
-        if problems := self._probes.try_ahead(changed, Clock(sleep=self._switching.sleep)):
+        clock = Clock(sleep=self._switching.sleep)
+        if problems := self._switching.retry_read(lambda: self._probes.try_ahead(changed, clock)):
             lines = ["the pods that the new routes lead to answer worse:", *(each.text for each in problems)]
             raise Fault("\n  ".join(lines), problems[0].item, OTHER_ANSWER)
 
@@ -59,12 +61,15 @@ class Verifying:
             switching.sleep(seconds)
             switching.look(switching.followed)
 
-        self._last = result = self._probes.verify(
-            Clock(sleep=sleep),
-            is_strict=self._change.is_strict,
-            seconds_max=switching.seconds_left,
-            say=self._options.say,
-        )
+        def verify() -> Verification:
+            return self._probes.verify(
+                Clock(sleep=sleep),
+                is_strict=self._change.is_strict,
+                seconds_max=switching.seconds_left,
+                say=self._options.say,
+            )
+
+        self._last = result = switching.retry_read(verify)
         if result.failures and self.stale_addresses.repair(result.worse, only_gateways=True):
             self.try_entrances()
         elif result.failures and not self._options.accepts_other_answers:
@@ -89,7 +94,7 @@ class Verifying:
         while True:
             now = time.monotonic()
             switching.look(switching.followed)  # It also sees a crash just before `begin`.
-            problem = crashes.look()
+            problem = switching.retry_read(crashes.look)
             if problem and not (retries and ref_of(problem.item) in switching.newcomers):
                 raise Fault(problem.text, problem.item, problem.hint)
             if problem or not switching.are_done(awaited):
@@ -101,12 +106,13 @@ class Verifying:
                     end = time.monotonic() + seconds
                 has_paused = has_paused or not problem
                 continue
-            if now >= end and may_extend and (more := crashes.seconds_until_kill(switching.followed)):
+            until_kill = partial(crashes.seconds_until_kill, switching.followed)
+            if now >= end and may_extend and (more := switching.retry_read(until_kill)):
                 may_extend = False
                 more = min(more, _EXTENSION_SECONDS_MAX)
                 self._options.say(f"a liveness probe has failed, so watching for {more:g} s more")
                 end = now + more
-            if now >= end and self.stale_addresses.may_be_hidden:
+            if now >= end and switching.retry_read(lambda: self.stale_addresses.may_be_hidden):
                 end = now + _POLL_SECONDS
             if now >= min(entrances_at, end):
                 self.try_entrances()
@@ -117,7 +123,7 @@ class Verifying:
 
     def _begin(self, workloads: Sequence[Object]) -> CrashWatch:
         crashes = CrashWatch(self._http, workloads, [ref_of(x) for x in workloads if self._probes.trials_before(x)])
-        crashes.begin()
+        self._switching.retry_read(crashes.begin)
         return crashes
 
     def check_still_in_place(self, writes: Sequence[Write]) -> None:
@@ -125,7 +131,7 @@ class Verifying:
         for write in filter(has_new_template, writes):
             assert write.before is not None
             assert write.after is not None
-            live = finish(self._http.get(write.resource, write.name, write.namespace))
+            live = finish(self._http._patient().get(write.resource, write.name, write.namespace))
             if pod_spec_of(live) == pod_spec_of(write.before) != pod_spec_of(write.after):
                 raise Fault(f"something else has changed {self._change.title(ref_of_write(write))} back", live)
 

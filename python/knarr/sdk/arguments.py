@@ -172,7 +172,7 @@ _MOMENT: Final = must_be(
 )
 _CHECKS: Final[dict[str, Check]] = {
     **dict.fromkeys(("all", "connect", "follow", "force", "missing_ok", "partial"), _FLAG),
-    **dict.fromkeys(("previous", "secrets", "system", "timestamps", "tty"), _FLAG),
+    **dict.fromkeys(("previous", "secrets", "system", "text", "timestamps", "tty"), _FLAG),
     **dict.fromkeys(("component", "context", "field_manager", "grep", "name"), _text()),
     **dict.fromkeys(("limit", "page", "tail"), _DIGITS),
     **dict.fromkeys(("node", "pod", "target"), reference),

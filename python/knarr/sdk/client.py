@@ -15,14 +15,15 @@ from __future__ import annotations
 import math
 import os
 import time
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NamedTuple, Unpack, overload
 
-from knarr.client.errors import ApiError, Expired, NotFound
+from knarr.client.errors import ApiError, ConnectionFailed, Expired, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, Connection, connect
 from knarr.client.moments import Moment
-from knarr.client.pages import Query, continue_token, follow_tokens_async
+from knarr.client.pages import Query, follow_tokens_async
+from knarr.client.protocol import Resource
 from knarr.client.resources import PODS
 from knarr.client.rollouts import RolloutFailed
 from knarr.client.watch import watch_changes, watch_object
@@ -46,7 +47,6 @@ from knarr.sdk.signatures import (
     Index,
     InformerOptions,
     Item,
-    Items,
     K,
     ListOptions,
     Untyped,
@@ -174,30 +174,38 @@ class Client(Planning, Containers, HistoryReading, Undoing, LogSearch):
     ) -> Listing[Any]:
         """`await` returns the complete list; `async for` keeps only one page in memory. at: as for `get`."""
 
-        async def pages() -> AsyncGenerator[Items, None]:
+        async def pages() -> AsyncGenerator[Iterable[Any], None]:
             async for items, _ in self._pages(kind, namespace, labels, fields, page, at):
                 yield items
 
         return Listing(pages)
 
     async def _pages(
-        self, kind: Any, namespace: str | None, labels: Selector, fields: Selector, page: int, at: Moment | None = None
-    ) -> AsyncGenerator[tuple[Items, str], None]:
-        """Yield each page's objects, with the resourceVersion of the list."""
+        self,
+        kind: Any,
+        namespace: str | None,
+        labels: Selector,
+        fields: Selector,
+        page: int,
+        at: Moment | None = None,
+        *,
+        patient: bool = False,
+    ) -> AsyncGenerator[tuple[Iterable[Any], str], None]:
+        """Yield each page's objects, with the resourceVersion of the list. patient: outlast an outage."""
         resource = (await self._kinds.find(kind)).resource
         scope = self._kinds.search_namespace(resource, namespace)
-        labels, fields = label_selector(labels), field_selector(fields)
+        first = {
+            "limit": str(page or 0),
+            "labelSelector": label_selector(labels),
+            "fieldSelector": field_selector(fields),
+        }
 
-        async def read(params: Query) -> tuple[tuple[Items, str], str]:
+        async def read(params: Query) -> tuple[tuple[Iterable[Any], str], str]:
             async with self._reading(at, scope) as http:  # The past has only one page.
-                response = await http.list(resource, scope, label_selector=labels, field_selector=fields, params=params)
-            items = response.get("items") or []
-            for item in items:  # a list states the type of its items only once
-                item.setdefault("apiVersion", resource.api_version)
-                item.setdefault("kind", resource.kind)
-            return (items, response["metadata"].get("resourceVersion") or ""), continue_token(response)
+                found = await (http._patient() if patient else http)._list_page(resource, scope, params)
+            return (_with_kind(found, resource), found.resource_version), found.continue_token
 
-        async for each in follow_tokens_async(read, {"limit": str(page or 0)}):
+        async for each in follow_tokens_async(read, first):
             yield each
 
     @overload
@@ -227,7 +235,7 @@ class Client(Planning, Containers, HistoryReading, Undoing, LogSearch):
         scope = self._kinds.search_namespace(resource, namespace)
         revision = str(since)
         if not since:
-            async for items, listed in self._pages(kind, namespace, labels, fields, PAGE):
+            async for items, listed in self._pages(kind, namespace, labels, fields, PAGE, patient=True):
                 revision = listed
                 for item in items:
                     yield Event("ADDED", item)
@@ -338,6 +346,18 @@ class Client(Planning, Containers, HistoryReading, Undoing, LogSearch):
             return await diagnose_all(self._http, self._kinds.search_namespace(PODS, namespace), connect=connect)
         found = await self._kinds.target(target, name, namespace)
         return await diagnose(self._http, found.resource, found.name, found.namespace, connect=connect)
+
+
+def _with_kind(items: Iterable[Any], resource: Resource) -> Iterator[Any]:
+    """A list states the type of its items only once."""
+    api_version = resource.api_version
+    try:
+        for item in items:
+            item.setdefault("apiVersion", api_version)
+            item.setdefault("kind", resource.kind)
+            yield item
+    except ValueError as error:
+        raise ConnectionFailed(f"the server's response: {error}") from None
 
 
 __all__ = ["ApiError", "Client", "ConfigError", "Event", "InputError", "JobFailed", "RolloutFailed", "WaitTimeout"]

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import copy
+import math
 import os
+import time
 from collections.abc import AsyncGenerator, Iterable
+from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal, Unpack, overload
 
 from knarr._arguments import is_text, wrong_shape
 from knarr.client import workloads
-from knarr.client.containers.remote import Session, open_session
+from knarr.client.containers.log_follower import LogFollower, LogRequest
+from knarr.client.containers.remote import Session, open_session, timing_out
+from knarr.client.errors import Forbidden
 from knarr.client.http import HttpClient
 from knarr.client.resources import PODS
-from knarr.sdk.arguments import SECONDS_AGO, checked
+from knarr.sdk.arguments import SECONDS_AGO, checked, must_be
 from knarr.sdk.kinds import Kinds, Target
 from knarr.sdk.objects import InputError
+from knarr.sdk.signatures import ExecOptions
 from knarr.sdk.streams import Command, Logs
 from knarr.sdk.wait import WaitTimeout
 
@@ -22,6 +29,10 @@ if TYPE_CHECKING:
     from knarr.sdk.forward import Forward
 
 _POD_SECONDS: Final = 60.0  # the wait for a workload's first pod
+_POSITIVE_SECONDS: Final = must_be(
+    "a number of seconds above 0, or None",
+    lambda value: isinstance(value, int | float) and not isinstance(value, bool) and value > 0,
+)
 
 
 class Containers:
@@ -31,17 +42,23 @@ class Containers:
     _kinds: Kinds
 
     async def _resolve_pod(
-        self, target: Any, namespace: str | None, order: workloads.PodSortKey = workloads.exec_sort_key
+        self,
+        target: Any,
+        namespace: str | None,
+        order: workloads.PodSortKey = workloads.exec_sort_key,
+        http: HttpClient | None = None,
+        seconds: float = _POD_SECONDS,
     ) -> tuple[Target, Any, Any]:
         """Resolve a target to a pod. For a workload or Service, also returns that object and the chosen pod."""
+        http = http or self._http
         found = await self._kinds.target(target, "", namespace, "pod")
         if found.resource == PODS:
             return found, None, None
-        owner = await self._http.get(found.resource, found.name, found.namespace)
+        owner = await http.get(found.resource, found.name, found.namespace)
         labels = workloads.selector_of(owner)
-        pods = await workloads.selected_pods(self._http, found.namespace, labels, order, _POD_SECONDS)
+        pods = await workloads.selected_pods(self._http, found.namespace, labels, order, seconds)
         if not pods:
-            raise WaitTimeout(f"{found}: no pod within {_POD_SECONDS:g} s", owner)
+            raise WaitTimeout(f"{found}: no pod within {seconds:g} s", owner)
         return Target(PODS, found.namespace, pods[0]["metadata"]["name"]), owner, pods[0]
 
     @checked(since=SECONDS_AGO)
@@ -58,28 +75,64 @@ class Containers:
         timestamps: bool = False,
     ) -> Logs:
         """The output of a container: `await` returns the text, `async for` yields lines. `tail` limits it to the last
-        lines, and `since` to the last seconds. `previous` reads the log from before the last restart."""
-        given = {
-            "container": container,
-            "follow": "true" if follow else "",
-            "tailLines": "" if tail is None else str(tail),
-            "sinceSeconds": "" if since is None else str(max(1, int(since))),
-            "previous": "true" if previous else "",
-            "timestamps": "true" if timestamps else "",
-        }
+        lines, and `since` to the last seconds. `previous` reads the log from before the last restart.
+
+        follow: wait until the container has started, and go on until it exits. If the server or the node goes away,
+        the log continues without a lost or repeated line. A LogNotice warns if the node no longer serves some lines.
+        """
 
         async def chunks() -> AsyncGenerator[bytes, None]:
-            found, _, chosen = await self._resolve_pod(pod, namespace, workloads.logs_sort_key)
-            path = found.resource.path(found.namespace, found.name, "log")
-            params = {key: value for key, value in given.items() if value}
-            if chosen is not None:
-                params.setdefault("container", workloads.default_container(chosen, None))
-            async for chunk in self._http.stream(path, params=params, accept="*/*"):
+            http = self._http._patient() if follow else self._http
+            found, _, chosen = await self._resolve_pod(pod, namespace, workloads.logs_sort_key, http)
+            if chosen is None and (follow or not container):
+                chosen = await _read_pod(http, found)
+            name = _choose_container(container, chosen)
+            request = LogRequest(container=name, tail=tail, since=since, previous=previous, timestamps=timestamps)
+            if follow and chosen is not None:
+                async with aclosing(LogFollower(self._http, chosen, request).chunks()) as followed:
+                    async for chunk in followed:
+                        yield chunk
+                return
+            path = PODS.path(found.namespace, found.name, "log")
+            async for chunk in self._http.stream(path, params=request.params(follow=follow), accept="*/*"):
                 yield chunk
 
         return Logs(chunks)
 
-    @checked()
+    @overload
+    def exec(
+        self,
+        pod: Any,
+        command: str | Iterable[str],
+        container: str = "",
+        *,
+        stdin: str | bytes | bool | None = None,
+        text: Literal[True] = True,
+        **options: Unpack[ExecOptions],
+    ) -> Command[str]: ...
+    @overload
+    def exec(
+        self,
+        pod: Any,
+        command: str | Iterable[str],
+        container: str = "",
+        *,
+        stdin: str | bytes | bool | None = None,
+        text: Literal[False],
+        **options: Unpack[ExecOptions],
+    ) -> Command[bytes]: ...
+    @overload
+    def exec(
+        self,
+        pod: Any,
+        command: str | Iterable[str],
+        container: str = "",
+        *,
+        stdin: str | bytes | bool | None = None,
+        text: bool,
+        **options: Unpack[ExecOptions],
+    ) -> Command[Any]: ...
+    @checked(timeout=_POSITIVE_SECONDS)
     def exec(
         self,
         pod: Any,
@@ -89,11 +142,14 @@ class Containers:
         namespace: str | None = None,
         stdin: str | bytes | bool | None = None,
         tty: bool = False,
-    ) -> Command:
+        timeout: float | None = None,
+        text: bool = True,
+    ) -> Command[Any]:
         """Run a command in a container. `await` returns (exit_code, stdout, stderr); `async with` opens an interactive
-        Session. A str runs in `sh -c`. stdin: the input, or True for a Session that writes."""
+        Session. A str runs in `sh -c`. stdin: the input, or True for a Session that writes. text=False returns the
+        output as bytes. timeout: raise TimeoutError after this many seconds; the command may still be running."""
         words = ["sh", "-c", command] if isinstance(command, str) else [_word(word) for word in command]
-        return self._command(pod, "exec", words, container, namespace, stdin, tty)
+        return self._command(pod, "exec", words, container, namespace, stdin, tty, timeout=timeout, text=text)
 
     @checked()
     def attach(
@@ -117,14 +173,19 @@ class Containers:
         namespace: str | None,
         stdin: str | bytes | bool | None,
         tty: bool,
-    ) -> Command:
+        *,
+        timeout: float | None = None,
+        text: bool = True,
+    ) -> Command[Any]:
         async def start_session() -> Session:
-            found, name = await self._pod_and_container(container, namespace, pod)
+            deadline = time.monotonic() + (timeout or math.inf)
+            with timing_out(deadline):
+                found, name = await self._pod_and_container(container, namespace, pod, timeout or math.inf)
             path = found.resource.path(found.namespace, found.name, subresource)
             interactive = stdin not in (None, False)
-            return await open_session(self._http, path, name, words, stdin=interactive, tty=tty)
+            return await open_session(self._http, path, name, words, stdin=interactive, tty=tty, deadline=deadline)
 
-        return Command(start_session, stdin if isinstance(stdin, str | bytes) else None)
+        return Command(start_session, stdin if isinstance(stdin, str | bytes) else None, text)
 
     @checked()
     def port_forward(self, pod: Any, port: int, *, namespace: str | None = None, local_port: int = 0) -> Forward:
@@ -151,13 +212,33 @@ class Containers:
         namespace: str | None = None,
     ) -> None:
         """Copy a file or folder between this machine and a container, which must have tar. One side is `pod:/path`."""
-        from knarr.sdk.copy import copy
+        from knarr.sdk.copy import copy as copy_files
 
-        await copy(self._http, partial(self._pod_and_container, container, namespace), source, to)
+        await copy_files(self._http, partial(self._pod_and_container, container, namespace), source, to)
 
-    async def _pod_and_container(self, container: str, namespace: str | None, pod: Any) -> tuple[Target, str]:
-        found, _, chosen = await self._resolve_pod(pod, namespace)
-        return found, container or (workloads.default_container(chosen, None) if chosen is not None else "")
+    async def _pod_and_container(
+        self, container: str, namespace: str | None, pod: Any, seconds: float = math.inf
+    ) -> tuple[Target, str]:
+        """seconds: the limit for each request, and for the wait for a workload's first pod."""
+        http = copy.copy(self._http)
+        http.timeout_seconds = min(http.timeout_seconds, seconds)
+        found, _, chosen = await self._resolve_pod(pod, namespace, http=http, seconds=min(seconds, _POD_SECONDS))
+        if chosen is None and not container:
+            chosen = await _read_pod(http, found)
+        return found, _choose_container(container, chosen)
+
+
+async def _read_pod(http: HttpClient, pod: Target) -> Any:
+    """None if that is forbidden. A role can allow a pod's logs or commands without the pod itself."""
+    try:
+        return await http.get(PODS, pod.name, pod.namespace)
+    except Forbidden:
+        return None
+
+
+def _choose_container(given: str, pod: Any) -> str:
+    """kubectl's choice. Without the pod it is "", which the server accepts if there is only one container."""
+    return given or ("" if pod is None else workloads.default_container(pod, None))
 
 
 def _word(word: object) -> str:

@@ -64,7 +64,8 @@ class Kinds:
             return found
         found = find_by_name(self._served, word)
         if found is None:  # its CRD may be newer than the list
-            self._served, _ = await discover(self._client)
+            # A client that has never reached its server fails at once: its address or certificate may be wrong.
+            self._served, _ = await discover(self._client._patient() if self._served else self._client)
             found = find_by_name(self._served, word)
         if found is None:
             raise InputError(f"the server has no kind {word!r}{self._suggestion(word)}")

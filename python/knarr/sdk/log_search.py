@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import time
 import warnings
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from contextlib import aclosing
+from dataclasses import replace
 from typing import Any
 
-from knarr.client.errors import InputError
+from knarr.client.errors import ApiError, InputError
 from knarr.client.http import HttpClient
 from knarr.client.log_search import LogLine, LogNotice, Moment, pod_or_workload, search, to_unix_nanoseconds
+from knarr.client.outages import Outage, is_outage
+from knarr.logs.cursor import STREAM_FIELDS, Cursor
 from knarr.logs.query import LogQuery
 from knarr.sdk.arguments import NODE_NAME, checked, optional_reference
 from knarr.sdk.kinds import ALL, Kinds
@@ -48,6 +52,7 @@ class LogSearch:
         grep: an RE2 expression.
         where: fields of JSON lines, as `level=error`, `level!=debug` or a mapping.
         since, until: "2h" (ago), seconds, a timedelta, an RFC 3339 time or a datetime.
+        follow: go on with new lines, also after the server was away.
         system: knarr's own logs.
         on_notice: called when lines are missing; the default is a warning.
         Raises PartialResult after the last line if a node did not respond.
@@ -76,13 +81,61 @@ class LogSearch:
             limit=limit,
             follow=follow,
         )
-        async with aclosing(search(self._http, query)) as items:
+        async with aclosing((_follow if follow else _search_once)(self._http, query)) as items:
             async for item in items:
                 if isinstance(item, LogNotice):
                     (on_notice or _warn)(item)
                 else:
-                    for record in item:
-                        yield LogLine.decode(record)
+                    yield item
+
+
+async def _search_once(
+    http: HttpClient, query: LogQuery, on_open: Callable[[], object] = lambda: None
+) -> AsyncGenerator[LogLine | LogNotice, None]:
+    async with aclosing(search(http, query, on_open)) as items:
+        async for item in items:
+            for each in [item] if isinstance(item, LogNotice) else map(LogLine.decode, item):
+                yield each
+
+
+async def _follow(http: HttpClient, query: LogQuery) -> AsyncGenerator[LogLine | LogNotice, None]:
+    """A search that continues after an outage."""
+    cursor = Cursor(query, time.time_ns())
+    outage = Outage(http.wire)
+    left = query.limit
+    has_opened = False
+
+    def note_open() -> None:
+        nonlocal has_opened
+        has_opened = True
+        outage.note_open()
+
+    while True:
+        # The server would count the repeated lines towards the limit.
+        resumed = replace(cursor.resume(), limit=None) if has_opened else query
+        try:
+            async with aclosing(_search_once(http, resumed, note_open)) as items:
+                async for item in items:
+                    if isinstance(item, LogNotice):
+                        yield item
+                    elif cursor.is_new(_place_of(item)):
+                        outage.note_progress()
+                        left = None if left is None else left - 1
+                        yield item
+                        if left == 0 and resumed.limit is None:
+                            return
+            return
+        except ApiError as error:
+            if not is_outage(error):
+                raise
+            if left == 0:
+                return
+            await outage.pause(error)
+
+
+def _place_of(line: LogLine) -> dict[str, object]:
+    """The fields of a line's record that a `Cursor` reads."""
+    return {"time": line.timestamp} | {name: getattr(line, name) for name in STREAM_FIELDS}
 
 
 def _where_conditions(where: str | Iterable[str] | Mapping[str, str | int | bool]) -> tuple[str, ...]:

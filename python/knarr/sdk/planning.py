@@ -49,7 +49,7 @@ class Planning(Writing):
 
     @checked(target=manifest)
     async def plan_delete(
-        self, target: Any, name: str = "", namespace: str | None = None, *, propagation: Propagation = ""
+        self, target: Any, name: str = "", namespace: str | None = None, *, propagation: Propagation = "Background"
     ) -> PlanReport:
         """What `delete` would do to addresses, data and pods. It changes nothing."""
         target = list(target) if isinstance(target, Iterator) else target

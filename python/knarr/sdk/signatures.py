@@ -87,9 +87,11 @@ class LogsOptions(_InNamespace, total=False):
 
 class ExecOptions(_InNamespace, total=False):
     tty: bool
+    timeout: float | None
 
 
-class AttachOptions(ExecOptions, total=False):
+class AttachOptions(_InNamespace, total=False):
+    tty: bool
     stdin: str | bytes | bool | None
 
 

@@ -6,8 +6,8 @@ in client.logs("web-0", follow=True)`.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
-from typing import Any, Generic, NamedTuple, TypeVar
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from knarr.client.containers.remote import STDERR as STDERR
 from knarr.client.containers.remote import STDIN as STDIN
@@ -18,12 +18,19 @@ from knarr.client.containers.remote import feed_in_background
 from knarr.client.wire import split_lines
 
 T = TypeVar("T")
+if TYPE_CHECKING:
+    import typing_extensions
+
+    # With the default, a plain `Ended` or `Command` is a complete annotation.
+    _Output = typing_extensions.TypeVar("_Output", default=str)
+else:
+    _Output = TypeVar("_Output")
 
 
 class Listing(Generic[T]):
     """Objects in pages. `await` returns all of them as a list; `async for` keeps only one page in memory."""
 
-    def __init__(self, pages: Callable[[], AsyncGenerator[list[T], None]]) -> None:
+    def __init__(self, pages: Callable[[], AsyncGenerator[Iterable[T], None]]) -> None:
         self._pages = pages
 
     def __await__(self) -> Generator[Any, None, list[T]]:
@@ -55,27 +62,29 @@ class Logs:
             yield line.decode(errors="replace")
 
 
-class Ended(NamedTuple):
-    """The result of a command. stdout and stderr are text; with a terminal everything is in stdout."""
+class Ended(NamedTuple, Generic[_Output]):
+    """The result of a command. stdout and stderr are text, or bytes with text=False. With a terminal everything is
+    in stdout."""
 
     exit_code: int
-    stdout: str
-    stderr: str
+    stdout: _Output
+    stderr: _Output
 
 
-class Command:
+class Command(Generic[_Output]):
     """A command in a container that has not started yet. `await` runs it to its end; `async with` opens an interactive
     session."""
 
-    def __init__(self, begin: Callable[[], Awaitable[Session]], stdin: str | bytes | None) -> None:
+    def __init__(self, begin: Callable[[], Awaitable[Session]], stdin: str | bytes | None, text: bool = True) -> None:
         self._begin = begin
         self._stdin = stdin
+        self._is_text = text
         self._session: Session | None = None
 
-    def __await__(self) -> Generator[Any, None, Ended]:
+    def __await__(self) -> Generator[Any, None, Ended[_Output]]:
         return self._run().__await__()
 
-    async def _run(self) -> Ended:
+    async def _run(self) -> Ended[_Output]:
         session = await self._begin()
         out: dict[int, list[bytes]] = {STDOUT: [], STDERR: []}
         try:
@@ -85,8 +94,10 @@ class Command:
                 out[channel].append(data)
         finally:
             await session.close()
-        texts = [b"".join(out[channel]).decode(errors="replace") for channel in (STDOUT, STDERR)]
-        return Ended(session.exit_code or 0, *texts)
+        outputs: list[Any] = [b"".join(out[channel]) for channel in (STDOUT, STDERR)]
+        if self._is_text:
+            outputs = [each.decode(errors="replace") for each in outputs]
+        return Ended(session.exit_code or 0, *outputs)
 
     async def __aenter__(self) -> Session:
         self._session = await self._begin()

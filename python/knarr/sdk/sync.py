@@ -7,6 +7,7 @@ import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from functools import wraps
+from itertools import chain
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, Unpack, overload
 
 from knarr.client.http import HttpClient
@@ -237,9 +238,15 @@ class SyncClient:
     def logs(
         self, pod: Any, container: str = "", *, follow: bool = False, **options: Unpack[LogsOptions]
     ) -> str | Iterator[str]:
-        """The text, or with `follow` the lines as they arrive."""
+        """The text, or with `follow` the lines as they arrive. `iter_logs` always yields lines."""
         logs = self._client.logs(pod, container, follow=follow, **options)
         return iterate_blocking(aiter(logs)) if follow else finish(logs._all())
+
+    def iter_logs(
+        self, pod: Any, container: str = "", *, follow: bool = False, **options: Unpack[LogsOptions]
+    ) -> Iterator[str]:
+        """Like `logs`, but yields lines without their newlines, and never holds the whole text."""
+        return iterate_blocking(aiter(self._client.logs(pod, container, follow=follow, **options)))
 
     @overload
     def wait(  # type: ignore[overload-overlap]
@@ -364,8 +371,20 @@ class SyncClient:
         container: str = "",
         *,
         stdin: str | bytes | Literal[False] | None = None,
+        text: Literal[True] = True,
         **options: Unpack[ExecOptions],
-    ) -> Ended: ...
+    ) -> Ended[str]: ...
+    @overload
+    def exec(
+        self,
+        pod: Any,
+        command: str | Iterable[str],
+        container: str = "",
+        *,
+        stdin: str | bytes | Literal[False] | None = None,
+        text: Literal[False],
+        **options: Unpack[ExecOptions],
+    ) -> Ended[bytes]: ...
     def exec(
         self,
         pod: Any,
@@ -373,10 +392,11 @@ class SyncClient:
         container: str = "",
         *,
         stdin: str | bytes | bool | None = None,
+        text: bool = True,
         **options: Unpack[ExecOptions],
-    ) -> Ended | SyncSession:
+    ) -> Ended[Any] | SyncSession:
         """(exit_code, stdout, stderr), or with stdin=True an interactive session."""
-        pending = self._client.exec(pod, command, container, stdin=stdin, **options)
+        pending = self._client.exec(pod, command, container, stdin=stdin, text=text, **options)
         return SyncSession(finish(pending.__aenter__())) if stdin is True else finish(pending._run())
 
     def attach(self, pod: Any, container: str = "", **options: Unpack[AttachOptions]) -> SyncSession:
@@ -403,7 +423,18 @@ class SyncClient:
         page: int = PAGE,
         at: Moment | None = None,
     ) -> Items:
+        """The complete list. `iter_list` keeps only one page in memory."""
         return finish(self._client.list(kind, namespace, labels=labels, fields=fields, page=page, at=at)._all())
+
+    @overload
+    def iter_list(self, kind: type[K], namespace: str | None = None, **options: Unpack[ListOptions]) -> Iterator[K]: ...
+    @overload
+    def iter_list(
+        self, kind: Untyped, namespace: str | None = None, **options: Unpack[ListOptions]
+    ) -> Iterator[Any]: ...
+    def iter_list(self, kind: Any, namespace: str | None = None, **options: Unpack[ListOptions]) -> Iterator[Any]:
+        """Like `list`, but yields the objects, and reads the next page only when it is needed."""
+        return chain.from_iterable(iterate_blocking(self._client.list(kind, namespace, **options)._pages()))
 
 
 for _name, _member in vars(SyncClient).items():  # for help()

@@ -183,11 +183,12 @@ class Writing:
         namespace: str | None = None,
         *,
         grace_period: int | None = None,
-        propagation: Propagation = "",
+        propagation: Propagation = "Background",
         missing_ok: bool = False,
     ) -> None:
         """Delete one object, a list of them, or those of a YAML text or a Path. `wait(target, "delete")` waits until
-        one is gone. Raises NotFound, unless missing_ok."""
+        one is gone. What it owns, such as a Job's pods, is deleted too, unless propagation is "Orphan". Raises
+        NotFound, unless missing_ok."""
         items = _references(target, name, namespace)
         for found in [await self._kinds.target(item, name, namespace) for item in items]:
             try:
@@ -209,7 +210,7 @@ class Writing:
         fields: Selector = None,
         all: bool = False,
         grace_period: int | None = None,
-        propagation: Propagation = "",
+        propagation: Propagation = "Background",
         dry_run: bool = False,
     ) -> list[str]:
         """Delete the selected objects of one namespace with one request, and return their names. An empty selector

@@ -137,7 +137,7 @@ async def restore(client: HttpClient, claim: Key, entry: str, seconds: float, sa
         if time.monotonic() > end:
             raise UndoFailed(f"the restore of {claim} has not ended", "see `knarr volume list`, and run the undo again")
         await client.wire.sleep(_POLL_SECONDS)
-        task = await client.get(CONFIG_MAPS, task["metadata"]["name"], volume_tasks.NAMESPACE)
+        task = await client._patient().get(CONFIG_MAPS, task["metadata"]["name"], volume_tasks.NAMESPACE)
     if state["phase"] == "failed":
         hint = "; then ".join(filter(None, (state.get("hint"), "run the undo again")))
         raise UndoFailed(f"the data of {claim} cannot be restored: {state.get('error')}", hint)

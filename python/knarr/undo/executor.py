@@ -335,7 +335,7 @@ async def wait_until_gone(client: HttpClient, key: Key, resource: Resource, uid:
     end = time.monotonic() + seconds
     while True:
         try:
-            if uid_of(await client.get(resource, key.name, key.namespace)) != uid:
+            if uid_of(await client._patient().get(resource, key.name, key.namespace)) != uid:
                 return True
         except NotFound:
             return True

@@ -57,7 +57,7 @@ async def _check(client: HttpClient, facts: Facts, effect: Effect, paths: set[Da
     while former:
         live: list[Object] = []
         for resource in {effect.resource, kinds.REPLICA_SETS, kinds.PODS}:
-            live += (await list_by_key(client, resource, key.namespace)).values()
+            live += (await list_by_key(client._patient(), resource, key.namespace)).values()
         present = data_table(live)
         if _are_scheduled(former, present) or time.monotonic() > end:
             moved = [(row, other) for _, row, other in changed_rows(former, present) if other]

@@ -175,7 +175,7 @@ async def _settled_claims(client: HttpClient, keys: Sequence[Key]) -> dict[Key, 
     """After a scale-down is taken back, it is open for a moment whether the claims go with their pods."""
     end = time.monotonic() + _RELEASE_SECONDS_MAX
     while True:
-        found = await _read(client, ((_CLAIMS, key) for key in keys))
+        found = await _read(client._patient(), ((_CLAIMS, key) for key in keys))
         if not any(_goes_with_pod(found.get(key)) for key in keys) or time.monotonic() > end:
             return found
         await client.wire.sleep(POLL_SECONDS)
@@ -199,7 +199,7 @@ async def _claims_at_risk(client: HttpClient, facts: Facts, plan: UndoPlan, need
         await client.wire.sleep(_OPERATOR_SECONDS)
     end = time.monotonic() + _RELEASE_SECONDS_MAX
     while True:
-        found = await _read(client, ((kinds.STATEFUL_SETS, key) for key in sets))
+        found = await _read(client._patient(), ((kinds.STATEFUL_SETS, key) for key in sets))
         at_risk = [claim for key, claims in sets.items() for claim in claims if _may_delete(found.get(key), claim)]
         if not at_risk or time.monotonic() > end:
             return at_risk

@@ -39,6 +39,7 @@ async def free_stateful_sets(client: HttpClient, plan: UndoPlan) -> list[Note]:
 
 async def _observed(client: HttpClient, name: str, namespace: str) -> Object:
     """Any earlier, its controller could create the same pod again."""
+    client = client._patient()
     end = time.monotonic() + _OBSERVED_SECONDS_MAX
     while is_outdated(live := await client.get(kinds.STATEFUL_SETS, name, namespace)) and time.monotonic() < end:
         await client.wire.sleep(POLL_SECONDS)

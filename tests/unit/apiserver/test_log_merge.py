@@ -8,10 +8,10 @@ import json
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.apiserver.log_search.cursor import Cursor
 from knarr.apiserver.log_search.merge import LogLineMerger, TailBuffer
 from knarr.apiserver.log_search.records import RECORD_BYTES_MAX, NodeDecoder, NodeError, Notice, StreamMarker, time_of
 from knarr.kits.text.timestamps import parse_nanoseconds
+from knarr.logs.cursor import Cursor
 from knarr.logs.query import LogQuery
 
 from tests.support.log_nodes import CAUGHT_UP, END, line

@@ -387,13 +387,14 @@ def test_searches_are_limited_for_a_user_and_for_all_but_hold_no_thread(tmp_path
         eventually(admitted)
 
 
-def test_a_stopping_server_ends_its_searches_and_the_client_says_so(tmp_path):
+def test_a_stopping_server_ends_its_searches_and_the_client_says_so(tmp_path, monkeypatch):
+    monkeypatch.setattr("knarr.client.outages.OUTAGE_SECONDS_MAX", 0)
     with mock_cluster(tmp_path) as mocks, Client.sync(mocks.cluster.kubeconfig) as client:
         node = mocks.add("a", endless)
         lines = client.search_logs(follow=True)
         next(lines)
         mocks.cluster.stop()
-        with pytest.raises(ConnectionFailed, match="cut off"):
+        with pytest.raises(ConnectionFailed, match="connection refused"):
             next(lines)
         eventually(lambda: not node.open)
         mocks.servers["a"].stop()

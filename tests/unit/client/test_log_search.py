@@ -23,7 +23,7 @@ SECOND = 10**9
 
 
 async def results(*chunks, query=None):
-    async def stream(_path, accept):
+    async def stream(_path, accept, on_open):
         for chunk in chunks:
             if isinstance(chunk, Exception):
                 raise chunk

@@ -7,7 +7,7 @@ import asyncio
 
 import pytest
 from knarr.client import watch, workloads
-from knarr.client.errors import ConnectionFailed, Expired, NotFound
+from knarr.client.errors import ApiError, ConnectionFailed, Expired, Forbidden, NotFound
 from knarr.client.protocol import WatchEvent
 from knarr.client.resources import PODS
 
@@ -25,7 +25,7 @@ def change(kind, revision):
 
 
 class Server:
-    """Each watch is a list of events and errors. After the last one, a watch is silent until its timeout."""
+    """Each watch is a list of events, errors and seconds of silence. Further watches are silent until they end."""
 
     wire = asyncio
 
@@ -40,7 +40,7 @@ class Server:
     async def list(self, *_, **__):
         return {"metadata": {"resourceVersion": "50"}, "items": self.listed}
 
-    async def watch(self, *_, resource_version, timeout_seconds, **__):
+    async def watch(self, *_, resource_version, timeout_seconds, on_open, **__):
         self.requests.append((resource_version, timeout_seconds))
         if not self.watches:
             await asyncio.sleep(timeout_seconds)
@@ -48,7 +48,11 @@ class Server:
         for step in self.watches.pop(0):
             if isinstance(step, Exception):
                 raise step
-            yield step
+            if isinstance(step, int):
+                on_open()
+                await asyncio.sleep(step)
+            else:
+                yield step
 
 
 @on_jumping_clock
@@ -65,6 +69,38 @@ async def test_a_watch_gives_up_half_a_minute_after_its_last_event():
     with pytest.raises(ConnectionFailed):
         await anext(watch.watch_changes(server, PODS, "", "1"))
     assert (elapsed(), server.requests[-1]) == (20 + 30.5, ("2", None))
+
+
+@pytest.mark.parametrize("error", [DOWN, ApiError(429, "", "busy"), ApiError(503, "", "starting")])
+@on_jumping_clock
+async def test_a_quiet_watch_survives_outages_that_are_far_apart(error):
+    server = Server(*[[error]] * 40, [40, error], *[[error]] * 40, [change("ADDED", 2)])
+    assert await anext(watch.watch_changes(server, PODS, "", "1")) == change("ADDED", 2)
+
+
+@pytest.mark.parametrize(("error", "seconds"), [(Forbidden(403, "", "no"), 0), (ApiError(500, "", "broken"), 5)])
+@on_jumping_clock
+async def test_the_servers_own_error_is_not_hidden_by_the_deadline(error, seconds):
+    with pytest.raises(type(error)):
+        await anext(watch.watch_changes(Server(*[[error]] * 100), PODS, "", "1", deadline=UPTIME + 5))
+    assert elapsed() == seconds
+
+
+@on_jumping_clock
+async def test_a_wait_that_begins_during_an_outage_survives_it():
+    class Restarting(Server):
+        async def get(self, *_):
+            return (await self.list())["items"][0]
+
+        async def list(self, *_, **__):
+            if elapsed() % 100 < 20:
+                raise DOWN
+            return await super().list()
+
+    server = Restarting(listed=[pod(2)])
+    assert await anext(watch.watch_object(server, PODS, "n", "a")) == pod(2)
+    await asyncio.sleep(80)
+    assert await workloads.selected_pods(server, "n", "a=b", len, 60) == [pod(2)]
 
 
 @on_jumping_clock
@@ -92,6 +128,7 @@ async def test_a_missing_object_is_watched_until_the_time_is_up(watches, listed,
     [
         (lambda: Server(listed=[pod(2), pod(1)]), ([pod(1), pod(2)], 0)),
         (lambda: Server([change("DELETED", 51), change("ADDED", 52)]), ([pod(52)], 0)),
+        (lambda: Server([Expired(410, "", "")], [change("ADDED", 52)]), ([pod(52)], 0.5)),
         (Server, ([], 5)),
     ],
 )

@@ -3,6 +3,7 @@ watches from the object's own revision have expired."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -18,6 +19,8 @@ def pod(revision: int, uid: str = "first") -> dict[str, Any]:
 
 
 class Server:
+    wire = asyncio
+
     def __init__(self, listed: list[dict[str, Any]]) -> None:
         self.listed = listed
         self.watched: list[str] = []

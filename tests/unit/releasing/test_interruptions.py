@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import itertools
 import threading
+import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -45,6 +46,20 @@ class DyingWire(Blocking):
         return result
 
 
+class FlakyWire(Blocking):
+    """While the release waits and watches, the first read from each place in its code gets no response."""
+
+    def __init__(self) -> None:
+        self.places: set[tuple[tuple[str, int | None], ...]] = set()
+
+    async def do(self, method: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
+        place = tuple((each.name, each.lineno) for each in traceback.extract_stack() if "/knarr/" in each.filename)
+        if arguments[0] == "GET" and "_verify" in dict(place) and place not in self.places:
+            self.places.add(place)
+            raise lost_connection()
+        return await super().do(method, *arguments, **options)
+
+
 def lost_connection() -> BaseException:
     return ConnectionFailed("connection reset")
 
@@ -53,7 +68,7 @@ def lost_connection() -> BaseException:
 def short_leases(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     if "cut" in request.node.name:
         monkeypatch.setattr(records, "LEASE_SECONDS", 1)
-        monkeypatch.setattr("knarr.releasing.switching._OUTAGE_SECONDS", 0)
+        monkeypatch.setattr("knarr.releasing.switching.OUTAGE_SECONDS_MAX", 0)
 
 
 def version(number: int) -> list[Object]:
@@ -122,6 +137,14 @@ def test_after_a_cut_a_later_edit_is_not_taken_back(cluster: Cluster, client: Sy
     with pytest.raises(ReleaseFailed):
         client.apply(broken(4), atomic=True, watch=100)
     assert state(client) == ("3", "app:3", "ClientIP")
+
+
+def test_every_wait_outlasts_an_outage(cluster: Cluster, client: SyncClient) -> None:
+    client.apply(version(1), atomic=True, watch=0)
+    with SyncClient(cluster.kubeconfig, namespace=client.namespace) as victim:
+        wire = victim._client._http.wire = FlakyWire()
+        victim.apply(version(2), atomic=True, watch=0.1)
+    assert len(wire.places) > 3 and state(client)[0] == "2"
 
 
 def test_releases_of_the_same_objects_take_turns(client: SyncClient, monkeypatch: pytest.MonkeyPatch) -> None:

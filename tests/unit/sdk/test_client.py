@@ -277,4 +277,4 @@ def test_both_clients_have_the_same_names() -> None:
     def names(cls: type) -> set[str]:
         return {name for name in dir(cls) if not name.startswith("_")} - {"sync", "http"}
 
-    assert names(Client) == names(SyncClient)
+    assert names(Client) | {"iter_list", "iter_logs"} == names(SyncClient)  # These stand for `async for`.

@@ -49,8 +49,8 @@ def examples() -> list[Any]:
     for name in PAGES:
         text, operator = (ROOT / name).read_text(), ""
         for match in re.finditer(r"^```python\n(.*?)^```", text, re.M | re.S):
-            if name == "docs/guides/operators.md" and re.match(r"# \w+\.py\n", match[1]):
-                continue  # test_operator_example.py and test_operator_pod.py run these files together.
+            if name in ("docs/guides/operators.md", "docs/guides/python.md") and re.match(r"# \w+\.py\n", match[1]):
+                continue  # test_operator_example.py, test_operator_pod.py and test_sdk_jobs.py run these files.
             line = text[: match.start()].count("\n") + 1
             found.append(pytest.param(operator + match[1], id=f"{name}:{line}"))
             operator += match[1] if "run(TEAMS" in match[1] else ""

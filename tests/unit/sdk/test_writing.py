@@ -2,6 +2,8 @@
 Method: a `Cluster`."""
 
 import asyncio
+import math
+from datetime import UTC, datetime
 
 import pytest
 import yaml
@@ -112,3 +114,39 @@ async def test_a_node_is_cordoned_and_concurrent_taints_are_all_kept(knarr_clust
         assert await taints() == [("a", "2"), ("b", "1"), ("c", "1")]
         await asyncio.gather(*(client.untaint(node, each) for each in ("a", "b:NoSchedule", "c")))
         assert await taints() == []
+
+
+@pytest.mark.parametrize(
+    "delete", [lambda client: client.delete("job/web"), lambda client: client.delete_collection("jobs", all=True)]
+)
+def test_deleting_a_job_ends_its_pods(client, delete):
+    template = {"spec": pod("")["spec"] | {"restartPolicy": "Never"}}
+    client.create(
+        {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "web"}, "spec": {"template": template}}
+    )
+    running = next(client.watch("pods", timeout=DEADLINE_SECONDS)).object
+    delete(client)
+    client.wait(running, "delete", timeout=DEADLINE_SECONDS)
+    assert client.list("pods") == []
+
+
+@pytest.mark.parametrize("value", [datetime.now(UTC), b"x", {"x"}, math.nan])
+def test_an_unsupported_value_is_refused_with_its_field(client, value):
+    item = pod("a")
+    item["spec"] = {"containers": [{"name": "c", "args": ["x", value]}]}
+    for write in (client.create, client.apply, client.update, lambda body: client.patch("pod/a", body)):
+        with pytest.raises((TypeError, ValueError), match=r"^spec\.containers\[0\]\.args\[1\]: .* JSON"):
+            write(item)
+
+
+def test_the_sync_client_reads_a_page_only_when_it_is_needed(client, monkeypatch):
+    client.create([secret(name) for name in "abc"])
+    http, requests = client._client.http, []
+    read = http._list_page
+    monkeypatch.setattr(http, "_list_page", lambda *arguments: requests.append(arguments) or read(*arguments))
+    assert [(each.metadata.name, len(requests)) for each in client.iter_list("secrets", page=2)] == [
+        ("a", 1),
+        ("b", 1),
+        ("c", 2),
+    ]
+    assert client.list("secrets") == list(client.iter_list("secrets"))

@@ -13,7 +13,6 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import Final
 
-from knarr.apiserver.log_search.cursor import Cursor
 from knarr.apiserver.log_search.merge import LogLineMerger, TailBuffer
 from knarr.apiserver.log_search.nodes import Address, NodeList
 from knarr.apiserver.log_search.records import (
@@ -27,6 +26,7 @@ from knarr.apiserver.log_search.records import (
 )
 from knarr.apiserver.streams import USER_WEIGHT_MAX
 from knarr.kits.tasks import Backoff
+from knarr.logs.cursor import Cursor
 from knarr.logs.query import LogQuery
 
 Read = Callable[[Address, LogQuery, asyncio.Semaphore], AsyncGenerator[bytes, None]]

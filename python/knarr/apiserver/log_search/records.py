@@ -105,7 +105,7 @@ class NodeDecoder:
             if self._is_line(text, record):
                 if source and "time" not in _parse_record(b'{"message":""%b}' % source):
                     checked.add(source)
-                if self._is_new is None or self._is_new(record):
+                if self._is_wanted(record):
                     lines.append(text)
                 continue
             if lines:
@@ -114,6 +114,12 @@ class NodeDecoder:
             yield self._parse_control_record(record)
         if lines:
             yield lines
+
+    def _is_wanted(self, record: Record) -> bool:
+        try:
+            return self._is_new is None or self._is_new(record)
+        except ValueError:
+            raise NodeError("it sent an invalid time") from None
 
     def _is_line(self, text: bytes, record: Record) -> bool:
         # Both the bytes and the parsed fields are compared, because a key may occur twice.

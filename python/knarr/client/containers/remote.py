@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import math
 import threading
-from collections.abc import AsyncIterator, Iterable
-from contextlib import suppress
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 from urllib.parse import urlencode
 
@@ -20,6 +22,7 @@ _ERROR: Final = 3
 _RESIZE: Final = 4
 _PIECE_BYTES: Final = 32 << 10  # maximum size of a message with standard input
 _PROTOCOLS: Final = "v5.channel.k8s.io, v4.channel.k8s.io"
+_TIMED_OUT: Final = "the command has not ended within its timeout"
 
 
 class CommandFailed(ApiError):
@@ -29,9 +32,10 @@ class CommandFailed(ApiError):
 class Session:
     """A running command in a container. Iterating yields (channel, bytes): STDOUT or STDERR."""
 
-    def __init__(self, wire: Wire, channels: Any) -> None:
+    def __init__(self, wire: Wire, channels: Any, deadline: float = math.inf) -> None:
         self._wire = wire
         self._channels = channels
+        self._deadline = deadline  # on the monotonic clock
         self._is_closed = False
         self.exit_code: int | None = None
 
@@ -39,7 +43,7 @@ class Session:
         """Write to the command's standard input."""
         raw = _to_bytes(data)
         for start in range(0, len(raw), _PIECE_BYTES):
-            await self._wire.do(self._channels.send, STDIN, raw[start : start + _PIECE_BYTES])
+            await _do_until(self._deadline, self._wire, self._channels.send, STDIN, raw[start : start + _PIECE_BYTES])
 
     async def close_stdin(self) -> None:
         """Close the command's standard input. Servers before Kubernetes 1.30 do not support this."""
@@ -54,8 +58,8 @@ class Session:
 
     async def read(self) -> tuple[int, bytes] | None:
         """The next (channel, bytes); None when the command has ended, and then `exit_code` is set. Raises
-        ConnectionFailed if the connection ends before the command."""
-        while (message := await self._wire.do(self._channels.next)) is not None:
+        ConnectionFailed if the connection ends before the command, and TimeoutError after its timeout."""
+        while (message := await _do_until(self._deadline, self._wire, self._channels.next)) is not None:
             channel, data = message
             if channel == _ERROR:
                 self.exit_code = exit_code(data)
@@ -72,6 +76,27 @@ class Session:
     async def close(self) -> None:
         self._is_closed = True
         await self._wire.do(self._channels.close)
+
+
+@contextmanager
+def timing_out(deadline: float) -> Iterator[None]:
+    """Turn a missing response into TimeoutError if a command's deadline has passed."""
+    try:
+        yield
+    except ConnectionFailed:
+        if time.monotonic() < deadline:
+            raise
+        raise TimeoutError(_TIMED_OUT) from None
+
+
+async def _do_until(deadline: float, wire: Wire, method: Callable[..., Any], *arguments: Any) -> Any:
+    """Call a method of the core that takes a timeout. Raises TimeoutError at the deadline."""
+    if deadline == math.inf:
+        return await wire.do(method, *arguments)
+    if (left := deadline - time.monotonic()) <= 0:
+        raise TimeoutError(_TIMED_OUT)
+    with timing_out(deadline):
+        return await wire.do(method, *arguments, timeout=left)
 
 
 def feed_in_background(session: Session, data: str | bytes) -> None:
@@ -94,7 +119,14 @@ def _to_bytes(data: str | bytes) -> bytes:
 
 
 async def open_session(
-    http: HttpClient, path: str, container: str, command: Iterable[str] = (), *, stdin: bool, tty: bool
+    http: HttpClient,
+    path: str,
+    container: str,
+    command: Iterable[str] = (),
+    *,
+    stdin: bool,
+    tty: bool,
+    deadline: float = math.inf,
 ) -> Session:
     """Run a command, or connect to the container's running process. path: the pod's `exec` or `attach`. container "":
     the server chooses. With a terminal, there is no separate standard error. Raises ApiError."""
@@ -102,7 +134,8 @@ async def open_session(
     flags = {"stdin": stdin, "stdout": True, "stderr": not tty, "tty": tty}
     query += [(name, "true") for name, on in flags.items() if on]
     query += [("container", container)] if container else []
-    return Session(http.wire, await http.wire.do(http.transport.socket, f"{path}?{urlencode(query)}", _PROTOCOLS))
+    channels = await _do_until(deadline, http.wire, http.transport.socket, f"{path}?{urlencode(query)}", _PROTOCOLS)
+    return Session(http.wire, channels, deadline)
 
 
 def exit_code(status: bytes) -> int:

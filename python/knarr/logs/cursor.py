@@ -1,4 +1,4 @@
-"""Where a followed search continues on a node after its connection broke. No I/O.
+"""Where a followed search continues after its connection broke. No I/O.
 
 A node sends live lines as it collects them, so only those of one container's stream are in the order of time. The
 search therefore continues a little before the newest line, and skips what each stream has already delivered.
@@ -6,20 +6,20 @@ search therefore continues a little before the newest line, and skips what each 
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
-from knarr.apiserver.log_search.records import NodeError, Record
 from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.logs.query import LogQuery
 
 OVERLAP_NANOSECONDS: Final = 60 * 10**9
 _STREAMS_MAX: Final = 10_000
-_STREAM_FIELDS: Final = ("uid", "container", "attempt", "component", "stream")
+STREAM_FIELDS: Final = ("node", "uid", "container", "attempt", "component", "stream")
 
 
 class Cursor:
-    """A followed search's position on one node. `started` is the time of the request, in nanoseconds."""
+    """A followed search's position. `started` is the time of the request, in nanoseconds."""
 
     def __init__(self, query: LogQuery, started: int) -> None:
         self._query = query
@@ -39,10 +39,10 @@ class Cursor:
             bounds.append(min(parse_nanoseconds(self._oldest), self._started) if self._oldest else self._started)
         return replace(self._query, since=max(bounds) or None, tail=None)
 
-    def is_new(self, line: Record) -> bool:
-        """Record an arriving line, and return whether it is new. Raises NodeError for an invalid time."""
+    def is_new(self, line: Mapping[str, Any]) -> bool:
+        """Record an arriving line, and return whether it is new. Raises ValueError for an invalid time."""
         time: str = line["time"]
-        stream = hash(repr([line.get(name) for name in _STREAM_FIELDS]))
+        stream = hash(repr([line.get(name) for name in STREAM_FIELDS]))
         if stream in self._to_skip:
             last, count = self._to_skip[stream]
             if time < last or (time == last and count):
@@ -50,17 +50,10 @@ class Cursor:
                 return False
             del self._to_skip[stream]
         if time[:19] not in (self._newest[:19], self._oldest[:19]):
-            _check_time(time)
+            parse_nanoseconds(time)
         self._oldest, self._newest = min(self._oldest or time, time), max(self._newest, time)
         last, count = self._delivered.pop(stream, ("", 0))
         self._delivered[stream] = (time, 1) if time > last else (last, count + (time == last))
         if len(self._delivered) > _STREAMS_MAX:
             del self._delivered[next(iter(self._delivered))]  # Evict the least recently active stream.
         return True
-
-
-def _check_time(time: str) -> None:
-    try:
-        parse_nanoseconds(time)
-    except ValueError:
-        raise NodeError("it sent an invalid time") from None
