@@ -1,4 +1,4 @@
-"""Measures gets by one Python program, 64 at a time, with different client libraries.
+"""Measures gets by one Python program, 64 at a time, with different client libraries. client_lists.py adds lists.
 
 `python -m bench.clients NAME KUBECONFIG [COUNT]` prints the rate of one client. Each client is a function, so that a
 process imports only one library. The other libraries are installed in .cache/clients.
@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
+from bench import client_lists
 from bench.harness.results import Figure
 from tests.support.programs import ROOT, python_with
 from tests.support.sides import Knarr
@@ -91,14 +92,19 @@ def measure(directory: Path) -> list[Figure]:
     container = {"name": "c", "image": "knarr.dev/busybox:1"}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": NAME}, "spec": {"containers": [container]}}
     rates = {}
-    with Knarr(directory / "data").running() as side:
+    # The hollow nodes stop before the lists are read, and their pods must not change meanwhile.
+    with Knarr(directory / "data", ("--node-monitor-grace-period", "3600")).running() as side:
         with Client.sync(side.kubeconfig) as client:
             client.apply(pod)
         for name in CLIENTS:
             python, count = (Path(sys.executable), GETS) if name == "knarr" else (others, GETS_OF_OTHERS)
             command = [str(python), "-m", "bench.clients", name, str(side.kubeconfig), str(count)]
             rates[name] = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
-    return [Figure(f"get a pod, {AT_ONCE} at a time", "requests/s", rates)]
+        with Client.sync(side.kubeconfig) as client:
+            client.delete(pod, grace_period=0)
+        asyncio.run(client_lists.create_pods(side.kubeconfig))
+        lists = client_lists.run_clients({"knarr": Path(sys.executable), "lightkube": others}, side.kubeconfig)
+    return [Figure(f"get a pod, {AT_ONCE} at a time", "requests/s", rates), *(Figure(*row) for row in lists)]
 
 
 def main(name: str, kubeconfig: str, count: str = str(GETS)) -> None:

@@ -10,6 +10,7 @@ from bench.harness.results import (
     KOPF,
     KUBECTL,
     KUBERNETES,
+    LIGHTKUBE,
     QUIET_NODE,
     RELEASES,
     RESTIC,
@@ -22,7 +23,18 @@ from bench.harness.results import (
 )
 
 MISSING = "-"
-BASELINES = (*RELEASES, KUBERNETES, VICTORIALOGS, KOPF, KUBECTL, RESTIC, QUIET_NODE, HISTORY_OFF, SOURCE_BUILD)
+BASELINES = (
+    *RELEASES,
+    KUBERNETES,
+    VICTORIALOGS,
+    KOPF,
+    LIGHTKUBE,
+    KUBECTL,
+    RESTIC,
+    QUIET_NODE,
+    HISTORY_OFF,
+    SOURCE_BUILD,
+)
 
 
 def number(value: float | None) -> str:
