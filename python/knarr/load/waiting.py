@@ -191,7 +191,7 @@ class JournalWait:
         return len(self.present - self.times.keys()) if self._is_current else self.total
 
     async def describe_one_missing(self) -> str:
-        number = next((each for each in self._revisions if each not in self.times), None)
+        number = min(self._revisions.keys() - self.times.keys(), default=None)
         if number is None or self._test is None or not self._is_current:
             return ""
         item = self._decode(self._unmet[number]) if number in self._unmet else None
