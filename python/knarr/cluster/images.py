@@ -32,8 +32,11 @@ from knarr.containerd import full_name
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import is_ready
 from knarr.kits.text.image_references import is_reference
+from knarr.kits.text.wording import format_names
 
-POLL_SECONDS = 0.2
+POLL_SECONDS, POLL_SECONDS_MAX = 0.2, 2.0
+NODES_PER_POLL = 20
+"""With more nodes, the pause between two lists of them grows in proportion."""
 LARGE_BYTES = 500_000_000
 STALL_SECONDS = 120.0
 """How long to wait while no node makes progress: time for several of their retries."""
@@ -127,9 +130,9 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
             hint = "the nodes keep trying; see `knarr image list`, and agent.log on these nodes"
             raise Refusal(f"{entry.name} did not reach {reasons}", hint)
         parts = [f"{name} ({why})" if (why := each.error or each.step) else name for name, each in states.items()]
-        if last_message != (last_message := f"{entry.name}: waiting for {', '.join(parts)}"):
+        if last_message != (last_message := f"{entry.name}: waiting for {format_names(parts)}"):
             say(last_message)
-        await asyncio.sleep(POLL_SECONDS)
+        await asyncio.sleep(min(POLL_SECONDS * max(1, len(nodes) / NODES_PER_POLL), POLL_SECONDS_MAX))
 
 
 def nodes_without_image(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:

@@ -47,6 +47,15 @@ async def test_a_slow_node_is_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
     assert await wait(states, monkeypatch) == ["r.io/web:1: waiting for n1 (unpacking)"]
 
 
+async def test_a_large_cluster_is_listed_less_often_and_not_named_in_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = [node() | {"metadata": {"name": f"n{number}"}} for number in range(200)]
+    monkeypatch.setattr(images.asyncio, "sleep", sleep := AsyncMock())
+    printed: list[str] = []
+    await images.wait_for_nodes(WEB, AsyncMock(side_effect=[nodes, []]), printed.append)
+    assert printed == ["r.io/web:1: waiting for n0, n1, n2, n3, n4 and 195 more"]
+    sleep.assert_awaited_once_with(2.0)
+
+
 async def test_retries_that_keep_failing_end_the_wait_with_their_error(monkeypatch: pytest.MonkeyPatch) -> None:
     states = [node(Transfer("unpacking", minute % 2, "the disk is full")) for minute in range(30)]
     with pytest.raises(Refusal, match=r"r\.io/web:1 did not reach n1 \(the disk is full\)"):

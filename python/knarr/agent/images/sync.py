@@ -1,8 +1,8 @@
 """Images that were loaded into the cluster instead of pulled. All nodes have them, including nodes that join later.
 
-The list of these images is a ConfigMap. A node without one of the images fetches it from the first other node that
-responds, and can then pass it on, so the image survives the loss of any node. When an image is removed from the
-list, the nodes remove it too.
+The list of these images is a ConfigMap. A node without one of the images fetches it from a node that reports it,
+and can then pass it on, so the image survives the loss of any node. When an image is removed from the list, the
+nodes remove it too.
 
     kube-system/knarr-images
         KEY: {"name": "docker.io/library/web:1", "digest": "sha256:...", "size": 1048576, "nodes": []}     [] is all
@@ -30,11 +30,13 @@ from knarr.containerd.archive import read
 from knarr.containerd.layout import repack
 from knarr.conventions import loaded_images
 from knarr.conventions.node_address import node_address
+from knarr.kits.objects import Object, is_ready, labels_of, name_of
 from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff, Latch
 
 from ..config import AgentConfig
 from ..errors import AgentError
+from ..node.image_status import reports_image
 from ..runtime import RuntimeCallError
 from ..runtime.disk import read_state
 from .store import CHUNK_BYTES, ImageStore, archive_timeout_seconds, store_of
@@ -55,6 +57,7 @@ STALL_SECONDS = 120.0
 EXPANSION_MAX, DOWNLOAD_BYTES_EXTRA = 20, 64 << 20
 """The factor and margin by which a download may exceed the listed size. The originally loaded file may have been
 compressed, while Docker exports layers uncompressed."""
+_CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 
 
 class Entry(NamedTuple):
@@ -169,7 +172,7 @@ Fetch = Callable[[str, str], AsyncIterator[bytes]]
 class LoadedImages:
     """Synchronizes one node's images.
 
-    peers: returns the URLs of other nodes' servers.
+    peers: returns the URLs of the servers to ask for an image, in order. It gets the entries with the image's digest.
     report: called with the names of all local images, newest first, when these change.
     """
 
@@ -179,7 +182,7 @@ class LoadedImages:
         node: str,
         store: ImageStore,
         folder: Path,
-        peers: Callable[[], Awaitable[Sequence[str]]],
+        peers: Callable[[Sequence[Entry]], Awaitable[Sequence[str]]],
         fetch: Fetch,
         report: Callable[[Mapping[str, str]], Awaitable[None]],
     ) -> None:
@@ -283,7 +286,7 @@ class LoadedImages:
         for entry in wanted.values():
             if entry.name in here or not entry.is_for(self._node):
                 continue
-            aliases = [each.name for each in wanted.values() if each.digest == entry.digest]
+            aliases = [each for each in wanted.values() if each.digest == entry.digest]
             try:
                 with self._transfers.attempt(entry.name):
                     await self._fetch_or_tag(entry, aliases, here)
@@ -345,24 +348,24 @@ class LoadedImages:
         image_id = await self._store.image_id(entry.name)
         return image_id == entry.digest or known.get(entry.name) == (entry.digest, image_id)
 
-    async def _fetch_or_tag(self, entry: Entry, aliases: Sequence[str], here: Collection[str]) -> None:
-        """Fetch the image, or tag a local copy. aliases: all listed names with its digest; a peer may send any."""
-        source = next((name for name in aliases if name in here), "") or await self._copy_from_peer(entry, aliases)
+    async def _fetch_or_tag(self, entry: Entry, aliases: Sequence[Entry], here: Collection[str]) -> None:
+        """Fetch the image, or tag a local copy. aliases: all entries with its digest; a peer may send any of them."""
+        local_name = next((each.name for each in aliases if each.name in here), "")
+        source = local_name or await self._copy_from_peer(entry, aliases)
         if source != entry.name:
             await self._store.tag(source, entry.name)
             self._changed.set()  # Reconcile again to record the source name, which may be new on this node.
 
-    async def _copy_from_peer(self, entry: Entry, aliases: Sequence[str]) -> str:
+    async def _copy_from_peer(self, entry: Entry, aliases: Sequence[Entry]) -> str:
         """Fetch an image from any node that has it, and return the name that it came with. Raises AgentError."""
-        peers = list(await self._peers())
-        random.shuffle(peers)
+        peers = await self._peers(aliases)
         scratch = self._folder / f"{entry.key}.tar"
         errors = []
         try:
             for peer in peers:
                 try:
                     await self._download(peer, entry, scratch)
-                    name = await asyncio.to_thread(verify, scratch, entry, aliases)
+                    name = await asyncio.to_thread(verify, scratch, entry, [each.name for each in aliases])
                 except NotFound:
                     continue
                 except (ApiError, ArchiveError, TimeoutError) as error:
@@ -381,14 +384,19 @@ class LoadedImages:
         self._transfers.step = f"downloading from {peer}"
         loop = asyncio.get_running_loop()
         bytes_max = EXPANSION_MAX * entry.size + DOWNLOAD_BYTES_EXTRA
+        unwritten = bytearray()  # The pieces are small, and each write costs a hand-over to a thread.
         with await asyncio.to_thread(open, path, "wb") as file:
             async with asyncio.timeout(archive_timeout_seconds(entry.size)) as deadline:
                 async for piece in self._fetch(peer, entry.digest):
-                    if file.tell() + len(piece) > bytes_max:
+                    unwritten += piece
+                    if file.tell() + len(unwritten) > bytes_max:
                         message = f"it sent over {bytes_max:,} bytes for an archive of {entry.size:,}"
                         raise ArchiveError(message, "if the image is that large, load it uncompressed")
                     deadline.reschedule(loop.time() + STALL_SECONDS)
-                    await asyncio.to_thread(file.write, piece)
+                    if len(unwritten) >= CHUNK_BYTES:
+                        await asyncio.to_thread(file.write, unwritten)
+                        unwritten.clear()
+            await asyncio.to_thread(file.write, unwritten)
 
     async def export(self, digest: str) -> AsyncIterator[bytes]:
         """The archive of an image in the list, for another node. Raises LookupError if it is not here, ValueError if
@@ -420,11 +428,11 @@ def create_loaded_images(
 ) -> LoadedImages:
     """Build the image synchronization of a real node. `reader` must be allowed to list all Nodes."""
 
-    async def peers() -> list[str]:
+    async def peers(aliases: Sequence[Entry]) -> list[str]:
         nodes = (await reader.list(NODES))["items"]
-        return [
-            url for node in nodes if node["metadata"]["name"] != config.node_name and (url := node_server_url(node))
-        ]
+        others = [node for node in nodes if name_of(node) != config.node_name and node_server_url(node)]
+        random.shuffle(others)
+        return [node_server_url(node) for node in choose_sources(others, aliases)]
 
     async def fetch(peer: str, digest: str) -> AsyncIterator[bytes]:
         connection = load_kubeconfig(config.kubeconfig)  # Reload it, because the certificate gets renewed.
@@ -433,6 +441,21 @@ def create_loaded_images(
                 yield piece
 
     return LoadedImages(client, config.node_name, store_of(config), config.data_dir / "agent", peers, fetch, report)
+
+
+def choose_sources(nodes: Sequence[Object], aliases: Sequence[Entry]) -> list[Object]:
+    """The nodes that report an image under one of its names, the Ready ones first.
+
+    If none of those is Ready, the masters are asked too: one of them may have loaded it, and not reported that yet.
+    """
+
+    def has_image(node: Object) -> bool:
+        return any(reports_image(node, each.name, each.reference) for each in aliases)
+
+    sources = list(filter(has_image, nodes))
+    if not any(map(is_ready, sources)):
+        sources += [node for node in nodes if _CONTROL_PLANE in labels_of(node) and not has_image(node)]
+    return sorted(sources, key=lambda node: not is_ready(node))
 
 
 def node_server_url(node: Mapping[str, Any]) -> str:

@@ -199,7 +199,7 @@ async def test_an_image_that_another_program_removed_is_fetched_again(
     store.present.side_effect = chain([{entry.name: entry.digest}], repeat({}))
     store.image_id.return_value = entry.digest
 
-    async def peers() -> list[str]:
+    async def peers(_aliases: object) -> list[str]:
         asked.set()
         return []
 

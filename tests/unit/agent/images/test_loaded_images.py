@@ -7,6 +7,7 @@ import asyncio
 import json
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock, Mock
+from urllib.parse import urlsplit
 
 import pytest
 from knarr.agent import AgentError, node_config
@@ -34,13 +35,12 @@ class Node:
         self.store.remove.side_effect = self.stored.pop
         self.store.tag.side_effect = lambda name, new: self.stored.update({new: self.stored[name]})
         self.store.load.side_effect = lambda path: self.stored.update([path.read_text().split()])
-        peers = AsyncMock(side_effect=lambda: list(self.offered))
+        peers = AsyncMock(side_effect=lambda _entries: list(self.offered))
         report = AsyncMock(side_effect=lambda images: self.reports.append(list(images)))
         self.images = LoadedImages(AsyncMock(), "n", self.store, directory / "agent", peers, self._fetch, report)
         monkeypatch.setattr(sync, "verify", lambda path, *_: path.read_text().split()[0])
         monkeypatch.setattr(sync, "write_atomic", Mock(side_effect=lambda path, data: path.write_bytes(data)))
         monkeypatch.setattr(sync, "Informer", lambda *_, **__: AsyncMock())
-        monkeypatch.setattr(sync.random, "shuffle", list)
 
     async def _export(self, name):
         yield name.encode()
@@ -188,9 +188,48 @@ async def test_only_listed_images_are_served_and_to_a_few_nodes_at_a_time(node):
         await node.images.export(WEB.digest)
 
 
-def node_object(name, address, port=10250):
-    status = {"addresses": [{"type": "InternalIP", "address": address}]}
-    return {"metadata": {"name": name}, "status": status | {"daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}}
+def node_object(name, address, port=10250, *, has=WEB, is_ready=True, is_master=False):
+    status = {
+        "addresses": [{"type": "InternalIP", "address": address}],
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": port}},
+        "conditions": [{"type": "Ready", "status": str(is_ready)}],
+        "images": [{"names": [has.name, has.reference]}],
+    }
+    labels = {"node-role.kubernetes.io/control-plane": ""} if is_master else {}
+    return {"metadata": {"name": name, "labels": labels}, "status": status}
+
+
+async def asked_addresses(nodes, monkeypatch, names=(WEB,)):
+    monkeypatch.setattr(sync, "store_of", Mock())
+    reader = Mock(list=AsyncMock(return_value={"items": nodes}))
+    images = sync.create_loaded_images(node_config("/none", "n", ""), Mock(), reader, AsyncMock())
+    return [urlsplit(url).hostname for url in await images._peers(names)]
+
+
+async def test_only_nodes_that_report_an_image_are_asked_for_it(monkeypatch):
+    """If each of 200 nodes asked all others, they would open 40,000 connections."""
+    lacking = [node_object(f"x{number}", f"10.0.1.{number}", has=DB) for number in range(200)]
+    master = node_object("master", "10.0.0.1", has=DB, is_master=True)
+    down = node_object("down", "10.0.0.2", is_ready=False)
+    holder = node_object("holder", "10.0.0.3")
+    assert await asked_addresses([*lacking, master, down, holder], monkeypatch) == ["10.0.0.3", "10.0.0.2"]
+    # A master has just loaded it, and has not reported that yet.
+    assert await asked_addresses([*lacking, down, master], monkeypatch) == ["10.0.0.1", "10.0.0.2"]
+    alias = WEB._replace(name="r.io/web:2")
+    assert await asked_addresses([*lacking, holder], monkeypatch, (alias, WEB)) == ["10.0.0.3"]
+
+
+async def test_a_download_in_small_pieces_is_written_in_few_calls(tmp_path, monkeypatch):
+    pieces = [bytes([number]) * 16_000 for number in range(200)]
+
+    async def fetch(_peer, _digest):
+        for piece in pieces:
+            yield piece
+
+    monkeypatch.setattr(asyncio, "to_thread", Mock(wraps=asyncio.to_thread))
+    images = LoadedImages(AsyncMock(), "n", AsyncMock(), tmp_path, AsyncMock(), fetch, AsyncMock())
+    await images._download("peer", WEB, tmp_path / "archive")
+    assert (tmp_path / "archive").read_bytes() == b"".join(pieces) and asyncio.to_thread.call_count < 10
 
 
 async def test_images_are_fetched_directly_from_the_servers_of_other_nodes(monkeypatch):
@@ -206,7 +245,7 @@ async def test_images_are_fetched_directly_from_the_servers_of_other_nodes(monke
     nodes = [node_object("n", "10.0.0.1"), node_object("a", "fd00::2"), node_object("b", "10.0.0.3", 0)]
     reader = Mock(list=AsyncMock(return_value={"items": nodes}))
     images = sync.create_loaded_images(node_config("/none", "n", ""), Mock(), reader, AsyncMock())
-    assert await images._peers() == ["https://[fd00::2]:10250"] and node_server_url(node_object("c", "")) == ""
+    assert await images._peers([WEB]) == ["https://[fd00::2]:10250"] and node_server_url(node_object("c", "")) == ""
     assert [piece async for piece in images._fetch("https://peer", "d")] == [b"/images/d"]
     client.assert_called_once_with(Connection(("https://peer",)))
 
